@@ -7,21 +7,17 @@ ARGS ?=
 # which can't be static, are left as they are.
 TARGET := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
 
-.PHONY: demo test static short faults simulation jepsen soak measure bench scale build fmt image
+.PHONY: demo test static short planted faults simulation jepsen soak measure bench scale build fmt image
 
 ## A cluster that outlives its leader and a container; ARGS=--once to end by itself.
 demo: build
 	target/release/quorate demo $(ARGS)
 
-## Everything that has to hold; nothing is skipped where CI is set. What is compiled without a feature is seen by clippy
-## with another one. From nothing, on two cores, it took 28 minutes: clippy 4, the build 5, tests 6, `short` 2, planted bugs
-## 4, the simulation 8, of which 6 were its build (before that went without `program`). Compiling is what costs.
+## Everything that has to hold; nothing is skipped where CI is set. CONTRIBUTING.md says where the time goes.
 test:
 	@.ci/prepare test
 	$(CARGO) fmt --all --check
 	.ci/deny
-	.ci/cargo clippy --all-targets -- -D warnings
-	FEATURES=quorate/simulation .ci/cargo clippy --test simulation -- -D warnings
 	$(MAKE) static
 	@# Tests wait a lot: there are more of them than processors.
 	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
@@ -32,9 +28,8 @@ test:
 		echo "$(CARGO) test (cargo-nextest, which is not installed, gives tests that measure the machine for themselves)"; \
 		.ci/cargo test --no-fail-fast $(ARGS); \
 	fi
-	$(MAKE) short
-	.ci/planted
-	$(MAKE) simulation
+	@# Runs with faults mostly wait. The simulation has a clock of its own, and takes what they leave of the processors.
+	$(MAKE) --jobs 2 --output-sync=target planted simulation
 
 ## The programs as the tests have them, and the one that tests bring into containers.
 static:
@@ -47,16 +42,22 @@ short:
 	.ci/cargo build --bins --tests
 	target/$(TARGET)/debug/jepsen matrix --quick --store target/jepsen
 
+## The same runs, and then bugs that are planted to see that they are caught.
+planted: short
+	.ci/planted
+
 ## Crashes between any two steps, and bugs planted to see that they are caught.
 faults:
-	.ci/cargo test --no-fail-fast --test failpoints --test planted --test fuzzed
+	.ci/cargo test --no-fail-fast --test cluster -- failpoints:: planted::
+	.ci/cargo test --test fuzzed
 	.ci/planted
 
 ## The whole cluster on a simulated clock, network and disk; SEEDS=3000 for more, SEED=17 for one. It is built with every
 ## optimisation, and so without what it does not run.
 simulation:
-	RUSTFLAGS="--cfg tokio_unstable" SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) \
-		$(CARGO) test --profile simulation --package quorate --no-default-features --features simulation \
+	RUSTFLAGS="--cfg tokio_unstable" RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/lint \
+		SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) \
+		nice -n 19 $(CARGO) test --profile simulation --package quorate --no-default-features --features simulation \
 		--test simulation --locked -- --nocapture $(ARGS)
 
 ## What depends on the machine: how soon things are noticed, what streams cost. Leave it alone meanwhile; ROUNDS=5 for more.

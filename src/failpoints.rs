@@ -8,7 +8,7 @@
 //! FAILPOINTS='apply=sleep(300)'        it takes 300 ms longer each time
 //! ```
 //!
-//! The rest of the notation is that of the crate `fail`. `tests/failpoints.rs` crashes managers at each of
+//! The rest of the notation is that of the crate `fail`. `tests/cluster/failpoints.rs` crashes managers at each of
 //! [`POINTS`] and looks at what they remember.
 
 #[cfg(all(feature = "failpoints", not(debug_assertions)))]

@@ -6,7 +6,7 @@
 //! a run of the fault-injection harness. `.ci/planted` runs the quick catchers.
 //!
 //! With the same feature a process can also play the version of Quorate that comes after this one, which is no bug:
-//! [`PLAYS`] chooses it. `tests/upgrade.rs` upgrades a cluster that way. `plays_next!()` is `false` without the feature.
+//! [`PLAYS`] chooses it. `tests/cluster/upgrade.rs` upgrades a cluster that way. `plays_next!()` is `false` without the feature.
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!("the feature `planted` breaks what Quorate promises: build it with debug assertions");

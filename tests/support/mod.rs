@@ -7,6 +7,7 @@ pub mod figures;
 pub mod load;
 pub mod played;
 pub mod ports;
+pub mod redis;
 pub mod runner;
 pub mod setup;
 

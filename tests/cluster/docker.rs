@@ -3,8 +3,6 @@
 //! When something became of a container is the engine's word: what a command to the engine takes on a loaded machine is
 //! nobody's delay.
 
-mod support;
-
 use std::{
     env, fs, io,
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
@@ -21,7 +19,8 @@ use quorate::{
     dev::docker::{self, docker},
     model::{ContainerState, EngineState, EventType},
 };
-use support::{
+
+use crate::support::{
     Cluster, PATIENCE,
     engine::{Behind, Socket},
     figures::show_time,

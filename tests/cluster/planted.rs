@@ -2,8 +2,6 @@
 //!
 //! The bugs that a test inside the crate catches are in `.ci/planted`; see [`quorate::planted`] for all.
 
-mod support;
-
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
@@ -11,8 +9,9 @@ use quorate::{
     client::{Client, Condition, Page},
     planted::{BUGS, VARIABLE},
 };
-use support::{
-    Cluster,
+
+use crate::support::{
+    Cluster, PATIENCE,
     load::{Load, configs, wrong},
     whole_again,
 };
@@ -111,7 +110,7 @@ async fn a_wiped_manager_stays_out(bug: &str) -> Result<(), String> {
     cluster.kill(victim);
     std::fs::remove_dir_all(cluster.data_dir(victim)).unwrap();
     cluster.restart(victim);
-    let (client, deadline) = (cluster.client(victim), Instant::now() + support::PATIENCE);
+    let (client, deadline) = (cluster.client(victim), Instant::now() + PATIENCE);
     while cluster.ended(victim).is_none() {
         if client.configs(&Page::default()).await.is_ok() {
             return Err("it serves, as if it had lost nothing".into());

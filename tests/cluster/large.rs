@@ -1,21 +1,20 @@
 //! What is large: streams of a gigabyte beside everybody's heartbeats, and thousands of agents in one container.
 
-mod support;
-
 use std::{
     fs,
     time::{Duration, Instant},
 };
 
 use quorate::{client::Client, model::AgentSpec};
-use support::{
+use tokio::{task::JoinSet, time::sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::support::{
     Cluster,
     figures::{Memory, measuring, percentile, show, show_time},
     played::{self, ManagerAccess, RunnerReport},
     runner::Runner,
 };
-use tokio::{task::JoinSet, time::sleep};
-use tokio_util::sync::CancellationToken;
 
 const MIB: u64 = 1 << 20;
 

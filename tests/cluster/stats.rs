@@ -1,14 +1,13 @@
 //! What is in use in a container, through every manager, while its session moves.
 
-mod support;
-
 use std::time::Duration;
 
 use quorate::{
     client::types::{ContainerStats, SampleView},
     model::Millis,
 };
-use support::{Cluster, runner::Runner};
+
+use crate::support::{Cluster, runner::Runner};
 
 const FIGURE: &str = r#"container="box""#;
 

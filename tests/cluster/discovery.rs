@@ -1,7 +1,5 @@
 //! Networks that real managers scan, and what is there: real runners, a real engine without TLS, strangers.
 
-mod support;
-
 use std::{
     fs,
     net::SocketAddr,
@@ -18,12 +16,13 @@ use quorate::{
     model::{ContainerState, FindingKind, ScanId, ScanState},
     security::{Bundle, JoinToken},
 };
-use support::{Cluster, PATIENCE, runner::Runner};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
     net::{TcpListener, TcpStream, UnixStream},
     task::JoinSet,
 };
+
+use crate::support::{Cluster, PATIENCE, runner::Runner};
 
 /// Addresses on loopback that no other test has: /28 of 127.0.0.0/8, all of which is this machine.
 struct Network {

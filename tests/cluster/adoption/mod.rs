@@ -2,8 +2,6 @@
 //!
 //! What is brought is a static build of `quorate`: `make static` leaves it where it is looked for.
 
-#[path = "../support/mod.rs"]
-mod support;
 mod yard;
 
 use std::{fs, path::Path, process::Command};

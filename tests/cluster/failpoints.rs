@@ -4,8 +4,6 @@
 //! Each crash is of a real process under load, at a point that `FAILPOINTS` names; see
 //! [`quorate::failpoints`]. Afterwards the process is started again without it.
 
-mod support;
-
 use std::{
     collections::BTreeMap,
     os::unix::process::ExitStatusExt,
@@ -15,8 +13,9 @@ use std::{
 use futures::future::join_all;
 use nix::sys::signal::Signal;
 use quorate::{client::Condition, failpoints::POINTS};
-use support::{
-    Cluster,
+
+use crate::support::{
+    Cluster, PATIENCE,
     load::{Load, all_there, configs},
     whole_again,
 };
@@ -121,7 +120,7 @@ async fn crash_at(cluster: &mut Cluster, load: &Load, (point, passed, when): Cra
 
 /// Leads the victim to the point, and waits until it has aborted.
 async fn died_there(cluster: &mut Cluster, load: &Load, victim: usize, point: &str, when: When) {
-    let deadline = Instant::now() + support::PATIENCE;
+    let deadline = Instant::now() + PATIENCE;
     let id = u64::try_from(victim).unwrap() + 1;
     let (others, its) = (cluster.client_from(victim + 1), cluster.client(victim));
     let mut to = id;
@@ -281,7 +280,7 @@ async fn writes_without(cluster: &Cluster, away: usize, round: usize) -> BTreeMa
     }
     // The next one is due when so many entries are not in the last.
     let covered = written.values().max().unwrap() - SNAPSHOT_EVERY;
-    let deadline = Instant::now() + support::PATIENCE;
+    let deadline = Instant::now() + PATIENCE;
     while !others
         .iter()
         .all(|at| newest_snapshot(cluster, *at) >= Some(covered))

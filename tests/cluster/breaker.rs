@@ -1,7 +1,5 @@
 //! Real runners that stop answering all at once, as when a host hangs or a switch dies.
 
-mod support;
-
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
@@ -9,7 +7,8 @@ use quorate::{
     client::{Client, ClientError, Condition, Page, types::AgentView},
     model::{AgentSpec, AgentState, ContainerState},
 };
-use support::{Cluster, runner::Runner};
+
+use crate::support::{Cluster, runner::Runner};
 
 /// Of so many runners three are stopped.
 const RUNNERS: usize = 10;

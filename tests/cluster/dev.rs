@@ -1,8 +1,5 @@
 //! `quorate dev` and `quorate demo`, as people and scripts use them.
 
-#[path = "support/ports.rs"]
-mod ports;
-
 use std::{
     fs,
     io::{BufRead, BufReader, Read},
@@ -21,7 +18,7 @@ use nix::{
 use quorate::dev::docker;
 use tempfile::TempDir;
 
-use ports::Ports;
+use crate::support::ports::Ports;
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 

@@ -1,8 +1,6 @@
 //! Two hundred runners of one process, which speak the real protocol, at three real managers of which the
 //! leader is killed: nobody is misjudged, and no agent notices.
 
-mod support;
-
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},
@@ -16,11 +14,6 @@ use quorate::{
     },
     security,
 };
-use support::{
-    Cluster,
-    figures::{measuring, show_time},
-    played::{ManagerAccess, PATIENCE, Runner, connect, invented, ready, runs},
-};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -28,6 +21,12 @@ use tokio::{
     time::{sleep, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
+
+use crate::support::{
+    Cluster,
+    figures::{measuring, show_time},
+    played::{ManagerAccess, PATIENCE, Runner, connect, invented, ready, runs},
+};
 
 const RUNNERS: usize = 200;
 
@@ -161,7 +160,7 @@ async fn too_much(runner: &Runner) {
         let mut answer = [0_u8; 1];
         stream.read(&mut answer).await
     };
-    let answer = timeout(support::PATIENCE, sent).await.expect("it is cut off");
+    let answer = timeout(PATIENCE, sent).await.expect("it is cut off");
     assert!(matches!(answer, Ok(0) | Err(_)), "{answer:?}");
 }
 
@@ -189,7 +188,7 @@ async fn a_crowd_a_flood_and_too_much_at_once_disturb_nobody_else() {
     too_much(&large).await;
     // While all that goes on, somebody new comes.
     let comes = Instant::now();
-    let new = timeout(support::PATIENCE, Runner::join(access.clone(), 4))
+    let new = timeout(PATIENCE, Runner::join(access.clone(), 4))
         .await
         .expect("it gets in");
     let new = tokio::spawn(new.live(end.clone()));

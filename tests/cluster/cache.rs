@@ -1,9 +1,5 @@
 //! Three real managers and a real redis-server, which is emptied, killed, stopped, and written to by others.
 
-#[path = "support/redis.rs"]
-mod server;
-mod support;
-
 use std::collections::HashMap;
 
 use nix::sys::signal::Signal;
@@ -11,8 +7,8 @@ use quorate::{
     client::{Client, Page, types::TokenRequest},
     model::{AgentSpec, Role},
 };
-use server::RedisServer;
-use support::{Cluster, setup::Setup};
+
+use crate::support::{Cluster, redis::RedisServer, setup::Setup};
 
 const LINEARIZABLE: &str = "/api/v1/containers?limit=1000";
 const CACHED: &str = "/api/v1/containers?limit=1000&consistency=cached";

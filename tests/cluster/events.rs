@@ -1,15 +1,14 @@
 //! Events of three real managers, followed while managers die.
 
-mod support;
-
 use std::time::Duration;
 
 use quorate::{
     client::{Client, EventFilter, Page, types::EventView},
     model::{EventId, EventType, ObjectKind},
 };
-use support::Cluster;
 use tokio::time::timeout;
+
+use crate::support::Cluster;
 
 /// How many containers the test of streams registers.
 const ALL: usize = 30;

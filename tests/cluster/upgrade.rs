@@ -1,8 +1,6 @@
 //! A cluster is upgraded one manager at a time, back, forward again, and finalized, while it works. The next version
 //! is played by the same binary, see `src/planted.rs`.
 
-mod support;
-
 use std::{
     collections::BTreeMap,
     fs::{self, Permissions},
@@ -18,12 +16,13 @@ use quorate::{
     planted::PLAYS,
     process::end,
 };
-use support::{
+use tokio::{process::Command, task::JoinHandle, time::timeout};
+
+use crate::support::{
     Cluster,
     load::{Load, all_there},
     runner::Runner,
 };
-use tokio::{process::Command, task::JoinHandle, time::timeout};
 
 /// One runner of each version, and the agents of each.
 const KINDS: [(&str, Option<&str>); 2] = [("older", None), ("newer", Some("next"))];

@@ -1,7 +1,5 @@
 //! Streams into a container, through every manager, while runner and managers die.
 
-mod support;
-
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
@@ -12,8 +10,9 @@ use quorate::{
     },
     model::Labels,
 };
-use support::{Cluster, runner::Runner};
 use tokio::time::{sleep, timeout};
+
+use crate::support::{Cluster, runner::Runner};
 
 const MIB: u64 = 1 << 20;
 

@@ -1,8 +1,6 @@
 //! Killing managers under load: nothing acknowledged is lost, nothing happens twice, nothing stale is
 //! served as linearizable.
 
-mod support;
-
 use std::{
     sync::{
         Arc,
@@ -16,11 +14,12 @@ use quorate::{
     client::{Condition, Page},
     machine,
 };
-use support::{
+use tokio::{io::AsyncReadExt, net::TcpStream, task::JoinSet};
+
+use crate::support::{
     Cluster,
     load::{Load, all_there},
 };
-use tokio::{io::AsyncReadExt, net::TcpStream, task::JoinSet};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killing_any_manager_under_load_loses_nothing() {
