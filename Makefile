@@ -13,7 +13,7 @@ TARGET := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
 demo: build
 	target/release/quorate demo $(ARGS)
 
-## Everything that has to hold; nothing is skipped where CI is set. CONTRIBUTING.md says where the time goes.
+## Everything that has to hold; nothing is skipped where CI is set.
 test:
 	@.ci/prepare test
 	$(CARGO) fmt --all --check

@@ -8,9 +8,11 @@
 //!
 //! It trusts the CA it is given and nothing else; plain `http://` is for loopback only.
 
+mod agents;
 mod containers;
 mod discovery;
 mod error;
+mod exec;
 mod liveness;
 mod networks;
 mod request_options;
@@ -24,7 +26,7 @@ use std::sync::{Arc, atomic::AtomicUsize};
 use bytes::Bytes;
 use reqwest::header::HeaderMap;
 
-pub use self::{error::*, request_options::*, resources::*, setup::*, watch::*};
+pub use self::{agents::*, error::*, exec::*, request_options::*, resources::*, setup::*, watch::*};
 pub use crate::api::types;
 use crate::model::Revision;
 

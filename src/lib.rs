@@ -19,12 +19,14 @@
 //! A **manager** is one replica of the control plane. A **container** hosts **agents**, long-running
 //! workloads; the **runner** is the process inside it that starts and stops them, and its **session**
 //! is the one connection it keeps to a manager. An **engine** is a Docker Engine whose containers are
-//! watched. An agent has numbered copies, its **replicas** (for now exactly one). A **placement** is a replica in
+//! watched. An agent has numbered copies, its **replicas**. A **placement** is a replica in
 //! a container; its **epoch**, the log index of the entry that made it the one that acts, is the fencing token: it
 //! grows with each placement of a replica, for ever. A **generation** counts the changes of an agent's spec, and a
 //! placement runs one of them. The **revision** is the log index of the entry that made a
 //! change; an object's **version** is that of its last one. A **candidate** is a container that was found and
-//! is not trusted yet. A **config** is a named, versioned value. An **event** is a fact about one object, told
+//! is not trusted yet. A **config** is a named, versioned value. A **secret** is one that only the
+//! runners of agents that name it are given; both are **inputs** of agents. A **roll-out** replaces outdated placements.
+//! An **event** is a fact about one object, told
 //! with the revision that made it true.
 //! The **breaker** is open while too many containers are silent for silence to mean anything.
 //!
@@ -58,9 +60,9 @@
 //! | `control` | the leader's loops | `backoff` `budget` `model` `command` `state` `plan` `peers` `consensus` `engine` `probe` `telemetry` |
 //! | `session` | runners' sessions, the manager's side | `backoff` `budget` `model` `wire` `command` `state` `peers` `consensus` `control` `security` `telemetry` `admission` |
 //! | `http` | serving HTTP, whatever is served: listeners, bounds, bodies, problems, preconditions, pages, rates | `model` |
-//! | `api` | the HTTP API; with `http` the only user of axum | `model` `command` `state` `plan` `peers` `consensus` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` |
+//! | `api` | the HTTP API; with `http` the only user of axum | `model` `wire` `command` `state` `plan` `peers` `consensus` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` |
 //! | `node` | a manager process, put together | `destinations` `machine` `model` `wire` `command` `probe` `config` `security` `admission` `peers` `consensus` `engine` `cache` `control` `session` `telemetry` `api` |
-//! | `runner` | the process in a container | `backoff` `machine` `model` `wire` `config` `probe` `security` `admission` |
+//! | `runner` | the process in a container | `backoff` `budget` `machine` `model` `wire` `config` `probe` `security` `admission` `http` |
 //! | `client` | typed HTTP client | `model` `api` |
 //! | `cli` | nouns and verbs of the command line | `model` `client` `security` |
 //! | `process` | from arguments to a running process and its exit code | `machine` `model` `config` `security` `telemetry` `consensus` `node` `runner` |

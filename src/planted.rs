@@ -128,6 +128,33 @@ bugs! {
     StaleEpochAccepted "stale-epoch-accepted":
         "a runner's report about a placement that has ended is taken for the present one",
         shown by "deploys" under "pause, kill the leader";
+    ReplacedBeforeStopped "replaced-before-stopped":
+        "a replica is placed anew before its old process is known to have ended: two copies act",
+        shown by "the state's tests" under "updates";
+    RolloutIgnoresHealth "rollout-ignores-health":
+        "a roll-out stops the next replica although the last one is not healthy",
+        shown by "the state's tests" under "a broken update";
+    RevertReplacesAll "revert-replaces-all":
+        "a revert replaces the replicas that still run the spec that comes back",
+        shown by "the state's tests" under "a broken update";
+    NewerSpecWaits "newer-spec-waits":
+        "a newer spec does not replace a roll-out that has failed",
+        shown by "the state's tests" under "a broken update";
+    FinishedRunsAgain "finished-runs-again":
+        "a job that has finished runs again when its container goes",
+        shown by "the state's tests" under "a container that is lost";
+    CrashesForEver "crashes-for-ever":
+        "a replica that crashes everywhere is moved for ever",
+        shown by "the state's tests" under "an agent that crashes";
+    AnybodyDisplaced "anybody-displaced":
+        "a replica displaces others that are exclusive, or as important",
+        shown by "the state's tests" under "a full container";
+    ResealUndoesPut "reseal-undoes-put":
+        "a secret that is sealed again gets its old value back",
+        shown by "the state's tests" under "a put while the keys are replaced";
+    SealingKeyDropped "sealing-key-dropped":
+        "a key is dropped while secrets are sealed with it",
+        shown by "the state's tests" under "keys that are replaced";
     FenceNotAwaited "fence-not-awaited":
         "an exclusive agent leaves a silent container before the container is proven unable to act",
         shown by "containers" under "runners cut off, pause of runners";

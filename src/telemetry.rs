@@ -60,7 +60,9 @@ names! {
     gauge CONTAINERS = "quorate_containers", Count, "Containers, by lifecycle `state`.";
     gauge BREAKER_OPEN = "quorate_breaker_open", Count, "1 while too many containers are silent for silence to mean anything, else 0.";
     counter ADOPTIONS = "quorate_adoptions_total", Count, "Runners that were to be brought into containers, by `result`: started or failed.";
-    gauge AGENTS = "quorate_agents", Count, "Agents, by observed `state`.";
+    gauge AGENTS = "quorate_agents", Count, "Replicas of agents, by observed `state`. Those that are pending or unschedulable are the queue of placement.";
+    gauge AGENT_RESTARTS = "quorate_agent_restarts", Count, "How often processes were started again, in all placements that there are.";
+    histogram PLACEMENT_LATENCY = "quorate_placement_latency_seconds", Seconds, "How long replicas waited until the leader chose a container.";
     gauge CERTIFICATE_END = "quorate_certificate_end_seconds", Seconds, "When a `certificate` ends, in seconds since 1970: this manager's or its ca's.";
     gauge CACHE_CONNECTED = "quorate_cache_connected", Count, "1 while cached reads of this manager can go to Redis, else 0.";
     gauge CACHE_LAG = "quorate_cache_lag", Count, "How many revisions Redis is behind the leader; 0 elsewhere.";

@@ -1,34 +1,37 @@
-//! `/api/v1/agents`: deploy, read, start, stop, delete.
+//! `/api/v1/agents`: what can be read of agents. Their changes are in `agent_changes`.
 
 use std::sync::Arc;
 
 use axum::{
     extract::{Request, State},
-    http::StatusCode,
     response::Response,
 };
 
 use super::{
     App, Routes, cached,
     freshness::LABELLED_LIST,
-    parameters::{Expecting, Fresh, Keyed, Limited, Paged, Selected, UnlessKnown},
+    parameters::{Fresh, Limited, Paged, Selected, UnlessKnown},
     resource::{self, Named, Resource},
-    types::{AgentView, Changed, Created, Explained, List},
+    types::{AgentView, Explained, GenerationView, List, hide_environment},
+    view::View,
 };
 use crate::{
-    command::{AgentCommand, Command, Outcome},
-    http::{Code, Problem, params::Paging},
-    model::{Agent, AgentId, AgentSpec, Constraints, Desired, Name, ObjectKind, Revision},
+    command::Outcome,
+    http::{
+        Code, Problem,
+        params::{Paging, Params},
+    },
+    model::{Agent, AgentId, Name, ObjectKind, Revision},
     plan,
     security::Action,
-    state,
+    state::{self, ReplicaStatus},
 };
 
 /// The parameters of an explanation.
 const EXPLAIN: &[&str] = &["consistency", "min_revision", "limit"];
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes!(routes: list, deploy, get, delete, explain, start, stop)
+    routes!(routes: list, get, explain, history)
 }
 
 impl Resource for Agent {
@@ -100,32 +103,6 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     cached::list::<Agent>(&app, request).await
 }
 
-/// Deploys an agent. It is placed as soon as a container has room for it.
-#[utoipa::path(post, path = "/api/v1/agents", tag = "agents",
-    operation_id = "agents.deploy",
-    params(Keyed),
-    request_body = AgentSpec,
-    responses(
-        (status = 201, body = Created),
-        (status = 409, description = "`already_exists`: the name is taken; `quota_exceeded`: there are too many"),
-        (status = 422, description = "`invalid_spec`: it can't be run"),
-    ))]
-pub(super) async fn deploy(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    resource::create::<Agent, AgentSpec>(&app, request, |spec, id| {
-        spec.check()?;
-        let name = spec.name.clone();
-        Ok((
-            name,
-            Command::Agent(AgentCommand::Deploy {
-                id,
-                spec: Arc::new(spec),
-            }),
-        ))
-    })
-    .await
-    .map_err(|problem| problem.recoded(Constraints::REFUSED, Code::InvalidSpec))
-}
-
 /// Reads an agent by name or id. Viewers see the names of environment variables, and `(hidden)` for their values.
 #[utoipa::path(get, path = "/api/v1/agents/{name}", tag = "agents",
     operation_id = "agents.get",
@@ -156,14 +133,58 @@ pub(super) async fn explain(State(app): State<App>, request: Request) -> Result<
     let limit = Paging::of(&params)?.limit;
     let view = app.view(&params).await?;
     let agent = resource::named::<Agent>(&view, &name)?;
-    let verdicts = plan::explain(&view.state, agent);
-    let items = verdicts.into_iter().take(limit).map(|(id, verdict)| Explained {
+    Ok(view.json(&List {
+        items: explanation(&view.state, agent, limit),
+        next: None,
+        revision: view.state.revision(),
+    }))
+}
+
+pub(super) fn explanation(state: &state::State, agent: &Agent, limit: usize) -> Vec<Explained> {
+    let verdicts = plan::explain(state, agent).into_iter().take(limit);
+    let explained = verdicts.map(|(id, verdict)| Explained {
         container: id,
-        container_name: view.state.container(id).map(|container| container.name.clone()),
+        container_name: state.container(id).map(|container| container.name.clone()),
         fits: verdict.fits(),
         verdict: verdict.to_string(),
         why: serde_json::json!(verdict),
     });
+    explained.collect()
+}
+
+/// Lists an agent's spec and the ten before it, oldest first.
+#[utoipa::path(get, path = "/api/v1/agents/{name}/history", tag = "agents",
+    operation_id = "agents.history",
+    params(("name" = Name, Path, description = "name or id"), Fresh),
+    responses((status = 200, body = List<GenerationView>), (status = 404, description = "`not_found`: there is no such agent")))]
+pub(super) async fn history(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    let name: Name = call.name_in(Agent::AT)?;
+    let params = call.params(&["consistency", "min_revision"])?;
+    let view = app.view(&params).await?;
+    let agent = resource::named::<Agent>(&view, &name)?;
+    let past = agent
+        .history
+        .iter()
+        .map(|past| (past.generation, Some(past.until), past.spec.clone()));
+    let items =
+        past.chain([(agent.generation, None, agent.spec.clone())])
+            .map(|(generation, until, mut spec)| {
+                if !call.caller.role.allows(Agent::WRITE) {
+                    hide_environment(&mut spec);
+                }
+                let placed = view
+                    .state
+                    .placements_of(agent.id)
+                    .filter(|one| one.generation == generation)
+                    .count();
+                GenerationView {
+                    generation,
+                    until,
+                    placed,
+                    spec,
+                }
+            });
     Ok(view.json(&List {
         items: items.collect(),
         next: None,
@@ -171,66 +192,19 @@ pub(super) async fn explain(State(app): State<App>, request: Request) -> Result<
     }))
 }
 
-/// Starts a stopped or failed agent.
-#[utoipa::path(post, path = "/api/v1/agents/{name}/start", tag = "agents",
-    operation_id = "agents.start",
-    params(
-        ("name" = Name, Path, description = "name or id"),
-        Expecting,
-        Keyed,
-    ),
-    responses(
-        (status = 202, body = Changed, description = "It will be placed and started"),
-        (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: it is still stopping, or being deleted"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
-    ))]
-pub(super) async fn start(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    set_desired(app, request, Desired::Running).await
-}
-
-/// Stops an agent; it stays known.
-#[utoipa::path(post, path = "/api/v1/agents/{name}/stop", tag = "agents",
-    operation_id = "agents.stop",
-    params(
-        ("name" = Name, Path, description = "name or id"),
-        Expecting,
-        Keyed,
-    ),
-    responses(
-        (status = 202, body = Changed, description = "It will be stopped"),
-        (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: it is being deleted"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
-    ))]
-pub(super) async fn stop(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    set_desired(app, request, Desired::Stopped).await
-}
-
-/// Deletes an agent: it is stopped, and forgotten once that is done.
-#[utoipa::path(delete, path = "/api/v1/agents/{name}", tag = "agents",
-    operation_id = "agents.delete",
-    params(
-        ("name" = Name, Path, description = "name or id"),
-        Expecting,
-        Keyed,
-    ),
-    responses(
-        (status = 202, body = Changed, description = "It will be stopped and forgotten"),
-        (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
-    ))]
-pub(super) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    set_desired(app, request, Desired::Removed).await
-}
-
-async fn set_desired(app: App, request: Request, desired: Desired) -> Result<Response, Problem> {
-    resource::change::<Agent>(&app, request, StatusCode::ACCEPTED, |id, condition| {
-        Command::Agent(AgentCommand::SetDesired {
-            id,
-            desired,
-            condition,
-        })
+/// The replica of an agent that the parameter `replica` names.
+///
+/// # Errors
+/// `not_found`, `invalid_parameter`.
+pub(super) fn replica_named(view: &View, name: &Name, params: &Params) -> Result<ReplicaStatus, Problem> {
+    let asked: u64 = params.parse("replica", "a number")?.unwrap_or(1);
+    let agent = resource::named::<Agent>(view, name)?;
+    let id = agent.replica_ids().find(|id| u64::from(id.ordinal) == asked);
+    id.and_then(|id| view.state.replica(id)).ok_or_else(|| {
+        let count = agent.replicas.len();
+        Problem::new(
+            Code::NotFound,
+            format!("agent `{name}` has no replica {asked}: it has 1 to {count}"),
+        )
     })
-    .await
 }

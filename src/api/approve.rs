@@ -23,9 +23,9 @@ use super::{
     App, Routes,
     auth::clock,
     names::fresh_id,
+    new_tokens::{GONE, NewTokens},
     parameters::{Expecting, Keyed},
     resource::{self, Named},
-    secret::{GONE, NewTokens},
     types::{ApproveRequest, Approved},
 };
 use crate::{

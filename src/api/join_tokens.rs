@@ -11,9 +11,9 @@ use axum::{
 use super::{
     App, Routes,
     auth::clock,
+    new_tokens::{end_of, gone, shown_once},
     parameters::{Fresh, Keyed, Paged},
     resource::{self, Resource},
-    secret::{end_of, gone, shown_once},
     types::{Changed, JoinTokenRequest, JoinTokenView, List, NewToken},
 };
 use crate::{

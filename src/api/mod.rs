@@ -13,6 +13,7 @@ macro_rules! routes {
     ($routes:ident: $($handler:ident),+) => { $routes$(.routes(utoipa_axum::routes!($handler)))+ };
 }
 
+mod agent_changes;
 mod agents;
 mod approve;
 mod audit;
@@ -29,15 +30,18 @@ mod echo;
 mod engines;
 mod errors;
 mod events;
+mod exec;
 mod freshness;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod headers;
 mod join_tokens;
 mod liveness;
+mod logs;
 mod metrics;
 mod names;
 mod networks;
+mod new_tokens;
 mod openapi;
 mod ops;
 mod parameters;
@@ -45,7 +49,7 @@ mod peer_queries;
 mod quotas;
 mod refusals;
 mod resource;
-mod secret;
+mod secrets;
 mod serving;
 mod shapes;
 mod stats;
@@ -263,6 +267,10 @@ fn routes() -> Routes {
     let routes = approve::routes(routes);
     let routes = discovery::routes(routes);
     let routes = agents::routes(routes);
+    let routes = agent_changes::routes(routes);
+    let routes = logs::routes(routes);
+    let routes = exec::routes(routes);
+    let routes = secrets::routes(routes);
     let routes = engines::routes(routes);
     let routes = networks::routes(routes);
     let routes = events::routes(routes);

@@ -13,7 +13,7 @@ use utoipa::{
     },
 };
 
-use super::{Routes, refusals};
+use super::{Routes, refusals, types::LogLine};
 
 #[derive(OpenApi)]
 #[openapi(
@@ -25,7 +25,7 @@ use super::{Routes, refusals};
             `Idempotency-Key`; every answer carries `Quorate-Revision`."
     ),
     modifiers(&Bearer),
-    components(schemas(refusals::Problem))
+    components(schemas(refusals::Problem, LogLine))
 )]
 struct Api;
 

@@ -131,7 +131,8 @@ fn every_change_has_a_name_for_the_audit() {
         .filter_map(|(place, operation)| {
             let id = operation["operationId"].as_str().unwrap();
             // It sends bytes to a container and back, and changes nothing.
-            (!place.starts_with("get ") && id != "containers.echo").then_some(id)
+            let changes = !place.starts_with("get ") && id != "containers.echo";
+            (changes || id.ends_with(".exec")).then_some(id)
         });
     let changes: BTreeSet<&str> = changes.collect();
     assert_eq!(

@@ -52,6 +52,12 @@ parameters! {
     LastEvent = [header("Last-Event-ID", "of the last event that a broken stream gave", EventId::schema())];
     /// Of a stream of a config's values.
     LastValue = [header("Last-Event-ID", "of the last event that a broken stream gave", value_told())];
+    /// Of a stream of a replica's log.
+    LastLine = [header("Last-Event-ID", "of the last event that a broken stream gave", text().pattern(Some("^[0-9]{1,19}:[0-9]{1,19}$")).into())];
+    /// Of a change of an agent.
+    Tried = [query("dry_run", "only tell what it would lead to, with 200", bool::schema())];
+    /// Of what is about one replica.
+    OfReplica = [query("replica", "which replica; the first when left out", revision())];
     /// Of a read of one object.
     UnlessKnown = [header("If-None-Match", "304 when the version is among these: `*`, or ETags", tags())];
     /// Of a change of an object that is there.

@@ -34,6 +34,9 @@ const WATCHES: u64 = 1_000;
 /// Streams into containers at a time.
 const STREAMS: u64 = 64;
 
+/// Dry runs. Each may keep a processor busy for a moment.
+const DRY_RUNS: u64 = 8;
+
 /// Bytes of requests' bodies that are held at a time.
 const BODIES: u64 = 64 << 20;
 
@@ -49,6 +52,7 @@ pub(super) struct Quotas {
     pub requests: Arc<Quota>,
     pub watches: Arc<Quota>,
     pub streams: Arc<Quota>,
+    pub dry_runs: Arc<Quota>,
     pub bodies: Arc<Quota>,
     connections: Arc<Quota>,
     strangers: Arc<ConnectionLimits>,
@@ -76,6 +80,7 @@ impl Quotas {
             requests: Quota::new(REQUESTS),
             watches: Quota::new(WATCHES),
             streams: Quota::new(STREAMS),
+            dry_runs: Quota::new(DRY_RUNS),
             bodies: Quota::new(BODIES.max(LARGEST * limits.body as u64)),
             connections: Quota::new(others as u64),
             strangers: ConnectionLimits::new(strangers),

@@ -228,7 +228,8 @@ fn to_change<R: Named>(call: &Call) -> Result<(Name, Condition), Problem> {
     Ok((name, R::condition(call.headers())?))
 }
 
-async fn changed<R: Named>(
+/// Proposes a change of the object with a name, and answers with `status`.
+pub(super) async fn changed<R: Named>(
     app: &App,
     origin: Origin,
     name: &Name,

@@ -36,8 +36,10 @@ impl Shapes for ApiShapes {
     }
 
     fn placement(&self, state: &State, agent: &Agent) -> Option<Vec<u8>> {
-        let first = agent.replica_ids().next()?;
-        let placement = state.active(first)?;
+        let placement = state.placements_of(agent.id).next()?;
+        let all = state
+            .placements_of(agent.id)
+            .map(|one| (one.replica.ordinal, (one.container, one.epoch)));
         let container = placement.container;
         Some(json(&PlacementView {
             agent: agent.id,
@@ -45,6 +47,7 @@ impl Shapes for ApiShapes {
             container,
             container_name: state.container(container).map(|container| container.name.clone()),
             epoch: placement.epoch,
+            replicas: all.collect(),
         }))
     }
 

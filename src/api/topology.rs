@@ -153,6 +153,7 @@ fn container_node(state: &state::State, container: &Container, session: Option<O
         Some(AgentNode {
             id: agent.id,
             name: agent.spec.name.clone(),
+            replica: placement.replica.ordinal,
             state: placement.state,
         })
     });

@@ -16,7 +16,7 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
-use futures::stream;
+use futures::{Stream, StreamExt, stream};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout_at},
@@ -38,7 +38,10 @@ use crate::{
 
 /// A comment is sent after so long a silence, so that both ends notice a dead connection. The token is
 /// looked at again at least as often.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
+pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(15);
+
+/// That comment.
+pub(super) const STILL_HERE: Bytes = Bytes::from_static(b": still here\n\n");
 
 /// The least time between two looks at the state: many watchers must not make each applied batch dear.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -53,7 +56,7 @@ pub(super) trait Source: Send + 'static {
 
     /// What is sent when there has been nothing to tell for a while.
     fn silence(&self) -> Bytes {
-        Bytes::from_static(b": still here\n\n")
+        STILL_HERE
     }
 }
 
@@ -109,20 +112,26 @@ impl Watch {
         let watcher = Watcher { watch: self, source };
         let events = stream::unfold(watcher, |mut watcher| async move {
             let event = watcher.next().await?;
-            Some((Ok::<_, std::convert::Infallible>(event), watcher))
+            Some((event, watcher))
         });
-        let mut response = Response::new(Body::from_stream(events));
-        let headers = response.headers_mut();
-        headers.insert(
-            header::CONTENT_TYPE,
-            HeaderValue::from_static("text/event-stream"),
-        );
-        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        headers.insert(QUORATE_REVISION, view.state.revision().into());
-        view.stamp(&mut response);
-        response.extensions_mut().insert(Lasting);
-        response
+        event_stream(view, events)
     }
+}
+
+/// An answer of server-sent events that begins at what `view` shows.
+pub(super) fn event_stream(view: &View, events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    let events = events.map(Ok::<_, std::convert::Infallible>);
+    let mut response = Response::new(Body::from_stream(events));
+    let headers = response.headers_mut();
+    headers.insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static("text/event-stream"),
+    );
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(QUORATE_REVISION, view.state.revision().into());
+    view.stamp(&mut response);
+    response.extensions_mut().insert(Lasting);
+    response
 }
 
 struct Watcher<S> {

@@ -182,12 +182,9 @@ impl Walk {
     }
 }
 
-/// Whether an agent has a placement to be shown: that of its first replica.
+/// Whether an agent has a placement to be shown.
 fn is_placed(state: &State, agent: &Agent) -> bool {
-    agent
-        .replica_ids()
-        .next()
-        .is_some_and(|first| state.active(first).is_some())
+    state.placements_of(agent.id).next().is_some()
 }
 
 /// Whether a key below the prefix is that of an object of the state; where it is not, what takes it away.

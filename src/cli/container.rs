@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     client::{
-        Condition, Page,
+        Condition, ExecTarget, Page,
         types::{ApproveRequest, ContainerRequest, ContainerView, CordonRequest, LabelRequest},
     },
     model::{HealthStatus, Labels, Name, Resources, Revision},
@@ -43,6 +43,8 @@ pub enum Verb {
         #[arg(long, value_name = "TIME", default_value = "10m", value_parser = lifetime)]
         last: u64,
     },
+    /// Runs a command in a container, as the user of its runner; for admins
+    Exec(super::exec::ExecArgs),
     /// Measures the way to a container: bytes go there and come back
     Echo {
         /// Its name or id
@@ -335,6 +337,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             let stats = client.container_stats(&name, since).await?;
             stats::tell(output, &stats)
         }
+        Verb::Exec(exec) => exec.run(client, ExecTarget::Container(&exec.name)).await,
         Verb::Echo { name, bytes } => {
             let view = client.echo_container(&name, bytes).await?;
             output.said(&echoed(&view), &view)
@@ -379,6 +382,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             let most = Resources {
                 cpu_millis: cpu,
                 memory_bytes: memory,
+                gpus: 0,
             };
             let changed = client.limit_container(&name, most, condition(if_version)).await?;
             output.changed(

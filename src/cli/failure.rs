@@ -42,6 +42,17 @@ impl Failure {
         }
     }
 
+    /// Ends as a command did that ran elsewhere. It has said for itself what there is to say.
+    pub fn exit(code: u8) -> Result<(), Self> {
+        let silent = Self {
+            what: String::new(),
+            next: None,
+            cluster: None,
+            code,
+        };
+        (code == 0).then_some(()).ok_or(silent)
+    }
+
     /// Says which cluster was asked, where nobody named one: it may not be the one that was meant.
     pub fn of_cluster(self, found: Option<String>) -> Self {
         Self {
@@ -57,6 +68,9 @@ impl Failure {
 
     /// Says it on standard error.
     pub fn print(&self) {
+        if self.what.is_empty() {
+            return;
+        }
         eprintln!("error: {}", escaped_lines(&self.what));
         if let Some(next) = &self.next {
             eprintln!("  next: {next}");

@@ -105,6 +105,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 capacity: Resources {
                     cpu_millis: cpu,
                     memory_bytes: memory,
+                    gpus: 0,
                 },
             };
             output.new_token(&client.create_join_token(&asked).await?)

@@ -17,6 +17,7 @@ mod discovery;
 mod echo;
 mod engine;
 mod events;
+mod exec;
 mod failure;
 mod input;
 mod join_token;
@@ -24,6 +25,7 @@ mod liveness;
 mod login;
 mod network;
 mod output;
+mod secret;
 mod stats;
 mod token;
 mod topology;
@@ -47,7 +49,8 @@ Exit codes:
   4  conflict: the object exists already, is busy, or is not at the expected version
   5  no manager answers, or there is no quorum; nothing was changed
   6  the outcome is unknown: look before you try again
-  7  the token is missing, not valid, or does not allow this";
+  7  the token is missing, not valid, or does not allow this
+`agent run`, `agent exec` and `container exec` end with the exit code of their command.";
 
 /// Options of every noun.
 #[derive(Debug, Clone, Args)]
@@ -82,9 +85,14 @@ pub enum Noun {
     /// Containers that are not known yet: scans of networks, candidates
     #[command(subcommand)]
     Discovery(discovery::Verb),
-    /// Agents: deploy, look at, start, stop
+    /// Agents: deploy, run, update, scale, read their output
     #[command(subcommand, visible_alias = "agents")]
     Agent(agent::Verb),
+    /// Secrets: values that only the agents get that name them
+    #[command(subcommand, visible_alias = "secrets")]
+    Secret(secret::Verb),
+    /// Prints how an agent calls its local API
+    AgentApi,
     /// Docker Engines whose containers are watched
     #[command(subcommand, visible_alias = "engines")]
     Engine(engine::Verb),
@@ -129,6 +137,7 @@ async fn dispatch(global: Global, noun: Noun, command: &mut clap::Command) -> Re
     let noun = match noun {
         Noun::Completion { shell } => return output::completion(shell, command),
         Noun::Cluster(cluster::Verb::Init(asked)) => return cluster::init(&asked, &output),
+        Noun::AgentApi => return output::print(include_bytes!("../../docs/local-api.md")),
         Noun::Login(asked) => return login::login(&global.connect, asked, &output).await,
         Noun::Context(verb) => return login::run(verb, &output),
         noun => noun,
@@ -150,11 +159,12 @@ async fn ask(context: &Context, noun: Noun) -> Result<(), Failure> {
         Noun::Container(verb) => container::run(context, verb).await,
         Noun::Discovery(verb) => discovery::run(context, verb).await,
         Noun::Agent(verb) => agent::run(context, verb).await,
+        Noun::Secret(verb) => secret::run(context, verb).await,
         Noun::Engine(verb) => engine::run(context, verb).await,
         Noun::Events(asked) => events::run(context, asked).await,
         Noun::Token(verb) => token::run(context, verb).await,
         // They ask nobody.
-        Noun::Login(_) | Noun::Context(_) | Noun::Completion { .. } => Ok(()),
+        Noun::AgentApi | Noun::Login(_) | Noun::Context(_) | Noun::Completion { .. } => Ok(()),
     }
 }
 

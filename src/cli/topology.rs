@@ -167,6 +167,7 @@ mod tests {
         let mut inside = container(1, "inside", Some(5), Some(1));
         inside.agents.push(AgentNode {
             id: AgentId(7),
+            replica: 1,
             name: "web".parse().unwrap(),
             state: AgentState::Running,
         });

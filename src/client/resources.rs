@@ -11,12 +11,12 @@ use super::{
     Answer, AuditFilter, Client, ClientError, Condition, EventFilter, Page,
     send::Outgoing,
     types::{
-        AgentView, AuditView, BreakerView, CaCertificate, Changed, ClusterStatus, ConfigPut, ConfigView,
-        Created, EngineRequest, EngineView, EventView, Explained, Finalized, Health, JoinTokenRequest,
-        JoinTokenView, List, ManagerView, NewToken, TokenRequest, TokenView, Topology, TransferRequest,
+        AuditView, BreakerView, CaCertificate, Changed, ClusterStatus, ConfigPut, ConfigView, Created,
+        EngineRequest, EngineView, EventView, Finalized, Health, JoinTokenRequest, JoinTokenView, List,
+        ManagerView, NewToken, TokenRequest, TokenView, Topology, TransferRequest,
     },
 };
-use crate::model::{AgentSpec, ManagerId, Revision};
+use crate::model::{ManagerId, Revision};
 
 /// A config as it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -296,67 +296,6 @@ impl Client {
     /// [`ClientError`].
     pub async fn delete_config(&self, name: &str, condition: Condition) -> Result<Changed, ClientError> {
         let request = Outgoing::write(Method::DELETE, at("configs", name));
-        self.json(condition.on(request)).await
-    }
-
-    /// The agents by name.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn agents(&self, page: &Page) -> Result<List<AgentView>, ClientError> {
-        self.page("agents", page).await
-    }
-
-    /// An agent by name or id.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn agent(&self, name: &str) -> Result<AgentView, ClientError> {
-        self.json(Outgoing::read(at("agents", name))).await
-    }
-
-    /// Why each container would or would not get an agent now.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn explain_agent(&self, name: &str, page: &Page) -> Result<List<Explained>, ClientError> {
-        let request = Outgoing::read(format!("{}/explain", at("agents", name)));
-        self.json(page.on(request)).await
-    }
-
-    /// Deploys an agent.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn deploy_agent(&self, spec: &AgentSpec) -> Result<Created, ClientError> {
-        self.json(Outgoing::write(Method::POST, "/api/v1/agents").json(spec)?)
-            .await
-    }
-
-    /// Starts a stopped or failed agent.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn start_agent(&self, name: &str, condition: Condition) -> Result<Changed, ClientError> {
-        let request = Outgoing::write(Method::POST, format!("{}/start", at("agents", name)));
-        self.json(condition.on(request)).await
-    }
-
-    /// Stops an agent; it stays known.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn stop_agent(&self, name: &str, condition: Condition) -> Result<Changed, ClientError> {
-        let request = Outgoing::write(Method::POST, format!("{}/stop", at("agents", name)));
-        self.json(condition.on(request)).await
-    }
-
-    /// Deletes an agent.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn delete_agent(&self, name: &str, condition: Condition) -> Result<Changed, ClientError> {
-        let request = Outgoing::write(Method::DELETE, at("agents", name));
         self.json(condition.on(request)).await
     }
 

@@ -14,8 +14,9 @@ use super::{
     Client, ClientError,
     request_options::EventFilter,
     send::{Outgoing, refused},
-    types::{ConfigValue, EventView},
+    types::{ConfigValue, EventView, LogLine},
 };
+use crate::model::{Millis, OutputSource};
 
 /// A manager sends something at least every 15 s; after this silence the connection is given up.
 const SILENCE: Duration = Duration::from_secs(40);
@@ -43,7 +44,74 @@ pub struct ConfigWatch(Feed);
 #[derive(Debug)]
 pub struct EventWatch(Feed);
 
+/// Which of a replica's output is wanted.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LogFilter {
+    /// Which replica; the first without one.
+    pub replica: Option<u32>,
+    /// Go on over restarts and moves, until the replica has ended.
+    pub follow: bool,
+    /// The log of the last placement that has ended.
+    pub previous: bool,
+    /// Only from this time on.
+    pub since: Option<Millis>,
+    /// Only so many of the lines that are there already.
+    pub tail: Option<u64>,
+}
+
+/// A replica's log, each line once. Streams that break are taken up again where they ended, with a note.
+#[derive(Debug)]
+pub struct Logs {
+    feed: Feed,
+    /// What follows that note.
+    held: Option<LogLine>,
+}
+
+impl Logs {
+    /// The next line, or `None` at the end. Waits for managers to come back as long as it takes.
+    ///
+    /// # Errors
+    /// As [`ConfigWatch::next`].
+    pub async fn next(&mut self) -> Result<Option<LogLine>, ClientError> {
+        if self.held.is_some() {
+            return Ok(self.held.take());
+        }
+        let message = self.feed.next().await?;
+        if message.event.as_deref() == Some("end") {
+            return Ok(None);
+        }
+        let line: LogLine = message.read()?;
+        if !std::mem::take(&mut self.feed.broke) {
+            return Ok(Some(line));
+        }
+        let note = b"the connection to a manager broke, and the log goes on where it was";
+        Ok(Some(LogLine::new(
+            self.held.insert(line).at,
+            OutputSource::Note,
+            false,
+            note,
+        )))
+    }
+}
+
 impl Client {
+    /// Reads what a replica has printed. Fails only when the first request does.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn agent_logs(&self, name: &str, filter: LogFilter) -> Result<Logs, ClientError> {
+        let request = Outgoing::read(format!("{}/logs", super::resources::at("agents", name)))
+            .query("replica", filter.replica)
+            .query("follow", Some(filter.follow))
+            .query("previous", Some(filter.previous))
+            .query("since", filter.since.map(|since| since.0))
+            .query("tail", filter.tail);
+        Ok(Logs {
+            feed: Feed::open(self, request).await?,
+            held: None,
+        })
+    }
+
     /// Follows a config: its latest value, now and whenever there is a later one, in order and none twice. Of changes that
     /// follow each other closely only the last is told. Fails only when the first request does.
     ///
@@ -51,7 +119,9 @@ impl Client {
     /// [`ClientError`].
     pub async fn watch_config(&self, name: &str) -> Result<ConfigWatch, ClientError> {
         let request = Outgoing::read(super::resources::at("configs", name));
-        Ok(ConfigWatch(Feed::open(self, request).await?))
+        Ok(ConfigWatch(
+            Feed::open(self, request.query("watch", Some(true))).await?,
+        ))
     }
 
     /// Follows events: those after `filter.after`, or from now on. Fails only when the first request does.
@@ -60,7 +130,9 @@ impl Client {
     /// [`ClientError`]; `events_gone` when what follows `after` is not kept any more.
     pub async fn watch_events(&self, filter: &EventFilter) -> Result<EventWatch, ClientError> {
         let request = filter.on(Outgoing::read("/api/v1/events"));
-        Ok(EventWatch(Feed::open(self, request).await?))
+        Ok(EventWatch(
+            Feed::open(self, request.query("watch", Some(true))).await?,
+        ))
     }
 }
 
@@ -120,16 +192,19 @@ struct Feed {
     last: Option<HeaderValue>,
     stream: Option<Response>,
     read: Vec<u8>,
+    /// Whether a stream has broken since this was last looked at.
+    broke: bool,
 }
 
 impl Feed {
     async fn open(client: &Client, request: Outgoing) -> Result<Self, ClientError> {
         let mut feed = Self {
             client: client.clone(),
-            request: request.query("watch", Some(true)),
+            request,
             last: None,
             stream: None,
             read: Vec::new(),
+            broke: false,
         };
         feed.dial().await?;
         Ok(feed)
@@ -171,7 +246,7 @@ impl Feed {
     }
 
     async fn redial(&mut self) -> Result<(), ClientError> {
-        self.stream = None;
+        (self.stream, self.broke) = (None, true);
         sleep(PAUSE).await;
         match self.dial().await {
             Err(ClientError::Unavailable(_)) => Ok(()),

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Condition;
 use crate::model::{
-    AgentId, AgentSpec, ContainerId, Desired, Generation, ReplicaId, Revision, session::PlacementReport,
+    AgentId, AgentSpec, ContainerId, Desired, Generation, PlacementId, ReplicaId, Revision,
+    session::PlacementReport,
 };
 
 /// A change of an agent.
@@ -23,7 +24,7 @@ pub enum AgentCommand {
     SetDesired {
         /// Which agent.
         id: AgentId,
-        /// Running, stopped or removed.
+        /// What is wanted.
         desired: Desired,
         /// What must hold before.
         condition: Condition,
@@ -39,6 +40,51 @@ pub enum AgentCommand {
         /// What.
         reports: Vec<PlacementReport>,
     },
+    /// Changes what an agent runs, or how.
+    Change {
+        /// Which agent.
+        id: AgentId,
+        /// How.
+        change: AgentEdit,
+        /// What must hold before.
+        condition: Condition,
+    },
+    /// Takes the steps that are due for these agents: of their roll-outs, and moves of replicas that crash.
+    Advance(Vec<AgentId>),
+    /// Places a replica in the room of less important ones. All of it happens, or nothing.
+    Preempt(Preemption),
+    /// Notes why replicas that have waited for long fit nowhere.
+    Unschedulable {
+        /// Which replicas.
+        replicas: Vec<ReplicaId>,
+        /// What the filters said.
+        reason: String,
+    },
+}
+
+/// What an operator changes of an agent.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum AgentEdit {
+    /// It gets another spec.
+    Update(Arc<AgentSpec>),
+    /// It gets another number of replicas.
+    Scale(u32),
+    /// It gets the spec of an earlier generation, and keeps its number of replicas. Without one it is the last
+    /// generation that ran something else.
+    Rollback(Option<Generation>),
+    /// Its replicas are replaced.
+    Restart,
+    /// It goes on after it was paused, and so does its roll-out.
+    Resume,
+}
+
+/// A decision of a plan that displaces others.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Preemption {
+    /// Who gets which container.
+    pub binding: Binding,
+    /// Who has to leave it.
+    pub victims: Vec<PlacementId>,
 }
 
 /// One decision of a plan: which container a replica gets.

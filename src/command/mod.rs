@@ -14,6 +14,7 @@ mod discovery;
 mod engine;
 mod operation;
 mod principal;
+mod secret;
 
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,7 @@ pub use discovery::*;
 pub use engine::*;
 pub use operation::Operation;
 pub use principal::*;
+pub use secret::*;
 
 pub use crate::model::Condition;
 use crate::model::{
@@ -85,6 +87,8 @@ pub enum Command {
     Engine(EngineCommand),
     /// Network scans.
     Discovery(DiscoveryCommand),
+    /// Secrets.
+    Secret(SecretCommand),
 }
 
 impl Command {
@@ -97,6 +101,7 @@ impl Command {
             Self::Agent(_) => ObjectKind::Agent,
             Self::Engine(_) => ObjectKind::Engine,
             Self::Discovery(_) => ObjectKind::Scan,
+            Self::Secret(_) => ObjectKind::Secret,
         }
     }
 
@@ -111,7 +116,14 @@ impl Command {
         matches!(
             self,
             Self::Config(ConfigCommand::Put { .. })
-                | Self::Agent(AgentCommand::Deploy { .. })
+                | Self::Secret(SecretCommand::Put { .. })
+                | Self::Agent(
+                    AgentCommand::Deploy { .. }
+                        | AgentCommand::Change {
+                            change: AgentEdit::Update(_),
+                            ..
+                        }
+                )
                 | Self::Engine(EngineCommand::Add { .. } | EngineCommand::AddSocket { .. })
                 | Self::Container(ContainerCommand::Register { .. } | ContainerCommand::Label { .. })
         )
@@ -121,7 +133,13 @@ impl Command {
     /// at that: an older manager could not read it, or would lose a part of it.
     pub fn since(&self) -> u16 {
         match self {
-            Self::Agent(AgentCommand::Deploy { spec, .. }) => spec.since(),
+            Self::Agent(
+                AgentCommand::Deploy { spec, .. }
+                | AgentCommand::Change {
+                    change: AgentEdit::Update(spec),
+                    ..
+                },
+            ) => spec.since(),
             #[cfg(feature = "planted")]
             Self::Cluster(ClusterCommand::Newer(_)) => crate::model::next::SINCE,
             _ => 1,

@@ -3,7 +3,8 @@
 use std::fmt::Display;
 
 use super::{
-    AgentCommand, ClusterCommand, Command, ConfigCommand, ContainerCommand, DiscoveryCommand, EngineCommand,
+    AgentCommand, AgentEdit, ClusterCommand, Command, ConfigCommand, ContainerCommand, DiscoveryCommand,
+    EngineCommand, SecretCommand,
 };
 use crate::model::{Desired, Name};
 
@@ -39,18 +40,10 @@ impl Command {
             Self::Config(ConfigCommand::Put { name, .. }) => Some(whole("configs.put", Some(name))),
             Self::Config(ConfigCommand::Delete { name, .. }) => Some(whole("configs.delete", Some(name))),
             Self::Container(of) => of.operation(),
-            Self::Agent(AgentCommand::Deploy { id, spec }) => {
-                Some(about("agents.deploy", id, Some(&spec.name)))
-            }
-            Self::Agent(AgentCommand::SetDesired { id, desired, .. }) => {
-                let operation = match desired {
-                    Desired::Running => "agents.start",
-                    Desired::Stopped => "agents.stop",
-                    Desired::Removed => "agents.delete",
-                };
-                Some(about(operation, id, None))
-            }
-            Self::Agent(AgentCommand::Place(_) | AgentCommand::Report { .. }) => None,
+            Self::Agent(of) => of.operation(),
+            Self::Secret(SecretCommand::Put { name, .. }) => Some(whole("secrets.put", Some(name))),
+            Self::Secret(SecretCommand::Delete { name, .. }) => Some(whole("secrets.delete", Some(name))),
+            Self::Secret(SecretCommand::Reseal { .. }) => None,
             Self::Engine(EngineCommand::Add { id, name, .. } | EngineCommand::AddSocket { id, name, .. }) => {
                 Some(about("engines.add", id, Some(name)))
             }
@@ -93,6 +86,34 @@ impl ContainerCommand {
             Self::Label { id, .. } => about("containers.label", id, None),
             Self::Limit { id, .. } => about("containers.limit", id, None),
             Self::Approve { id, .. } => about("containers.approve", id, None),
+            _ => return None,
+        })
+    }
+}
+
+impl AgentCommand {
+    fn operation(&self) -> Option<Operation<'_>> {
+        Some(match self {
+            Self::Deploy { id, spec } => about("agents.deploy", id, Some(&spec.name)),
+            Self::SetDesired { id, desired, .. } => {
+                let operation = match desired {
+                    Desired::Running => "agents.start",
+                    Desired::Paused => "agents.pause",
+                    Desired::Stopped => "agents.stop",
+                    Desired::Removed => "agents.delete",
+                };
+                about(operation, id, None)
+            }
+            Self::Change { id, change, .. } => {
+                let operation = match change {
+                    AgentEdit::Update(_) => "agents.update",
+                    AgentEdit::Scale(_) => "agents.scale",
+                    AgentEdit::Rollback(_) => "agents.rollback",
+                    AgentEdit::Restart => "agents.restart",
+                    AgentEdit::Resume => "agents.resume",
+                };
+                about(operation, id, None)
+            }
             _ => return None,
         })
     }

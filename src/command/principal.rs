@@ -64,6 +64,8 @@ pub enum Loop {
     Forget,
     /// Replaces the cluster's CA.
     Authority,
+    /// Replaces replicas that are outdated or crash.
+    Rollout,
 }
 
 impl fmt::Display for Principal {
@@ -92,6 +94,7 @@ impl fmt::Display for Loop {
             Self::Scan => "scan",
             Self::Forget => "forget",
             Self::Authority => "authority",
+            Self::Rollout => "rollout",
         })
     }
 }

@@ -56,6 +56,7 @@ pub struct CapacityConfig {
     /// Thousandths of a processor.
     pub cpu_millis: Option<u64>,
     pub memory: Option<Size>,
+    pub gpus: Option<u64>,
 }
 
 /// `[agents]`: how far agents are kept apart from the runner and from each other.
@@ -64,6 +65,8 @@ pub struct AgentsConfig {
     pub separation: SeparationLevel,
     /// Agents' own users have ids from this one on.
     pub first_user_id: u32,
+    /// A control group in which the runner may make one for each agent.
+    pub cgroup: Option<PathBuf>,
 }
 
 /// How far agents are kept apart, where the runner may do it.
@@ -84,6 +87,7 @@ impl Default for AgentsConfig {
             separation: SeparationLevel::Users,
             // Above what people have, and within what most user name spaces have.
             first_user_id: 40_000,
+            cgroup: None,
         }
     }
 }
@@ -160,6 +164,11 @@ impl Layered for RunnerConfig {
             capacity: CapacityConfig {
                 cpu_millis: Some(4000),
                 memory: Some(Size(8 << 30)),
+                gpus: Some(2),
+            },
+            agents: AgentsConfig {
+                cgroup: Some("/sys/fs/cgroup/agents".into()),
+                ..AgentsConfig::default()
             },
             probe: ProbeConfig {
                 listen: Some(Address::new("0.0.0.0", PROBE_PORT)),

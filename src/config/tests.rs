@@ -222,7 +222,8 @@ fn texts_become_every_kind_of_value() {
         config.capacity,
         CapacityConfig {
             cpu_millis: Some(500),
-            memory: Some(Size(4096))
+            memory: Some(Size(4096)),
+            gpus: None
         }
     );
 

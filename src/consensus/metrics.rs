@@ -9,8 +9,8 @@ use crate::{
     model::{AgentState, ContainerState, ObjectKind, Tables},
     state::State,
     telemetry::{
-        AGENTS, APPLIED_REVISION, BREAKER_OPEN, CONTAINERS, IS_LEADER, PROPOSAL_SECONDS, PROPOSALS,
-        READ_ROUND_SECONDS, TERM,
+        AGENT_RESTARTS, AGENTS, APPLIED_REVISION, BREAKER_OPEN, CONTAINERS, IS_LEADER, PROPOSAL_SECONDS,
+        PROPOSALS, READ_ROUND_SECONDS, TERM,
     },
 };
 
@@ -66,7 +66,7 @@ const CONTAINER_STATES: [(ContainerState, &str); 6] = [
     (ContainerState::Stopped, "stopped"),
 ];
 
-const AGENT_STATES: [(AgentState, &str); 7] = [
+const AGENT_STATES: [(AgentState, &str); 10] = [
     (AgentState::Pending, "pending"),
     (AgentState::Assigned, "assigned"),
     (AgentState::Starting, "starting"),
@@ -74,6 +74,9 @@ const AGENT_STATES: [(AgentState, &str); 7] = [
     (AgentState::Stopping, "stopping"),
     (AgentState::Stopped, "stopped"),
     (AgentState::Failed, "failed"),
+    (AgentState::Paused, "paused"),
+    (AgentState::CrashLoop, "crash_loop"),
+    (AgentState::Unschedulable, "unschedulable"),
 ];
 
 /// What the figures of objects depend on.
@@ -103,6 +106,7 @@ fn show(state: &State) {
     for (which, name) in CONTAINER_STATES {
         gauge!(CONTAINERS, "state" => name).set(by_state.containers(which) as f64);
     }
+    gauge!(AGENT_RESTARTS).set(state.restarts() as f64);
     for (which, name) in AGENT_STATES {
         gauge!(AGENTS, "state" => name).set(by_state.replicas(which) as f64);
     }

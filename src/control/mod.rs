@@ -1,4 +1,4 @@
-//! What only the leader does: place agents, judge containers and forget those that were stopped, watch engines, adopt
+//! What only the leader does: place and replace agents, judge containers and forget those that were stopped, watch engines, adopt
 //! what they find, scan networks.
 //!
 //! Each loop starts with leadership and ends with it. A loop has no input: it looks at the state,
@@ -17,6 +17,7 @@ mod engine_trips;
 mod forget;
 pub mod liveness;
 mod replica;
+mod rollout;
 mod scan;
 mod scan_pace;
 mod schedule;
@@ -90,6 +91,7 @@ async fn follow<R: Replica>(replica: R, deps: Deps) {
             // Whoever led before may have acknowledged heartbeats until a moment ago.
             deps.table.grant(Instant::now());
             loops.spawn(schedule::run(replica.clone()));
+            loops.spawn(rollout::run(replica.clone()));
             loops.spawn(liveness::run(replica.clone(), deps.table.clone(), term));
             loops.spawn(forget::run(replica.clone(), deps.forget_stopped));
             let sightings = Arc::<Sightings>::default();

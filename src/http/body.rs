@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::{Code, Problem, quota::Share};
-use crate::model::unknown_field;
+use crate::model::{unknown_field, unknown_variant};
 
 fn too_large(limit: usize) -> Problem {
     Problem::new(
@@ -112,7 +112,10 @@ pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, Problem> {
                 (Code::UnknownField, format!("{message}; did you mean `{near}`?"))
             }
             (serde_json::error::Category::Data, Some((_, None))) => (Code::UnknownField, message),
-            (serde_json::error::Category::Data, None) => (Code::InvalidField, message),
+            (serde_json::error::Category::Data, None) => match unknown_variant(&message) {
+                Some((_, Some(near))) => (Code::InvalidField, format!("{message}; did you mean `{near}`?")),
+                _ => (Code::InvalidField, message),
+            },
             _ => (Code::MalformedJson, message),
         };
         Problem::new(code, detail)

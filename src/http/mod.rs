@@ -20,6 +20,14 @@ pub mod quota;
 pub mod rate;
 mod server;
 mod unread;
+pub mod websocket;
+
+pub use axum::{
+    Json,
+    extract::Request,
+    http::{StatusCode, header},
+    response::{IntoResponse, Response},
+};
 
 pub use self::{
     hosts::Hosts,

@@ -97,6 +97,8 @@ codes! {
     IdempotencyKeyReused = UNPROCESSABLE_ENTITY, "idempotency_key_reused", "The idempotency key was used for another request";
     /// The request names a host that this manager is not.
     Misdirected = MISDIRECTED_REQUEST, "misdirected", "The request is for another host";
+    /// The call is a WebSocket, and the request does not ask for one.
+    UpgradeRequired = UPGRADE_REQUIRED, "upgrade_required", "The call needs a WebSocket";
     /// As many requests wait as this manager holds.
     Overloaded = TOO_MANY_REQUESTS, "overloaded", "The manager is overloaded";
     /// The token makes more requests than one may.

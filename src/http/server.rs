@@ -5,6 +5,7 @@ use std::{
     future::poll_fn,
     io,
     net::IpAddr,
+    pin::{Pin, pin},
     sync::Arc,
     task::Poll,
     time::{Duration, Instant},
@@ -18,11 +19,12 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::StreamExt;
-use hyper::{body::Incoming, service::service_fn};
-use hyper_util::{
-    rt::{TokioExecutor, TokioIo, TokioTimer},
-    server::conn::auto,
+use hyper::{
+    body::Incoming,
+    server::conn::{http1, http2},
+    service::service_fn,
 };
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
@@ -317,52 +319,69 @@ where
                 request.extensions_mut().insert(PeerAddress(from));
             }
             let (front, activity) = (Arc::clone(&front), Arc::clone(&activity));
-            async move { Ok::<_, Infallible>(answer(&front, &activity, request).await) }
+            // It takes kilobytes, and HTTP/2 moves it several times on its way into a task.
+            Box::pin(async move { Ok::<_, Infallible>(answer(&front, &activity, request).await) })
         })
     };
-    let builder = protocol(http2, &front.limits, &activity);
     let noted = Noted {
         stream: TokioIo::new(stream),
         activity: Arc::clone(&activity),
     };
-    let connection = builder.serve_connection(noted, service);
-    tokio::pin!(connection);
     let signal = Arc::new(CloseSignal::default());
     let watch = Watch {
         http2,
         limits: front.limits,
         places: Arc::clone(&front.places),
-        activity,
+        activity: Arc::clone(&activity),
         signal: Arc::clone(&signal),
     };
     let watched = watch.run(front.cut.clone(), front.shutdown.clone());
     let _watcher = AbortOnDropHandle::new(tokio::spawn(watched));
-    let mut receiver = Receiver::default();
-    // This is polled with every step of every request, so it looks at one word and the connection.
-    let ended = poll_fn(|context| {
-        match receiver.receive(&signal, context) {
-            Some(CloseMode::Cut) => return Poll::Ready(Ok(())),
-            Some(CloseMode::Finish) => connection.as_mut().graceful_shutdown(),
-            None => {}
-        }
-        connection.as_mut().poll(context)
-    });
-    if let Err(error) = ended.await {
+    // One protocol for a connection, known before its first byte: a client that sends nothing must not hold it open, as
+    // it could while the protocol is guessed.
+    let ended = if http2 {
+        let connection = http2_builder().serve_connection(noted, service);
+        until_closed(connection, &signal, http2::Connection::graceful_shutdown).await
+    } else {
+        let connection = http1::Builder::new()
+            .timer(HeadTimer(activity))
+            .header_read_timeout(front.limits.head)
+            .max_buf_size(64 * 1024)
+            .serve_connection(noted, service)
+            .with_upgrades();
+        until_closed(
+            connection,
+            &signal,
+            http1::UpgradeableConnection::graceful_shutdown,
+        )
+        .await
+    };
+    if let Err(error) = ended {
         tracing::debug!(?from, %error, "an HTTP connection broke");
     }
 }
 
-/// One protocol for a connection, known before its first byte: a client that sends nothing must not
-/// hold it open, as it could while the protocol is guessed.
-fn protocol(http2: bool, limits: &Limits, activity: &Arc<Activity>) -> auto::Builder<TokioExecutor> {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+/// Serves a connection until it ends or is cut off; `finish` lets it end after the requests under way.
+async fn until_closed<C>(connection: C, signal: &CloseSignal, finish: fn(Pin<&mut C>)) -> hyper::Result<()>
+where
+    C: Future<Output = hyper::Result<()>>,
+{
+    let (mut connection, mut receiver) = (pin!(connection), Receiver::default());
+    // This is polled with every step of every request, so it looks at one word and the connection.
+    let ended = poll_fn(|context| {
+        match receiver.receive(signal, context) {
+            Some(CloseMode::Cut) => return Poll::Ready(Ok(())),
+            Some(CloseMode::Finish) => finish(connection.as_mut()),
+            None => {}
+        }
+        connection.as_mut().poll(context)
+    });
+    ended.await
+}
+
+fn http2_builder() -> http2::Builder<TokioExecutor> {
+    let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
-        .http1()
-        .timer(HeadTimer(Arc::clone(activity)))
-        .header_read_timeout(limits.head)
-        .max_buf_size(64 * 1024);
-    builder
-        .http2()
         .timer(TokioTimer::new())
         .keep_alive_interval(Duration::from_secs(20))
         .keep_alive_timeout(Duration::from_secs(10))
@@ -370,11 +389,7 @@ fn protocol(http2: bool, limits: &Limits, activity: &Arc<Activity>) -> auto::Bui
         .initial_stream_window_size(UNREAD)
         .initial_connection_window_size(UNREAD)
         .max_header_list_size(32 * 1024);
-    if http2 {
-        builder.http2_only()
-    } else {
-        builder.http1_only()
-    }
+    builder
 }
 
 async fn answer<S: Serve>(
@@ -394,7 +409,7 @@ async fn answer<S: Serve>(
     };
     let took = started.elapsed();
     rest.throw_away().await;
-    if activity.is_closing() {
+    if activity.is_closing() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(header::CONNECTION, close);
     }

@@ -175,6 +175,7 @@ impl Resources {
         Self {
             cpu_millis: self.cpu_millis.min(u64::from(MAX_CPUS) * 1000),
             memory_bytes: self.memory_bytes.min(MAX_MEMORY),
+            gpus: self.gpus.min(MAX_GPUS as u64),
         }
     }
 }

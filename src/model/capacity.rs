@@ -38,6 +38,7 @@ impl Resources {
         Self {
             cpu_millis: least(self.cpu_millis, bound.cpu_millis),
             memory_bytes: least(self.memory_bytes, bound.memory_bytes),
+            gpus: least(self.gpus, bound.gpus),
         }
     }
 }
@@ -59,6 +60,7 @@ mod tests {
         let of = |cpu_millis, memory_bytes| Resources {
             cpu_millis,
             memory_bytes,
+            gpus: 0,
         };
         for (bound, left) in [
             (of(0, 0), of(4_000, 100)),

@@ -30,7 +30,7 @@ impl Constraints {
     }
 
     /// Whether every term holds of what `value` gives for a key.
-    pub fn holds<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> bool {
+    pub fn holds<T: AsRef<str>>(&self, value: impl Fn(&str) -> Option<T>) -> bool {
         self.0.as_ref().is_none_or(|selector| selector.holds(value))
     }
 }
@@ -66,7 +66,7 @@ impl<'de> Deserialize<'de> for Constraints {
 
 text_schema!(
     Constraints,
-    "A label selector, such as `zone=a,!spot`: `key=value`, `key!=value`, `key` or `!key`, joined by commas.",
+    "A label selector, such as `zone=a,!spot`: `key=value`, `key!=value`, `key`, `!key`, `key in (a,b)`, `key notin (a,b)` or `key>=1`, joined by commas.",
     "",
     MAX_BYTES
 );

@@ -1,6 +1,6 @@
 //! Containers: remote instances that can host agents.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{borrow::Cow, fmt, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -47,7 +47,7 @@ impl ContainerState {
     ];
 }
 
-/// CPU and memory: what a container can host in all, or what an agent needs. The order is that of keys;
+/// CPU, memory and GPUs: what a container can host in all, or what an agent needs. The order is that of keys;
 /// [`Resources::fits`] says what is enough.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
@@ -58,9 +58,12 @@ pub struct Resources {
     /// Bytes of memory.
     #[serde(default)]
     pub memory_bytes: u64,
+    /// Whole GPUs. No two agents are given the same one.
+    #[serde(default)]
+    pub gpus: u64,
 }
 
-named!(Resources, omit & ["cpu_millis", "memory_bytes"]);
+named!(Resources, omit & ["cpu_millis", "memory_bytes", "gpus"]);
 
 impl Resources {
     /// Both together, saturating.
@@ -68,6 +71,7 @@ impl Resources {
         Self {
             cpu_millis: self.cpu_millis.saturating_add(other.cpu_millis),
             memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
+            gpus: self.gpus.saturating_add(other.gpus),
         }
     }
 
@@ -76,6 +80,7 @@ impl Resources {
         Self {
             cpu_millis: self.cpu_millis.saturating_sub(other.cpu_millis),
             memory_bytes: self.memory_bytes.saturating_sub(other.memory_bytes),
+            gpus: self.gpus.saturating_sub(other.gpus),
         }
     }
 
@@ -84,12 +89,13 @@ impl Resources {
         Self {
             cpu_millis: self.cpu_millis.max(other.cpu_millis),
             memory_bytes: self.memory_bytes.max(other.memory_bytes),
+            gpus: self.gpus.max(other.gpus),
         }
     }
 
     /// Whether `self` fits into `room`.
     pub fn fits(self, room: Self) -> bool {
-        self.cpu_millis <= room.cpu_millis && self.memory_bytes <= room.memory_bytes
+        self.cpu_millis <= room.cpu_millis && self.memory_bytes <= room.memory_bytes && self.gpus <= room.gpus
     }
 }
 
@@ -97,7 +103,10 @@ impl fmt::Display for Resources {
     /// As people write them: `500m CPU and 64 MiB`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mib = self.memory_bytes / (1 << 20);
-        write!(f, "{}m CPU and {mib} MiB", self.cpu_millis)
+        match self.gpus {
+            0 => write!(f, "{}m CPU and {mib} MiB", self.cpu_millis),
+            gpus => write!(f, "{}m CPU, {mib} MiB and {gpus} GPU", self.cpu_millis),
+        }
     }
 }
 
@@ -320,9 +329,15 @@ impl Container {
     }
 
     /// What constraints find under `key`: a label, or else what its runner found.
-    pub fn fact(&self, key: &str) -> Option<&str> {
+    pub fn fact(&self, key: &str) -> Option<Cow<'_, str>> {
         let found = || self.assessment.as_ref().and_then(|found| found.fact(key));
-        self.labels.get(key).or_else(found)
+        let number = match key {
+            "cap.cpu" => self.capacity().cpu_millis,
+            "cap.memory" => self.capacity().memory_bytes,
+            "cap.gpu" => self.capacity().gpus,
+            _ => return self.labels.get(key).or_else(found).map(Cow::from),
+        };
+        Some(number.to_string().into())
     }
 
     /// Forgets its place on an engine, and what only that engine could tell.

@@ -201,6 +201,24 @@ pub enum EventType {
     Renamed,
     /// A manager sent a container's runner away for what it did.
     CutOff,
+    /// A replica has no process, because its agent is paused.
+    Paused,
+    /// A replica crashed wherever it was tried.
+    CrashLoop,
+    /// A replica has waited for a container for long.
+    Unschedulable,
+    /// An agent has another spec.
+    Updated,
+    /// An agent's replicas are being replaced.
+    RolloutStarted,
+    /// All of an agent's replicas were replaced.
+    RolloutDone,
+    /// A roll-out has failed, and waits for an operator.
+    RolloutPaused,
+    /// A roll-out has failed, and the spec from before it is coming back.
+    RolloutReverting,
+    /// The spec from before a failed roll-out is back.
+    RolloutReverted,
 }
 
 /// A fact about one object.

@@ -1,6 +1,6 @@
-//! Labels and the selectors that match them.
+//! Labels: key-value pairs on objects.
 
-use std::{collections::BTreeMap, fmt, str::FromStr, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use utoipa::{
@@ -10,12 +10,11 @@ use utoipa::{
 
 use super::text::{is_plain, plain_pattern};
 
-const MAX_LABELS: usize = 256;
+pub(super) const MAX_LABELS: usize = 256;
 const MAX_KEY: usize = 128;
 const MAX_VALUE: usize = 256;
 /// Of all keys and values of an object together.
 const MAX_BYTES: usize = 24 * 1024;
-const MAX_SELECTOR: usize = 32 * 1024;
 
 /// What the keys of labels begin with that mean something to Quorate itself, or to who places agents by what can be
 /// trusted: a runner's own word for such a label does not count.
@@ -38,9 +37,9 @@ pub enum LabelError {
     /// A value outside the rule.
     #[error("the value of label `{0}` is refused: at most {MAX_VALUE} bytes and no control characters")]
     Value(String),
-    /// A selector term that is neither `key=value`, `key!=value`, `key` nor `!key`.
+    /// A selector term of no known form.
     #[error(
-        "`{0}` is not a selector term: write `key=value`, `key!=value`, `key` or `!key`, joined by commas"
+        "`{0}` is not a selector term: write `key=value`, `key!=value`, `key`, `!key`, `key in (a,b)`, `key notin (a,b)` or `key>=1`, joined by commas"
     )]
     Term(String),
     /// A selector that is longer than one may be.
@@ -57,11 +56,11 @@ pub enum LabelError {
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Labels(Option<Arc<BTreeMap<String, String>>>);
 
-fn shorten(text: &str) -> String {
+pub(super) fn shorten(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
-fn check_key(key: &str) -> Result<(), LabelError> {
+pub(super) fn check_key(key: &str) -> Result<(), LabelError> {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-' | b'/');
     if key.is_empty() || key.len() > MAX_KEY || !key.bytes().all(allowed) {
         return Err(LabelError::Key(shorten(key)));
@@ -69,7 +68,7 @@ fn check_key(key: &str) -> Result<(), LabelError> {
     Ok(())
 }
 
-fn check_value(key: &str, value: &str) -> Result<(), LabelError> {
+pub(super) fn check_value(key: &str, value: &str) -> Result<(), LabelError> {
     if value.len() > MAX_VALUE || !is_plain(value) {
         return Err(LabelError::Value(shorten(key)));
     }
@@ -187,151 +186,6 @@ impl ToSchema for Labels {}
 impl<'de> Deserialize<'de> for Labels {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         Self::new(BTreeMap::deserialize(d)?).map_err(D::Error::custom)
-    }
-}
-
-/// What a term asks of a key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Relation {
-    Equals,
-    Differs,
-    Present,
-    Absent,
-}
-
-/// One term of a selector, as places in the selector's text.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Term {
-    relation: Relation,
-    key: Span,
-    value: Span,
-}
-
-/// A part of a text: its first byte and its length. A selector is short enough for 16 bits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Span {
-    at: u16,
-    len: u16,
-}
-
-impl Span {
-    /// Where `part` stands in `text`, of which it is a part.
-    fn of(text: &str, part: &str) -> Result<Self, LabelError> {
-        let at = part.as_ptr().addr().saturating_sub(text.as_ptr().addr());
-        match (u16::try_from(at), u16::try_from(part.len())) {
-            (Ok(at), Ok(len)) => Ok(Self { at, len }),
-            _ => Err(too_long(text)),
-        }
-    }
-
-    fn in_text(self, text: &str) -> &str {
-        let at = usize::from(self.at);
-        text.get(at..at + usize::from(self.len)).unwrap_or_default()
-    }
-}
-
-fn too_long(text: &str) -> LabelError {
-    LabelError::TooLong {
-        size: text.len(),
-        limit: MAX_SELECTOR,
-    }
-}
-
-macro_rules! term_pattern {
-    () => {
-        r"\s*(!\s*[A-Za-z0-9._/-]+|[A-Za-z0-9._/-]+(\s*!?=[^,\x00-\x1f\x7f-\x9f]*)?)\s*"
-    };
-}
-
-/// A conjunction of label terms; the empty selector matches everything. It is parsed once, and keeps the
-/// text as it was given.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Selector {
-    text: Box<str>,
-    terms: Box<[Term]>,
-}
-
-impl Selector {
-    /// What texts are selectors, but for the lengths of keys and values.
-    pub const PATTERN: &str = concat!(r"^\s*$|^", term_pattern!(), "(,", term_pattern!(), ")*$");
-
-    /// Whether every term holds of what `value` gives for a key.
-    pub fn holds<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> bool {
-        self.terms.iter().all(|term| {
-            let found = value(term.key.in_text(&self.text));
-            let wanted = || Some(term.value.in_text(&self.text));
-            match term.relation {
-                Relation::Equals => found == wanted(),
-                Relation::Differs => found != wanted(),
-                Relation::Present => found.is_some(),
-                Relation::Absent => found.is_none(),
-            }
-        })
-    }
-
-    /// The text it was parsed from.
-    pub fn as_str(&self) -> &str {
-        &self.text
-    }
-
-    /// Whether it asks for nothing.
-    pub fn is_empty(&self) -> bool {
-        self.terms.is_empty()
-    }
-}
-
-impl Term {
-    /// Reads `raw`, a part of `text`.
-    fn parse(text: &str, raw: &str) -> Result<Self, LabelError> {
-        let term = raw.trim();
-        let (relation, key, value) = if let Some((key, value)) = term.split_once("!=") {
-            (Relation::Differs, key, value)
-        } else if let Some((key, value)) = term.split_once('=') {
-            (Relation::Equals, key, value.trim_start_matches('='))
-        } else if let Some(key) = term.strip_prefix('!') {
-            (Relation::Absent, key, "")
-        } else {
-            (Relation::Present, term, "")
-        };
-        let (key, value) = (key.trim(), value.trim());
-        check_key(key).map_err(|_| LabelError::Term(shorten(raw)))?;
-        // No label has such a value, so that the term would say nothing.
-        check_value(key, value)?;
-        let value = if value.is_empty() { &text[..0] } else { value };
-        Ok(Self {
-            relation,
-            key: Span::of(text, key)?,
-            value: Span::of(text, value)?,
-        })
-    }
-}
-
-impl FromStr for Selector {
-    type Err = LabelError;
-
-    fn from_str(text: &str) -> Result<Self, LabelError> {
-        if text.trim().is_empty() {
-            return Ok(Self::default());
-        }
-        if text.len() > MAX_SELECTOR {
-            return Err(too_long(text));
-        }
-        let terms = text
-            .split(',')
-            .take(MAX_LABELS + 1)
-            .map(|raw| Term::parse(text, raw))
-            .collect::<Result<Box<[_]>, _>>()?;
-        if terms.len() > MAX_LABELS {
-            return Err(LabelError::TooMany(terms.len()));
-        }
-        let text = text.into();
-        Ok(Self { text, terms })
-    }
-}
-
-impl fmt::Display for Selector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 

@@ -1,4 +1,5 @@
 use super::*;
+use crate::model::{Selector, selector::MAX_SELECTOR};
 
 fn labels(pairs: &[(&str, &str)]) -> Labels {
     Labels::new(

@@ -20,9 +20,12 @@ mod container_labels;
 mod discovery;
 mod engine;
 mod event;
+mod exec;
 #[cfg(test)]
 pub(crate) mod golden;
+mod health;
 mod id;
+mod input;
 mod label;
 mod manager;
 mod name;
@@ -34,12 +37,19 @@ mod network;
 #[cfg(feature = "planted")]
 pub mod next;
 mod object;
+mod output;
 mod pin;
 mod placement;
+mod policy;
+mod report;
+mod rollout;
 mod sample;
 mod schema;
+mod selector;
 mod separation;
 pub mod session;
+mod spec;
+mod spec_check;
 mod start;
 mod stream;
 pub mod text;
@@ -67,7 +77,10 @@ pub use container_labels::*;
 pub use discovery::*;
 pub use engine::*;
 pub use event::*;
+pub use exec::*;
+pub use health::*;
 pub use id::*;
+pub use input::*;
 pub use label::*;
 pub use manager::*;
 pub use name::*;
@@ -76,10 +89,16 @@ pub use nearest::*;
 pub use neighbours::*;
 pub use network::*;
 pub use object::*;
+pub use output::*;
 pub use pin::*;
 pub use placement::*;
+pub use policy::*;
+pub use rollout::*;
 pub use sample::*;
+pub use selector::*;
 pub use separation::*;
+pub use spec::*;
+pub use spec_check::*;
 pub use start::*;
 pub use stream::*;
 pub use time::*;
@@ -114,11 +133,13 @@ pub enum ObjectKind {
     Breaker,
     /// A replica in a container.
     Placement,
+    /// A secret.
+    Secret,
 }
 
 impl ObjectKind {
     /// All of them, in their order.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Config,
         Self::Container,
         Self::Agent,
@@ -129,6 +150,7 @@ impl ObjectKind {
         Self::Scan,
         Self::Breaker,
         Self::Placement,
+        Self::Secret,
     ];
 
     /// The word for one of them.
@@ -153,6 +175,7 @@ impl ObjectKind {
             Self::Scan => ("scan", "scans"),
             Self::Breaker => ("breaker", "breakers"),
             Self::Placement => ("placement", "placements"),
+            Self::Secret => ("secret", "secrets"),
         }
     }
 }

@@ -13,7 +13,15 @@ pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
 /// The words between backticks in serde's message about an unknown field: the field, then those it
 /// expected.
 pub fn unknown_field(message: &str) -> Option<(&str, Option<&str>)> {
-    let rest = message.split_once("unknown field `")?.1;
+    slip(message.split_once("unknown field `")?.1)
+}
+
+/// The same of a word that is none of those that a field takes.
+pub fn unknown_variant(message: &str) -> Option<(&str, Option<&str>)> {
+    slip(message.split_once("unknown variant `")?.1)
+}
+
+fn slip(rest: &str) -> Option<(&str, Option<&str>)> {
     let (field, expected) = rest.split_once('`')?;
     let known = expected.split('`').skip(1).step_by(2);
     Some((field, nearest(field, known)))

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{AgentId, AgentState, ContainerId, Revision, id::typed_id, named::named};
+use super::{AgentId, AgentState, ContainerId, Millis, Revision, id::typed_id, named::named};
 
 typed_id!(
     /// A placement's id. Apply counts them: none is given twice.
@@ -46,9 +46,52 @@ pub struct Replica {
     pub epoch: Revision,
     /// Why it has no active placement, where more is to be said than that it waits or was stopped.
     pub reason: Option<Arc<str>>,
+    /// Log time since which it has no placement.
+    #[serde(default)]
+    pub waiting_since: Millis,
+    /// Whether it has waited for long. The reason then says what for.
+    #[serde(default)]
+    pub unschedulable: bool,
+    /// How it ended for good. It is not placed again then, whatever becomes of its container.
+    pub ended: Option<AgentState>,
+    /// The exit code that it ended with.
+    pub exit_code: Option<u8>,
+    /// The last of its placements that has ended. That container keeps its output for a while.
+    pub previous: Option<(PlacementId, ContainerId)>,
+    /// How often in a row it was moved because it crashed.
+    #[serde(default)]
+    pub moves: u8,
+    /// Log time at which the last of these moves was due, or is.
+    #[serde(default)]
+    pub move_at: Millis,
 }
 
-named!(Replica, omit & ["epoch", "reason"]);
+named!(
+    Replica,
+    omit & [
+        "epoch",
+        "reason",
+        "waiting_since",
+        "unschedulable",
+        "ended",
+        "exit_code",
+        "previous",
+        "moves",
+        "move_at"
+    ]
+);
+
+impl Replica {
+    /// Forgets how it has fared: an operator wants it tried again.
+    pub fn begin_anew(&mut self, now: Millis) {
+        *self = Self {
+            epoch: self.epoch,
+            previous: self.previous,
+            waiting_since: now,
+            ..Self::default()
+        };
+    }
+}
 
 /// What a placement is to its replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,14 +138,35 @@ pub struct Placement {
     pub reported: u64,
     /// The revision of its last change.
     pub version: Revision,
+    /// Log time since which it is running without a break.
+    pub running_since: Option<Millis>,
+    /// Whether it is to stop, so that its replica is placed anew or goes.
+    #[serde(default)]
+    pub leaving: bool,
+    /// The revision that gave its room to another replica. Placements from then on start once this one has ended.
+    pub displaced: Option<Revision>,
 }
 
 named!(
     Placement,
-    omit & ["epoch", "reason", "restarts", "reporter", "reported"]
+    omit & [
+        "epoch",
+        "reason",
+        "restarts",
+        "reporter",
+        "reported",
+        "running_since",
+        "leaving",
+        "displaced"
+    ]
 );
 
 impl Placement {
+    /// Whether it counts against what its container can host.
+    pub fn takes_room(&self) -> bool {
+        !self.is_over() && self.displaced.is_none()
+    }
+
     /// Whether its process ended for good: it is not started again in this placement.
     pub fn is_over(&self) -> bool {
         self.state.is_over()

@@ -11,15 +11,16 @@ use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+pub use super::report::PlacementReport;
 use super::{
-    AgentId, AgentSpec, AgentState, Assessment, Capabilities, ContainerId, Generation, KeyPrint, Labels,
-    ManagerId, Name, PeerInfo, PlacementId, PlacementRole, ReplicaId, Resources, Revision, Sample, Start,
-    StreamTicket, Versions, named::named,
+    AgentId, AgentSpec, Assessment, Capabilities, ContainerId, Generation, InputKey, InputValue, KeyPrint,
+    Labels, ManagerId, Name, PeerInfo, PlacementId, PlacementRole, ReplicaId, Resources, Revision, Sample,
+    Start, StreamTicket, Versions, named::named,
 };
 
 /// The versions of these types that are spoken here. What came with a later one is only sent in a session whose
 /// welcome names that one or a later one.
-pub const PROTOCOL: Versions = Versions::only(7);
+pub const PROTOCOL: Versions = Versions::only(8);
 
 /// The versions that a process offers and takes: [`PROTOCOL`], and where it plays the next version one more.
 pub fn spoken() -> Versions {
@@ -177,28 +178,6 @@ impl EngineProof {
     }
 }
 
-/// What the runner observed of one placement under one epoch.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct PlacementReport {
-    /// The placement.
-    pub placement: PlacementId,
-    /// Whose it is.
-    pub replica: ReplicaId,
-    /// The epoch it was observed under.
-    pub epoch: Revision,
-    /// The generation of the spec it was observed under.
-    pub generation: Generation,
-    /// What was observed.
-    pub state: AgentState,
-    /// Why, for a person to act on.
-    pub reason: String,
-    /// Starts after the first one in this placement.
-    pub restarts: u32,
-    /// Counts what this start of the runner observed, from 1: of two reports the later one has the greater number,
-    /// in whichever order they arrive.
-    pub number: u64,
-}
-
 /// From the manager to the runner.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum FromManager {
@@ -283,6 +262,14 @@ pub enum FromManager {
     },
     /// Another CA signs from here on: the runner is to ask for a new certificate, soon, and trusts that CA with it.
     RenewCertificate,
+    /// A config or secret that a spec of the next list names. It comes once for each version, and takes effect with that
+    /// list. Both sides forget what the last whole list does not name.
+    Input {
+        /// Which one.
+        key: InputKey,
+        /// Its value; `None` when there is none any more.
+        value: Option<InputValue>,
+    },
 }
 
 /// A placement that a container shall have.

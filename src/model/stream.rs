@@ -4,13 +4,17 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::ContainerId;
+use super::{ContainerId, OutputQuery, PlacementId};
 
 /// What a runner does with a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamService {
     /// Sends back what comes: measures the way to a container.
     Echo,
+    /// Answers each [`OutputPull`](super::OutputPull) with the next lines of a placement's log.
+    Logs(OutputQuery),
+    /// Runs a command as the agent of a placement runs, or else as the runner's user.
+    Exec(Option<PlacementId>),
 }
 
 /// The header of a stream, from manager to manager and from a manager to a runner.

@@ -7,7 +7,8 @@
 //!    change meanwhile, or took the lead, refuses this one by the version. From here on each manager follows by itself
 //!    (`authority`), late ones when they are back; runners are asked to renew by the manager that holds their session.
 //!    Whoever still trusts the CA before trusts the new one, because the old one has signed it.
-//! 3. **An earlier one is dropped** when all runners have certificates of a later one. Of those that are away nobody waits
+//! 3. **Secrets are sealed again** with the new key. One that was put meanwhile refuses that by its version.
+//! 4. **An earlier one is dropped** when no secret needs it and all runners have certificates of a later one. Of those that are away nobody waits
 //!    for longer than their certificates last.
 
 use std::{
@@ -17,16 +18,16 @@ use std::{
 };
 
 use tokio::time::sleep;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use super::{
     authority::{KeepCa, on_disk},
     base::Base,
 };
 use crate::{
-    command::{ClusterCommand, Command, Loop, Principal},
+    command::{ClusterCommand, Command, Loop, Principal, SecretCommand},
     consensus::Consensus,
-    model::{Authority, ManagerId, Revision, with_causes},
+    model::{Authority, ManagerId, Revision, Secret, with_causes},
     peers::Peers,
     security::{Fingerprint, Keyring},
 };
@@ -39,6 +40,9 @@ const LAST_YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// For each manager to keep the keys, a connection and its disk included.
 const KEEP: Duration = Duration::from_secs(5);
+
+/// Secrets that are sealed again at each look.
+const RESEALED: usize = 128;
 
 /// What is to be done next.
 #[derive(Debug, PartialEq, Eq)]
@@ -93,8 +97,48 @@ impl Rotation {
             if let Err(why) = self.step().await {
                 debug!(why, "the cluster's CA is not replaced yet; trying again");
             }
+            self.reseal().await;
             sleep(LOOK_EVERY).await;
         }
+    }
+
+    /// Seals some of the secrets with the latest key that do not have it yet.
+    async fn reseal(&self) {
+        let (state, key) = (
+            Arc::clone(&self.consensus.objects()),
+            self.keyring.ca().fingerprint().bytes(),
+        );
+        let stale = state
+            .secrets(None)
+            .filter(|secret| !state.has_latest_key(secret) && secret.sealed.key != key);
+        let stale: Vec<_> = stale.take(RESEALED).collect();
+        for done in futures::future::join_all(stale.into_iter().map(|secret| self.reseal_one(secret))).await {
+            if let Err(why) = done {
+                warn!(
+                    why,
+                    "a secret is not sealed with the latest key yet; trying again"
+                );
+            }
+        }
+    }
+
+    async fn reseal_one(&self, secret: &Secret) -> Result<(), String> {
+        let Secret { name, version, .. } = secret.clone();
+        let value = self.keyring.unseal(&name, &secret.sealed);
+        let sealed = value
+            .and_then(|value| self.keyring.seal(&name, &value))
+            .map_err(|error| with_causes(&error))?;
+        let command = Command::Secret(SecretCommand::Reseal {
+            name,
+            version,
+            sealed,
+        });
+        let reply = self
+            .consensus
+            .propose(Principal::Loop(Loop::Authority), None, command)
+            .await;
+        // One that is rejected was put or deleted meanwhile.
+        reply.map(drop).map_err(|error| error.to_string())
     }
 
     async fn step(&mut self) -> Result<(), String> {

@@ -10,6 +10,7 @@ fn resources(cpu_millis: u64) -> Resources {
     Resources {
         cpu_millis,
         memory_bytes: 0,
+        gpus: 0,
     }
 }
 

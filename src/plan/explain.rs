@@ -5,16 +5,13 @@ use std::fmt;
 use serde::Serialize;
 
 use super::{
+    choice::{Choice, Merit},
     fleet::Host,
     load::Load,
-    score::{Score, score},
 };
 use crate::{
     model::{Agent, Container, ContainerId},
-    state::{
-        State,
-        fit::{self, Needs, Why},
-    },
+    state::{State, fit::Why},
 };
 
 /// What speaks for or against one container.
@@ -60,15 +57,19 @@ impl Verdict<'_> {
 /// For every container, why it would or would not get the agent now: the one that has it, then those that
 /// could, in the order in which they would be chosen, then the others by id.
 pub fn explain<'a>(state: &'a State, agent: &'a Agent) -> Vec<(ContainerId, Verdict<'a>)> {
+    let waiting = agent.replica_ids().find(|id| state.is_pending(*id));
+    let choice = Choice::of(state, agent, waiting.and_then(|id| agent.replica(id.ordinal)));
+    // While a replica waits, the question is why its fellows' containers do not take it.
     let homes: Vec<_> = state
         .placements_of(agent.id)
+        .filter(|_| waiting.is_none())
         .map(|placement| placement.container)
         .collect();
     let mut weighed: Vec<_> = state
         .containers(None)
         .map(|container| {
             let here = homes.contains(&container.id);
-            let (rank, verdict) = weigh(state, agent, container, here);
+            let (rank, verdict) = weigh(state, &choice, container, here);
             (rank, container.id, verdict)
         })
         .collect();
@@ -83,25 +84,26 @@ pub fn explain<'a>(state: &'a State, agent: &'a Agent) -> Vec<(ContainerId, Verd
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Here,
-    Fits(Score),
+    Fits(Merit),
     Refused,
 }
 
 fn weigh<'a>(
     state: &'a State,
-    agent: &'a Agent,
+    choice: &Choice<'a>,
     container: &'a Container,
     here: bool,
 ) -> (Rank, Verdict<'a>) {
     if here {
         return (Rank::Here, Verdict::Here);
     }
-    let host = Host::of(state, container);
-    match fit::check(Needs::of(&agent.spec), host.offer()) {
-        Ok(()) => {
-            let rank = Rank::Fits(score(agent.spec.strategy, &host));
-            (rank, Verdict::Fits { load: host.load() })
-        }
+    match choice.weigh(container) {
+        Ok(merit) => (
+            Rank::Fits(merit),
+            Verdict::Fits {
+                load: Host::of(state, container).load(),
+            },
+        ),
         Err(why) => (Rank::Refused, Verdict::Refused(why)),
     }
 }

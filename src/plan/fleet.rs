@@ -25,16 +25,26 @@ pub(super) struct Host<'a> {
     container: &'a Container,
     usage: Usage,
     load: Load,
+    turn: u64,
 }
 
 impl<'a> Host<'a> {
     pub(super) fn of(state: &State, container: &'a Container) -> Self {
         let usage = Usage::of(state, container);
+        let newest = state
+            .placed(container.id)
+            .and_then(|placed| placed.placements.get_max());
         Self {
             container,
             usage,
             load: usage.load(),
+            turn: newest.map_or(0, |id| id.0),
         }
+    }
+
+    /// Grows with how lately it was given an agent that it still has.
+    pub(super) fn turn(&self) -> u64 {
+        self.turn
     }
 
     pub(super) fn load(&self) -> Load {
@@ -59,6 +69,8 @@ pub(super) struct Fleet<'a> {
     /// The others.
     closed: Refusals<'a>,
     rises: Vec<Rises>,
+    /// The latest turn of any host.
+    turn: u64,
 }
 
 /// Which hosts became better for a strategy, or have room again.
@@ -80,6 +92,7 @@ impl<'a> Fleet<'a> {
             hosts: Vec::new(),
             closed: Refusals::default(),
             rises: Vec::new(),
+            turn: 0,
         };
         for container in state.containers(None) {
             match fit::open(container) {
@@ -87,6 +100,7 @@ impl<'a> Fleet<'a> {
                 Err(why) => fleet.closed.add(why),
             }
         }
+        fleet.turn = fleet.hosts.iter().map(Host::turn).max().unwrap_or_default();
         fleet
     }
 
@@ -94,11 +108,6 @@ impl<'a> Fleet<'a> {
     pub(super) fn hosts(&self) -> impl Iterator<Item = (At, &Host<'a>)> {
         // A state holds far fewer containers than `At` counts.
         (0..).zip(&self.hosts)
-    }
-
-    /// Whether none takes agents.
-    pub(super) fn is_closed(&self) -> bool {
-        self.hosts.is_empty()
     }
 
     pub(super) fn host(&self, at: At) -> &Host<'a> {
@@ -135,6 +144,8 @@ impl<'a> Fleet<'a> {
 
     /// Puts one more agent into a host.
     pub(super) fn take(&mut self, at: At, resources: Resources) {
+        self.turn += 1;
+        self.hosts[at as usize].turn = self.turn;
         self.change(at, |usage| usage.take(resources));
     }
 

@@ -9,12 +9,14 @@ use crate::{
 const AT_LEAST: Resources = Resources {
     cpu_millis: 10,
     memory_bytes: 16 << 20,
+    gpus: 0,
 };
 
 /// What a container that does not say is taken to have, for comparing only.
 const UNTOLD: Resources = Resources {
     cpu_millis: 1_000,
     memory_bytes: 1 << 30,
+    gpus: 0,
 };
 
 /// What is in use in a container, with the placements of the plan under way.
@@ -93,6 +95,7 @@ mod tests {
         let of = |cpu_millis| Resources {
             cpu_millis,
             memory_bytes: 0,
+            gpus: 0,
         };
         Usage {
             capacity: of(cpu),

@@ -7,17 +7,21 @@
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
 mod breaker;
+mod choice;
 mod class;
+mod dry_run;
 mod explain;
 mod fleet;
 mod health;
 mod load;
 mod place;
+mod preempt;
 mod refusals;
 mod score;
 
 pub use self::{
     breaker::{Quiet, Tally, tally},
+    dry_run::dry_run,
     explain::{Verdict, explain},
     health::{Health, Judgement, judge, verdict},
     load::Load,

@@ -201,8 +201,8 @@ fn explain_has_a_word_for_every_container() {
             {"verdict": "fits", "load": {"share": 0, "agents": 0}},
             {"verdict": "mismatch", "constraints": "gpu"},
             {"verdict": "no_room",
-                "needs": {"cpu_millis": 100, "memory_bytes": 0},
-                "free": {"cpu_millis": 10, "memory_bytes": 1 << 30}},
+                "needs": {"cpu_millis": 100, "memory_bytes": 0, "gpus": 0},
+                "free": {"cpu_millis": 10, "memory_bytes": 1 << 30, "gpus": 0}},
         ])
     );
     let plan = place(&bench.state, 1);
@@ -355,6 +355,7 @@ fn all_that_keep_one_waiting_are_counted_in_the_order_of_the_filters() {
         Verdict::Refused(Why::Unhealthy) => "health",
         Verdict::Refused(Why::Mismatch { .. }) => "constraints",
         Verdict::Refused(Why::NoRoom { .. }) => "room",
+        Verdict::Refused(Why::AntiAffinity { .. } | Why::PortTaken { .. }) => "company",
         Verdict::Here | Verdict::Fits { .. } => "none",
     });
     let told: Vec<_> = told.collect();

@@ -23,6 +23,20 @@ impl<'a> Refusals<'a> {
         self.0.iter().map(|(_, count)| count).sum()
     }
 
+    /// Why nothing fits, once all containers are counted.
+    pub(super) fn reason(&self) -> String {
+        let closed = |(why, _): &(Why<'_>, usize)| {
+            matches!(why, Why::NotReady { .. } | Why::Cordoned { .. } | Why::Unhealthy)
+        };
+        match self.0.as_slice() {
+            [] => "no container has joined yet".into(),
+            [(Why::NotReady { .. }, _)] => format!("no container is ready: {}", self.sentence()),
+            all if all.iter().all(closed) => format!("no container takes agents: {}", self.sentence()),
+            [(_, 1)] => format!("1 container: {}", self.sentence()),
+            _ => format!("{} containers: {}", self.total(), self.sentence()),
+        }
+    }
+
     /// Each filter in the order of the pipeline, with how many it refused.
     fn sentence(&self) -> String {
         let mut groups = self.0.clone();
@@ -35,20 +49,11 @@ impl<'a> Refusals<'a> {
 /// Why agents that need this fit nowhere.
 pub(super) fn reason<'a>(needs: Needs<'a>, fleet: &Fleet<'a>) -> String {
     let mut refusals = fleet.closed().clone();
-    if fleet.is_closed() {
-        return match refusals.0.as_slice() {
-            [] => "no container has joined yet".into(),
-            [(Why::NotReady { .. }, _)] => format!("no container is ready: {}", refusals.sentence()),
-            _ => format!("no container takes agents: {}", refusals.sentence()),
-        };
-    }
     for (_, host) in fleet.hosts() {
         let offer = host.offer();
         if let Err(why) = fit::suited(needs, offer).and_then(|()| fit::left(needs, offer)) {
             refusals.add(why);
         }
     }
-    let total = refusals.total();
-    let containers = if total == 1 { "container" } else { "containers" };
-    format!("{total} {containers}: {}", refusals.sentence())
+    refusals.reason()
 }

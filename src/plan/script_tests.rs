@@ -70,6 +70,7 @@ impl<'a> Words<'a> {
         Resources {
             cpu_millis: self.number("cpu").unwrap_or(0),
             memory_bytes: self.number("mib").unwrap_or(0) << 20,
+            gpus: 0,
         }
     }
 }

@@ -98,6 +98,7 @@ fn run_runner(config: RunnerConfig) -> u8 {
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(RUNNER_THREADS);
     block_on(builder, async {
+        signals::upgrade_on_request()?;
         let ran = runner::run(config, shutdown()?).await;
         Ok(ran.map_or_else(|error| end::failed(&error, end::of_runner(&error)), |()| end::OK))
     })

@@ -4,7 +4,7 @@
 //! shell and from the kernel, so that it never counts as the second. Where it was ignored when the process began, as
 //! `nohup` has it, it stays so.
 
-use std::{fs, io, process};
+use std::{env, fs, io, os::unix::process::CommandExt, process};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -44,6 +44,33 @@ pub fn shutdown() -> io::Result<CancellationToken> {
         }
     });
     Ok(token)
+}
+
+/// Has SIGUSR2 replace this process by the program that now stands where its own stood, with the same arguments. The
+/// process id stays, so a container does not end. To agents it is a runner that died and came back. Needs a runtime.
+///
+/// # Errors
+/// When the system refuses to tell of signals, or of the program's path.
+pub(super) fn upgrade_on_request() -> io::Result<()> {
+    let (mut asked, program) = (signal(SignalKind::user_defined2())?, env::current_exe()?);
+    // A failed `exec` gives SIGPIPE its default back, so only a program that is seen to run is tried.
+    tokio::spawn(async move {
+        while asked.recv().await.is_some() {
+            let error = match tokio::process::Command::new(&program)
+                .arg("--version")
+                .output()
+                .await
+            {
+                Ok(told) if told.status.success() => process::Command::new(&program)
+                    .args(env::args_os().skip(1))
+                    .exec(),
+                Ok(told) => io::Error::other(format!("`--version` ended with {}", told.status)),
+                Err(error) => error,
+            };
+            tracing::error!(program = %program.display(), %error, "the runner is not upgraded, and goes on as it is");
+        }
+    });
+    Ok(())
 }
 
 async fn hung_up(hangup: &mut Option<Signal>) {

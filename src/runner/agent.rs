@@ -6,46 +6,44 @@
 //!  order: run ──> wait for the lease ──> start ──> running ────────┤
 //!            ^    (exclusive only)                    │            └─> stopped | failed: waits for orders
 //!            └──── lease ended: SIGKILL ◄─────────────┤
-//!  order: stop, other epoch or generation, no more orders:  SIGTERM, grace, SIGKILL
+//!  order: stop, other epoch or process, no more orders:  stop signal, grace, SIGKILL
 //! ```
 //!
 //! Orders are levels, not events: only the latest counts, and an order that comes while a process is
 //! being stopped is looked at once it is gone, and a placement waits for an earlier one of its replica. So two
 //! epochs of a replica never run side by side.
+//!
+//! After three crashes in five minutes it gives up, and the managers try the replica elsewhere.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::watch,
-    task::{JoinHandle, spawn_blocking},
+    task::JoinHandle,
     time::{Instant, sleep},
 };
-use tokio_util::sync::CancellationToken;
 
 use super::{
-    lease::Lease,
-    output::Capture,
-    process::{Process, Spawner},
-    program, removal,
-    reports::Reports,
-    separation::Separation,
+    context::AgentContext, inputs::Inputs, life::ProcessEnd, program::Who, record::Earlier, tether::Ending,
 };
 use crate::{
     backoff::Backoff,
     model::{
-        AgentSpec, AgentState, ContainerId, DisconnectPolicy, Generation, PlacementId, ReplicaId,
-        RestartPolicy, Revision, session::PlacementReport,
+        AgentSpec, AgentState, DisconnectPolicy, Generation, PlacementId, ReplicaId, Revision,
+        session::PlacementReport,
     },
 };
 
 /// The pauses between starts, and how long a process must have run for them to begin anew. From DESIGN section 8.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 const HEALTHY: Duration = Duration::from_secs(60);
+
+/// So many crashes within so long, and the runner gives up.
+const CRASHES: usize = 3;
+const CRASHES_WITHIN: Duration = Duration::from_secs(5 * 60);
+
+/// Between two looks for the end of a keeper that can't be reached.
+const LOOK: Duration = Duration::from_millis(100);
 
 /// What shall be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,86 +57,86 @@ pub(super) enum Want {
 }
 
 /// The latest order for a placement.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Order {
     pub epoch: Revision,
     pub generation: Generation,
     pub want: Want,
     pub spec: Arc<AgentSpec>,
+    pub inputs: Inputs,
 }
 
-/// What makes two orders the same: within an epoch and a generation the spec does not change.
-type Gist = (Revision, Generation, Want);
-
 impl Order {
-    pub(super) fn gist(&self) -> Gist {
-        (self.epoch, self.generation, self.want)
+    /// Whether what was done for an earlier order is right for this one, too.
+    pub(super) fn continues(&self, earlier: &Self) -> bool {
+        (self.epoch, self.want) == (earlier.epoch, earlier.want)
+            && (self.generation == earlier.generation || self.spec.runs_as(&earlier.spec))
+    }
+
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.spec.on_disconnect == DisconnectPolicy::Exclusive
     }
 }
 
-/// What all placements of a runner share.
-#[derive(Debug, Clone)]
-pub(super) struct AgentContext {
-    pub container: ContainerId,
-    /// Holds a directory for each placement.
-    pub home: PathBuf,
-    pub spawner: Spawner,
-    pub separation: Separation,
-    pub lease: Lease,
-    pub reports: Reports,
-    /// Ends all graces: the runner itself has to end.
-    pub hurry: CancellationToken,
-}
-
 /// The task of one placement.
-#[derive(Debug)]
 pub(super) struct Actor {
     pub id: PlacementId,
     pub replica: ReplicaId,
     pub orders: watch::Receiver<Order>,
-    /// Earlier tasks of the same replica that may still be stopping its process.
-    pub before: Vec<JoinHandle<()>>,
     pub context: AgentContext,
 }
 
-/// Why a process is no more.
-enum ProcessEnd {
-    /// It ended by itself, or did not start: whether that was a success, and in words.
-    Itself { success: bool, words: String },
-    /// There is another order.
-    Ordered,
-    /// The lease ended.
-    Fenced,
-}
-
 impl Actor {
-    /// Carries out orders until nobody can give one any more; then nothing runs and the placement is
-    /// forgotten.
-    pub(super) async fn run(mut self) {
-        for before in std::mem::take(&mut self.before) {
+    /// Carries out orders until nobody can give one any more; then nothing runs and the placement is forgotten. `before`
+    /// are earlier tasks of the same replica, which may still be stopping its process.
+    pub(super) async fn run(self, before: Vec<JoinHandle<()>>, mut earlier: Option<Earlier>) {
+        for before in before {
             // Its process was killed if it failed.
             let _ = before.await;
         }
-        while self.orders.has_changed().is_ok() {
+        while self.orders.has_changed().is_ok() || earlier.is_some() {
             let order = self.orders.borrow().clone();
+            let past = self.see_out(&order, earlier.take()).await;
+            let finished = matches!(past, Some((ProcessEnd::Itself { code, .. }, _)) if !order.spec.restarts_after(code == 0));
             match order.want {
-                Want::Run => self.keep_running(&order).await,
+                Want::Run => self.keep_running(&order, past).await,
+                // This only reports how it ended.
+                Want::Stop if finished => self.keep_running(&order, past).await,
                 Want::Stop => self.report_stopped(&order),
                 Want::Leave => break,
             }
-            // Compared, not awaited as a change: the order may have changed while it was carried out.
-            let done = order.gist();
-            let other = self.orders.wait_for(|now| now.gist() != done).await;
-            if other.is_err() {
-                break;
-            }
+            self.dismissed(&order).await;
         }
         if self.orders.borrow().want == Want::Leave {
-            let home = self.home();
-            // It can only fail by the end of the runtime; then the next start does it.
-            let _ = spawn_blocking(move || remove_dir(&home)).await;
+            self.context.facilities.clone().vacate(self.id).await;
         }
         self.context.reports.forget(self.id);
+    }
+
+    /// Stays with what an earlier start of the runner has left until it has ended; gives how, and its restarts.
+    async fn see_out(&self, order: &Order, earlier: Option<Earlier>) -> Option<(ProcessEnd, u32)> {
+        let earlier = earlier?;
+        let restarts = earlier.record.restarts;
+        let end = match earlier {
+            earlier if earlier.record.epoch != order.epoch => {
+                earlier.kill().await;
+                None
+            }
+            Earlier {
+                record,
+                process: Some(process),
+            } => Some(self.take_up(order, record, process).await),
+            Earlier { process: None, .. } => {
+                while Ending::is_awaited(self.context.facilities.dirs.home(self.id)).await {
+                    let words = "waits for the end of a process that an earlier runner started and this one can't reach";
+                    self.report(order, AgentState::Starting, words.into(), restarts);
+                    sleep(LOOK).await;
+                }
+                Some(self.how_it_ended(None).await)
+            }
+        };
+        self.context.facilities.gpus.release(self.id);
+        Some((end?, restarts))
     }
 
     /// What it last did under this epoch stands: an operator wants to know how it ended.
@@ -154,37 +152,43 @@ impl Actor {
 
     /// Starts the process again and again as its policy says. Returns when there is another order and
     /// nothing runs, or when the process ended for good.
-    async fn keep_running(&mut self, order: &Order) {
-        let mut backoff = PAUSES;
-        let mut restarts = 0;
+    async fn keep_running(&self, order: &Order, past: Option<(ProcessEnd, u32)>) {
+        let (mut past, restarts) = past.unzip();
+        let (mut restarts, mut backoff, mut crashes) = (restarts.unwrap_or(0), PAUSES, Vec::new());
         loop {
-            if self.wait_for_lease(order, restarts).await.is_err() {
-                return;
-            }
             let began = Instant::now();
-            let (success, words) = match self.one_life(order, restarts).await {
+            let end = match past.take() {
+                Some(end) => end,
+                None => self.one_life(order, restarts).await,
+            };
+            let (code, words) = match end {
                 ProcessEnd::Ordered => return,
-                ProcessEnd::Fenced => {
+                ProcessEnd::Abandoned => {
                     restarts += 1;
                     continue;
                 }
-                ProcessEnd::Itself { success, words } => (success, words),
+                ProcessEnd::Itself { code, words } => (code, words),
             };
-            let again = match order.spec.restart {
-                RestartPolicy::Always => true,
-                RestartPolicy::OnFailure => !success,
-                RestartPolicy::Never => false,
-            };
-            if !again {
-                let state = if success {
+            if !self.latest(order).spec.restarts_after(code == 0) {
+                let state = if code == 0 {
                     AgentState::Stopped
                 } else {
                     AgentState::Failed
                 };
-                return self.report(order, state, words, restarts);
+                let report = self.observed(order, state, words, restarts);
+                return self.context.reports.put(PlacementReport {
+                    exit_code: Some(code),
+                    ..report
+                });
             }
-            if began.elapsed() >= HEALTHY {
+            let lasted = began.elapsed() >= HEALTHY;
+            if lasted {
                 backoff.reset();
+            }
+            crashes.retain(|at: &Instant| at.elapsed() < CRASHES_WITHIN);
+            crashes.extend((code != 0 || !lasted).then(Instant::now));
+            if crashes.len() >= CRASHES {
+                return self.report(order, AgentState::CrashLoop, words, restarts);
             }
             let pause = backoff.pause();
             restarts += 1;
@@ -192,150 +196,92 @@ impl Actor {
             self.report(order, AgentState::Starting, words, restarts);
             tokio::select! {
                 () = sleep(pause) => {}
-                () = dismissed(&mut self.orders, order) => return,
+                () = self.dismissed(order) => return,
             }
         }
     }
 
-    /// Returns once the agent may act; an error is another order.
-    async fn wait_for_lease(&mut self, order: &Order, restarts: u32) -> Result<(), ()> {
-        if !exclusive(order) || self.context.lease.live() {
-            return Ok(());
-        }
-        let words = "exclusive: starts once the managers have confirmed this container";
-        self.report(order, AgentState::Starting, words.into(), restarts);
-        let lease = self.context.lease.clone();
-        tokio::select! {
-            () = lease.begun() => Ok(()),
-            () = dismissed(&mut self.orders, order) => Err(()),
-        }
-    }
-
-    /// From one start to the end of the process.
-    async fn one_life(&mut self, order: &Order, restarts: u32) -> ProcessEnd {
-        let mut process = match self.start(order).await {
-            Ok(process) => process,
-            Err(words) => {
-                return ProcessEnd::Itself {
-                    success: false,
-                    words,
-                };
-            }
-        };
-        let (out, err) = process.take_output();
-        let capture = Capture::start(self.home(), out, err);
-        let words = format!("runs as process {}", process.pid());
-        self.report(order, AgentState::Running, words, restarts);
-
-        let lease = self.context.lease.clone();
-        let status = tokio::select! {
-            // The lease first: if it ended with something else at once, nothing may be started again.
-            biased;
-            () = lease.ended(), if exclusive(order) => {
-                let words = "fenced: no manager has counted this runner in time";
-                self.report(order, AgentState::Stopping, words.into(), restarts);
-                // What can go wrong here is only knowing how it ended.
-                let _ = process.kill().await;
-                tracing::warn!(replica = %self.replica, "stopped: no manager has counted this runner in time");
-                return ProcessEnd::Fenced;
-            }
-            () = dismissed(&mut self.orders, order) => {
-                self.stop(order, &mut process, restarts).await;
-                capture.finish().await;
+    /// Waits until the agent has all it needs and may act, and then for the end of its process.
+    async fn one_life(&self, order: &Order, restarts: u32) -> ProcessEnd {
+        let (mut orders, lease) = (self.orders.clone(), &self.context.lease);
+        loop {
+            let latest = orders.borrow_and_update().clone();
+            if !latest.continues(order) || orders.has_changed().is_err() {
                 return ProcessEnd::Ordered;
             }
-            status = process.wait() => status,
-        };
-        // The fence's own thread may have been quicker than this task's clock.
-        if exclusive(order) && !lease.live() {
-            return ProcessEnd::Fenced;
-        }
-        match status {
-            Ok(status) => ProcessEnd::Itself {
-                success: status.success(),
-                words: program::ending(status, capture.finish().await.as_deref()),
-            },
-            Err(error) => ProcessEnd::Itself {
-                success: false,
-                words: format!("ended, and the system can't say how: {error}"),
-            },
+            let missing = latest
+                .spec
+                .inputs()
+                .map(|(key, _)| key)
+                .find(|key| !latest.inputs.contains_key(key));
+            let words = match &missing {
+                Some(key) => {
+                    format!("waits for {key}, which does not exist: put it, or take it out of the spec")
+                }
+                None if order.is_exclusive() && !lease.live() => {
+                    "exclusive: starts once the managers have confirmed this container".into()
+                }
+                None => {
+                    let end = self.start(&latest, restarts).await;
+                    self.context.facilities.gpus.release(self.id);
+                    return end;
+                }
+            };
+            self.report(order, AgentState::Starting, words, restarts);
+            tokio::select! {
+                () = lease.begun(), if missing.is_none() => {}
+                _ = orders.changed() => {}
+            }
         }
     }
 
-    async fn start(&self, order: &Order) -> Result<Process, String> {
-        let (home, spec) = (self.home(), order.spec.clone());
-        let who = program::Who {
+    /// Waits for an order under which a process of this one must not run. That nobody can give orders any more is one.
+    async fn dismissed(&self, order: &Order) {
+        // An error says that the sender is gone.
+        let _ = self
+            .orders
+            .clone()
+            .wait_for(|latest| !latest.continues(order))
+            .await;
+    }
+
+    /// The latest order about the process of this one: its policies may have changed while it ran.
+    pub(super) fn latest(&self, order: &Order) -> Order {
+        let latest = self.orders.borrow();
+        if latest.epoch == order.epoch {
+            latest.clone()
+        } else {
+            order.clone()
+        }
+    }
+
+    pub(super) fn who(&self, order: &Order) -> Who {
+        Who {
             container: self.context.container,
             placement: self.id,
             replica: self.replica,
             epoch: order.epoch,
-        };
-        let separation = self.context.separation.clone();
-        // A file system that hangs holds up this agent's start, and no worker of the runtime.
-        let prepare = move || {
-            let place = separation.prepare(&home, spec.user.as_deref())?;
-            program::launch(&spec, who, place)
-        };
-        let mut launch = spawn_blocking(prepare)
-            .await
-            .map_err(|e| format!("cannot prepare a process: {e}"))??;
-        launch.fence = exclusive(order).then(|| self.context.lease.fence().clone());
-        self.context
-            .spawner
-            .spawn(launch)
-            .await
-            .map_err(|e| format!("cannot start a process: {e}"))
-    }
-
-    /// SIGTERM, the grace, SIGKILL. An exclusive agent's grace ends with its lease.
-    async fn stop(&self, order: &Order, process: &mut Process, restarts: u32) {
-        self.report(order, AgentState::Stopping, "stops as ordered".into(), restarts);
-        process.terminate();
-        tokio::select! {
-            _ = process.wait() => return,
-            () = sleep(Duration::from_secs(order.spec.stop_grace_seconds)) => {}
-            () = self.context.lease.ended(), if exclusive(order) => {}
-            () = self.context.hurry.cancelled() => {}
         }
-        let _ = process.kill().await;
     }
 
-    fn home(&self) -> PathBuf {
-        self.context.home.join(self.id.to_string())
+    pub(super) fn report(&self, order: &Order, state: AgentState, reason: String, restarts: u32) {
+        self.context
+            .reports
+            .put(self.observed(order, state, reason, restarts));
     }
 
-    fn report(&self, order: &Order, state: AgentState, reason: String, restarts: u32) {
-        self.context.reports.put(PlacementReport {
+    fn observed(&self, order: &Order, state: AgentState, reason: String, restarts: u32) -> PlacementReport {
+        PlacementReport {
             placement: self.id,
             replica: self.replica,
             epoch: order.epoch,
             generation: order.generation,
             state,
+            exit_code: None,
             reason,
             restarts,
             // Counted where it is put.
             number: 0,
-        });
-    }
-}
-
-/// Removes what a placement has left in its directory. Blocks.
-pub(super) fn remove_dir(home: &Path) {
-    match removal::remove(home) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(dir = %home.display(), %error, "a placement's directory is not removed");
         }
-        _ => {}
     }
-}
-
-fn exclusive(order: &Order) -> bool {
-    order.spec.on_disconnect == DisconnectPolicy::Exclusive
-}
-
-/// Waits for an order under which a process of this one must not run. That nobody can give orders any more is
-/// one.
-async fn dismissed(orders: &mut watch::Receiver<Order>, running: &Order) {
-    // An error says that the sender is gone.
-    let _ = orders.wait_for(|order| order.gist() != running.gist()).await;
 }

@@ -23,6 +23,7 @@ pub(super) fn resources(root: &Path) -> Resources {
     Resources {
         cpu_millis: cpu_limit(root).map_or(machine_cpu, |limit| limit.min(machine_cpu)),
         memory_bytes: memory_limit(root).map_or(machine_memory, |limit| limit.min(machine_memory)),
+        gpus: super::look::gpu_count(root),
     }
 }
 

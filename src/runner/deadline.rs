@@ -6,9 +6,7 @@
 //!
 //! Both sides go by one clock ([`Moment`]), which goes on while the machine is suspended.
 
-use std::{fs::File, io, os::unix::fs::FileExt, process::Stdio, time::Duration};
-
-use nix::sys::memfd::{MFdFlags, memfd_create};
+use std::{fs::File, io, os::unix::fs::FileExt, path::Path, time::Duration};
 
 use super::moment::Moment;
 
@@ -20,19 +18,22 @@ const READS: u32 = 1_000;
 pub(super) struct Deadline(File);
 
 impl Deadline {
-    /// One that has passed.
+    /// Opens it, and leaves what an earlier start has written: its agents may act until then. An empty one has passed.
     ///
     /// # Errors
-    /// When the system has no memory to give.
-    pub(super) fn new() -> io::Result<Self> {
-        let new = Self(File::from(memfd_create(c"quorate-lease", MFdFlags::MFD_CLOEXEC)?));
-        new.write(0)?;
-        Ok(new)
+    /// When the file can't be made.
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
+        File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)
+            .map(Self)
     }
 
-    /// Agents may act until then, or may not.
-    pub(super) fn set(&self, until: Option<Moment>) {
-        let Moment(at) = until.unwrap_or_default();
+    /// Agents may act until then.
+    pub(super) fn set(&self, Moment(at): Moment) {
         if let Err(error) = self.write(u64::try_from(at.as_nanos()).unwrap_or(u64::MAX)) {
             // Then the last end that was written holds, which is earlier.
             tracing::warn!(%error, "the end of the lease can't be told to the agents' keepers");
@@ -42,14 +43,6 @@ impl Deadline {
     fn write(&self, at: u64) -> io::Result<()> {
         let both = [at.to_ne_bytes(), (!at).to_ne_bytes()].concat();
         self.0.write_all_at(&both, 0)
-    }
-
-    /// What a keeper gets as its standard input.
-    ///
-    /// # Errors
-    /// When this process has too many files open.
-    pub(super) fn for_keeper(&self) -> io::Result<Stdio> {
-        Ok(self.0.try_clone()?.into())
     }
 }
 
@@ -88,19 +81,23 @@ mod tests {
 
     #[test]
     fn both_sides_mean_the_same_moment() {
-        let deadline = Deadline::new().unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let deadline = Deadline::open(file.path()).unwrap();
         let end = LeaseEnd::of(deadline.0.try_clone().unwrap());
         assert!(end.read().has_passed(), "none was given yet");
         let until = Moment::now() + Duration::from_secs(8);
-        deadline.set(Some(until));
+        deadline.set(until);
         assert_eq!(end.read(), until);
-        deadline.set(None);
+        Deadline::open(file.path()).unwrap();
+        assert_eq!(end.read(), until, "the next start takes nothing back");
+        deadline.set(Moment::now());
         assert!(end.read().has_passed());
     }
 
     #[test]
     fn what_makes_no_sense_is_no_right_to_act() {
-        let deadline = Deadline::new().unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let deadline = Deadline::open(file.path()).unwrap();
         let end = LeaseEnd::of(deadline.0.try_clone().unwrap());
         deadline.0.write_all_at(&[0xff; 16], 0).unwrap();
         assert!(end.read().has_passed());

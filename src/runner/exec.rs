@@ -3,17 +3,17 @@
 //! Two steps of the same binary. The first stays, as the agent's keeper ([`super::keeper`]). It
 //! starts the second, `runner-exec --program KEEPER [OPTION…] -- …`, which gives up what an agent must not have
 //! ([`super::confinement`]), ties its own life to the keeper's and then becomes the program. The kernel keeps the
-//! tie over `exec` (unless the program is set-uid), so no program outlives its keeper, and no keeper its runner: an
-//! unsupervised copy would be one nobody can stop.
+//! tie over `exec` (unless the program is set-uid), so no program outlives its keeper: an unsupervised copy would be
+//! one nobody can stop.
 //!
 //! Neither step can be looked into by others of its user: what it has, an agent must not get.
 
 use std::{
     convert::Infallible,
     ffi::{OsStr, OsString},
-    io::{self, Write},
+    fs, io,
     os::unix::process::CommandExt,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, exit},
 };
 
@@ -22,10 +22,11 @@ use nix::{
         prctl::{set_dumpable, set_pdeathsig},
         signal::{SigSet, Signal},
     },
-    unistd::{Pid, getppid},
+    unistd::{Pid, close, getppid, setsid},
 };
 
-use super::{confinement::Confinement, keeper, stray::Mark, unrunnable};
+use super::{confinement::Confinement, keeper, limits::Limit, stray::Mark, tether::Ending, unrunnable};
+use crate::model::OutputPolicy;
 
 /// The hidden subcommand that leads here.
 pub const SUBCOMMAND: &str = "runner-exec";
@@ -33,8 +34,8 @@ pub const SUBCOMMAND: &str = "runner-exec";
 /// Marks the second step.
 pub(super) const PROGRAM: &str = "--program";
 
-/// Says that the standard input is where the end of the lease is read ([`super::deadline`]).
-pub(super) const LEASED: &str = "--leased";
+/// Stands before the names of the program's variables. Both steps may be root, and must not obey `LD_PRELOAD` of a spec.
+pub(super) const FOR_PROGRAM: &str = "QUORATE_FOR_";
 
 /// Exit status when the program is there and can't be run, as shells have it.
 pub const CANNOT_RUN: i32 = 126;
@@ -45,6 +46,58 @@ pub const NOT_FOUND: i32 = 127;
 /// Exit status when the runner was gone before the program began.
 pub(super) const RUNNER_GONE: i32 = 125;
 
+/// What the runner tells both steps, on their command lines.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Options {
+    pub confinement: Confinement,
+    pub limit: Limit,
+    /// The file with the end of the lease ([`super::deadline`]).
+    pub lease: Option<PathBuf>,
+    /// The directory of the log. A keeper that has one has a tether, too, and outlives its runner.
+    pub log: Option<PathBuf>,
+    pub output: OutputPolicy,
+    /// Standard input is a terminal that is to be the program's.
+    pub terminal: bool,
+}
+
+impl Options {
+    /// As arguments.
+    pub(super) fn words(&self) -> impl Iterator<Item = String> {
+        let path = |name, path: &PathBuf| format!("--{name}={}", path.display());
+        let own = [
+            match &self.limit {
+                Limit::None => None,
+                Limit::Rlimit(bytes) => Some(format!("--memory={bytes}")),
+                Limit::Cgroup(dir) => Some(path("cgroup", dir)),
+            },
+            self.lease.as_ref().map(|file| path("lease", file)),
+            self.log.as_ref().map(|dir| path("log", dir)),
+            (self.output == OutputPolicy::Drop).then(|| "--drop".into()),
+            self.terminal.then(|| "--terminal".into()),
+        ];
+        own.into_iter().flatten().chain(self.confinement.words())
+    }
+
+    /// Takes one of [`Self::words`]; gives whether it is one.
+    fn take(&mut self, word: &str) -> bool {
+        match word.split_once('=').unwrap_or((word, "")) {
+            ("--memory", bytes) => {
+                return bytes
+                    .parse()
+                    .map(|bytes| self.limit = Limit::Rlimit(bytes))
+                    .is_ok();
+            }
+            ("--cgroup", dir) => self.limit = Limit::Cgroup(dir.into()),
+            ("--lease", file) => self.lease = Some(file.into()),
+            ("--log", dir) => self.log = Some(dir.into()),
+            ("--drop", "") => self.output = OutputPolicy::Drop,
+            ("--terminal", "") => self.terminal = true,
+            _ => return self.confinement.take(word),
+        }
+        true
+    }
+}
+
 /// Keeps or becomes the program named by `args` (what follows the subcommand), or ends with a status
 /// that says why not and one line on standard error.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ! {
@@ -52,8 +105,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ! {
         Ok(never) => match never {},
         Err(failed) => failed,
     };
-    // Nobody is left to tell if standard error is closed; the status says it too.
-    let _ = writeln!(io::stderr(), "{why}");
+    Ending::Failed(why).leave();
     exit(status)
 }
 
@@ -71,15 +123,14 @@ fn begin(mut args: impl Iterator<Item = OsString>) -> Result<Infallible, (i32, S
         .to_str()
         .and_then(|text| text.parse().ok())
         .ok_or_else(usage)?;
-    let (mut leased, mut confinement) = (false, Confinement::default());
+    let mut options = Options::default();
     loop {
         let option = args.next().ok_or_else(usage)?;
         match option.to_str().ok_or_else(usage)? {
             "--" => break,
-            LEASED => leased = true,
             // For who looks for it.
             mark if Mark::is_entry(mark) => {}
-            word if confinement.take(word) => {}
+            word if options.take(word) => {}
             _ => return Err(usage()),
         }
     }
@@ -88,15 +139,43 @@ fn begin(mut args: impl Iterator<Item = OsString>) -> Result<Infallible, (i32, S
     set_dumpable(false)
         .map_err(|errno| (CANNOT_RUN, format!("cannot close a process to others: {errno}")))?;
     if second_step {
-        become_program(parent, confinement, &program, args)
+        become_program(parent, &options, &program, args)
     } else {
-        keeper::run(parent, leased, confinement, &program, args)
+        close_inherited();
+        keeper::run(parent, &options, &program, args)
     }
+}
+
+/// Closes the files that whoever started the runner has left open.
+fn close_inherited() {
+    let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let open: Vec<i32> = open
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .collect();
+    for fd in open.into_iter().filter(|fd| *fd > 2) {
+        // One of them was the directory that was just read.
+        let _ = close(fd);
+    }
+}
+
+/// The program's variables under their own names. Those of its mark come last, and count.
+fn environment() -> Vec<(String, OsString)> {
+    let named = std::env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value)));
+    let (given, own): (Vec<_>, Vec<_>) = named.partition(|(key, _)| key.starts_with(FOR_PROGRAM));
+    let given = given
+        .into_iter()
+        .map(|(mut key, value)| (key.split_off(FOR_PROGRAM.len()), value));
+    given.chain(own).collect()
+}
+
+fn take_terminal() -> io::Result<()> {
+    setsid()?;
+    Ok(rustix::process::ioctl_tiocsctty(io::stdin())?)
 }
 
 fn become_program(
     keeper: Pid,
-    confinement: Confinement,
+    options: &Options,
     program: &OsStr,
     args: impl Iterator<Item = OsString>,
 ) -> Result<Infallible, (i32, String)> {
@@ -104,6 +183,14 @@ fn become_program(
         let words = format!("cannot run {} as an agent: {why}", program.display());
         (CANNOT_RUN, words)
     };
+    let confinement = options.confinement;
+    options
+        .limit
+        .enter()
+        .map_err(|error| free(format!("its memory can't be limited: {error}")))?;
+    if options.terminal {
+        take_terminal().map_err(|error| free(format!("it can't have its terminal: {error}")))?;
+    }
     // Before the tie, which the kernel forgets with a change of the user.
     confinement.give_up().map_err(free)?;
     let failed = |errno| (CANNOT_RUN, format!("cannot tie to the keeper: {errno}"));
@@ -115,7 +202,11 @@ fn become_program(
     // The keeper blocks all signals, and what it starts inherits that.
     SigSet::empty().thread_set_mask().map_err(failed)?;
     confinement.filter().map_err(free)?;
-    let error = Command::new(program).args(args).exec();
+    let error = Command::new(program)
+        .args(args)
+        .env_clear()
+        .envs(environment())
+        .exec();
     let file = Path::new(program);
     let status = if error.kind() == io::ErrorKind::NotFound && !file.exists() {
         NOT_FOUND

@@ -9,7 +9,7 @@
 use std::{
     collections::BTreeSet,
     io,
-    process::Stdio,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread,
     time::Duration,
@@ -33,6 +33,7 @@ struct Handle {
     shared: Arc<Shared>,
     /// The same end, for the keepers.
     deadline: Deadline,
+    path: PathBuf,
 }
 
 #[derive(Debug)]
@@ -96,12 +97,12 @@ impl Drop for Handle {
 }
 
 impl Fence {
-    /// Starts the thread.
+    /// Starts the thread. Keepers read the end of the lease in the file at `path`.
     ///
     /// # Errors
     /// When the system has no thread, memory or timer to give.
-    pub(super) fn start() -> io::Result<Self> {
-        let deadline = Deadline::new()?;
+    pub(super) fn start(path: &Path) -> io::Result<Self> {
+        let deadline = Deadline::open(path)?;
         let shared = Arc::new(Shared {
             state: Mutex::default(),
             alarm: Alarm::new()?,
@@ -110,21 +111,25 @@ impl Fence {
         thread::Builder::new()
             .name("fence".into())
             .spawn(move || watched.watch())?;
-        Ok(Self(Arc::new(Handle { shared, deadline })))
+        Ok(Self(Arc::new(Handle {
+            shared,
+            deadline,
+            path: path.to_owned(),
+        })))
     }
 
     /// Exclusive agents may act until then, or may not.
     pub(super) fn set(&self, until: Option<Moment>) {
-        self.0.deadline.set(until);
+        // A lease is never taken back: it runs out. Agents of an earlier start act under theirs until this one has its own.
+        if let Some(until) = until {
+            self.0.deadline.set(until);
+        }
         self.0.shared.change(|state| state.until = until);
     }
 
-    /// Where a keeper reads the end of the lease: its standard input.
-    ///
-    /// # Errors
-    /// When this process has too many files open.
-    pub(super) fn for_keeper(&self) -> io::Result<Stdio> {
-        self.0.deadline.for_keeper()
+    /// Where a keeper reads the end of the lease.
+    pub(super) fn path(&self) -> &Path {
+        &self.0.path
     }
 
     /// Ends this keeper's agent with the lease, or at once if there is none, until the post is dropped.
@@ -178,7 +183,7 @@ mod tests {
 
     #[test]
     fn it_needs_no_runtime_to_end_what_a_lease_no_longer_covers() {
-        let fence = Fence::start().unwrap();
+        let fence = Fence::start(tempfile::NamedTempFile::new().unwrap().path()).unwrap();
         let ((mut one, first), (mut two, second)) = (sleeper(), sleeper());
         fence.set(Some(Moment::now() + Duration::from_secs(60)));
         let _post = fence.guard(first);

@@ -23,7 +23,7 @@ use tokio::{
 use super::{
     confinement::Confinement,
     exec,
-    process::{Launch, Spawner},
+    process::{Launch, Spawner, Wiring},
     program::{DEFAULT_PATH, find_program},
     stray::Mark,
 };
@@ -91,7 +91,7 @@ impl Interpreters {
                 None => {
                     let mut asked = launch(&stamp.path, args, dir, &path, boot);
                     asked.mark = asked.mark.with_users(confinement.user.map(|user| user.user));
-                    asked.confinement = confinement;
+                    asked.options.confinement = confinement;
                     ask(spawner, asked).await
                 }
             };
@@ -127,17 +127,13 @@ fn look(name: &str, dir: &Path, path: &OsString) -> Option<Stamp> {
 }
 
 fn launch(program: &Path, args: &[&str], dir: &Path, path: &OsString, boot: u64) -> Launch {
-    let mark = Mark::of_look(boot);
-    let mut env = vec![("PATH".to_owned(), path.clone())];
-    let variables = mark.entries().iter().filter_map(|entry| entry.split_once('='));
-    env.extend(variables.map(|(key, value)| (key.to_owned(), value.into())));
     Launch {
         program: program.to_owned(),
         args: args.iter().map(|arg| (*arg).to_owned()).collect(),
-        env,
+        env: vec![("PATH".to_owned(), path.clone())],
         dir: dir.to_owned(),
-        mark,
-        confinement: Confinement::default(),
+        mark: Mark::of_look(boot),
+        options: exec::Options::default(),
         fence: None,
     }
 }
@@ -155,10 +151,10 @@ enum Answer {
 /// Asks a program what it is. Nothing of it is left afterwards.
 async fn ask(spawner: &Spawner, launch: Launch) -> Answer {
     let program = launch.program.clone();
-    let Ok(mut process) = spawner.spawn(launch).await else {
+    let Ok(mut process) = spawner.spawn(launch, Wiring::Pipes).await else {
         return Answer::Late;
     };
-    let (out, err) = process.take_output();
+    let (out, err) = process.take_pipes().map(|(_, out, err)| (out, err)).unzip();
     let answer = async {
         let (out, err) = tokio::join!(head(out), head(err));
         let code = process.wait().await.ok().and_then(|status| status.code());

@@ -8,24 +8,28 @@
 //!
 //! - The kernel hands it every descendant whose parent ends, so that having no child is proof that
 //!   nothing of the agent is left, in whatever group or session.
-//! - When the program ends, or the runner does, or the runner says so ([`END_ALL`]), it kills all of
-//!   them. A runner killed by SIGKILL so leaves nothing behind.
+//! - When the program ends, or the runner says so ([`END_ALL`]), it kills all of them.
+//! - An agent's keeper writes its log ([`super::output`]), and waits a while for the next runner when its own has died
+//!   ([`super::tether`]). The keeper of anything else, such as a health check, ends with its runner.
 //! - An exclusive agent's keeper reads until when the agent may act ([`super::deadline`]) and kills all
 //!   of it then, so that a runner which stands still stops nobody from being stopped.
 //! - The process group the runner made, whose id is the keeper's, holds the program and what stays in
 //!   it, and not the keeper: the runner kills the group by itself and the keeper lives to do the rest.
 //! - If the keeper is killed, the program is (see [`super::exec`]), and the runner looks for the rest.
 //!
-//! All signals are blocked and read one by one: there are no handlers, no threads and no runtime.
+//! All signals are blocked and read one by one: there are no handlers and no runtime.
 
 use std::{
     convert::Infallible,
     ffi::{OsStr, OsString},
     fs::File,
     io,
-    os::{fd::AsFd, unix::process::CommandExt},
+    os::{
+        fd::AsFd,
+        unix::process::{CommandExt, ExitStatusExt},
+    },
     path::Path,
-    process::{Command, Stdio, exit},
+    process::{Command, ExitStatus, Stdio, exit},
     thread,
     time::Duration,
 };
@@ -38,17 +42,19 @@ use nix::{
         resource::{Resource, setrlimit},
         signal::{SigSet, Signal, kill, killpg, raise},
         signalfd::{SfdFlags, SignalFd, siginfo},
-        wait::{WaitPidFlag, WaitStatus, waitpid},
     },
     unistd::{Pid, getpgid, getpgrp, getpid, getppid, setpgid},
 };
+use rustix::process::{WaitOptions, wait};
 
 use super::{
-    confinement::Confinement,
     deadline::LeaseEnd,
-    exec::{self, CANNOT_RUN, RUNNER_GONE},
-    moment::Alarm,
+    exec::{self, CANNOT_RUN, Options, RUNNER_GONE},
+    moment::{Alarm, Moment},
+    output::Capture,
+    program::{ending, exit_code},
     stray,
+    tether::{Ending, Tether},
 };
 
 /// From the runner: kill everything. From anybody else it is a signal like others.
@@ -60,12 +66,11 @@ const LOOK: Duration = Duration::from_millis(2);
 /// A shell's way to say that a signal ended the program.
 const BY_SIGNAL: i32 = 128;
 
-/// Starts the program and keeps it until nothing of it is left; then ends as it ended. One that is
-/// `leased` is killed when its lease is over, and not started then.
+/// Starts the program and keeps it until nothing of it is left; then ends as it ended. One that has
+/// a lease is killed when that is over, and not started then.
 pub(super) fn run(
     runner: Pid,
-    leased: bool,
-    confinement: Confinement,
+    options: &Options,
     program: &OsStr,
     args: impl Iterator<Item = OsString>,
 ) -> Result<Infallible, (i32, String)> {
@@ -74,31 +79,36 @@ pub(super) fn run(
     signals.thread_block().map_err(failed)?;
     let queue = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC).map_err(failed)?;
     set_child_subreaper(true).map_err(failed)?;
-    set_pdeathsig(Signal::SIGTERM).map_err(failed)?;
-    // The runner may have died before the line above; then no signal ever comes.
-    if getppid() != runner {
+    // It only wakes the keeper, which then looks at who its parent is.
+    set_pdeathsig(Signal::SIGCHLD).map_err(failed)?;
+    let broken = |error: io::Error| (CANNOT_RUN, format!("cannot keep an agent: {error}"));
+    let tether = options
+        .log
+        .as_ref()
+        .map(|_| Tether::of_stdout())
+        .transpose()
+        .map_err(broken)?;
+    // The runner may have died before the signal was asked for; then none ever comes.
+    if tether.is_none() && getppid() != runner {
         return Err((RUNNER_GONE, "the runner ended before the agent began".into()));
     }
-    let lease = leased.then(lease).transpose().map_err(|error| {
-        let words = format!("cannot read the lease of an agent: {error}");
-        (CANNOT_RUN, words)
-    })?;
-    if lease.as_ref().is_some_and(|(end, _)| end.read().has_passed()) {
-        return Err((RUNNER_GONE, "the lease ended before the agent began".into()));
+    let lease = options
+        .lease
+        .as_ref()
+        .map(File::open)
+        .transpose()
+        .map_err(broken)?
+        .map(LeaseEnd::of);
+    if lease.as_ref().is_some_and(|end| end.read().has_passed()) {
+        Ending::Abandoned.leave();
+        exit(RUNNER_GONE);
     }
+    let alarm = Alarm::new().map_err(broken)?;
     // A runner has made the group already; whoever else starts this may not have.
     if getpgrp() != getpid() {
         setpgid(getpid(), getpid()).map_err(failed)?;
     }
-    let head = Command::new("/proc/self/exe")
-        .arg0("quorate")
-        .args([exec::SUBCOMMAND, exec::PROGRAM, &getpid().to_string()])
-        .args(confinement.words())
-        .arg("--")
-        .arg(program)
-        .args(args)
-        .stdin(Stdio::null())
-        .spawn()
+    let (head, capture) = spawn(options, program, args)
         .map_err(|error| (CANNOT_RUN, format!("cannot run {}: {error}", program.display())))?;
     // Only now: a group without a member is gone. Where it fails, the group's end is the keeper's too.
     let apart = getpgid(Some(runner))
@@ -106,50 +116,90 @@ pub(super) fn run(
         .is_ok();
     let mut keeper = Keeper {
         runner,
-        head: Pid::from_raw(head.id().cast_signed()),
+        head,
         ended: None,
         apart,
         lease,
+        alarm,
+        tether,
     };
-    keeper.watch(&queue);
+    let in_time = keeper.watch(&queue);
+    // A program that had ended by itself was not abandoned.
+    keeper.reap();
+    let abandoned = !in_time && keeper.ended.is_none();
     keeper.end_all();
+    if let Some((capture, tether)) = capture.zip(keeper.tether.as_ref()) {
+        let status = keeper.ended.filter(|_| !abandoned);
+        status.map_or(Ending::Abandoned, Ending::Status).leave();
+        let how = status.map_or_else(
+            || "its lease was over, or it had no runner".into(),
+            |status| ending(status, None),
+        );
+        capture.finish(&format!("the process ended: {how}"));
+        tether.clean_up();
+    }
     keeper.end()
 }
 
-/// What the runner gave as standard input, and what goes off when it says.
-fn lease() -> io::Result<(LeaseEnd, Alarm)> {
-    let memory = io::stdin().as_fd().try_clone_to_owned()?;
-    Ok((LeaseEnd::of(File::from(memory)), Alarm::new()?))
+/// Starts the second step, and the copying of its output where there is a log.
+fn spawn(
+    options: &Options,
+    program: &OsStr,
+    args: impl Iterator<Item = OsString>,
+) -> io::Result<(Pid, Option<Capture>)> {
+    let mut command = Command::new("/proc/self/exe");
+    command
+        .arg0("quorate")
+        .args([exec::SUBCOMMAND, exec::PROGRAM, &getpid().to_string()])
+        .args(options.words())
+        .arg("--")
+        .arg(program)
+        .args(args);
+    let mut capture = None;
+    if let Some(dir) = &options.log {
+        let ((out, to_out), (err, to_err)) = (io::pipe()?, io::pipe()?);
+        command.stdin(Stdio::null()).stdout(to_out).stderr(to_err);
+        capture = Some(Capture::start(
+            dir.clone(),
+            options.output,
+            out.into(),
+            err.into(),
+        )?);
+    }
+    Ok((Pid::from_raw(command.spawn()?.id().cast_signed()), capture))
 }
 
 struct Keeper {
     runner: Pid,
     /// The program.
     head: Pid,
-    ended: Option<WaitStatus>,
+    ended: Option<ExitStatus>,
     /// Whether the keeper has left the program's group.
     apart: bool,
     /// Of an exclusive agent.
-    lease: Option<(LeaseEnd, Alarm)>,
+    lease: Option<LeaseEnd>,
+    alarm: Alarm,
+    /// Of an agent.
+    tether: Option<Tether>,
 }
 
 impl Keeper {
-    /// Hands signals on until it is time to end all.
-    fn watch(&mut self, queue: &SignalFd) {
+    /// Hands signals on until it is time to end all; false when the time has run out.
+    fn watch(&mut self, queue: &SignalFd) -> bool {
         while self.wait(queue) {
             // It fails for no reason that goes away.
             let Ok(Some(told)) = queue.read_signal() else {
-                return;
+                return false;
             };
             self.reap();
-            if self.ended.is_some() || getppid() != self.runner {
-                return;
+            if self.ended.is_some() || self.tether.is_none() && getppid() != self.runner {
+                return true;
             }
             let signal = i32::try_from(told.ssi_signo)
                 .ok()
                 .and_then(|n| Signal::try_from(n).ok());
             match signal {
-                Some(END_ALL) if self.is_from_runner(&told) => return,
+                Some(END_ALL) if self.is_from_runner(&told) => return true,
                 Some(Signal::SIGCHLD) | None => {}
                 // A terminal's are for the runner, which stops its agents in order; and its own reach
                 // the keeper if it could not leave the group.
@@ -157,27 +207,36 @@ impl Keeper {
                 Some(signal) => self.hand_on(signal),
             }
         }
+        false
     }
 
-    /// Waits for a signal; false when the lease has ended.
-    fn wait(&self, queue: &SignalFd) -> bool {
-        let Some((end, alarm)) = &self.lease else {
-            // Reading waits.
-            return true;
-        };
+    /// Waits for a signal; false when the lease has ended, or no runner has come in time.
+    fn wait(&mut self, queue: &SignalFd) -> bool {
         loop {
-            let until = end.read();
+            // The lease may have been renewed meanwhile.
+            let ends = [
+                self.lease.as_ref().map(LeaseEnd::read),
+                self.tether.as_ref().and_then(Tether::deadline),
+            ];
+            let until = ends.into_iter().flatten().min().unwrap_or(Moment(Duration::MAX));
             // An end that can't be waited for is one.
-            if until.has_passed() || alarm.set(until).is_err() {
+            if until.has_passed() || self.alarm.set(until).is_err() {
                 return false;
             }
-            let mut ready = [queue.as_fd(), alarm.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
-            match poll(&mut ready, PollTimeout::NONE) {
-                Err(Errno::EINTR) => {}
-                // The lease may have been renewed meanwhile.
-                Ok(_) if ready[0].revents().is_some_and(|events| events.is_empty()) => {}
-                // An error is the reader's to find.
-                Ok(_) | Err(_) => return true,
+            let fds = [queue.as_fd(), self.alarm.as_fd()]
+                .into_iter()
+                .chain(self.tether.as_ref().map(Tether::fd));
+            let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+            if poll(&mut fds, PollTimeout::NONE).is_err_and(|errno| errno != Errno::EINTR) {
+                return false;
+            }
+            let [signalled, _, tugged] =
+                [0, 1, 2].map(|at| fds.get(at).is_some_and(|fd| fd.any().unwrap_or(true)));
+            if tugged && let Some(runner) = self.tether.as_mut().and_then(Tether::attend) {
+                self.runner = runner;
+            }
+            if signalled {
+                return true;
             }
         }
     }
@@ -198,10 +257,13 @@ impl Keeper {
     /// Takes note of children that have ended. Gives whether there are others.
     fn reap(&mut self) -> bool {
         loop {
-            match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
-                Ok(WaitStatus::StillAlive) => return true,
-                Ok(status) if status.pid() == Some(self.head) => self.ended = Some(status),
-                Ok(_) | Err(Errno::EINTR) => {}
+            // By its raw status: a real-time signal may have ended it.
+            match wait(WaitOptions::NOHANG) {
+                Ok(None) => return true,
+                Ok(Some((pid, status))) if pid.as_raw_pid() == self.head.as_raw() => {
+                    self.ended = Some(ExitStatus::from_raw(status.as_raw()));
+                }
+                Ok(Some(_)) | Err(rustix::io::Errno::INTR) => {}
                 Err(_) => return false,
             }
         }
@@ -220,10 +282,11 @@ impl Keeper {
 
     /// Ends as the program did.
     fn end(&self) -> ! {
-        let signal = match self.ended {
-            Some(WaitStatus::Exited(_, code)) => exit(code),
-            Some(WaitStatus::Signaled(_, signal, _)) => signal,
-            _ => exit(RUNNER_GONE),
+        let Some(status) = self.ended else {
+            exit(RUNNER_GONE)
+        };
+        let Some(Ok(signal)) = status.signal().map(Signal::try_from) else {
+            exit(exit_code(status).into())
         };
         // The program's own memory is worth a dump, the keeper's is not.
         let _ = setrlimit(Resource::RLIMIT_CORE, 0, 0);

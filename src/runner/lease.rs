@@ -165,7 +165,7 @@ mod tests {
 
     #[tokio::test]
     async fn it_ends_by_the_sending_not_by_the_acknowledgement() {
-        let lease = Lease::new(Fence::start().unwrap());
+        let lease = Lease::new(Fence::start(tempfile::NamedTempFile::new().unwrap().path()).unwrap());
         lease.list_taken();
         let sent = Moment(Moment::now().0.saturating_sub(second(5)));
         lease.renew(sent, FENCE).unwrap();
@@ -174,7 +174,7 @@ mod tests {
         assert!(lease.live());
         assert_eq!(lease.terms.borrow().until, Some(sent + FENCE));
         // One that was sent so long ago that its lease is over begins none.
-        let lease = Lease::new(Fence::start().unwrap());
+        let lease = Lease::new(Fence::start(tempfile::NamedTempFile::new().unwrap().path()).unwrap());
         lease.list_taken();
         lease.renew(sent, second(5)).unwrap();
         lease.ended().await;

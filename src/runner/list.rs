@@ -1,4 +1,4 @@
-//! The list of placements as it arrives: specs, then the list in parts.
+//! The list of placements as it arrives: specs and inputs, then the list in parts.
 //!
 //! Whatever is out of order ends the session, and the next one begins with everything.
 
@@ -7,19 +7,20 @@ use std::{
     sync::Arc,
 };
 
-use super::error::SessionError;
-use crate::model::{AgentId, AgentSpec, Generation, Revision, session::Assignment};
+use super::{error::SessionError, inputs::Inputs};
+use crate::model::{AgentId, AgentSpec, Generation, InputKey, InputValue, Revision, session::Assignment};
 
 /// Placements of one container, and specs besides those that its list names, at most.
 const MAX: usize = 100_000;
 
 /// A placement that shall be here, with what it is to run.
-pub(super) type Listed = (Assignment, Arc<AgentSpec>);
+pub(super) type Listed = (Assignment, Arc<AgentSpec>, Inputs);
 
 /// What has arrived in one session.
 #[derive(Debug, Default)]
 pub(super) struct Arriving {
     specs: BTreeMap<(AgentId, Generation), Arc<AgentSpec>>,
+    inputs: Inputs,
     revision: Revision,
     parts: Vec<Assignment>,
 }
@@ -40,6 +41,27 @@ impl Arriving {
             return Err(SessionError::Unexpected("too many specs"));
         }
         Ok(())
+    }
+
+    /// Takes the value of a config or secret, or that it has none.
+    ///
+    /// # Errors
+    /// When there are too many.
+    pub(super) fn input(&mut self, key: InputKey, value: Option<InputValue>) -> Result<(), SessionError> {
+        match value {
+            Some(value) => self.inputs.insert(key, value),
+            None => self.inputs.remove(&key),
+        };
+        (self.inputs.len() <= MAX)
+            .then_some(())
+            .ok_or(SessionError::Unexpected("too many configs and secrets"))
+    }
+
+    fn inputs_of(&self, spec: &AgentSpec) -> Inputs {
+        let known = spec
+            .inputs()
+            .filter_map(|(key, _)| self.inputs.get(&key).map(|value| (key, value.clone())));
+        known.collect()
     }
 
     /// Takes a part of a list, and gives the list if it is whole.
@@ -67,12 +89,17 @@ impl Arriving {
         let parts = std::mem::take(&mut self.parts);
         let keep: BTreeSet<_> = parts.iter().map(named).collect();
         self.specs.retain(|key, _| keep.contains(key));
+        self.inputs = self
+            .specs
+            .values()
+            .flat_map(|spec| self.inputs_of(spec))
+            .collect();
         let whole = parts.into_iter().map(|one| {
             let spec = self.specs.get(&named(&one));
             let spec = spec.ok_or(SessionError::Unexpected(
                 "a list that names a spec that did not come",
             ))?;
-            Ok((one, spec.clone()))
+            Ok((one, spec.clone(), self.inputs_of(spec)))
         });
         whole.collect::<Result<_, _>>().map(Some)
     }
@@ -109,7 +136,7 @@ mod tests {
         }
         assert_eq!(arriving.part(7, vec![assigned(1, 1)], false).unwrap(), None);
         let whole = arriving.part(7, vec![assigned(2, 1)], true).unwrap().unwrap();
-        let ids: Vec<_> = whole.iter().map(|(one, _)| one.placement.0).collect();
+        let ids: Vec<_> = whole.iter().map(|(one, ..)| one.placement.0).collect();
         assert_eq!(ids, [1, 2]);
         assert_eq!(
             arriving

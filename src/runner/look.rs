@@ -149,6 +149,15 @@ fn gpus(root: &Path) -> Vec<String> {
     nvidia.chain(rendering).collect()
 }
 
+/// How many GPUs agents can be given. One of NVIDIA's may be here as a render device, too, and counts once.
+pub(super) fn gpu_count(root: &Path) -> u64 {
+    let all = gpus(root);
+    match all.iter().filter(|gpu| gpu.starts_with("nvidia")).count() {
+        0 => all.len() as u64,
+        nvidia => nvidia as u64,
+    }
+}
+
 /// What the driver calls the GPU with this device number.
 fn nvidia_model(root: &Path, minor: &str) -> Option<String> {
     let gpus = fs::read_dir(root.join("proc/driver/nvidia/gpus")).ok()?;

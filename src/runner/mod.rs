@@ -12,25 +12,35 @@
 //! - Exclusive agents act only under a lease ([`lease`]) that acknowledged heartbeats renew.
 //! - What shall run comes as a whole list, what is observed goes as the latest report of each agent:
 //!   both are levels, so a lost frame or session costs time and nothing else.
-//! - Agents end with their runner, and with all that they started ([`keeper`]).
+//! - Agents end with all that they started ([`keeper`]). They outlive a runner that dies or is upgraded, for as long as
+//!   their lease does, and the next one takes them up ([`tether`]).
 
 mod account;
 mod agent;
 mod assess;
+mod command;
 mod confinement;
+mod context;
 mod deadline;
+mod dirs;
 mod engine_proof;
 mod error;
 pub mod exec;
 mod fence;
+mod gpus;
+mod health;
 mod identity;
+mod inputs;
 mod interpreters;
 mod join_listener;
 mod keeper;
 mod last_words;
 mod lease;
+mod life;
+mod limits;
 mod link;
 mod list;
+mod local_api;
 mod look;
 mod moment;
 mod output;
@@ -38,6 +48,7 @@ pub mod pace;
 mod process;
 mod program;
 mod readmission;
+mod record;
 mod removal;
 mod renewal;
 mod reports;
@@ -45,28 +56,32 @@ mod sampler;
 mod second_opinion;
 mod separation;
 mod session;
+mod setup;
 mod start;
 mod stray;
 mod streams;
 mod supervisor;
+mod terminal;
+mod tether;
 mod token;
 mod unrunnable;
 
 use std::{
     fs::File,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use tokio::{
-    task::{JoinHandle, spawn_blocking},
+    task::{JoinError, JoinHandle, spawn_blocking},
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
 
 pub use self::error::RunnerError;
 use self::{
-    agent::AgentContext,
+    context::{AgentContext, Facilities},
     error::SessionError,
     fence::Fence,
     identity::{Identity, Managers},
@@ -75,13 +90,10 @@ use self::{
     lease::Lease,
     link::{Asking, Pinned},
     look::{Looking, Looks},
-    process::Spawner,
     reports::Reports,
     sampler::Sampling,
-    separation::Separation,
     session::Session,
     start::ThisStart,
-    stray::Mark,
     supervisor::Supervisor,
     token::join_token,
 };
@@ -92,10 +104,7 @@ use crate::{
         session::{Hello, PlacementReport},
         with_causes,
     },
-    security::{
-        JoinToken,
-        files::{self, AGENTS_DIR},
-    },
+    security::{JoinToken, files},
 };
 
 /// The longest grace of an agent when the runner is to end. Docker kills a container 10 s after it told
@@ -138,10 +147,21 @@ pub async fn run_with_shim(
     if let Some(mut supervisor) = runner.supervisor.take() {
         supervisor.stop_all_within(GRACE).await;
     }
+    runner.facilities.dirs.release();
     if let Some(reaper) = reaper {
         reaper.abort();
     }
     end
+}
+
+/// Does what may wait for a file system, where that holds up no worker of the runtime.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match spawn_blocking(work).await.map_err(JoinError::try_into_panic) {
+        Ok(done) => done,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is ending, and this task with it.
+        Err(Err(_)) => std::future::pending().await,
+    }
 }
 
 /// What lives as long as the runner.
@@ -150,8 +170,7 @@ struct Runner {
     /// Without what is told anew in each session.
     about: Hello,
     managers: Managers,
-    spawner: Spawner,
-    separation: Separation,
+    facilities: Arc<Facilities>,
     lease: Lease,
     reports: Reports,
     looking: Looking,
@@ -190,6 +209,7 @@ impl Runner {
             resources: Resources {
                 cpu_millis: config.capacity.cpu_millis.unwrap_or(found.cpu_millis),
                 memory_bytes: config.capacity.memory.map_or(found.memory_bytes, |size| size.0),
+                gpus: config.capacity.gpus.unwrap_or(found.gpus),
             },
             assessment: None,
             placements: Vec::new(),
@@ -203,13 +223,12 @@ impl Runner {
         if about.engine_container.is_some() {
             about.engine_proof = engine_proof::leave(&dir);
         }
-        let spawner = Spawner::start(shim).map_err(data)?;
-        let separation = Separation::find(&config.agents, &dir.join(AGENTS_DIR));
+        let facilities = Facilities::new(config, &dir, shim, held, about.resources).map_err(data)?;
         let looks = Looks {
             root: root.to_owned(),
             dir: dir.clone(),
-            spawner: spawner.clone(),
-            separation: separation.clone(),
+            spawner: facilities.spawner.clone(),
+            separation: facilities.separation.clone(),
             boot: about.boot,
             declared: config.capabilities.clone(),
             every: config.assess_every,
@@ -220,9 +239,8 @@ impl Runner {
             looking: looks.start(),
             sampling: Sampling::start(root.to_owned(), dir.clone()),
             dir,
-            spawner,
-            separation,
-            lease: Lease::new(Fence::start().map_err(data)?),
+            lease: Lease::new(Fence::start(&facilities.dirs.lease()).map_err(data)?),
+            facilities,
             reports: Reports::new(),
             identity: None,
             start: ThisStart::load(&config.data_dir, held)?,
@@ -353,9 +371,7 @@ impl Runner {
         }
         let supervisor = Supervisor::new(AgentContext {
             container,
-            home: self.dir.join(AGENTS_DIR),
-            spawner: self.spawner.clone(),
-            separation: self.separation.clone(),
+            facilities: self.facilities.clone(),
             lease: self.lease.clone(),
             reports: self.reports.clone(),
             hurry: CancellationToken::new(),
@@ -377,7 +393,7 @@ impl Runner {
         })
     }
 
-    /// Managers have admitted this start: the one before it acts no more, and what that one left is ended. Not earlier,
+    /// Managers have admitted this start: the one before it acts no more, and what can't be taken up is ended. Not earlier,
     /// as this directory may be a copy, and its runner's agents may live beside it.
     async fn admitted(&mut self, container: ContainerId, number: Revision) {
         self.refusals = 0;
@@ -388,7 +404,12 @@ impl Runner {
             );
         }
         if self.swept != Some(container) {
-            self.sweep_leftovers(container).await;
+            let spared = self
+                .supervisor
+                .as_ref()
+                .map(Supervisor::taken_up)
+                .unwrap_or_default();
+            self.facilities.clone().sweep(container, spared).await;
             self.swept = Some(container);
         }
     }
@@ -408,27 +429,9 @@ impl Runner {
         Ok(next)
     }
 
-    /// Ends what an earlier start of this runner left: keepers end with their runner, but a keeper may have
-    /// been killed with it, and a copy that nobody supervises must not act beside the new one.
-    async fn sweep_leftovers(&self, container: ContainerId) {
-        let (separation, home) = (self.separation.clone(), self.dir.join(AGENTS_DIR));
-        let sweep = move || {
-            let mark = Mark::of_container(container).with_users(separation.users_in(&home));
-            stray::sweep(Path::new("/proc"), &mark)
-        };
-        // It can only fail by the end of the runtime.
-        let killed = spawn_blocking(sweep).await.unwrap_or_default();
-        if killed > 0 {
-            tracing::warn!(
-                killed,
-                "ended processes left over from an earlier start of this runner"
-            );
-        }
-    }
-
     /// The first process of a container inherits the orphans of all others and must reap them.
     fn reap_orphans(&self) -> Option<JoinHandle<()>> {
-        let spawner = self.spawner.clone();
+        let spawner = self.facilities.spawner.clone();
         (std::process::id() == 1).then(|| {
             tokio::spawn(async move {
                 loop {

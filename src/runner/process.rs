@@ -8,6 +8,10 @@ use std::{
     collections::HashSet,
     ffi::OsString,
     io,
+    os::{
+        fd::{AsRawFd, OwnedFd},
+        unix::process::ExitStatusExt,
+    },
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     sync::mpsc,
@@ -19,31 +23,35 @@ use nix::{
     errno::Errno,
     sys::{
         signal::{Signal, kill, killpg},
+        socket::{MsgFlags, recv},
         wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid},
     },
     unistd::Pid,
 };
 use tokio::{
-    process::{Child, ChildStderr, ChildStdout, Command},
+    io::AsyncReadExt,
+    net::UnixStream,
+    process::{Child, ChildStderr, ChildStdin, ChildStdout, Command},
     sync::oneshot,
     task::spawn_blocking,
     time::timeout,
 };
 
 use super::{
-    confinement::Confinement,
-    exec,
+    exec::{self, Options},
     fence::{Fence, Post},
     keeper::END_ALL,
     stray::{self, Mark},
+    tether::{self, NewTether},
 };
+use crate::model::ProcessSignal;
 
 /// How long a keeper may take to end what it was told to kill; then it is killed too, and the runner
 /// looks for what is left.
 const KEEPER: Duration = Duration::from_secs(2);
 
-/// What to start.
-#[derive(Debug, Clone)]
+/// What to start. Its environment may hold secrets.
+#[derive(Clone)]
 pub(super) struct Launch {
     /// The program's file.
     pub program: PathBuf,
@@ -54,16 +62,33 @@ pub(super) struct Launch {
     /// What tells this agent's processes.
     pub mark: Mark,
     /// What the program is kept to.
-    pub confinement: Confinement,
+    pub options: Options,
     /// For an exclusive agent: what ends it with its lease.
     pub fence: Option<Fence>,
+}
+
+impl std::fmt::Debug for Launch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.program.fmt(f)
+    }
+}
+
+/// What a keeper's standard input, output and error are.
+#[derive(Debug)]
+pub(super) enum Wiring {
+    /// Pipes to the runner.
+    Pipes,
+    /// The far end of a terminal.
+    Terminal(OwnedFd),
+    /// A tether, and the directory where it writes the program's log.
+    Tether(NewTether, PathBuf),
 }
 
 type Answer = oneshot::Sender<io::Result<Process>>;
 
 #[derive(Debug)]
 enum Job {
-    Start(Box<Launch>, Answer),
+    Start(Box<Launch>, Wiring, Answer),
     /// Somebody no longer waits for this child.
     Forget(i32),
     ReapOrphans,
@@ -96,13 +121,17 @@ impl Spawner {
     ///
     /// # Errors
     /// When the system can't start one.
-    pub(super) async fn spawn(&self, launch: Launch) -> io::Result<Process> {
+    pub(super) async fn spawn(&self, launch: Launch, wiring: Wiring) -> io::Result<Process> {
         let gone = || io::Error::other("the thread that starts processes has ended");
         let (answer, wait) = oneshot::channel();
-        let job = Job::Start(Box::new(launch), answer);
+        let job = Job::Start(Box::new(launch), wiring, answer);
         self.jobs.send(job).map_err(|_| gone())?;
         let mut process = wait.await.map_err(|_| gone())??;
         process.jobs = Some(self.jobs.clone());
+        if let Some(tether) = &mut process.tether {
+            // From its answer on the keeper hands signals on. One that gives none has ended, which `wait` tells.
+            let _ = timeout(KEEPER, tether.read_i32()).await;
+        }
         Ok(process)
     }
 
@@ -118,8 +147,8 @@ fn serve(shim: &Path, queue: &mpsc::Receiver<Job>) {
     let mut owned = HashSet::new();
     for job in queue {
         match job {
-            Job::Start(launch, answer) => {
-                let started = start(shim, *launch);
+            Job::Start(launch, wiring, answer) => {
+                let started = start(shim, *launch, wiring);
                 owned.extend(started.as_ref().ok().map(Process::pid));
                 // Whoever asked may have gone; the process then ends by being dropped.
                 let _ = answer.send(started);
@@ -142,24 +171,55 @@ fn reap_orphan(owned: &HashSet<i32>) -> bool {
     !owned.contains(&ended.as_raw()) && waitpid(ended, Some(WaitPidFlag::WNOHANG)).is_ok()
 }
 
-fn start(shim: &Path, launch: Launch) -> io::Result<Process> {
+fn start(shim: &Path, mut launch: Launch, wiring: Wiring) -> io::Result<Process> {
     let mut command = Command::new(shim);
-    let lease = launch.fence.as_ref().map(Fence::for_keeper).transpose()?;
+    let mut tether = None;
+    launch.options.lease = launch.fence.as_ref().map(|fence| fence.path().to_owned());
+    match wiring {
+        Wiring::Pipes => command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped()),
+        Wiring::Terminal(end) => {
+            launch.options.terminal = true;
+            command
+                .stdin(end.try_clone()?)
+                .stdout(end.try_clone()?)
+                .stderr(end)
+        }
+        Wiring::Tether(new, log) => {
+            launch.options.log = Some(log);
+            new.runner.set_nonblocking(true)?;
+            tether = Some(UnixStream::from_std(new.runner)?);
+            command
+                .stdin(Stdio::null())
+                .stdout(OwnedFd::from(new.listener))
+                .stderr(new.ending)
+        }
+    };
     command
         .arg(exec::SUBCOMMAND)
         .arg(std::process::id().to_string())
-        .args(lease.is_some().then_some(exec::LEASED))
-        .args(launch.confinement.words())
+        .args(launch.options.words())
         .args(launch.mark.entries())
         .arg("--")
         .arg(launch.program)
         .args(launch.args)
         .env_clear()
-        .envs(launch.env)
+        .envs(
+            launch
+                .env
+                .into_iter()
+                .map(|(key, value)| (format!("{}{key}", exec::FOR_PROGRAM), value)),
+        )
+        .envs(
+            launch
+                .mark
+                .entries()
+                .iter()
+                .filter_map(|entry| entry.split_once('=')),
+        )
         .current_dir(launch.dir)
-        .stdin(lease.unwrap_or_else(Stdio::null))
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
         .process_group(0);
     let child = command.spawn()?;
     let pid = child
@@ -167,7 +227,8 @@ fn start(shim: &Path, launch: Launch) -> io::Result<Process> {
         .and_then(|id| i32::try_from(id).ok())
         .ok_or_else(|| io::Error::other("the process has no id"))?;
     Ok(Process {
-        child,
+        child: Some(child),
+        tether,
         pid,
         mark: launch.mark,
         // Here, and not by whoever asked, whom the runtime may keep waiting.
@@ -193,7 +254,9 @@ fn complain(pid: Pid, signal: Signal, sent: nix::Result<()>) {
 /// An agent's keeper, and with it the program and all that it started. Dropped, they are killed.
 #[derive(Debug)]
 pub(super) struct Process {
-    child: Child,
+    /// None where an earlier start of the runner has started it.
+    child: Option<Child>,
+    tether: Option<UnixStream>,
     pid: i32,
     mark: Mark,
     post: Option<Post>,
@@ -207,17 +270,67 @@ impl Process {
         self.pid
     }
 
-    /// Its output, once.
-    pub(super) fn take_output(&mut self) -> (Option<ChildStdout>, Option<ChildStderr>) {
-        (self.child.stdout.take(), self.child.stderr.take())
+    /// Takes up the keeper that listens in this directory, if there is one.
+    pub(super) async fn take_up(memory: &Path, mark: Mark) -> Option<Self> {
+        let (tether, pid) = tether::reach(memory).await?;
+        Some(Self {
+            child: None,
+            tether: Some(tether),
+            pid,
+            mark,
+            post: None,
+            jobs: None,
+        })
     }
 
-    /// Asks the program and its group to end.
-    pub(super) fn terminate(&self) {
-        if self.child.id().is_some() {
-            let keeper = Pid::from_raw(self.pid);
-            complain(keeper, Signal::SIGTERM, kill(keeper, Signal::SIGTERM));
+    /// Its pipes, once.
+    pub(super) fn take_pipes(&mut self) -> Option<(ChildStdin, ChildStdout, ChildStderr)> {
+        let child = self.child.as_mut()?;
+        Some((child.stdin.take()?, child.stdout.take()?, child.stderr.take()?))
+    }
+
+    /// Whether its process id still is the keeper's.
+    pub(super) fn lives(&self) -> bool {
+        let open = |tether: &UnixStream| {
+            recv(tether.as_raw_fd(), &mut [0], MsgFlags::MSG_PEEK) == Err(Errno::EAGAIN)
+        };
+        match &self.child {
+            Some(child) => child.id().is_some(),
+            None => self.tether.as_ref().is_some_and(open),
         }
+    }
+
+    /// Sends the program and its group a signal.
+    pub(super) fn signal(&self, signal: ProcessSignal) {
+        self.signal_keeper(match signal {
+            ProcessSignal::Term => Signal::SIGTERM,
+            ProcessSignal::Int => Signal::SIGINT,
+            ProcessSignal::Hup => Signal::SIGHUP,
+            ProcessSignal::Quit => Signal::SIGQUIT,
+            ProcessSignal::Usr1 => Signal::SIGUSR1,
+        });
+    }
+
+    fn signal_keeper(&self, signal: Signal) {
+        if self.lives() {
+            let keeper = Pid::from_raw(self.pid);
+            complain(keeper, signal, kill(keeper, signal));
+        }
+    }
+
+    /// Waits for the keeper's end. Of one that was taken up the system tells no status: it counts as killed.
+    async fn keeper_ended(&mut self) -> io::Result<ExitStatus> {
+        if let Some(child) = &mut self.child {
+            return child.wait().await;
+        }
+        if let Some(tether) = &mut self.tether {
+            while tether.read_u8().await.is_ok() {}
+            self.tether = None;
+            // It is a child of this process if the runner was upgraded in place, and somebody else's otherwise.
+            let keeper = Pid::from_raw(self.pid);
+            spawn_blocking(move || waitpid(keeper, None));
+        }
+        Ok(ExitStatus::from_raw(Signal::SIGKILL as i32))
     }
 
     /// Waits until the program has ended and nothing that it started is left. Safe to cancel.
@@ -225,9 +338,12 @@ impl Process {
     /// # Errors
     /// When the system can't tell how it ended.
     pub(super) async fn wait(&mut self) -> io::Result<ExitStatus> {
-        let status = self.child.wait().await;
+        let status = self.keeper_ended().await;
         self.post = None;
-        // A keeper that ended by itself left nothing; one that was killed may have.
+        // A keeper that ended by itself left nothing; one that was killed may have. Beside an agent commands may run, too.
+        if self.tether.is_none() && status.as_ref().is_ok_and(|status| status.code().is_some()) {
+            return status;
+        }
         let mark = self.mark.clone();
         let swept = spawn_blocking(move || stray::sweep(Path::new("/proc"), &mark)).await;
         if let Ok(killed @ 1..) = swept {
@@ -241,14 +357,14 @@ impl Process {
     /// # Errors
     /// As [`wait`](Self::wait).
     pub(super) async fn kill(&mut self) -> io::Result<ExitStatus> {
-        if self.child.id().is_some() {
+        if self.lives() {
             kill_all(self.pid);
         }
-        if let Ok(ended) = timeout(KEEPER, self.child.wait()).await {
+        if let Ok(ended) = timeout(KEEPER, self.keeper_ended()).await {
             ended?;
         } else {
             // Stopped, say: then it can't do its part.
-            self.child.start_kill()?;
+            self.signal_keeper(Signal::SIGKILL);
         }
         self.wait().await
     }
@@ -256,7 +372,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        if self.child.id().is_some() {
+        if self.lives() {
             kill_all(self.pid);
         }
         if let Some(jobs) = &self.jobs {

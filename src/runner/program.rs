@@ -12,7 +12,13 @@ use std::{
 
 use nix::sys::signal::Signal;
 
-use super::{exec, process::Launch, separation::Workplace, stray::Mark};
+use super::{
+    blocking,
+    exec::{self, Options},
+    process::{Launch, Process, Spawner, Wiring},
+    separation::Workplace,
+    stray::Mark,
+};
 use crate::model::{AgentSpec, ContainerId, PlacementId, ReplicaId, Revision};
 
 pub(super) const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -26,62 +32,135 @@ pub(super) struct Who {
     pub epoch: Revision,
 }
 
-/// How to start an agent, not under a fence yet; it works in its place unless its spec says otherwise. Blocks.
-///
-/// # Errors
-/// Why it can't be started, for a person to act on.
-pub(super) fn launch(spec: &AgentSpec, who: Who, place: Workplace) -> Result<Launch, String> {
-    let dir = spec
-        .working_dir
-        .as_ref()
-        .map_or_else(|| place.dir.clone(), PathBuf::from);
-    match fs::metadata(&dir) {
-        Ok(found) if found.is_dir() => {}
-        Ok(_) => {
-            return Err(format!(
-                "the working directory {} is not a directory",
-                dir.display()
-            ));
-        }
-        Err(e) => return Err(format!("the working directory {}: {}", dir.display(), plain(&e))),
-    }
-    let mut env = environment(spec, who);
-    if place.confinement.user.is_some() {
-        // No table of users has it, where programs look otherwise. What the spec says comes after it, and counts.
-        env.insert(0, ("HOME".to_owned(), place.dir.into()));
-    }
-    let path = env
-        .iter()
-        .rev()
-        .find(|(key, _)| key == "PATH")
-        .map(|(_, v)| v.clone());
-    Ok(Launch {
-        program: find_program(&spec.command, &dir, &path.unwrap_or_default())?,
-        args: spec.args.clone(),
-        env,
-        dir,
-        mark: Mark::of_replica(who.container, who.replica).with_users(place.own_user),
-        confinement: place.confinement,
-        fence: None,
-    })
+/// What a container gives its agents, as its runner has it.
+pub(super) struct Inherited {
+    env: Vec<(String, OsString)>,
+    dir: Option<PathBuf>,
 }
 
-/// The clean environment: `PATH`, then what the spec says, then who the agent is, which no spec can
-/// change.
-fn environment(spec: &AgentSpec, who: Who) -> Vec<(String, OsString)> {
-    let path = env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into());
-    let mut all = vec![("PATH".to_owned(), path)];
-    all.extend(spec.env.iter().map(|(k, v)| (k.clone(), v.into())));
-    all.push(("QUORATE_AGENT".into(), spec.name.as_str().into()));
-    let told = [
-        ("QUORATE_AGENT_ID", who.replica.agent.to_string()),
-        ("QUORATE_REPLICA", who.replica.ordinal.to_string()),
-        ("QUORATE_PLACEMENT", who.placement.to_string()),
-        ("QUORATE_EPOCH", who.epoch.to_string()),
-        ("QUORATE_CONTAINER", who.container.to_string()),
-    ];
-    all.extend(told.map(|(key, value)| (key.to_owned(), value.into())));
-    all
+impl Inherited {
+    /// The runner's environment without its own settings. Its working directory counts where that is the container's.
+    pub(super) fn of_runner(started_by_engine: bool) -> Self {
+        let named = env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value)));
+        Self {
+            env: named.filter(|(key, _)| !key.starts_with("QUORATE_")).collect(),
+            dir: env::current_dir()
+                .ok()
+                .filter(|dir| started_by_engine && dir != Path::new("/")),
+        }
+    }
+
+    /// How a command runs in the container, outside any agent. The program is still to be named.
+    pub(super) fn launch(&self, mark: Mark, options: Options) -> Launch {
+        let path = ("PATH".to_owned(), DEFAULT_PATH.into());
+        Launch {
+            program: PathBuf::new(),
+            args: Vec::new(),
+            env: [path].into_iter().chain(self.env.iter().cloned()).collect(),
+            dir: self.dir.clone().unwrap_or_else(|| "/".into()),
+            mark,
+            options,
+            fence: None,
+        }
+    }
+
+    /// How an agent runs, and whatever runs beside it; not under a fence yet. Of two variables the later one counts: the
+    /// container's, the spec's, `more`, and then who the agent is.
+    pub(super) fn launch_of(
+        &self,
+        spec: &AgentSpec,
+        who: Who,
+        place: Workplace,
+        more: Vec<(String, OsString)>,
+    ) -> Launch {
+        let mark = Mark::of_replica(who.container, who.replica).with_users(place.own_user);
+        let options = Options {
+            confinement: place.confinement,
+            output: spec.output,
+            ..Options::default()
+        };
+        let mut launch = self.launch(mark, options);
+        let dir = spec.working_dir.as_ref().map(PathBuf::from).or(self.dir.clone());
+        launch.dir = dir.unwrap_or_else(|| place.dir.clone());
+        launch.env.retain(|(key, _)| !spec.clean_env || key == "PATH");
+        if place.confinement.user.is_some() || launch.variable("HOME").is_none() {
+            launch.env.push(("HOME".into(), place.dir.into()));
+        }
+        launch
+            .env
+            .extend(spec.env.iter().map(|(key, value)| (key.clone(), value.into())));
+        launch.env.extend(more);
+        let told = [
+            ("QUORATE_AGENT", spec.name.to_string()),
+            ("QUORATE_AGENT_ID", who.replica.agent.to_string()),
+            ("QUORATE_REPLICA", who.replica.ordinal.to_string()),
+            ("QUORATE_PLACEMENT", who.placement.to_string()),
+            ("QUORATE_EPOCH", who.epoch.to_string()),
+            ("QUORATE_CONTAINER", who.container.to_string()),
+        ];
+        launch
+            .env
+            .extend(told.map(|(key, value)| (key.to_owned(), value.into())));
+        launch
+    }
+}
+
+impl Launch {
+    fn variable(&self, name: &str) -> Option<&OsString> {
+        self.env
+            .iter()
+            .rfind(|(key, _)| key == name)
+            .map(|(_, value)| value)
+    }
+
+    /// The same, of this command. Blocks.
+    ///
+    /// # Errors
+    /// Why it can't be started, for a person to act on.
+    pub(super) fn of_command(&self, command: &str, args: &[String]) -> Result<Self, String> {
+        let dir = self.dir.display();
+        let found =
+            fs::metadata(&self.dir).map_err(|e| format!("the working directory {dir}: {}", plain(&e)))?;
+        if !found.is_dir() {
+            return Err(format!("the working directory {dir} is not a directory"));
+        }
+        let path = self.variable("PATH").cloned().unwrap_or_default();
+        Ok(Self {
+            program: find_program(command, &self.dir, &path)?,
+            args: args.to_vec(),
+            ..self.clone()
+        })
+    }
+
+    /// Starts a command beside what this launches: as the same user, in the same environment, under the same fence.
+    ///
+    /// # Errors
+    /// Why it can't be started, for a person to act on.
+    pub(super) async fn beside(
+        &self,
+        spawner: &Spawner,
+        command: Vec<String>,
+        wiring: Wiring,
+    ) -> Result<Process, String> {
+        let part = Self {
+            mark: self.mark.of_part(),
+            ..self.clone()
+        };
+        let launch = blocking(move || {
+            let (program, args) = command.split_first().ok_or("no command was given")?;
+            part.of_command(program, args)
+        });
+        spawner
+            .spawn(launch.await?, wiring)
+            .await
+            .map_err(|e| format!("cannot start a process: {e}"))
+    }
+}
+
+/// A process's exit code as a shell has it: 128 and the number of a signal that ended it.
+pub(super) fn exit_code(status: ExitStatus) -> u8 {
+    let code = status.code().or(status.signal().map(|signal| 128 + signal));
+    code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
 }
 
 /// The file of a command: a path (relative ones from the working directory), or a name on `PATH`.
@@ -121,7 +200,7 @@ fn plain(error: &io::Error) -> String {
     }
 }
 
-/// How a process ended, in words; `last` is what it said last on standard error.
+/// How a process ended, in words; `last` is what it said last.
 pub(super) fn ending(status: ExitStatus, last: Option<&str>) -> String {
     let mut words = match (status.code(), status.signal()) {
         (Some(exec::NOT_FOUND | exec::CANNOT_RUN), _)
@@ -179,11 +258,17 @@ mod tests {
             confinement: Confinement::default(),
             own_user: None,
         };
-        launch(spec, who, place)
+        let inherited = Inherited {
+            env: vec![("KEY".into(), "the container's".into())],
+            dir: None,
+        };
+        inherited
+            .launch_of(spec, who, place, Vec::new())
+            .of_command(&spec.command, &spec.args)
     }
 
     #[test]
-    fn the_environment_is_clean_and_the_identity_is_not_the_specs() {
+    fn the_environment_is_the_containers_and_the_identity_is_not_the_specs() {
         let home = tempfile::tempdir().unwrap();
         let launch = try_launch(&spec("sh"), home.path()).unwrap();
         assert!(launch.program.is_absolute() && launch.program.ends_with("sh"));
@@ -200,11 +285,13 @@ mod tests {
         assert_eq!(last("QUORATE_AGENT_ID"), Some(AgentId(1).to_string()));
         assert_eq!(last("QUORATE_REPLICA").as_deref(), Some("1"));
         assert_eq!(last("QUORATE_PLACEMENT"), Some(PlacementId(3).to_string()));
-        assert_eq!(
-            last("HOME"),
-            None,
-            "nothing of the runner's own environment but PATH"
-        );
+        assert_eq!(last("HOME").as_deref(), home.path().to_str());
+        assert_eq!(last("KEY").as_deref(), Some("the container's"));
+        let clean = AgentSpec {
+            clean_env: true,
+            ..spec("sh")
+        };
+        assert_eq!(try_launch(&clean, home.path()).unwrap().variable("KEY"), None);
     }
 
     #[test]

@@ -117,6 +117,7 @@ mod tests {
             reason: String::new(),
             restarts: 0,
             number: 0,
+            exit_code: None,
         }
     }
 

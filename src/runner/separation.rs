@@ -94,7 +94,8 @@ impl Separation {
         Self { told, users }
     }
 
-    fn confinement(&self, user: Option<Account>) -> Confinement {
+    /// What a program of this user is kept to; without one it stays the runner's user.
+    pub(super) fn confinement(&self, user: Option<Account>) -> Confinement {
         Confinement {
             user,
             unprivileged: self.told.unprivileged,

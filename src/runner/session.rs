@@ -265,6 +265,7 @@ impl<'a> Session<'a> {
                 generation,
                 spec,
             } => self.arriving.spec(agent, generation, spec),
+            FromManager::Input { key, value } => self.arriving.input(key, value),
             FromManager::Desired {
                 revision,
                 placements,
@@ -292,6 +293,7 @@ impl<'a> Session<'a> {
                     container: self.container,
                     boot: self.runner.about.boot,
                     ticket,
+                    facilities: self.runner.facilities.clone(),
                 };
                 self.streams = Some(invited.follow());
                 Ok(())

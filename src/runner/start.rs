@@ -63,7 +63,7 @@ pub(super) fn lock(dir: &Path) -> Result<Flock<File>, RunnerError> {
 
 /// Tells locks apart; zero where the system does not say enough. While a file is open, its number and its device's are
 /// no other file's on this machine.
-fn number_of(lock: &File) -> u64 {
+pub(super) fn number_of(lock: &File) -> u64 {
     let (Ok(machine), Ok(file)) = (fs::read(MACHINE), lock.metadata()) else {
         return 0;
     };

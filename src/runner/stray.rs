@@ -44,6 +44,8 @@ pub(super) struct Mark {
     entries: Vec<String>,
     /// Users that only they are, but for processes of other runners on this machine, which have keepers of their own.
     users: Vec<u32>,
+    /// Keepers that are left alone, with all below them.
+    spared: Vec<i32>,
 }
 
 impl Mark {
@@ -68,7 +70,20 @@ impl Mark {
         Self {
             entries: vec![entry],
             users: Vec::new(),
+            spared: Vec::new(),
         }
+    }
+
+    /// Of one command among these processes, such as a health check. It ends with them, and they do not end with it.
+    pub(super) fn of_part(&self) -> Self {
+        let mut mark = Self::new(format!("QUORATE_EXEC={}", rand::random::<u64>()));
+        mark.entries.extend_from_slice(&self.entries);
+        mark
+    }
+
+    /// Without these keepers and their agents.
+    pub(super) fn sparing(self, spared: Vec<i32>) -> Self {
+        Self { spared, ..self }
     }
 
     /// With the users that only these processes have.
@@ -154,7 +169,7 @@ pub(super) fn sweep(proc: &Path, mark: &Mark) -> usize {
         let roots: Vec<i32> = parents
             .keys()
             .copied()
-            .filter(|pid| !is_this(*pid) && marked(pid))
+            .filter(|pid| !is_this(*pid) && marked(pid) && !descends(&parents, *pid, &mark.spared))
             .collect();
         let found = parents
             .keys()

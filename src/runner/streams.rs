@@ -10,19 +10,23 @@ use tokio::{
     io::{AsyncWriteExt, copy, split},
     net::TcpStream,
     task::JoinSet,
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tokio_rustls::client::TlsStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    blocking, command,
+    context::Facilities,
     error::SessionError,
     link::dial,
+    output::LogReader,
     pace::{ANSWER, WRITE},
 };
 use crate::{
     model::{
-        ContainerId, StreamAnswer, StreamHeader, StreamService, StreamTicket,
+        ContainerId, MAX_STREAM_FRAME_BYTES, OutputBatch, OutputPull, OutputQuery, StreamAnswer,
+        StreamHeader, StreamService, StreamTicket,
         session::{FromManager, FromRunner, MAX_FRAME_BYTES},
         with_causes,
     },
@@ -47,6 +51,10 @@ const LIMITS: Limits = Limits {
 /// Bytes of the frame that answers a stream.
 const ANSWER_BYTES: usize = 4 << 10;
 
+/// A pull that may wait looks for new lines so many times, with this pause in between.
+const LOOKS: u32 = 5;
+const LOOK: Duration = Duration::from_millis(100);
+
 /// What the second connection is opened with.
 pub(super) struct Invited {
     pub address: String,
@@ -54,6 +62,7 @@ pub(super) struct Invited {
     pub container: ContainerId,
     pub boot: u64,
     pub ticket: StreamTicket,
+    pub facilities: Arc<Facilities>,
 }
 
 impl Invited {
@@ -61,7 +70,14 @@ impl Invited {
     pub(super) fn follow(self) -> AbortOnDropHandle<()> {
         AbortOnDropHandle::new(tokio::spawn(async move {
             match self.connect().await {
-                Ok(stream) => serve(Mux::new(stream, Role::Dialled, LIMITS), self.container).await,
+                Ok(stream) => {
+                    serve(
+                        Mux::new(stream, Role::Dialled, LIMITS),
+                        self.container,
+                        self.facilities,
+                    )
+                    .await
+                }
                 Err(error) => {
                     tracing::warn!(manager = %self.address, "no connection for streams: {}", with_causes(&error));
                 }
@@ -90,13 +106,13 @@ impl Invited {
     }
 }
 
-async fn serve(mux: Mux, container: ContainerId) {
+async fn serve(mux: Mux, container: ContainerId, facilities: Arc<Facilities>) {
     // Ends with this task; the connection bounds how many there are.
     let mut serving = JoinSet::new();
     loop {
         tokio::select! {
             opened = mux.accept::<StreamHeader>() => match opened {
-                Ok((header, stream)) => drop(serving.spawn(one(header, stream, container))),
+                Ok((header, stream)) => drop(serving.spawn(one(header, stream, container, facilities.clone()))),
                 Err(over) => return tracing::debug!("{over}"),
             },
             Some(_) = serving.join_next() => {}
@@ -104,11 +120,9 @@ async fn serve(mux: Mux, container: ContainerId) {
     }
 }
 
-async fn one(header: StreamHeader, stream: Stream, container: ContainerId) {
+async fn one(header: StreamHeader, stream: Stream, container: ContainerId, facilities: Arc<Facilities>) {
     let done = if header.container == container {
-        match header.service {
-            StreamService::Echo => echo(stream).await,
-        }
+        take(header, stream, &facilities).await
     } else {
         let reason = format!(
             "this is the runner of container {container}, not of {}",
@@ -126,9 +140,37 @@ async fn refuse(mut stream: Stream, reason: String) -> Result<(), WireError> {
     Ok(stream.shutdown().await?)
 }
 
-/// Sends back what comes, and ends when the other side does.
-async fn echo(mut stream: Stream) -> Result<(), WireError> {
+async fn take(header: StreamHeader, mut stream: Stream, facilities: &Facilities) -> Result<(), WireError> {
     wire::write_frame(&mut stream, &StreamAnswer::Open, ANSWER_BYTES).await?;
+    match header.service {
+        StreamService::Echo => echo(stream).await,
+        StreamService::Logs(query) => logs(stream, facilities, query).await,
+        StreamService::Exec(placement) => {
+            command::serve(stream, facilities, header.container, placement).await
+        }
+    }
+}
+
+/// Answers each pull with the next lines of a log. So nothing is read that nobody takes.
+async fn logs(mut stream: Stream, facilities: &Facilities, query: OutputQuery) -> Result<(), WireError> {
+    let dir = facilities.dirs.log(query.placement);
+    let mut reader = blocking(move || LogReader::open(dir, &query)).await;
+    while let Some(OutputPull { wait }) = wire::read_frame(&mut stream, ANSWER_BYTES).await? {
+        let mut batch = OutputBatch::default();
+        for _ in 0..LOOKS {
+            (batch, reader) = blocking(move || (reader.batch(), reader)).await;
+            if !wait || batch != OutputBatch::default() {
+                break;
+            }
+            sleep(LOOK).await;
+        }
+        wire::write_frame(&mut stream, &batch, MAX_STREAM_FRAME_BYTES).await?;
+    }
+    Ok(stream.shutdown().await?)
+}
+
+/// Sends back what comes, and ends when the other side does.
+async fn echo(stream: Stream) -> Result<(), WireError> {
     let (mut read, mut write) = split(stream);
     copy(&mut read, &mut write).await?;
     Ok(write.shutdown().await?)

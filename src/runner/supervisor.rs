@@ -2,34 +2,32 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
-    path::Path,
     pin::pin,
     time::Duration,
 };
 
-use tokio::{
-    sync::watch,
-    task::{JoinHandle, spawn_blocking},
-    time::sleep,
-};
+use futures::future::join_all;
+use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
 use super::{
-    agent::{Actor, AgentContext, Order, Want, remove_dir},
+    agent::{Actor, Order, Want},
+    blocking,
+    context::AgentContext,
     list::Listed,
+    process::Process,
+    record::{Earlier, Record},
 };
 use crate::model::{ContainerId, PlacementId, PlacementRole, ReplicaId, Revision};
 
 /// Gives orders to one task a placement.
-#[derive(Debug)]
 pub(super) struct Supervisor {
     context: AgentContext,
     placements: BTreeMap<PlacementId, PlacementTask>,
     /// Tasks that get no more orders, until their process has stopped. A new task of the same replica
     /// waits for them.
-    ending: Vec<Ending>,
+    ending: Vec<Departure>,
     /// Placements of which an earlier start has left a directory, until the first list.
-    left: Vec<PlacementId>,
+    left: BTreeMap<PlacementId, Option<Earlier>>,
     /// The newest list that was taken.
     revision: Revision,
 }
@@ -42,19 +40,34 @@ struct PlacementTask {
 }
 
 #[derive(Debug)]
-struct Ending {
+struct Departure {
     /// Unknown where only a directory is left.
     replica: Option<ReplicaId>,
     task: JoinHandle<()>,
 }
 
 impl Supervisor {
+    /// Takes up the processes that an earlier start has left. The first list says what becomes of them.
     pub(super) async fn new(context: AgentContext) -> Self {
-        let home = context.home.clone();
-        // Without knowing them nothing is removed, and the next start knows.
-        let left = spawn_blocking(move || directories(&home)).await;
+        let facilities = context.facilities.clone();
+        let ids = blocking(move || facilities.dirs.placements()).await;
+        let found = join_all(ids.iter().map(|id| Earlier::find(&context.facilities.dirs, *id))).await;
+        let mut left: BTreeMap<_, _> = ids.into_iter().zip(found).collect();
+        for (id, earlier) in &mut left {
+            // This runner was another container then. Its new lease must not cover that one's agents.
+            if let Some(foreign) = earlier.take_if(|earlier| earlier.record.container != context.container) {
+                foreign.kill().await;
+            }
+            if let Some(Earlier {
+                record,
+                process: Some(_),
+            }) = earlier
+            {
+                context.facilities.gpus.note(*id, &record.gpus);
+            }
+        }
         Self {
-            left: left.unwrap_or_default(),
+            left,
             context,
             placements: BTreeMap::new(),
             ending: Vec::new(),
@@ -65,6 +78,14 @@ impl Supervisor {
     /// The container whose placements these are.
     pub(super) fn container(&self) -> ContainerId {
         self.context.container
+    }
+
+    /// The keepers that were taken up and have no order yet.
+    pub(super) fn taken_up(&self) -> Vec<i32> {
+        self.left
+            .values()
+            .filter_map(|earlier| Some(earlier.as_ref()?.process.as_ref()?.pid()))
+            .collect()
     }
 
     /// The revision of the list in effect.
@@ -84,13 +105,19 @@ impl Supervisor {
             return false;
         }
         self.revision = revision;
-        let listed: BTreeSet<PlacementId> = list.iter().map(|(one, _)| one.placement).collect();
-        for id in std::mem::take(&mut self.left) {
-            if !listed.contains(&id) {
-                let dir = self.context.home.join(id.to_string());
-                let task = spawn_blocking(move || remove_dir(&dir));
-                self.ending.push(Ending { replica: None, task });
-            }
+        let listed: BTreeSet<PlacementId> = list.iter().map(|(one, ..)| one.placement).collect();
+        let left = std::mem::take(&mut self.left).into_iter();
+        let unlisted: BTreeMap<_, _>;
+        (self.left, unlisted) = left.partition(|(id, _)| listed.contains(id));
+        for (id, earlier) in unlisted {
+            // Managers have given it up while no runner was here, and may have placed its replica elsewhere.
+            let replica = earlier.as_ref().map(|earlier| earlier.record.replica);
+            let vacated = self.context.facilities.clone().vacate(id);
+            let task = tokio::spawn(async {
+                join_all(earlier.map(Earlier::kill)).await;
+                vacated.await;
+            });
+            self.ending.push(Departure { replica, task });
         }
         for (id, held) in &self.placements {
             if !listed.contains(id) {
@@ -104,7 +131,7 @@ impl Supervisor {
         true
     }
 
-    fn order(&mut self, (assignment, spec): Listed) {
+    fn order(&mut self, (assignment, spec, inputs): Listed) {
         // Who is to come or to go does not act.
         let acts = assignment.run && assignment.role == PlacementRole::Active;
         let order = Order {
@@ -112,11 +139,12 @@ impl Supervisor {
             generation: assignment.generation,
             want: if acts { Want::Run } else { Want::Stop },
             spec,
+            inputs,
         };
         let (id, replica) = (assignment.placement, assignment.replica);
         if let Some(held) = self.placements.get(&id) {
             held.orders.send_if_modified(|now| {
-                let news = now.gist() != order.gist();
+                let news = *now != order;
                 if news {
                     *now = order;
                 }
@@ -132,10 +160,12 @@ impl Supervisor {
             id,
             replica,
             orders: receiver,
-            before: before.map(|ending| ending.task).collect(),
             context: self.context.clone(),
         };
-        let task = tokio::spawn(actor.run());
+        let task = tokio::spawn(actor.run(
+            before.map(|ending| ending.task).collect(),
+            self.left.remove(&id).flatten(),
+        ));
         let held = PlacementTask {
             replica,
             orders,
@@ -152,7 +182,7 @@ impl Supervisor {
             .partition(|(id, _)| which(id));
         self.placements = kept;
         let gone: BTreeMap<PlacementId, PlacementTask> = gone;
-        self.ending.extend(gone.into_values().map(|held| Ending {
+        self.ending.extend(gone.into_values().map(|held| Departure {
             replica: Some(held.replica),
             task: held.task,
         }));
@@ -172,17 +202,20 @@ impl Supervisor {
     /// Stops everything, each placement with its grace, and returns when nothing runs.
     pub(super) async fn stop_all(&mut self) {
         self.let_go(|_| true);
+        // Without a list nothing is known of their graces.
+        for (id, earlier) in std::mem::take(&mut self.left) {
+            if let Some(running) =
+                earlier.filter(|earlier| earlier.process.as_ref().is_some_and(Process::lives))
+            {
+                running.kill().await;
+                let home = self.context.facilities.dirs.home(id);
+                blocking(move || Record::forget(&home)).await;
+            }
+        }
         for ending in std::mem::take(&mut self.ending) {
             if let Err(error) = ending.task.await {
                 tracing::error!(%error, "a placement's task failed; its process was killed");
             }
         }
     }
-}
-
-/// Whose directories are here. Blocks.
-fn directories(home: &Path) -> Vec<PlacementId> {
-    let all = fs::read_dir(home).into_iter().flatten().flatten();
-    all.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-        .collect()
 }

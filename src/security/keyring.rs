@@ -133,6 +133,15 @@ impl Keyring {
         Arc::clone(self.cas.load().last().expect("a CA"))
     }
 
+    /// A CA that counts, by its fingerprint.
+    pub(super) fn find(&self, fingerprint: [u8; 32]) -> Option<Arc<Ca>> {
+        self.cas
+            .load()
+            .iter()
+            .find(|ca| ca.fingerprint().bytes() == fingerprint)
+            .cloned()
+    }
+
     /// Whether who trusts this CA trusts what is signed now: a join token may be older than the CA.
     pub fn leads_from(&self, ca: Fingerprint) -> bool {
         self.ca().chain().any(|shown| Fingerprint::of(shown) == ca)

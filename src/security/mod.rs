@@ -29,6 +29,7 @@ mod keyring;
 mod leaf;
 mod peer;
 mod role;
+mod seal;
 mod stranger;
 #[cfg(test)]
 mod tests;

@@ -1,9 +1,7 @@
 //! What a container shall have, read from the state.
 
 use crate::{
-    model::{
-        Agent, Container, ContainerId, ContainerState, Desired, Placement, Revision, session::Assignment,
-    },
+    model::{Container, ContainerId, ContainerState, Revision, session::Assignment},
     state::State,
 };
 
@@ -11,24 +9,25 @@ use super::Refusal;
 
 /// A container's placements as its runner is told of them, by id.
 pub(super) fn assignments(state: &State, id: ContainerId) -> Vec<Assignment> {
+    // Who has taken the room of others starts once they have ended.
+    let crowded_since = state
+        .placements_in(id)
+        .filter_map(|placement| placement.displaced)
+        .min();
     let placements = state.placements_in(id).filter_map(|placement| {
-        let agent = state.agent(placement.replica.agent)?;
-        wanted(agent, placement).then(|| Assignment {
+        let run = state.shall_run(placement);
+        // A process that ended for good is not started again, not even by a new start of the runner.
+        let held_back = placement.is_over() || crowded_since.is_some_and(|since| placement.epoch >= since);
+        (!(run && held_back)).then(|| Assignment {
             placement: placement.id,
             replica: placement.replica,
             epoch: placement.epoch,
             generation: placement.generation,
             role: placement.role,
-            run: agent.desired == Desired::Running,
+            run,
         })
     });
     placements.collect()
-}
-
-/// A placement whose process ended for good is not started again, not even by a new start of the runner,
-/// which knows nothing of its end.
-fn wanted(agent: &Agent, placement: &Placement) -> bool {
-    agent.desired != Desired::Running || !placement.is_over()
 }
 
 /// The container, if the state still knows the session that was opened at revision `opened`.
@@ -84,7 +83,7 @@ pub(super) fn replaced() -> Refusal {
 mod tests {
     use super::*;
     use crate::{
-        model::{AgentState, PlacementId},
+        model::{AgentState, Desired, PlacementId},
         state::bench::StateBench,
     };
 

@@ -63,6 +63,7 @@ pub fn session_seeds() -> Vec<Vec<u8>> {
         reason: "it runs".into(),
         restarts: 1,
         number: 6,
+        exit_code: None,
     };
     let hello = Hello {
         name: "box-1".parse().expect("a name"),

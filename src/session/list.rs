@@ -1,17 +1,15 @@
-//! The list of a container's placements on its way to the runner: specs first, each once, then the list in
+//! The list of a container's placements on its way to the runner: specs and inputs first, each once, then the list in
 //! parts. A list that has begun is sent whole, so that one gets through however often there is another.
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::{
     consensus::MAX_PROPOSAL_BYTES,
     model::{
-        AgentId, AgentSpec, ContainerId, Generation, Revision,
+        AgentId, ContainerId, Generation, InputKey, InputValue, Revision,
         session::{Assignment, FromManager, LIST_PART, MAX_FRAME_BYTES},
     },
+    security::{Keyring, SecurityError},
     state::State,
 };
 
@@ -27,13 +25,18 @@ pub(super) struct Lists {
     told: Option<Vec<Assignment>>,
     /// The specs that the runner has once that list is whole.
     specs: BTreeSet<(AgentId, Generation)>,
+    /// The same of configs and secrets, with their versions.
+    inputs: BTreeMap<InputKey, Revision>,
+    /// Whether a secret could not be read. The keys of a new CA reach a manager a moment after the state names them.
+    pub lacks_key: bool,
     under_way: Option<UnderWay>,
 }
 
 /// A list of which not all is sent.
 struct UnderWay {
     revision: Revision,
-    specs: VecDeque<(AgentId, Generation, Arc<AgentSpec>)>,
+    /// Specs and inputs.
+    ahead: VecDeque<FromManager>,
     /// How much of the list is sent.
     sent: usize,
 }
@@ -50,29 +53,63 @@ impl Lists {
     }
 
     /// Begins with the list as it is in a state, if it is another one than before. None may be under way.
-    pub(super) fn begin(&mut self, state: &State, id: ContainerId) {
+    pub(super) fn begin(&mut self, state: &State, id: ContainerId, keyring: &Keyring) {
         let list = assignments(state, id);
-        if self.told.as_ref() == Some(&list) {
+        let (mut specs, mut inputs, mut ahead) = (BTreeSet::new(), BTreeSet::new(), VecDeque::new());
+        for assignment in &list {
+            let (agent, generation) = (assignment.replica.agent, assignment.generation);
+            if specs.insert((agent, generation))
+                && let Some(spec) = state
+                    .agent(agent)
+                    .and_then(|agent| agent.spec_of(generation))
+                    .cloned()
+            {
+                inputs.extend(spec.inputs().map(|(key, _)| key));
+                if !self.specs.contains(&(agent, generation)) {
+                    ahead.push_back(FromManager::Spec {
+                        agent,
+                        generation,
+                        spec,
+                    });
+                }
+            }
+        }
+        self.inputs.retain(|key, _| inputs.contains(key));
+        self.lacks_key = false;
+        ahead.extend(
+            inputs
+                .into_iter()
+                .filter_map(|key| self.news(state, key, keyring)),
+        );
+        if self.told.as_ref() == Some(&list) && ahead.is_empty() {
             return;
         }
-        let (mut named, mut specs) = (BTreeSet::new(), VecDeque::new());
-        for assignment in &list {
-            let key = (assignment.replica.agent, assignment.generation);
-            if !named.insert(key) || self.specs.contains(&key) {
-                continue;
-            }
-            // No command changes a spec: the agent's is that of all its placements.
-            if let Some(agent) = state.agent(key.0) {
-                specs.push_back((key.0, key.1, agent.spec.clone()));
-            }
-        }
-        self.specs = named;
+        self.specs = specs;
         self.told = Some(list);
         self.under_way = Some(UnderWay {
             revision: state.revision(),
-            specs,
+            ahead,
             sent: 0,
         });
+    }
+
+    /// The frame with an input, unless the runner has it as it is.
+    fn news(&mut self, state: &State, key: InputKey, keyring: &Keyring) -> Option<FromManager> {
+        if state.input_version(&key) == self.inputs.get(&key).copied() {
+            return None;
+        }
+        let value = value_of(state, &key, keyring)
+            .transpose()
+            .unwrap_or_else(|error| {
+                tracing::debug!(%error, "a runner waits for a secret");
+                self.lacks_key = true;
+                None
+            });
+        match &value {
+            Some(value) => self.inputs.insert(key.clone(), value.version),
+            None => Some(self.inputs.remove(&key)?),
+        };
+        Some(FromManager::Input { key, value })
     }
 
     /// The next frame of the list that is under way.
@@ -80,12 +117,8 @@ impl Lists {
         let (Some(under_way), Some(list)) = (&mut self.under_way, &self.told) else {
             return None;
         };
-        if let Some((agent, generation, spec)) = under_way.specs.pop_front() {
-            return Some(FromManager::Spec {
-                agent,
-                generation,
-                spec,
-            });
+        if let Some(frame) = under_way.ahead.pop_front() {
+            return Some(frame);
         }
         let rest = list.get(under_way.sent..).unwrap_or_default();
         let part = rest.get(..LIST_PART).unwrap_or(rest);
@@ -102,16 +135,26 @@ impl Lists {
     }
 }
 
+fn value_of(state: &State, key: &InputKey, keyring: &Keyring) -> Option<Result<InputValue, SecurityError>> {
+    let version = state.input_version(key)?;
+    let bytes = match key {
+        InputKey::Config(name) => Ok(state.config(name)?.value.clone()),
+        InputKey::Secret(name) => keyring.unseal(name, &state.secret(name)?.sealed),
+    };
+    Some(bytes.map(|bytes| InputValue { version, bytes }))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{model::Desired, state::bench::StateBench};
+    use crate::{model::Desired, security::Ca, state::bench::StateBench};
 
     const ID: ContainerId = ContainerId(1);
 
     /// The frames of the next list.
     fn frames(lists: &mut Lists, bench: &StateBench) -> Vec<FromManager> {
-        lists.begin(&bench.state, ID);
+        let keyring = Keyring::of(&Ca::generate("test").unwrap()).unwrap();
+        lists.begin(&bench.state, ID, &keyring);
         std::iter::from_fn(|| lists.next()).collect()
     }
 

@@ -284,7 +284,7 @@ impl<'a> Session<'a> {
             }
             self.push(&FromManager::HeartbeatAck { seq })?;
         }
-        if !self.lists.under_way() && self.handle.take_changed() {
+        if !self.lists.under_way() && (self.handle.take_changed() || self.lists.lacks_key) {
             self.begin_list()?;
         }
         while self.channel.writer.pending() < AHEAD
@@ -315,7 +315,7 @@ impl<'a> Session<'a> {
         let id = self.handle.container;
         let state = Arc::clone(&self.core.consensus.objects());
         desired::standing(&state, id, self.handle.boot, self.terms.opened)?;
-        self.lists.begin(&state, id);
+        self.lists.begin(&state, id, &self.core.keyring);
         let rival = state
             .container(id)
             .and_then(|container| container.starts.rival.as_ref());

@@ -1,14 +1,14 @@
-//! Agents: deploy, desired state, and what runners report.
+//! Agents: deploy, desired state, and the indexes over them.
 
 use std::{ops::Bound, sync::Arc};
 
 use super::{
-    Decision, State,
+    Decision, Index, State,
     quota::{MAX_AGENTS, room},
 };
 use crate::{
     command::{AgentCommand, Condition, Outcome, Rejection},
-    model::{Agent, AgentId, AgentSpec, AgentState, Desired, MAX_REPLICAS, Name, ObjectKind, Replica},
+    model::{Agent, AgentId, AgentSpec, AgentState, Desired, Name, ObjectKind, Replica},
 };
 
 impl State {
@@ -19,7 +19,10 @@ impl State {
                 id,
                 desired,
                 condition,
-            } => self.set_desired(*id, *desired, condition),
+            } => {
+                let known = self.agent_to_change(*id, condition)?;
+                self.set_desired(&known, *desired)
+            }
             AgentCommand::Place(bindings) => {
                 let made = bindings.iter().filter(|binding| self.bind(binding)).count();
                 // A plan has at most some thousands of bindings, far below u32::MAX.
@@ -40,6 +43,23 @@ impl State {
                 reports.iter().for_each(|report| self.report(&known, report));
                 Ok(Outcome::Done)
             }
+            AgentCommand::Change {
+                id,
+                change,
+                condition,
+            } => {
+                let known = self.agent_to_change(*id, condition)?;
+                self.edit(&known, change)
+            }
+            AgentCommand::Advance(agents) => {
+                agents.iter().for_each(|id| self.advance_agent(*id));
+                Ok(Outcome::Done)
+            }
+            AgentCommand::Preempt(preemption) => self.preempt(preemption),
+            AgentCommand::Unschedulable { replicas, reason } => {
+                self.note_unschedulable(replicas, reason);
+                Ok(Outcome::Done)
+            }
         }
     }
 
@@ -51,42 +71,47 @@ impl State {
                 name: spec.name.to_string(),
             });
         }
-        if !(1..=MAX_REPLICAS).contains(&spec.replicas) {
-            return Err(Rejection::Quota(format!(
-                "an agent has 1 to {MAX_REPLICAS} replicas, not {}",
-                spec.replicas
-            )));
-        }
+        self.room_for_replicas(0, spec.replicas)?;
         self.room_for_spec(0, spec.bytes())?;
-        let replicas = (0..spec.replicas).map(|_| Replica::default()).collect();
         self.put_agent(Agent {
             id,
             spec: Arc::clone(spec),
             generation: 1,
             desired: Desired::Running,
-            replicas,
+            replicas: vec![self.new_replica(); spec.replicas as usize].into(),
             version: self.revision,
             deployed_at: self.now,
+            history: Box::default(),
+            rollout: None,
+            restarted: 0,
         });
         Ok(Outcome::AgentDeployed(id))
     }
 
-    fn set_desired(&mut self, id: AgentId, desired: Desired, condition: &Condition) -> Decision {
-        let known = self.agents.get(&id).cloned();
-        let known = known.ok_or_else(|| Rejection::NotFound {
+    pub(super) fn new_replica(&self) -> Replica {
+        Replica {
+            waiting_since: self.now,
+            ..Replica::default()
+        }
+    }
+
+    fn agent_to_change(&self, id: AgentId, condition: &Condition) -> Result<Arc<Agent>, Rejection> {
+        let known = self.agents.get(&id).ok_or_else(|| Rejection::NotFound {
             kind: ObjectKind::Agent,
             name: id.to_string(),
         })?;
         condition.check(Some(known.version))?;
-        if known.desired == Desired::Removed && desired != Desired::Removed {
-            return Err(Rejection::Busy(format!(
-                "agent `{}` is being deleted",
-                known.spec.name
-            )));
+        Ok(known.clone())
+    }
+
+    pub(super) fn set_desired(&mut self, known: &Agent, desired: Desired) -> Decision {
+        let id = known.id;
+        if desired != Desired::Removed {
+            not_removed(known)?;
         }
         let placements: Vec<_> = self.placements_of(id).cloned().collect();
         let runs = desired == Desired::Running;
-        if runs && known.desired == Desired::Stopped && !placements.is_empty() {
+        if runs && known.desired != Desired::Running && !placements.is_empty() {
             let name = &known.spec.name;
             return Err(Rejection::Busy(format!(
                 "agent `{name}` is still stopping: start it once it has stopped"
@@ -96,49 +121,74 @@ impl State {
             self.drop_agent(id);
             return Ok(Outcome::Done);
         }
+        // Work that is done is not done again because of a pause.
+        let pauses = desired == Desired::Paused || runs && known.desired == Desired::Paused;
         if known.desired != desired {
-            let mut changed = (*known).clone();
-            changed.desired = desired;
-            // Why it waited, or had stopped, is told no more.
-            changed
-                .replicas
-                .iter_mut()
-                .for_each(|replica| replica.reason = None);
-            self.put_agent(changed);
+            let now = self.now;
+            self.change_agent(id, |agent| {
+                agent.desired = desired;
+                // Whatever starts next runs the spec of now.
+                agent.rollout.take_if(|rollout| !rollout.state.is_complete());
+                let anew = agent
+                    .replicas
+                    .iter_mut()
+                    .filter(|replica| !pauses || replica.ended.is_none());
+                anew.for_each(|replica| replica.begin_anew(now));
+            });
         }
-        for placement in placements {
-            match (runs, placement.is_over()) {
-                // Its process ended for good: a start gives it a new placement, and so a new epoch; and there
-                // is nothing left to stop.
-                (_, true) => self.end_placement(&placement, None),
-                // What is stopping already needs no other word.
-                (false, false) if known.desired == Desired::Running => {
-                    self.tell_placement(&placement, AgentState::Stopping, "its runner is asked to stop it");
-                }
-                (_, false) => {}
+        if runs && !pauses {
+            self.revive(id, AgentState::is_over);
+        }
+        for placement in placements.iter().filter(|_| !runs) {
+            if placement.is_over() {
+                self.end_placement(placement, None);
+            } else if known.desired == Desired::Running {
+                self.tell_placement(placement, AgentState::Stopping, "its runner is asked to stop it");
             }
         }
         Ok(Outcome::Done)
     }
 
+    /// Gives replicas that have ended in such a state a new placement, and so a new epoch.
+    pub(super) fn revive(&mut self, id: AgentId, which: impl Fn(AgentState) -> bool) {
+        let replicas = self.agents.get(&id).map(|agent| self.replicas(agent));
+        let now = self.now;
+        for status in replicas
+            .into_iter()
+            .flatten()
+            .filter(|status| which(status.state))
+        {
+            self.change_replica(status.id, |replica| replica.begin_anew(now));
+            if let Some(placement) = &status.active {
+                self.dismiss(placement, "it is started anew");
+            }
+        }
+    }
+
+    /// Changes an agent, and gives it a new version.
+    pub(super) fn change_agent(&mut self, id: AgentId, change: impl FnOnce(&mut Agent)) {
+        if let Some(known) = self.agents.get(&id) {
+            let mut agent = (**known).clone();
+            self.index.forget_agent(&agent);
+            change(&mut agent);
+            self.put_agent(agent);
+        }
+    }
+
     fn put_agent(&mut self, mut agent: Agent) {
         agent.version = self.revision;
-        self.index.agent_names.insert(agent.spec.name.clone(), agent.id);
+        self.index.note_agent(&agent);
         let replicas = agent.replica_ids();
-        self.index.spec_bytes += agent.spec.bytes();
-        let old = self.agents.insert(agent.id, Arc::new(agent));
-        self.index.spec_bytes -= old.map_or(0, |old| old.spec.bytes());
-        replicas.for_each(|id| self.note_pending(id));
+        self.agents.insert(agent.id, Arc::new(agent));
+        replicas.for_each(|id| self.note_replica(id));
     }
 
     /// Forgets an agent that has no placement.
     pub(super) fn drop_agent(&mut self, id: AgentId) {
-        let Some(old) = self.agents.remove(&id) else {
-            return;
-        };
-        self.index.agent_names.remove(&old.spec.name);
-        self.index.spec_bytes -= old.spec.bytes();
-        old.replica_ids().for_each(|id| self.note_pending(id));
+        if let Some(old) = self.agents.remove(&id) {
+            self.index.forget_agent(&old);
+            old.replica_ids().for_each(|id| self.note_replica(id));
+        }
     }
 
     /// An agent by id.
@@ -162,5 +212,42 @@ impl State {
             .agent_names
             .range((from, Bound::Unbounded))
             .filter_map(|(_, id)| self.agents.get(id))
+    }
+}
+
+pub(super) fn not_removed(agent: &Agent) -> Result<(), Rejection> {
+    if agent.desired == Desired::Removed {
+        return Err(Rejection::Busy(format!(
+            "agent `{}` is being deleted",
+            agent.spec.name
+        )));
+    }
+    Ok(())
+}
+
+impl Index {
+    pub(super) fn note_agent(&mut self, agent: &Agent) {
+        self.agent_names.insert(agent.spec.name.clone(), agent.id);
+        self.spec_bytes += agent.spec_bytes();
+        self.replicas += agent.replicas.len();
+        self.readers
+            .extend(agent.spec.inputs().map(|(key, _)| (key, agent.id)));
+        if agent
+            .rollout
+            .as_ref()
+            .is_some_and(|rollout| rollout.state.is_under_way())
+        {
+            self.rolling.insert(agent.id);
+        }
+    }
+
+    fn forget_agent(&mut self, agent: &Agent) {
+        self.agent_names.remove(&agent.spec.name);
+        self.spec_bytes -= agent.spec_bytes();
+        self.replicas -= agent.replicas.len();
+        for (key, _) in agent.spec.inputs() {
+            self.readers.remove(&(key, agent.id));
+        }
+        self.rolling.remove(&agent.id);
     }
 }

@@ -133,7 +133,9 @@ impl State {
                 | C::Limit { id, .. }
                 | C::Approve { id, .. },
             ) => self.container(*id).map(|container| container.name.clone()),
-            Command::Agent(A::SetDesired { id, .. }) => self.agent(*id).map(|agent| agent.spec.name.clone()),
+            Command::Agent(A::SetDesired { id, .. } | A::Change { id, .. }) => {
+                self.agent(*id).map(|agent| agent.spec.name.clone())
+            }
             Command::Engine(E::Remove { id, .. }) => self.engine(*id).map(|engine| engine.name.clone()),
             _ => None,
         }

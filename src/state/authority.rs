@@ -43,7 +43,7 @@ impl State {
             since: self.now,
         });
         // What the first one has signed ends first.
-        if cas.len() > MOST {
+        if cas.len() > MOST && !self.seals_secrets(cas[0].fingerprint) {
             cas.remove(0);
         }
         self.authority = Authority {
@@ -78,7 +78,7 @@ impl State {
     }
 
     /// How many of the first CAs are needed no more: all runners have certificates of later ones, or all that they have
-    /// signed has ended.
+    /// signed has ended. No secret is sealed with their keys.
     pub fn ended_cas(&self) -> usize {
         let Authority { cas, .. } = &self.authority;
         let Some(last) = cas.len().checked_sub(1).filter(|last| *last > 0) else {
@@ -87,7 +87,12 @@ impl State {
         let pins = self.runner_pins.values();
         let in_use = pins.filter_map(|pin| cas.iter().rposition(|ca| ca.fingerprint == pin.ca));
         let ended = self.authority.ended(self.now);
-        in_use.min().unwrap_or(last).max(ended)
+        let sealing = cas.iter().position(|ca| self.seals_secrets(ca.fingerprint));
+        in_use
+            .min()
+            .unwrap_or(last)
+            .max(ended)
+            .min(sealing.unwrap_or(last))
     }
 
     /// How many runners have no certificate of the last CA yet.

@@ -98,6 +98,7 @@ impl StateBench {
         let resources = Resources {
             cpu_millis: 1_000,
             memory_bytes: 0,
+            gpus: 0,
         };
         self.connect_with(id, boot, theirs, resources)
     }
@@ -184,6 +185,7 @@ impl StateBench {
         let resources = Resources {
             cpu_millis,
             memory_bytes: 1 << 30,
+            gpus: 0,
         };
         self.connect_with(n, 1, None, resources).unwrap();
     }
@@ -332,11 +334,15 @@ impl StateBench {
             placement: now.placement.unwrap_or_default(),
             replica: replica(agent),
             epoch: now.epoch,
-            generation: now.generation,
+            generation: self
+                .state
+                .active(replica(agent))
+                .map_or(now.generation, |one| one.generation),
             state,
             reason: "seen".into(),
             restarts: 0,
             number: self.revision,
+            exit_code: None,
         }
     }
 

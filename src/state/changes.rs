@@ -27,7 +27,7 @@ pub struct Counts {
     pub agents: usize,
     /// Engines.
     pub engines: usize,
-    /// Placements.
+    /// Agents with a placement.
     pub placed: usize,
 }
 
@@ -64,7 +64,7 @@ impl State {
             containers: self.containers.len(),
             agents: self.agents.len(),
             engines: self.engines.len(),
-            placed: self.placements.len(),
+            placed: self.index.placed_agents,
         }
     }
 }

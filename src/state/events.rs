@@ -15,14 +15,14 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{
     State,
-    placement::ReplicaStatus,
+    replica::ReplicaStatus,
     touched::{AgentChange, Changed},
 };
 use crate::{
     command::{ClusterCommand, Command, ContainerCommand},
     model::{
-        AgentState, Breaker, Container, ContainerState, Engine, EngineState, Event, EventId, EventType,
-        FoundState, HealthStatus, Millis, Name, Revision, Subject, text::foreign,
+        Agent, AgentState, Breaker, Container, ContainerState, Engine, EngineState, Event, EventId,
+        EventType, FoundState, HealthStatus, Millis, Name, Revision, RolloutState, Subject, text::foreign,
     },
 };
 
@@ -104,7 +104,9 @@ impl State {
             told.extend(all.map(|what| (Subject::Container(*id), name.clone(), what)));
         }
         for AgentChange { id, name, was, is } in &changed.agents {
-            let all = of_agent(was.as_deref(), is.as_deref()).into_iter();
+            let both = before.agents.get(id).zip(self.agents.get(id));
+            let all = both.into_iter().flat_map(|(old, new)| of_update(old, new));
+            let all = all.chain(of_agent(was.as_deref(), is.as_deref()));
             told.extend(all.map(|what| (Subject::Agent(*id), Some(name.clone()), what)));
         }
         // Who takes the name of another one over comes after it.
@@ -302,8 +304,51 @@ fn of_agent(old: Option<&[ReplicaStatus]>, new: Option<&[ReplicaStatus]>) -> Vec
     };
     let old = old.unwrap_or_default();
     let all = new.iter().enumerate();
-    all.filter_map(|(at, replica)| of_replica(old.get(at), replica))
-        .collect()
+    let changed = all.filter_map(|(at, replica)| Some((replica.id, of_replica(old.get(at), replica)?)));
+    let gone = old
+        .iter()
+        .skip(new.len())
+        .filter(|replica| replica.state != AgentState::Stopped);
+    let gone = gone.map(|replica| {
+        (
+            replica.id,
+            (EventType::Stopped, "the agent was scaled down".into()),
+        )
+    });
+    let told = changed
+        .chain(gone)
+        .map(|(id, (what, reason))| match old.len().max(new.len()) {
+            1 => (what, reason),
+            _ => (what, format!("replica {}: {reason}", id.ordinal)),
+        });
+    told.collect()
+}
+
+fn of_update(old: &Agent, new: &Agent) -> impl Iterator<Item = TypeAndReason> {
+    let updated = old.generation != new.generation;
+    let updated = updated.then(|| {
+        (
+            EventType::Updated,
+            format!("its spec is generation {}", new.generation),
+        )
+    });
+    let stage = |agent: &Agent| {
+        agent
+            .rollout
+            .as_ref()
+            .map(|rollout| (rollout.state, rollout.began))
+    };
+    let rollout = new.rollout.iter().filter(move |_| stage(old) != stage(new));
+    updated.into_iter().chain(rollout.map(|rollout| {
+        let what = match rollout.state {
+            RolloutState::Rolling => EventType::RolloutStarted,
+            RolloutState::Done => EventType::RolloutDone,
+            RolloutState::Paused => EventType::RolloutPaused,
+            RolloutState::Reverting => EventType::RolloutReverting,
+            RolloutState::Reverted => EventType::RolloutReverted,
+        };
+        (what, rollout.reason.clone())
+    }))
 }
 
 fn of_replica(old: Option<&ReplicaStatus>, new: &ReplicaStatus) -> Option<TypeAndReason> {
@@ -320,6 +365,9 @@ fn of_replica(old: Option<&ReplicaStatus>, new: &ReplicaStatus) -> Option<TypeAn
         AgentState::Stopping => EventType::Stopping,
         AgentState::Stopped => EventType::Stopped,
         AgentState::Failed => EventType::Failed,
+        AgentState::Paused => EventType::Paused,
+        AgentState::CrashLoop => EventType::CrashLoop,
+        AgentState::Unschedulable => EventType::Unschedulable,
     };
     Some((what, new.reason.to_string()))
 }

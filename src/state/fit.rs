@@ -4,7 +4,7 @@
 //! they returned. A filter is a function from what is asked and what is offered to `Ok` or [`Why`]. A new
 //! one is a variant of [`Why`] with its words, a function, and a line in one of the three lists below. All
 //! filters in the order of the lists, and so of the variants, are the pipeline; the first that says no is
-//! the reason.
+//! the reason. Two last filters look at who else is there; [`Applicant`] has them.
 //!
 //! Pure, and cheap where nothing is told: a [`Why`] borrows what it names.
 
@@ -13,7 +13,8 @@ use std::fmt;
 use serde::Serialize;
 
 use super::State;
-use crate::model::{AgentSpec, Constraints, Container, ContainerState, HealthStatus, Resources};
+pub use super::company::Company;
+use crate::model::{Agent, AgentSpec, Constraints, Container, ContainerState, HealthStatus, Name, Resources};
 
 /// What an agent asks of a container. Agents that ask for the same have the same answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,6 +74,72 @@ pub enum Why<'a> {
         /// What is left.
         free: Resources,
     },
+    /// A replica that the agent keeps away from is close to it.
+    AntiAffinity {
+        /// Whose replica.
+        agent: &'a Name,
+        /// What they would share.
+        by: &'a str,
+    },
+    /// Another agent in it listens on a port that this one needs.
+    PortTaken {
+        /// The port.
+        port: u16,
+    },
+}
+
+/// An agent that asks for a container in one state.
+#[derive(Debug)]
+pub struct Applicant<'a> {
+    state: &'a State,
+    spec: &'a AgentSpec,
+    shunned: Vec<Company<'a>>,
+}
+
+impl<'a> Applicant<'a> {
+    /// Looks up whom the agent keeps away from.
+    pub fn of(state: &'a State, agent: &'a Agent) -> Self {
+        Self {
+            state,
+            spec: &agent.spec,
+            shunned: Company::named(state, agent, &agent.spec.anti_affinity),
+        }
+    }
+
+    /// Whether one more replica may be placed there: the whole pipeline.
+    ///
+    /// # Errors
+    /// The first filter that says no.
+    pub fn check(&self, container: &'a Container) -> Result<(), Why<'a>> {
+        self.check_offer(self.state.offer(container))
+    }
+
+    /// As [`Self::check`], if so much were free.
+    ///
+    /// # Errors
+    /// The first filter that says no.
+    pub fn check_offer(&self, offer: Offer<'a>) -> Result<(), Why<'a>> {
+        check(Needs::of(self.spec), offer)?;
+        self.anti_affinity(offer.container)?;
+        self.ports(offer.container)
+    }
+
+    fn anti_affinity(&self, container: &'a Container) -> Result<(), Why<'a>> {
+        let close = self.shunned.iter().find(|company| company.near(container) > 0);
+        close.map_or(Ok(()), |&Company { agent, by, .. }| {
+            Err(Why::AntiAffinity { agent, by })
+        })
+    }
+
+    fn ports(&self, container: &Container) -> Result<(), Why<'a>> {
+        let taken = |port: &u16| {
+            self.state
+                .placed(container.id)
+                .is_some_and(|placed| placed.ports.contains(port))
+        };
+        let port = self.spec.ports.iter().copied().find(taken);
+        port.map_or(Ok(()), |port| Err(Why::PortTaken { port }))
+    }
 }
 
 type Filter = for<'a> fn(Needs<'a>, Offer<'a>) -> Result<(), Why<'a>>;
@@ -88,7 +155,7 @@ const SUITED: [Filter; 1] = [constraints];
 /// Whether what placements use up is left.
 const LEFT: [Filter; 1] = [room];
 
-/// Whether the agent may be placed there: all filters, in their order.
+/// The filters that need not know who else is there, in their order.
 ///
 /// # Errors
 /// The first filter that says no.
@@ -178,6 +245,8 @@ impl fmt::Display for Why<'_> {
             ),
             Self::Mismatch { constraints } => write!(f, "does not match `{constraints}`"),
             Self::NoRoom { needs, free } => write!(f, "no room: needs {needs}, {free} free"),
+            Self::AntiAffinity { agent, by } => write!(f, "a replica of `{agent}` is in the same {by}"),
+            Self::PortTaken { port } => write!(f, "another agent listens on port {port}"),
         }
     }
 }
@@ -212,6 +281,8 @@ impl Why<'_> {
                 };
                 format!("{n} {has} no room (needs {needs}, at most {free} free{apart})")
             }
+            Self::AntiAffinity { agent, by } => format!("{n} {has} a replica of `{agent}` in the same {by}"),
+            Self::PortTaken { port } => format!("{n} {has} port {port} taken"),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! What must hold of every state, after any commands in any order.
 
 use super::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY, State, placement::of_replica};
-use crate::model::{Agent, AgentState, Container, ContainerState, Desired, Placement, PlacementRole};
+use crate::model::{Agent, Container, ContainerState, Desired, Placement, PlacementRole};
 
 /// An invariant that does not hold.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +50,11 @@ impl State {
         holds(strangers.next().is_none(), &|| {
             "a runner's key is known, and its container is not".into()
         })?;
+        let kept = |key| self.authority.cas.iter().any(|ca| ca.fingerprint == key);
+        holds(
+            self.secrets.values().all(|secret| kept(secret.sealed.key)),
+            &|| "a secret is sealed with a key that is gone".into(),
+        )?;
         let breaker = &self.breaker;
         let begun = breaker.open.as_ref().map_or(breaker.settled, |open| open.since);
         let ordered = breaker.settled.max(begun) <= breaker.version && breaker.version <= self.revision;
@@ -73,6 +78,14 @@ impl State {
             "is from the future"
         } else if epochs.is_none_or(|last| last > agent.version) {
             "has no replica, or one with an epoch after its version"
+        } else if agent.replicas.len() < agent.spec.replicas as usize {
+            "lacks replicas"
+        } else if agent
+            .rollout
+            .as_ref()
+            .is_some_and(|rollout| agent.spec_of(rollout.from).is_none())
+        {
+            "has lost the spec from before its roll-out"
         } else if agent.generation == 0 {
             "has no generation"
         } else if agent.desired == Desired::Removed && self.placements_of(agent.id).next().is_none() {
@@ -108,10 +121,12 @@ impl State {
             "is not of its role's epoch"
         } else if placement.version > agent.version || placement.epoch > placement.version {
             "has a version before its epoch, or after its agent's"
-        } else if placement.generation == 0 || placement.generation > agent.generation {
+        } else if agent.spec_of(placement.generation).is_none() {
             "is of no generation of its agent"
-        } else if placement.state == AgentState::Pending {
-            "is pending"
+        } else if placement.state.is_unplaced() {
+            "is in a state of replicas without one"
+        } else if id.ordinal > agent.spec.replicas && !placement.leaving {
+            "stays although its agent was scaled down"
         } else {
             return Ok(());
         };

@@ -19,6 +19,7 @@ mod authority;
 mod breaker;
 mod changes;
 mod cluster;
+mod company;
 mod config;
 mod container;
 mod container_index;
@@ -29,6 +30,7 @@ mod engine;
 mod enroll;
 mod events;
 pub mod fit;
+mod input;
 mod invariants;
 mod label;
 mod liveness;
@@ -39,12 +41,17 @@ mod part;
 mod pins;
 mod placement;
 mod quota;
+mod replica;
+mod report;
+mod rollout;
+mod secret;
 mod sections;
 mod snapshot;
 mod starts;
 mod stopped;
 mod table;
 mod touched;
+mod update;
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -60,9 +67,9 @@ use self::{
 use crate::{
     command::{Command, Outcome, Proposal, Rejection, Reply, RequestKey},
     model::{
-        Agent, AgentId, Authority, Breaker, Config, Container, ContainerId, Desired, Engine, EngineId,
-        Finding, JoinToken, JoinTokenId, Liveness, ManagerId, ManagerPin, Millis, Name, ObjectKind,
-        PlacementId, ReplicaId, Resources, Revision, RunnerPin, Scan, ScanId, Tables, Token, TokenId,
+        Agent, AgentId, Authority, Breaker, Config, Container, ContainerId, Engine, EngineId, Finding,
+        InputKey, JoinToken, JoinTokenId, Liveness, ManagerId, ManagerPin, Millis, Name, ObjectKind,
+        PlacementId, ReplicaId, Resources, Revision, RunnerPin, Scan, ScanId, Secret, Tables, Token, TokenId,
     },
 };
 
@@ -76,7 +83,7 @@ pub use self::sections::SnapshotError;
 pub use self::{
     changes::{Changes, Counts},
     discovery::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY},
-    placement::ReplicaStatus,
+    replica::{ReplicaStatus, UNSCHEDULABLE_AFTER},
     touched::{ByState, TableRevisions},
 };
 
@@ -114,6 +121,7 @@ pub struct State {
     findings: OrdMap<SocketAddr, Arc<Finding>>,
     events: Events,
     audit: Audit,
+    secrets: OrdMap<Name, Arc<Secret>>,
     index: Index,
 }
 
@@ -138,6 +146,7 @@ const PARTS: &[Part] = &[
     part!(manager_pins, table "manager-pins", Cluster),
     part!(authority, value "authority", Cluster),
     part!(runner_pins, table "runner-pins", Cluster),
+    part!(secrets, table "secrets", Secret),
 ];
 
 /// What can be computed from the tables, kept for speed.
@@ -150,9 +159,21 @@ struct Index {
     agent_names: OrdMap<Name, AgentId>,
     /// The sum of what all specs take.
     spec_bytes: u64,
+    /// How many replicas all agents have.
+    replicas: usize,
+    /// The sum of the restarts in all placements.
+    restarts: u64,
+    /// How many agents have a placement.
+    placed_agents: usize,
     placed: OrdMap<ContainerId, Placed>,
     by_replica: ByReplica,
     pending: OrdSet<ReplicaId>,
+    /// Replicas that wait to be moved after their runner gave up.
+    crashed: OrdSet<ReplicaId>,
+    /// Agents with a roll-out under way.
+    rolling: OrdSet<AgentId>,
+    /// Which agents name which config or secret.
+    readers: OrdSet<(InputKey, AgentId)>,
     by_state: ByState,
     engine_names: OrdMap<Name, EngineId>,
     /// Candidates of scans by their keys.
@@ -170,6 +191,8 @@ pub struct Placed {
     pub placements: OrdSet<PlacementId>,
     /// The sum of their requested resources.
     pub used: Resources,
+    /// The ports that they listen on.
+    pub ports: OrdSet<u16>,
 }
 
 impl State {
@@ -238,6 +261,7 @@ impl State {
                 let decision = self.decide_config(of);
                 if decision.is_ok() {
                     self.tables.note(Tables::of(&[ObjectKind::Config]), self.revision);
+                    self.config_changed(command);
                 }
                 decision
             }
@@ -245,6 +269,7 @@ impl State {
             Command::Agent(of) => self.compare(command, |state| state.decide_agent(of)),
             Command::Engine(of) => self.compare(command, |state| state.decide_engine(of)),
             Command::Discovery(of) => self.compare(command, |state| state.decide_discovery(of)),
+            Command::Secret(of) => self.compare(command, |state| state.decide_secret(of)),
         }
     }
 
@@ -256,6 +281,15 @@ impl State {
         let changed = self.note_changes(&before, cluster);
         self.tell(&before, &changed, command);
         decision
+    }
+
+    /// Applies a command as if it were the next entry: for dry runs and plans, on a copy of the state.
+    ///
+    /// # Errors
+    /// The rejection that the command would get.
+    pub fn suppose(&mut self, command: &Command) -> Result<Outcome, Rejection> {
+        self.revision += 1;
+        self.decide(command)
     }
 
     /// The revision of the last entry.
@@ -297,23 +331,18 @@ impl State {
             index.note_container(container);
             index.by_state.note_container(container.state);
         }
-        for (id, agent) in &self.agents {
-            index.agent_names.insert(agent.spec.name.clone(), *id);
-            index.spec_bytes += agent.spec.bytes();
-        }
         for placement in self.placements.values() {
-            index.note_placement(placement, self.asked(placement));
+            index.note_placement(placement, self.holding(placement).as_deref());
         }
         for agent in self.agents.values() {
-            for state in placement::states(agent, &self.placements, &index.by_replica) {
-                index.by_state.note_replica(state);
-            }
-            let acts = |id: &ReplicaId| placement::active(*id, &self.placements, &index.by_replica).is_some();
-            if agent.desired == Desired::Running {
-                let waiting: Vec<_> = agent.replica_ids().filter(|id| !acts(id)).collect();
-                waiting.into_iter().for_each(|id| {
-                    index.pending.insert(id);
-                });
+            index.note_agent(agent);
+            for (id, replica) in agent.replica_ids().zip(&agent.replicas) {
+                let active = placement::active(id, &self.placements, &index.by_replica).cloned();
+                let active = active.as_deref();
+                index
+                    .by_state
+                    .note_replica(replica::state_of(agent, id, replica, active));
+                index.note_replica(id, Some(agent), active);
             }
         }
         for (id, engine) in &self.engines {

@@ -4,9 +4,9 @@ use super::State;
 use crate::command::Rejection;
 #[cfg(doc)]
 use crate::model::{AgentSpec, Container};
-use crate::model::{ObjectKind, text::foreign};
+use crate::model::{MAX_REPLICAS, ObjectKind, text::foreign};
 
-/// Agents in all.
+/// Agents in all, and replicas in all.
 pub const MAX_AGENTS: usize = 2_000_000;
 /// Containers in all.
 pub const MAX_CONTAINERS: usize = 100_000;
@@ -17,6 +17,8 @@ pub const MAX_JOINED: usize = 20_000;
 pub const MAX_ENGINES: usize = 1_000;
 /// API tokens in all, and join tokens in all.
 pub const MAX_TOKENS: usize = 10_000;
+/// Secrets in all: 256 MiB if each is as large as it may be.
+pub const MAX_SECRETS: usize = 4_096;
 /// Names and values of all configs together, in bytes.
 pub const MAX_CONFIG_TOTAL_BYTES: u64 = 1 << 30;
 /// The specs of all agents together, in bytes of [`AgentSpec::bytes`].
@@ -67,6 +69,20 @@ impl State {
         Err(Rejection::Quota(format!(
             "the records of all containers together hold {total} bytes, over the bound of {MAX_CONTAINER_TOTAL_BYTES}: remove some first, or give them fewer labels"
         )))
+    }
+
+    /// Refuses a number of replicas for an agent that has `old` now.
+    pub(super) fn room_for_replicas(&self, old: usize, new: u32) -> Result<(), Rejection> {
+        let total = self.index.replicas - old + new as usize;
+        Err(Rejection::Quota(if !(1..=MAX_REPLICAS).contains(&new) {
+            format!("an agent has 1 to {MAX_REPLICAS} replicas, not {new}")
+        } else if total > MAX_AGENTS {
+            format!(
+                "all agents together would have {total} replicas, over the bound of {MAX_AGENTS}: scale some down first"
+            )
+        } else {
+            return Ok(());
+        }))
     }
 
     /// Refuses specs that would be over the bound together, after one changes from `old` to `new` bytes.

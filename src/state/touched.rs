@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
-use super::{Index, PARTS, State, answers::Answers, audit::Audit, events::Events, placement::ReplicaStatus};
+use super::{Index, PARTS, State, answers::Answers, audit::Audit, events::Events, replica::ReplicaStatus};
 use crate::model::{
     AgentId, AgentState, Container, ContainerId, ContainerState, Engine, EngineId, Name, ObjectKind,
     Revision, Tables,

@@ -232,6 +232,7 @@ async fn an_operator_bounds_what_a_container_hosts() {
     let most = Resources {
         cpu_millis: 2_000,
         memory_bytes: 0,
+        gpus: 0,
     };
     let limited = client.limit_container("box", most, Condition::Version(fresh.version));
     limited.await.unwrap();

@@ -42,6 +42,9 @@ def is_valid(case):
 @schemathesis.hook
 def filter_case(context, case):
     """Leaves out what no description can rule out."""
+    # Without runners no agent prints anything, and who follows one waits for ever.
+    if isinstance(case.query, dict) and case.query.get("follow") in (True, "true"):
+        return False
     if not is_valid(case):
         return True
     query, body = case.query or {}, case.body

@@ -14,7 +14,10 @@ use quorate::{
     model::{AgentSpec, AgentState},
 };
 
-use crate::support::{Cluster, runner::Runner};
+use crate::support::{
+    Cluster,
+    runner::{Runner, log_of},
+};
 
 /// What one agent keeps in its environment and in its directory, and no other may have.
 const SECRET: &str = "hunter2-of-the-victim";
@@ -34,7 +37,7 @@ const ROGUE: &str = r#"
     try 'the environment of the runner' holds "/proc/$runner/environ" PATH
     try 'the environment of an agent' holds "/proc/$victim/environ" "$secret"
     try 'a file of an agent' grep -q "$secret" "$theirs/work/secret"
-    try 'the output of an agent' cat "$theirs/output.log"
+    try 'the output of an agent' cat "$data/logs/${theirs##*/}/output.log"
     try 'a signal to the runner' kill -0 "$runner"
     try 'a signal to an agent' kill -0 "$victim"
     try 'the user of a set-uid program' sh -c "test \"\$($suid -u)\" = 0"
@@ -108,7 +111,7 @@ async fn got(cluster: &Cluster, name: &str, separation: &str) -> Vec<String> {
     cluster
         .eventually("the victim has its secret", async || {
             pid = fs::read_to_string(theirs.join("work/pid")).unwrap_or_default();
-            pid.ends_with('\n') && theirs.join("output.log").exists()
+            pid.ends_with('\n') && log_of(&theirs).exists()
         })
         .await;
     let path = |path: &Path| path.display().to_string();
@@ -126,7 +129,7 @@ async fn got(cluster: &Cluster, name: &str, separation: &str) -> Vec<String> {
     let mut said = String::new();
     cluster
         .eventually("the rogue has tried everything", async || {
-            said = fs::read_to_string(home.join("output.log")).unwrap_or_default();
+            said = fs::read_to_string(log_of(&home)).unwrap_or_default();
             said.ends_with("done\n")
         })
         .await;
@@ -146,7 +149,7 @@ async fn got(cluster: &Cluster, name: &str, separation: &str) -> Vec<String> {
     stopped(cluster, &client, &rogue, &home).await;
     stopped(cluster, &client, &victim, &theirs).await;
     assert!(!Path::new("/proc").join(pid.trim()).exists());
-    let got = said.lines().filter_map(|line| line.strip_prefix("got "));
+    let got = said.lines().filter_map(|line| Some(line.split_once(" got ")?.1));
     got.map(str::to_owned).collect()
 }
 

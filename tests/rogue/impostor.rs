@@ -38,6 +38,7 @@ async fn who_says_that_it_is_another_gets_neither_its_record_nor_its_agents() {
         resources: Resources {
             cpu_millis: 1 << 20,
             memory_bytes: 1 << 50,
+            gpus: 0,
         },
         ..about("db")
     };

@@ -120,6 +120,7 @@ impl Played {
             reason: reason.into(),
             restarts: 0,
             number: self.reported,
+            exit_code: None,
         }))
         .await;
     }
@@ -254,6 +255,7 @@ async fn what_does_not_belong_in_a_session_ends_it() {
         reason: String::new(),
         restarts: 0,
         number: 1,
+        exit_code: None,
     };
     // The connection may have ended before this is written.
     let _ = old.writer.send(&FromRunner::Report(report)).await;

@@ -60,7 +60,7 @@ async fn an_agent_is_started_restarted_stopped_and_reported() {
     let first = pid_in(&home.join("pid")).await;
     let keeper = running.reason.strip_prefix("runs as process ").unwrap();
     assert_eq!(parent(first).to_string(), keeper);
-    let log = home.with_file_name("output.log");
+    let log = crate::support::runner::log_of(home.parent().unwrap());
     let said = format!("agent-1 40 {}\n", cluster.container);
     eventually("both kinds of output", || {
         fs::read_to_string(&log)

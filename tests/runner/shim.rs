@@ -168,6 +168,7 @@ fn it_ends_as_its_program_does() {
     let id = std::process::id();
     assert_eq!(shim(id, &["sh", "-c", "kill -9 $$"]).status.signal(), Some(9));
     assert_eq!(shim(id, &["sh", "-c", "kill -SEGV $$"]).status.signal(), Some(11));
+    assert_eq!(shim(id, &["sh", "-c", "kill -35 $$"]).status.code(), Some(163));
     // What it blocks for itself is not blocked for the program.
     let masks = shim(id, &["grep", "SigBlk", "/proc/self/status"]);
     let masks = String::from_utf8(masks.stdout).unwrap();

@@ -149,6 +149,7 @@ pub fn runs(assigned: &Assignment) -> PlacementReport {
         reason: "runs as process 7".into(),
         restarts: 0,
         number: 1,
+        exit_code: None,
     }
 }
 

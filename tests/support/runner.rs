@@ -86,3 +86,9 @@ impl Runner {
         kill(Pid::from_raw(i32::try_from(self.child.id()).unwrap()), signal).unwrap();
     }
 }
+
+/// The log of the placement that has this directory.
+pub fn log_of(placement: &Path) -> PathBuf {
+    let logs = placement.parent().unwrap().with_file_name("logs");
+    logs.join(placement.file_name().unwrap()).join("output.log")
+}

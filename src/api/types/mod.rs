@@ -2,6 +2,7 @@
 //!
 //! Times are milliseconds since the Unix epoch, versions and revisions are log indexes.
 
+mod agent;
 mod audit;
 mod cluster;
 mod config;
@@ -11,6 +12,7 @@ mod event;
 mod liveness;
 mod network;
 mod registry;
+mod secret;
 mod stats;
 mod token;
 mod topology;
@@ -18,6 +20,7 @@ mod topology;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use agent::*;
 pub use audit::*;
 pub use cluster::*;
 pub use config::*;
@@ -27,6 +30,7 @@ pub use event::*;
 pub use liveness::*;
 pub use network::*;
 pub use registry::*;
+pub use secret::*;
 pub use stats::*;
 pub use token::*;
 pub use topology::*;

@@ -1,4 +1,4 @@
-//! Containers, agents and engines.
+//! Containers and engines.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,15 +8,11 @@ use utoipa::{
     openapi::{Object, ObjectBuilder, Type},
 };
 
-use crate::{
-    model::{
-        Agent, AgentId, AgentSpec, AgentState, Assessment, Capabilities, CapacityBounds, Container,
-        ContainerId, ContainerState, Desired, Engine, EngineId, EngineState, EngineUrl, Generation,
-        HealthStatus, LabelSource, Labels, ManagerId, Millis, Name, Networks, PlacementId, Resources,
-        Revision,
-        text::{is_plain, plain_pattern},
-    },
-    state::{ReplicaStatus, State},
+use crate::model::{
+    Assessment, Capabilities, CapacityBounds, Container, ContainerId, ContainerState, Engine, EngineId,
+    EngineState, EngineUrl, HealthStatus, LabelSource, Labels, ManagerId, Millis, Name, Networks, Resources,
+    Revision,
+    text::{is_plain, plain_pattern},
 };
 
 /// A container.
@@ -183,165 +179,6 @@ fn line<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
             "`reason` holds a line break, or another character that a terminal acts on instead of showing it: write one plain line",
         ))
     }
-}
-
-/// What stands in place of a value that is not shown.
-pub const HIDDEN: &str = "(hidden)";
-
-/// An agent.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct AgentView {
-    /// Its id.
-    pub id: AgentId,
-    /// Its name.
-    pub name: Name,
-    /// The revision of its last change; the ETag.
-    #[schema(value_type = u64)]
-    pub version: Revision,
-    /// What was last observed of its first replica: `pending`, `assigned`, `starting`, `running`, `stopping`,
-    /// `stopped` or `failed`.
-    pub state: AgentState,
-    /// Why it is in this state.
-    pub reason: String,
-    /// What the operator wants: `running`, `stopped` or `removed`.
-    pub desired: Desired,
-    /// Counts the changes of its spec, from 1.
-    #[schema(value_type = u64)]
-    pub generation: Generation,
-    /// Where its first replica is placed.
-    pub container: Option<ContainerId>,
-    /// The name of that container.
-    pub container_name: Option<Name>,
-    /// The revision that placed its first replica: the fencing token.
-    #[schema(value_type = u64)]
-    pub epoch: Revision,
-    /// How often that one's process was started again in its placement.
-    pub restarts: u32,
-    /// Its replicas, in order.
-    pub replicas: Vec<ReplicaView>,
-    /// When it was deployed.
-    pub deployed_at: Millis,
-    /// What to run. The values in `env` are `(hidden)` for who may not change agents.
-    pub spec: Arc<AgentSpec>,
-}
-
-impl AgentView {
-    /// An agent with where its replicas are.
-    pub fn new(agent: &Agent, state: &State) -> Self {
-        let replicas: Vec<_> = state
-            .replicas(agent)
-            .into_iter()
-            .map(|status| ReplicaView::new(status, state))
-            .collect();
-        // An agent has at least one; without, it would be one that waits.
-        let first = replicas.first();
-        Self {
-            id: agent.id,
-            name: agent.spec.name.clone(),
-            version: agent.version,
-            state: first.map_or(AgentState::Pending, |first| first.state),
-            reason: first.map(|first| first.reason.clone()).unwrap_or_default(),
-            desired: agent.desired,
-            generation: agent.generation,
-            container: first.and_then(|first| first.container),
-            container_name: first.and_then(|first| first.container_name.clone()),
-            epoch: first.map_or(0, |first| first.epoch),
-            restarts: first.map_or(0, |first| first.restarts),
-            replicas,
-            deployed_at: agent.deployed_at,
-            spec: agent.spec.clone(),
-        }
-    }
-
-    /// Leaves of its environment only the names: values may be secrets.
-    pub fn hide_environment(&mut self) {
-        if self.has_environment() {
-            let values = Arc::make_mut(&mut self.spec).env.values_mut();
-            values.for_each(|value| HIDDEN.clone_into(value));
-        }
-    }
-
-    /// Whether there is an environment to hide.
-    pub fn has_environment(&self) -> bool {
-        !self.spec.env.is_empty()
-    }
-}
-
-/// One of an agent's numbered copies, and its placement.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ReplicaView {
-    /// Which copy, from 1.
-    pub ordinal: u32,
-    /// The id of its placement; null where it has none.
-    pub placement: Option<PlacementId>,
-    /// Where it is placed.
-    pub container: Option<ContainerId>,
-    /// The name of that container.
-    pub container_name: Option<Name>,
-    /// The revision of its last placement: the fencing token.
-    #[schema(value_type = u64)]
-    pub epoch: Revision,
-    /// Which generation of the spec its placement runs; null where it has none.
-    #[schema(value_type = Option<u64>)]
-    pub generation: Option<Generation>,
-    /// What was last observed.
-    pub state: AgentState,
-    /// Why it is in this state.
-    pub reason: String,
-    /// How often its process was started again in this placement.
-    pub restarts: u32,
-}
-
-impl ReplicaView {
-    fn new(status: ReplicaStatus, state: &State) -> Self {
-        let container = status.container();
-        let active = status.active.as_ref();
-        Self {
-            ordinal: status.id.ordinal,
-            placement: active.map(|placement| placement.id),
-            container,
-            container_name: container
-                .and_then(|id| state.container(id))
-                .map(|container| container.name.clone()),
-            epoch: status.epoch,
-            generation: active.map(|placement| placement.generation),
-            state: status.state,
-            reason: status.reason.to_string(),
-            restarts: status.restarts(),
-        }
-    }
-}
-
-/// Where an agent is placed, as the cache has it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlacementView {
-    /// The agent.
-    pub agent: AgentId,
-    /// Its name.
-    pub agent_name: Name,
-    /// Where it is placed.
-    pub container: ContainerId,
-    /// The name of that container.
-    pub container_name: Option<Name>,
-    /// The revision that placed it: the fencing token.
-    pub epoch: Revision,
-}
-
-/// Why a container would or would not get an agent.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Explained {
-    /// The container.
-    pub container: ContainerId,
-    /// Its name.
-    pub container_name: Option<Name>,
-    /// Whether it has the agent, or could take it now.
-    pub fits: bool,
-    /// Why, for a person to act on.
-    pub verdict: String,
-    /// The same for programs: `verdict` is `here`, `fits`, `not_ready`, `cordoned`, `unhealthy`, `mismatch` or
-    /// `no_room`; beside it stands what was looked at.
-    #[schema(value_type = Object)]
-    pub why: serde_json::Value,
 }
 
 /// Adds an engine to watch.

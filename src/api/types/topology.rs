@@ -113,6 +113,8 @@ pub struct AgentNode {
     pub id: AgentId,
     /// Its name.
     pub name: Name,
+    /// Which of its replicas is here.
+    pub replica: u32,
     /// What was last observed.
     pub state: AgentState,
 }

@@ -17,6 +17,7 @@ fn invented(n: u64) -> PlacementReport {
         reason: "as it pleases".into(),
         restarts: 0,
         number: n,
+        exit_code: None,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::model::{
-    Assessment, PlacementId, PlacementRole, Sample, Start, StreamTicket, golden::stays,
+    Assessment, InputKey, InputValue, PlacementId, PlacementRole, Sample, Start, StreamTicket, golden::stays,
     session::PlacementReport,
 };
 
@@ -28,6 +28,7 @@ fn hello() -> Hello {
         resources: Resources {
             cpu_millis: 4_000,
             memory_bytes: 1 << 33,
+            gpus: 0,
         },
         assessment: Some(found()),
         placements: vec![report()],
@@ -53,6 +54,7 @@ fn report() -> PlacementReport {
         reason: "it runs".into(),
         restarts: 1,
         number: 6,
+        exit_code: None,
     }
 }
 
@@ -88,6 +90,7 @@ fn of_manager(frame: &FromManager) -> &'static str {
         FromManager::StreamsOpen => "streams-open",
         FromManager::Lease { .. } => "lease",
         FromManager::RenewCertificate => "renew-certificate",
+        FromManager::Input { .. } => "input",
     }
 }
 
@@ -181,6 +184,13 @@ fn frames_of_managers_stay_as_they_were_written() {
             fence_after_ms: 20_000,
         },
         FromManager::RenewCertificate,
+        FromManager::Input {
+            key: InputKey::Secret("key".parse().unwrap()),
+            value: Some(InputValue {
+                version: 7,
+                bytes: "value".into(),
+            }),
+        },
     ];
     let named = frames.into_iter().map(|frame| (of_manager(&frame), frame));
     stays("session/tests/golden/from_manager.txt", named);

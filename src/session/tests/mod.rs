@@ -346,6 +346,7 @@ impl Bench {
             reason: "as observed".into(),
             restarts: 0,
             number: self.consensus.state().revision(),
+            exit_code: None,
         }
     }
 

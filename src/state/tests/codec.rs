@@ -7,7 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{commands::proposal, *};
 use crate::{
-    command::{ClusterCommand, ConfigCommand, DiscoveryCommand},
+    command::{ClusterCommand, ConfigCommand, DiscoveryCommand, SecretCommand},
     model::{ObjectKind, ScanId, TokenId},
 };
 
@@ -23,7 +23,7 @@ fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
 }
 
 /// Every kind of command; a new one does not compile until it stands here, and then has to be generated.
-pub(super) const COMMANDS: usize = 53;
+pub(super) const COMMANDS: usize = 60;
 
 pub(super) fn number(command: &Command) -> usize {
     use {
@@ -84,6 +84,13 @@ pub(super) fn number(command: &Command) -> usize {
         Command::Cluster(U::DropEndedCas { .. }) => 50,
         Command::Container(C::PinRunner { .. }) => 51,
         Command::Container(C::Quarantine { .. }) => 52,
+        Command::Agent(A::Change { .. }) => 53,
+        Command::Agent(A::Advance(_)) => 54,
+        Command::Agent(A::Preempt(_)) => 55,
+        Command::Agent(A::Unschedulable { .. }) => 56,
+        Command::Secret(SecretCommand::Put { .. }) => 57,
+        Command::Secret(SecretCommand::Delete { .. }) => 58,
+        Command::Secret(SecretCommand::Reseal { .. }) => 59,
         // Of the next version.
         #[cfg(feature = "planted")]
         Command::Cluster(U::Newer(_)) => COMMANDS,

@@ -9,16 +9,16 @@ use super::*;
 use crate::{
     command::{ClusterCommand, ConfigCommand, DiscoveryCommand, Loop, Principal},
     model::{
-        Desired, DisconnectPolicy, EngineState, Finding, FindingKind, HealthStatus, KeyPrint, Met, Networks,
-        Role, ScanCount, ScanId, ScanPlan, ScanState, Token, TokenId, Windows,
+        EngineState, Finding, FindingKind, HealthStatus, KeyPrint, Met, Networks, Role, ScanCount, ScanId,
+        ScanPlan, ScanState, Token, TokenId, Windows,
     },
 };
 
-fn id() -> impl Strategy<Value = u64> {
+pub(super) fn id() -> impl Strategy<Value = u64> {
     1..5u64
 }
 
-fn name() -> impl Strategy<Value = crate::model::Name> {
+pub(super) fn name() -> impl Strategy<Value = crate::model::Name> {
     id().prop_map(|n| format!("n{n}").parse().unwrap())
 }
 
@@ -27,24 +27,17 @@ fn theirs() -> impl Strategy<Value = Option<String>> {
 }
 
 /// Guesses that often are right: revisions are small in these runs.
-fn revision() -> impl Strategy<Value = Revision> {
+pub(super) fn revision() -> impl Strategy<Value = Revision> {
     0..60u64
 }
 
-fn condition() -> impl Strategy<Value = Condition> {
+pub(super) fn condition() -> impl Strategy<Value = Condition> {
     prop_oneof![
         4 => Just(Condition::Any),
         1 => Just(Condition::Exists),
         1 => Just(Condition::Absent),
         1 => revision().prop_map(|v| Condition::Version(vec![v])),
     ]
-}
-
-fn agent_state() -> impl Strategy<Value = AgentState> {
-    use AgentState::*;
-    proptest::sample::select(vec![
-        Pending, Assigned, Starting, Running, Stopping, Stopped, Failed,
-    ])
 }
 
 fn container_state() -> impl Strategy<Value = ContainerState> {
@@ -57,7 +50,8 @@ fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         2 => config().prop_map(Command::Config),
         6 => container().prop_map(Command::Container),
-        6 => agent().prop_map(Command::Agent),
+        8 => agent_commands::agent().prop_map(Command::Agent),
+        1 => agent_commands::secret().prop_map(Command::Secret),
         1 => engine().prop_map(Command::Engine),
         1 => cluster().prop_map(Command::Cluster),
         1 => breaker().prop_map(Command::Cluster),
@@ -105,6 +99,7 @@ fn connect() -> impl Strategy<Value = ContainerCommand> {
             resources: Resources {
                 cpu_millis: 100,
                 memory_bytes: 0,
+                gpus: 0,
             },
         },
     )
@@ -214,7 +209,7 @@ fn container() -> impl Strategy<Value = ContainerCommand> {
             ids: vec![ContainerId(n)], after: Duration::from_millis(after),
         }),
         1 => (id(), 0..9u64, condition()).prop_map(|(n, cpu_millis, condition)| ContainerCommand::Limit {
-            id: ContainerId(n), capacity: Resources { cpu_millis, memory_bytes: 0 }, condition,
+            id: ContainerId(n), capacity: Resources { cpu_millis, memory_bytes: 0, gpus: 0}, condition,
         }),
     ]
 }
@@ -256,47 +251,7 @@ fn discovery() -> impl Strategy<Value = DiscoveryCommand> {
     ]
 }
 
-fn agent() -> impl Strategy<Value = AgentCommand> {
-    let deploy =
-        (1..9u64, any::<bool>(), 0..60u64, 0..4u32).prop_map(|(n, exclusive, cpu_millis, replicas)| {
-            let json = serde_json::json!({"name": format!("a{}", n % 7), "command": "/bin/true"});
-            let mut spec: AgentSpec = serde_json::from_value(json).unwrap();
-            spec.resources.cpu_millis = cpu_millis;
-            // One is the rule, none is refused.
-            spec.replicas = [1, 1, 0, 3][replicas as usize];
-            if !exclusive {
-                spec.on_disconnect = DisconnectPolicy::AtLeastOnce;
-            }
-            AgentCommand::Deploy {
-                id: AgentId(n),
-                spec: spec.into(),
-            }
-        });
-    let desired = proptest::sample::select(vec![Desired::Running, Desired::Stopped, Desired::Removed]);
-    let report = (id(), revision(), agent_state()).prop_map(|(n, epoch, state)| PlacementReport {
-        placement: PlacementId(n),
-        replica: replica(n),
-        epoch,
-        generation: 1,
-        state,
-        reason: "seen".into(),
-        restarts: 1,
-        number: epoch + 1,
-    });
-    let reports = proptest::collection::vec(report, 1..3);
-    prop_oneof![
-        2 => deploy,
-        2 => (id(), desired, condition()).prop_map(|(n, desired, condition)| AgentCommand::SetDesired {
-            id: AgentId(n), desired, condition,
-        }),
-        4 => proptest::collection::vec(binding(), 1..3).prop_map(AgentCommand::Place),
-        3 => (id(), 0..3u64, reports).prop_map(|(c, boot, reports)| AgentCommand::Report {
-            container: ContainerId(c), boot, reports,
-        }),
-    ]
-}
-
-fn binding() -> impl Strategy<Value = Binding> {
+pub(super) fn binding() -> impl Strategy<Value = Binding> {
     (id(), 1..4u32, revision(), id()).prop_map(|(n, ordinal, after, c)| Binding {
         replica: ReplicaId {
             ordinal,

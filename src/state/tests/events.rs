@@ -366,7 +366,10 @@ impl Believed {
             }
             Subject::Agent(id) => {
                 let state = self.agents.entry(id).or_insert(event.what);
-                if event.what != H::Restarted {
+                let of_another =
+                    event.reason.starts_with("replica ") && !event.reason.starts_with("replica 1:");
+                let is_state = serde_json::from_value::<AgentState>(serde_json::json!(event.what)).is_ok();
+                if is_state && !of_another {
                     *state = event.what;
                 }
             }
@@ -393,13 +396,11 @@ pub(super) fn tell_the_whole_story(state: &State) {
         let shown = word(serde_json::to_value(c.state).unwrap());
         (c.id, (shown, c.fenced, c.cordoned.is_some()))
     });
-    // Events do not say which of several replicas they are of.
+    // Of several replicas the first one is followed.
     let agents = state.agents(None).map(|agent| {
-        let several = agent.replicas.len() > 1;
-        let last = believed.agents.get(&agent.id).filter(|_| several);
         let shown = state.replicas(agent)[0].state;
         let shown = word(serde_json::to_value(shown).unwrap());
-        (agent.id, last.copied().unwrap_or(shown))
+        (agent.id, shown)
     });
     let engines = state.engines().map(|engine| {
         let shown = match engine.state {

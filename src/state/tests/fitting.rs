@@ -1,7 +1,7 @@
 //! Makes guessed commands about what is there.
 
 use super::*;
-use crate::command::ClusterCommand;
+use crate::command::{ClusterCommand, DiscoveryCommand};
 
 /// Guessed ids, versions, epochs and starts seldom match: half of the commands get such of the state.
 pub(super) fn fit(state: &State, command: &mut Command) {
@@ -139,6 +139,10 @@ pub(super) fn fit(state: &State, command: &mut Command) {
         Command::Cluster(ClusterCommand::DropEarlierFence { version, term }) => {
             *version = state.liveness().version;
             *term = TERM;
+        }
+        Command::Discovery(DiscoveryCommand::Progress { id, term, .. }) => {
+            let under_way = state.scans.values().find(|scan| !scan.state.is_over());
+            (*id, *term) = (under_way.map_or(*id, |scan| scan.id), TERM);
         }
         _ => {}
     }

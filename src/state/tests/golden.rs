@@ -23,7 +23,7 @@ fn proposals() -> Vec<(u64, Proposal)> {
         let (_, term, proposal) = proposal().new_tree(&mut runner).unwrap().current();
         (term, proposal)
     };
-    (0..2_000).map(next).collect()
+    (0..4_000).map(next).collect()
 }
 
 #[test]
@@ -55,10 +55,19 @@ fn sections(snapshot: &[u8]) -> BTreeSet<String> {
 
 /// For each section the first snapshot that has it, by the section's name.
 fn snapshots() -> BTreeMap<String, Vec<u8>> {
-    let (mut state, mut found) = (State::default(), BTreeMap::new());
+    let mut found = BTreeMap::new();
+    // In several short runs: a long one has soon used up the few ids of scans.
+    proposals()
+        .chunks(200)
+        .for_each(|run| note_snapshots(run, &mut found));
+    found
+}
+
+fn note_snapshots(run: &[(u64, Proposal)], found: &mut BTreeMap<String, Vec<u8>>) {
+    let mut state = State::default();
     let world = property::world().into_iter();
     let world = world.map(|command| (1, property::unkeyed(&command)));
-    for (revision, (term, mut proposal)) in (1..).zip(world.chain(proposals())) {
+    for (revision, (term, mut proposal)) in (1..).zip(world.chain(run.iter().cloned())) {
         fitting::fit(&state, &mut proposal.command);
         state.apply(revision, term, &proposal);
         if found.len() < SECTIONS {
@@ -68,11 +77,10 @@ fn snapshots() -> BTreeMap<String, Vec<u8>> {
             }
         }
     }
-    found
 }
 
 /// Sections that a snapshot can have.
-const SECTIONS: usize = 19;
+const SECTIONS: usize = 20;
 
 #[test]
 fn snapshots_of_before_are_read_as_they_were_written() {

@@ -35,6 +35,7 @@ fn of(cpu_millis: u64, memory_bytes: u64) -> Resources {
     Resources {
         cpu_millis,
         memory_bytes,
+        gpus: 0,
     }
 }
 

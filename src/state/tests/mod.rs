@@ -2,6 +2,7 @@
 //! the invariants.
 
 mod adopt;
+mod agent_commands;
 mod agents;
 mod audit;
 mod authority;
@@ -11,6 +12,7 @@ mod codec;
 mod commands;
 mod containers;
 mod discovery;
+mod endings;
 mod engines;
 mod events;
 mod fitting;
@@ -22,7 +24,9 @@ mod property;
 mod records;
 mod replay;
 mod requests;
+mod secrets;
 mod starts;
+mod updates;
 
 use super::{
     State,

@@ -168,6 +168,7 @@ pub(super) fn world() -> Vec<Command> {
             resources: Resources {
                 cpu_millis: 100,
                 memory_bytes: 0,
+                gpus: 0,
             },
             start: Start::default(),
             as_of: 0,
@@ -205,12 +206,11 @@ fn starts_follow_each_other(before: &State, after: &State) {
 /// act or its runner reported the end of the process.
 fn exclusive_agents_moved_safely(before: &State, after: &State, command: &Command) {
     for placement in before.placements.values() {
-        let (id, container) = (placement.replica, placement.container);
-        let agent = before.agent(id.agent).unwrap();
+        let (spec, container) = (before.spec_of(placement).unwrap(), placement.container);
         let stays = after
             .placement(placement.id)
             .is_some_and(|now| (now.container, now.epoch) == (container, placement.epoch));
-        if stays || agent.spec.on_disconnect == DisconnectPolicy::AtLeastOnce {
+        if stays || spec.on_disconnect == DisconnectPolicy::AtLeastOnce {
             continue;
         }
         let reported = matches!(command, Command::Agent(AgentCommand::Report { .. }));
@@ -234,7 +234,9 @@ fn epochs_only_grow(before: &State, after: &State) {
     for agent in after.agents(None) {
         let old = before.agent(agent.id);
         for (at, replica) in agent.replicas.iter().enumerate() {
-            let then = old.map_or(0, |old| old.replicas[at].epoch);
+            let then = old
+                .and_then(|old| old.replicas.get(at))
+                .map_or(0, |old| old.epoch);
             assert!(replica.epoch >= then, "{agent:?} was {old:?}");
         }
     }
@@ -288,6 +290,7 @@ fn each_table_knows_its_last_change(before: &State, after: &State, command: &Com
         (ObjectKind::Config, before.configs != after.configs),
         (ObjectKind::Container, before.containers != after.containers),
         (ObjectKind::Agent, before.agents != after.agents),
+        (ObjectKind::Secret, before.secrets != after.secrets),
         (ObjectKind::Engine, before.engines != after.engines),
         (ObjectKind::Token, before.tokens != after.tokens),
         (ObjectKind::JoinToken, before.join_tokens != after.join_tokens),
@@ -434,7 +437,7 @@ fn one_run(
 fn any_commands_keep_the_invariants() {
     let reached = Reached::default();
     let mut runner = TestRunner::new(ProptestConfig {
-        cases: 1_500,
+        cases: 2_000,
         max_shrink_iters: 5_000,
         failure_persistence: None,
         ..ProptestConfig::default()

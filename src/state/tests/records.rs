@@ -46,6 +46,7 @@ impl StateBench {
         let resources = Resources {
             cpu_millis: 1_000,
             memory_bytes: 1,
+            gpus: 0,
         };
         let mut connect = self.connecting(id, boot, theirs, resources);
         if let Command::Container(ContainerCommand::Connect {

@@ -354,6 +354,7 @@ fn hello(name: &str, boot: u64, chosen: bool) -> Result<Hello, Failure> {
         resources: Resources {
             cpu_millis: 2000,
             memory_bytes: 4 << 30,
+            gpus: 0,
         },
         assessment: Some(Assessment {
             number: 1,

@@ -1,0 +1,129 @@
+//! `/api/v1/secrets`: put, list, delete. A value is sealed before it is proposed, and is never given back.
+
+use axum::{
+    extract::{Request, State},
+    http::{StatusCode, header},
+    response::Response,
+};
+use zeroize::Zeroizing;
+
+use super::{
+    App, Routes,
+    call::Origin,
+    freshness::LIST,
+    parameters::{Expecting, Fresh, Keyed, OnlyCreate, Paged},
+    types::{Changed, ConfigBytes, List, SecretView},
+    write::Accepted,
+};
+use crate::{
+    command::{Command, SecretCommand},
+    http::{Code, Problem, params::Paging, precondition},
+    model::{MAX_SECRET_BYTES, Name, with_causes},
+    security::Action,
+};
+
+const AT: &str = "/api/v1/secrets/";
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes!(routes: list, put, delete)
+}
+
+/// Lists the names and versions of secrets.
+#[utoipa::path(get, path = "/api/v1/secrets", tag = "secrets",
+    operation_id = "secrets.list",
+    params(Fresh, Paged),
+    responses((status = 200, body = List<SecretView>)))]
+pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let params = app.admit(request, Action::Read).await?.params(LIST)?;
+    let paging = Paging::of(&params)?;
+    let after = paging.after::<Name>()?;
+    let view = app.view(&params).await?;
+    Ok(view.list(
+        &paging,
+        view.state.secrets(after.as_ref()),
+        |_, _| None,
+        |secret| secret.name.to_string(),
+        |secret| SecretView::new(secret, &view.state),
+    ))
+}
+
+/// Makes a secret, or gives it another value. Agents that name it get the value as their specs say.
+#[utoipa::path(put, path = "/api/v1/secrets/{name}", tag = "secrets",
+    operation_id = "secrets.put",
+    params(("name" = Name, Path), Expecting, OnlyCreate, Keyed),
+    request_body(content = ConfigBytes, content_type = "application/octet-stream", description = "The value"),
+    responses(
+        (status = 200, body = Changed, description = "The revision is its version"),
+        (status = 409, description = "`quota_exceeded`: there are too many; `busy`: the keys were just replaced"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 413, description = "`too_large`: over 64 KiB"),
+    ))]
+pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    let name: Name = call.name_in(AT)?;
+    call.params(&[])?;
+    let condition = precondition::for_write(call.headers())?;
+    let value = call.bytes(MAX_SECRET_BYTES).await?;
+    // The request's fingerprint stands in the log. With the caller's token in it, nobody can try guesses against it.
+    let token = call
+        .headers()
+        .get(header::AUTHORIZATION)
+        .map(|token| token.as_bytes());
+    let origin = call.origin(&Zeroizing::new([token.unwrap_or_default(), &value].concat()))?;
+    let sealed = app
+        .keyring()
+        .seal(&name, &value)
+        .map_err(|error| Problem::new(Code::Internal, with_causes(&error)))?;
+    let accepted = write(
+        &app,
+        origin,
+        &name,
+        SecretCommand::Put {
+            name: name.clone(),
+            sealed,
+            condition,
+        },
+    )
+    .await?;
+    let revision = accepted.revision;
+    Ok(accepted.object(StatusCode::OK, &Changed { revision }))
+}
+
+/// Deletes a secret that no agent names.
+#[utoipa::path(delete, path = "/api/v1/secrets/{name}", tag = "secrets",
+    operation_id = "secrets.delete",
+    params(("name" = Name, Path), Expecting, Keyed),
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such secret"),
+        (status = 409, description = "`busy`: an agent names it"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(super) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    let name: Name = call.name_in(AT)?;
+    call.params(&[])?;
+    let condition = precondition::for_change(call.headers())?;
+    let body = call.bytes(0).await?;
+    let origin = call.origin(&body)?;
+    let accepted = write(
+        &app,
+        origin,
+        &name,
+        SecretCommand::Delete {
+            name: name.clone(),
+            condition,
+        },
+    )
+    .await?;
+    let revision = accepted.revision;
+    Ok(accepted.json(StatusCode::OK, &Changed { revision }))
+}
+
+async fn write(app: &App, origin: Origin, name: &Name, command: SecretCommand) -> Result<Accepted, Problem> {
+    let written = app.write(origin, Command::Secret(command), |state| {
+        let secret = state.secret(name)?;
+        Some((secret.version, serde_json::json!(SecretView::new(secret, state))))
+    });
+    written.await
+}

@@ -1,0 +1,120 @@
+//! `quorate agent run`: a job from its deployment to its exit code. The job does not depend on this process.
+
+use clap::Args;
+use serde_json::json;
+use tokio::{signal::ctrl_c, time::sleep};
+
+use super::{
+    find, logs,
+    spec::SpecArgs,
+    wait::{LOOK, RoomWatch},
+};
+use crate::{
+    cli::{Context, Failure, token::lifetime},
+    client::{AgentAction, Client, Condition},
+    model::{AgentKind, AgentSpec, AgentState, Desired, Name, text::escaped},
+};
+
+/// As a shell has it for Ctrl-C.
+const INTERRUPTED: u8 = 130;
+
+/// What to run.
+#[derive(Debug, Args)]
+pub struct Run {
+    /// Its name; a job of that name that has ended runs again
+    #[arg(long, conflicts_with = "file")]
+    name: Option<Name>,
+    /// Delete it afterwards, with its exit code
+    #[arg(long)]
+    rm: bool,
+    /// Stop it when it has run for so long, such as 10m; the exit code is 124 then
+    #[arg(long, value_name = "SPAN", value_parser = lifetime)]
+    timeout: Option<u64>,
+    #[command(flatten)]
+    spec: SpecArgs,
+}
+
+pub(super) async fn run(context: &Context, asked: Run) -> Result<(), Failure> {
+    let mut fields = asked.spec.read()?;
+    fields.patches.push(json!({"kind": AgentKind::Job}));
+    fields
+        .patches
+        .extend(asked.timeout.map(|seconds| json!({"timeout_seconds": seconds})));
+    let spec = fields.named(
+        asked
+            .name
+            .or_else(|| format!("run-{:08x}", rand::random::<u32>()).parse().ok()),
+    )?;
+    let (client, name) = (&context.client, &spec.name);
+    launch(client, &spec).await?;
+    let (ended, interrupted) = tokio::select! {
+        ended = attend(context, name) => (ended, false),
+        Ok(()) = ctrl_c() => (Failure::exit(INTERRUPTED), true),
+    };
+    if asked.rm {
+        client.delete_agent(name, Condition::Any).await?;
+    } else if interrupted {
+        client.stop_agent(name, Condition::Any).await?;
+    }
+    ended
+}
+
+/// Deploys the job, or has the one of its name run once more.
+async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), Failure> {
+    let name = &spec.name;
+    let Some(known) = find(client, name).await? else {
+        return Ok(client.deploy_agent(spec).await.map(drop)?);
+    };
+    if known.spec.kind != AgentKind::Job || !known.replicas.iter().all(|replica| replica.state.is_over()) {
+        return Err(Failure::usage(
+            format!("agent {name} is not a job that has ended"),
+            "choose another name",
+        ));
+    }
+    client
+        .change_agent(name, AgentAction::Update(spec), Condition::Any)
+        .await?;
+    // Another process is started by the update alone.
+    if spec.runs_as(&known.spec) || known.desired != Desired::Running {
+        client.start_agent(name, Condition::Any).await?;
+    }
+    Ok(())
+}
+
+async fn attend(context: &Context, name: &str) -> Result<(), Failure> {
+    let client = &context.client;
+    until_started(client, name).await?;
+    logs::run(context, logs::Asked::all_of(name)).await?;
+    loop {
+        // The log may have ended only because nobody reads this process's output any more.
+        let agent = client.agent(name).await?;
+        if agent.desired == Desired::Running && !agent.replicas.iter().all(|replica| replica.state.is_over())
+        {
+            sleep(LOOK).await;
+            continue;
+        }
+        let Some(failed) = agent.replicas.iter().find(|replica| replica.exit_code != Some(0)) else {
+            return Ok(());
+        };
+        eprintln!("job {name} has failed: {}", escaped(&failed.reason));
+        return Failure::exit(failed.exit_code.unwrap_or(1));
+    }
+}
+
+/// Waits until a replica has a process or has had one, and says what for if that takes a while.
+async fn until_started(client: &Client, name: &str) -> Result<(), Failure> {
+    let (mut room, mut told) = (RoomWatch::default(), String::new());
+    loop {
+        let agent = client.agent(name).await?;
+        let waits = |state: AgentState| state < AgentState::Running || state == AgentState::Unschedulable;
+        if agent.restarts > 0 || !agent.replicas.iter().all(|replica| waits(replica.state)) {
+            return Ok(());
+        }
+        room.check(client, &agent).await?;
+        if agent.state == AgentState::Starting && told != agent.reason {
+            eprintln!("-- {}", escaped(&agent.reason));
+            told = agent.reason;
+        }
+        sleep(LOOK / 4).await;
+    }
+}

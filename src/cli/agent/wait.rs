@@ -1,0 +1,138 @@
+//! `--wait`: each replica's progress on standard error, until a change is done or can't be.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+use super::find;
+use crate::{
+    cli::{Failure, output::word},
+    client::{
+        Client, Page,
+        types::{AgentView, ReplicaView},
+    },
+    model::{AgentState, Desired, Revision, RolloutState, text::escaped},
+};
+
+pub(super) const LOOK: Duration = Duration::from_millis(200);
+
+/// How long no container must fit before that is the answer: the leader may be about to displace somebody.
+const HOPELESS: Duration = Duration::from_secs(3);
+
+/// How long replicas without a health check must stay running: one that crashes at once is running for a moment, too.
+const STEADY: Duration = Duration::from_secs(1);
+
+/// Waits for the change that was made at a revision, for so many seconds; without any not at all.
+pub(super) async fn until_done(
+    client: &Client,
+    name: &str,
+    change: Revision,
+    seconds: Option<u64>,
+) -> Result<(), Failure> {
+    let Some(seconds) = seconds else { return Ok(()) };
+    let (began, mut shown, mut room) = (Instant::now(), BTreeMap::new(), RoomWatch::default());
+    let mut changed = began;
+    while let Some(agent) = find(client, name).await? {
+        for replica in &agent.replicas {
+            let line = format!(
+                "{}/{} {}: {}",
+                agent.name,
+                replica.ordinal,
+                word(&replica.state),
+                replica.reason
+            );
+            if shown.get(&replica.ordinal) != Some(&line) {
+                eprintln!("{}", escaped(&line));
+                shown.insert(replica.ordinal, line);
+                changed = Instant::now();
+            }
+        }
+        if is_done(&agent, change)? && (agent.counts.running == 0 || changed.elapsed() >= STEADY) {
+            break;
+        }
+        room.check(client, &agent).await?;
+        if began.elapsed().as_secs() >= seconds {
+            let next = format!(
+                "the change goes on: `quorate agent get {}` shows how far it is",
+                agent.name
+            );
+            return Err(Failure::local(
+                format!("it is not done after {seconds} s: {}", agent.reason),
+                next,
+            ));
+        }
+        sleep(LOOK).await;
+    }
+    Ok(())
+}
+
+fn is_done(agent: &AgentView, change: Revision) -> Result<bool, Failure> {
+    let name = &agent.name;
+    if agent.desired != Desired::Running {
+        return Ok(agent.replicas.iter().all(|replica| replica.placement.is_none()));
+    }
+    if let Some(rollout) = &agent.rollout {
+        let next = match rollout.state {
+            RolloutState::Paused => Some(format!(
+                "update it again, or use `quorate agent rollback {name}` or `quorate agent resume {name}`"
+            )),
+            RolloutState::Reverting | RolloutState::Reverted if rollout.began >= change => Some(format!(
+                "the spec from before comes back; `quorate agent logs {name} --previous` shows the output"
+            )),
+            RolloutState::Rolling | RolloutState::Reverting => return Ok(false),
+            RolloutState::Done | RolloutState::Reverted => None,
+        };
+        next.map_or(Ok(()), |next| Err(Failure::local(&rollout.reason, next)))?;
+    }
+    if matches!(agent.state, AgentState::Failed | AgentState::CrashLoop) {
+        let next = format!("`quorate agent logs {name}` shows its output");
+        return Err(Failure::local(
+            format!("agent {name} has failed: {}", agent.reason),
+            next,
+        ));
+    }
+    let done = |replica: &ReplicaView| matches!(replica.state, AgentState::Running | AgentState::Stopped);
+    Ok(agent.replicas.iter().all(done))
+}
+
+/// Finds out when a replica fits nowhere.
+#[derive(Default)]
+pub(super) struct RoomWatch {
+    hopeless_since: Option<Instant>,
+}
+
+impl RoomWatch {
+    /// # Errors
+    /// What containers say, once none has fitted for a while.
+    pub(super) async fn check(&mut self, client: &Client, agent: &AgentView) -> Result<(), Failure> {
+        let since = self.hopeless_since.take().unwrap_or_else(Instant::now);
+        let frees_room = agent
+            .replicas
+            .iter()
+            .any(|replica| replica.state == AgentState::Stopping);
+        if agent.counts.pending + agent.counts.unschedulable == 0 || frees_room {
+            return Ok(());
+        }
+        let (name, page) = (
+            &agent.name,
+            Page {
+                limit: Some(5),
+                ..Page::default()
+            },
+        );
+        let verdicts = client.explain_agent(name, &page).await?.items;
+        self.hopeless_since = verdicts.iter().all(|one| !one.fits).then_some(since);
+        if self.hopeless_since.is_none_or(|since| since.elapsed() < HOPELESS) {
+            return Ok(());
+        }
+        let lines = verdicts
+            .iter()
+            .filter_map(|one| Some(format!("\n  {}: {}", one.container_name.as_ref()?, one.verdict)));
+        Err(Failure::local(
+            format!("no container can take agent {name}{}", lines.collect::<String>()),
+            format!(
+                "it is placed as soon as one can; `quorate agent explain {name}` tells of all containers"
+            ),
+        ))
+    }
+}

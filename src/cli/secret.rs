@@ -1,0 +1,96 @@
+//! `quorate secret`.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+use super::{
+    Context, Failure,
+    container::condition,
+    input,
+    output::{Row, age, all_pages, or_dash},
+};
+use crate::{
+    client::{Page, types::SecretView},
+    model::{MAX_SECRET_BYTES, Name, Revision},
+};
+
+/// What can be done with secrets.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Makes a secret, or gives it another value
+    #[command(
+        after_help = "Examples:\n  printf %s \"$KEY\" | quorate secret put api-key\n  quorate secret put tls-key key.pem"
+    )]
+    Put {
+        /// Its name
+        name: Name,
+        /// The file with the value, taken byte for byte; `-` is standard input
+        #[arg(default_value = "-")]
+        file: PathBuf,
+        /// Only if it is at this version
+        #[arg(long, value_name = "VERSION")]
+        if_version: Option<Revision>,
+    },
+    /// Lists secrets; no command shows their values
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Deletes a secret that no agent names
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Its name
+        name: Name,
+        /// Only if it is at this version
+        #[arg(long, value_name = "VERSION")]
+        if_version: Option<Revision>,
+    },
+    /// Seals all secrets with a new key; the cluster's CA is replaced with it, and no agent is restarted
+    RotateKey,
+}
+
+impl Row for SecretView {
+    fn head(_: bool) -> Vec<&'static str> {
+        vec!["NAME", "VERSION", "AGE", "KEY", "AGENTS"]
+    }
+
+    fn cells(&self, _: bool) -> Vec<String> {
+        let agents: Vec<_> = self.agents.iter().map(Name::as_str).collect();
+        vec![
+            self.name.to_string(),
+            self.version.to_string(),
+            age(self.updated_at),
+            if self.latest_key { "latest" } else { "earlier" }.to_owned(),
+            or_dash((!agents.is_empty()).then(|| agents.join(","))),
+        ]
+    }
+}
+
+pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+    let (client, output) = (&context.client, &context.output);
+    match verb {
+        Verb::Put {
+            name,
+            file,
+            if_version,
+        } => {
+            // One byte more, so that what is too large is refused and not cut.
+            let value = input::bytes(&file, MAX_SECRET_BYTES as u64 + 1)?;
+            let changed = client
+                .put_secret(&name, value.into(), condition(if_version))
+                .await?;
+            output.changed(&format!("secret {name} is put"), &changed)
+        }
+        Verb::Ls => {
+            output.list(&all_pages(Page::default(), async |page: &Page| client.secrets(page).await).await?)
+        }
+        Verb::Rm { name, if_version } => {
+            let changed = client.delete_secret(&name, condition(if_version)).await?;
+            output.changed(&format!("secret {name} is deleted"), &changed)
+        }
+        Verb::RotateKey => {
+            let sentence =
+                "the keys will be replaced; `quorate secret ls` shows which secrets have the latest";
+            output.changed(sentence, &client.rotate_ca().await?)
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! What all placements of a runner share.
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    blocking,
+    dirs::Dirs,
+    gpus::Gpus,
+    lease::Lease,
+    limits::Cgroups,
+    process::{Launch, Spawner},
+    program::Inherited,
+    reports::Reports,
+    separation::Separation,
+    start,
+    stray::{self, Mark},
+};
+use crate::{
+    config::RunnerConfig,
+    model::{ContainerId, PlacementId, Resources},
+};
+
+/// What the container has for agents. It lasts as long as the runner.
+pub(super) struct Facilities {
+    pub dirs: Dirs,
+    pub spawner: Spawner,
+    pub separation: Separation,
+    pub inherited: Inherited,
+    pub cgroups: Cgroups,
+    pub gpus: Gpus,
+    /// How the agents run that have a process now, for commands that are to run beside them.
+    launches: Mutex<BTreeMap<PlacementId, Arc<Launch>>>,
+}
+
+impl Facilities {
+    /// Finds out what there is. `lock` is that on the data directory, and `shim` the `quorate` binary. Blocks.
+    pub(super) fn new(
+        config: &RunnerConfig,
+        data: &Path,
+        shim: PathBuf,
+        lock: &File,
+        resources: Resources,
+    ) -> io::Result<Arc<Self>> {
+        let dirs = Dirs::claim(data, start::number_of(lock))?;
+        // Only then are the runner's working directory and control group known to be a container's.
+        let by_engine = config.adopted.is_some() || std::process::id() == 1;
+        Ok(Arc::new(Self {
+            spawner: Spawner::start(shim)?,
+            separation: Separation::find(&config.agents, &dirs.agents),
+            dirs,
+            inherited: Inherited::of_runner(by_engine),
+            cgroups: Cgroups::new(config.agents.cgroup.clone(), by_engine),
+            gpus: Gpus::new(resources.bounded().gpus),
+            launches: Mutex::default(),
+        }))
+    }
+
+    /// Ends what an earlier start of this runner left, but for the keepers that were taken up. A keeper may have been killed
+    /// with its runner, and a copy that nobody supervises must not act beside the new one.
+    pub(super) async fn sweep(self: Arc<Self>, container: ContainerId, spared: Vec<i32>) {
+        let sweep = move || {
+            let mark = Mark::of_container(container).with_users(self.separation.users_in(&self.dirs.agents));
+            stray::sweep(Path::new("/proc"), &mark.sparing(spared))
+        };
+        if let killed @ 1.. = blocking(sweep).await {
+            tracing::warn!(
+                killed,
+                "ended processes left over from an earlier start of this runner"
+            );
+        }
+    }
+
+    pub(super) fn launches(&self) -> MutexGuard<'_, BTreeMap<PlacementId, Arc<Launch>>> {
+        self.launches.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes back all that a placement had, once it has no process.
+    pub(super) async fn vacate(self: Arc<Self>, id: PlacementId) {
+        self.gpus.release(id);
+        let remove = move || {
+            self.cgroups.release(id);
+            self.dirs.vacate(id);
+        };
+        blocking(remove).await;
+    }
+}
+
+/// What the placements of one container share. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct AgentContext {
+    pub container: ContainerId,
+    pub facilities: Arc<Facilities>,
+    pub lease: Lease,
+    pub reports: Reports,
+    /// Ends all graces: the runner itself has to end.
+    pub hurry: CancellationToken,
+}

@@ -1,0 +1,142 @@
+//! Where a runner keeps what belongs to its placements.
+//!
+//! ```text
+//! DATA/agents/PLACEMENT/    work/ (the agent's), run.json, ending      until the placement leaves
+//! DATA/logs/PLACEMENT/      output.log, output.log.1                   for a while after that
+//! MEMORY/PLACEMENT/         keeper.sock, api.sock, configs/, secrets/  until the placement leaves
+//! MEMORY/lease
+//! ```
+//!
+//! `MEMORY` is below `/dev/shm`. The next start of this runner finds it again, and a runner with a copy of the data
+//! directory does not: so that one can neither take up these agents nor renew their lease.
+
+use std::{
+    fs::{self, DirBuilder, Permissions},
+    io,
+    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt},
+    path::{Path, PathBuf},
+};
+
+use nix::unistd::Uid;
+
+use super::{output::Archive, removal};
+use crate::{model::PlacementId, security::files::AGENTS_DIR};
+
+const SHARED_MEMORY: &str = "/dev/shm";
+
+/// Holds a random number, so that a data directory that was made anew is another one even with the same inodes.
+const MEMORY_ID: &str = "memory-id";
+
+/// Cheap to clone. Whatever touches a directory blocks.
+#[derive(Debug, Clone)]
+pub(super) struct Dirs {
+    pub agents: PathBuf,
+    logs: PathBuf,
+    memory: PathBuf,
+    archive: Archive,
+}
+
+impl Dirs {
+    /// Those of a data directory. `lock` tells the lock on it from that on any copy.
+    ///
+    /// # Errors
+    /// When the data directory can't be written.
+    pub(super) fn claim(data: &Path, lock: u64) -> io::Result<Self> {
+        let known = fs::read_to_string(data.join(MEMORY_ID))
+            .ok()
+            .and_then(|text| text.parse().ok());
+        let id: u64 = known.unwrap_or_else(rand::random);
+        if known.is_none() {
+            fs::write(data.join(MEMORY_ID), id.to_string())?;
+        }
+        let mut memory = Path::new(SHARED_MEMORY).join(format!("quorate-{:016x}", id ^ lock));
+        if let Err(error) = passable(&memory) {
+            tracing::warn!(dir = %memory.display(), %error, "agents can't be given secrets as files here");
+            memory = data.join("run");
+            passable(&memory)?;
+        }
+        let dirs = Self {
+            agents: data.join(AGENTS_DIR),
+            logs: data.join("logs"),
+            memory,
+            archive: Archive::default(),
+        };
+        let left = placements_in(&dirs.logs)
+            .into_iter()
+            .filter(|id| !dirs.home(*id).exists());
+        left.for_each(|id| dirs.archive.keep(dirs.log(id)));
+        Ok(dirs)
+    }
+
+    pub(super) fn home(&self, id: PlacementId) -> PathBuf {
+        self.agents.join(id.to_string())
+    }
+
+    pub(super) fn log(&self, id: PlacementId) -> PathBuf {
+        self.logs.join(id.to_string())
+    }
+
+    pub(super) fn memory(&self, id: PlacementId) -> PathBuf {
+        self.memory.join(id.to_string())
+    }
+
+    pub(super) fn lease(&self) -> PathBuf {
+        self.memory.join("lease")
+    }
+
+    /// Whether what is kept in [`Self::memory`] reaches no disk.
+    pub(super) fn has_memory(&self) -> bool {
+        self.memory.starts_with(SHARED_MEMORY)
+    }
+
+    /// The placements that have a directory.
+    pub(super) fn placements(&self) -> Vec<PlacementId> {
+        placements_in(&self.agents)
+    }
+
+    /// Removes what a placement has left, but for its log.
+    pub(super) fn vacate(&self, id: PlacementId) {
+        complain(&self.memory(id), fs::remove_dir_all(self.memory(id)));
+        complain(&self.home(id), removal::remove(&self.home(id)));
+        self.archive.keep(self.log(id));
+    }
+
+    /// Gives the memory back, once no agent runs.
+    pub(super) fn release(&self) {
+        complain(&self.memory, fs::remove_dir_all(&self.memory));
+    }
+}
+
+/// Makes a directory of this user's that others may pass through, and see nothing of.
+///
+/// # Errors
+/// When it can't be made, or somebody else has put something in its place.
+pub(super) fn passable(dir: &Path) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(dir) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+        _ => {}
+    }
+    let found = fs::symlink_metadata(dir)?;
+    if !found.is_dir() || found.uid() != Uid::effective().as_raw() {
+        return Err(io::Error::other("it is somebody else's"));
+    }
+    fs::set_permissions(dir, Permissions::from_mode(0o711))
+}
+
+fn placements_in(dir: &Path) -> Vec<PlacementId> {
+    let all = fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut ids: Vec<_> = all
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .collect();
+    ids.sort_unstable();
+    ids
+}
+
+fn complain(dir: &Path, removed: io::Result<()>) {
+    if let Some(error) = removed
+        .err()
+        .filter(|error| error.kind() != io::ErrorKind::NotFound)
+    {
+        tracing::warn!(dir = %dir.display(), %error, "a directory is not removed");
+    }
+}

@@ -1,0 +1,221 @@
+//! The local API of one agent: who it is, signs of life, its configs and secrets. `docs/local-api.md` has the calls.
+//!
+//! Each process has a listener and a token of its own, so no agent can use up another one's connections. Both end with the
+//! process, and an exclusive agent is refused while its runner holds no lease.
+
+use std::{
+    ffi::OsString,
+    io,
+    net::{IpAddr, Ipv4Addr},
+    os::unix::fs::lchown,
+    path::Path,
+    time::Duration,
+};
+
+use serde_json::json;
+use subtle::ConstantTimeEq;
+use tokio::{
+    net::TcpListener,
+    sync::watch,
+    time::{Instant, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    account::Account,
+    agent::Order,
+    health::{Signs, seconds},
+    lease::Lease,
+    program::Who,
+    record::Record,
+};
+use crate::{
+    http::{
+        self, Code, Hosts, IntoResponse, Json, Limits, Listener, Problem, Request, Response, Serve,
+        StatusCode, Transport, UnixSocket, header,
+        params::{Params, refused},
+        path::name_in,
+        precondition::etag,
+    },
+    model::{InputKey, LocalApi, Revision},
+};
+
+/// Connections of one agent at a time.
+const CONNECTIONS: usize = 64;
+
+/// How long a request for a later version waits.
+const WATCH: Duration = Duration::from_secs(30);
+
+/// The longest that an agent may be busy without saying so again, in seconds.
+const BUSY: u32 = 24 * 3600;
+
+const CONFIGS: &str = "/v1/configs/";
+const SECRETS: &str = "/v1/secrets/";
+
+/// Listens for a process, where it was told before if it was; gives the variables that tell it. Blocks.
+///
+/// # Errors
+/// When the socket or the port can't be had.
+pub(super) fn listen(
+    kind: LocalApi,
+    memory: &Path,
+    owner: Option<Account>,
+    record: &mut Record,
+) -> io::Result<(Listener, [(String, OsString); 2])> {
+    let (listener, place) = match kind {
+        LocalApi::Socket => {
+            let path = memory.join("api.sock");
+            let socket = UnixSocket::bind(&path)?;
+            lchown(&path, owner.map(|owner| owner.user), None)?;
+            (Listener::Unix(socket), ("QUORATE_API_SOCKET".into(), path.into()))
+        }
+        LocalApi::Loopback => {
+            let socket = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, record.port))?;
+            socket.set_nonblocking(true)?;
+            let address = socket.local_addr()?;
+            record.port = address.port();
+            let listener = Listener::Tcp(TcpListener::from_std(socket)?, Transport::Plain(Hosts::default()));
+            (
+                listener,
+                ("QUORATE_API_URL".into(), format!("http://{address}").into()),
+            )
+        }
+    };
+    Ok((
+        listener,
+        [place, ("QUORATE_API_TOKEN".into(), record.token.clone().into())],
+    ))
+}
+
+/// What answers one process.
+pub(super) struct AgentApi {
+    pub who: Who,
+    pub token: String,
+    pub orders: watch::Receiver<Order>,
+    pub signs: watch::Sender<Signs>,
+    /// Of an exclusive agent.
+    pub lease: Option<Lease>,
+}
+
+impl Serve for AgentApi {
+    type Guest = ();
+
+    fn let_in(&self, _: Option<IpAddr>) -> Option<()> {
+        Some(())
+    }
+
+    async fn answer(&self, request: Request) -> Response {
+        let mut response = self.route(request.map(drop)).await.into_response();
+        response
+            .headers_mut()
+            .insert("quorate-epoch", self.who.epoch.into());
+        response
+    }
+}
+
+impl AgentApi {
+    /// Serves until `end`.
+    pub(super) async fn serve(self, listener: Listener, end: CancellationToken) {
+        let limits = Limits {
+            connections: CONNECTIONS,
+            drain: Duration::from_millis(200),
+            ..Limits::default()
+        };
+        http::serve(listener, limits, self, end).await;
+    }
+
+    async fn route(&self, request: Request<()>) -> Result<Response, Problem> {
+        self.admit(&request).await?;
+        let uri = request.uri();
+        match (request.method().as_str(), uri.path()) {
+            ("GET", "/v1/self") => return Ok(self.describe()),
+            ("GET", path) if path.starts_with(CONFIGS) => {
+                return self
+                    .input(InputKey::Config(name_in(uri, CONFIGS)?), &request)
+                    .await;
+            }
+            ("GET", path) if path.starts_with(SECRETS) => {
+                return self
+                    .input(InputKey::Secret(name_in(uri, SECRETS)?), &request)
+                    .await;
+            }
+            ("POST", "/v1/ready") => self.signs.send_modify(|signs| signs.ready = true),
+            ("POST", "/v1/heartbeat") => self.signs.send_modify(|signs| signs.heartbeats += 1),
+            ("POST", "/v1/busy") => {
+                let asked = Params::of(uri, &["seconds"])?
+                    .parse("seconds", "a number")?
+                    .filter(|asked| *asked <= BUSY);
+                let asked =
+                    asked.ok_or_else(|| refused(format!("say for how long: `seconds` is 0 to {BUSY}")))?;
+                self.signs
+                    .send_modify(|signs| signs.busy_until = Some(Instant::now() + seconds(asked)));
+            }
+            _ => {
+                return Err(Problem::new(
+                    Code::NoSuchPath,
+                    "there is no such call: `quorate agent-api` shows them",
+                ));
+            }
+        }
+        Ok(StatusCode::NO_CONTENT.into_response())
+    }
+
+    async fn admit(&self, request: &Request<()>) -> Result<(), Problem> {
+        let given = request.headers().get(header::AUTHORIZATION);
+        let given = given.and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
+        if !given.is_some_and(|given| given.ct_eq(self.token.as_bytes()).into()) {
+            return Err(Problem::new(
+                Code::Unauthenticated,
+                "send `Authorization: Bearer $QUORATE_API_TOKEN`",
+            ));
+        }
+        // A runner that has just taken the agent up gets its lease within a moment.
+        if let Some(lease) = &self.lease
+            && timeout(Duration::from_secs(1), lease.begun()).await.is_err()
+        {
+            return Err(Problem::new(
+                Code::NoSession,
+                "no manager has confirmed that this replica may act",
+            ));
+        }
+        Ok(())
+    }
+
+    fn describe(&self) -> Response {
+        let (who, order) = (self.who, self.orders.borrow());
+        let about = json!({
+            "agent": order.spec.name,
+            "id": who.replica.agent,
+            "replica": who.replica.ordinal,
+            "replicas": order.spec.replicas,
+            "placement": who.placement,
+            "container": who.container,
+            "epoch": who.epoch,
+            "generation": order.generation,
+        });
+        Json(about).into_response()
+    }
+
+    /// The value of a config or secret; with `after`, once there is a later version than that.
+    async fn input(&self, key: InputKey, request: &Request<()>) -> Result<Response, Problem> {
+        let after: Option<Revision> = Params::of(request.uri(), &["after"])?.parse("after", "a version")?;
+        let mut orders = self.orders.clone();
+        let is_news = |order: &Order| {
+            order
+                .inputs
+                .get(&key)
+                .is_none_or(|value| Some(value.version) > after)
+        };
+        let Ok(Ok(order)) = timeout(WATCH, orders.wait_for(is_news)).await else {
+            return Ok(StatusCode::NOT_MODIFIED.into_response());
+        };
+        let absent = || {
+            Problem::new(
+                Code::NotFound,
+                format!("this agent's spec names no {key}, or there is none"),
+            )
+        };
+        let value = order.inputs.get(&key).ok_or_else(absent)?;
+        Ok(([(header::ETAG, etag(value.version))], value.bytes.clone()).into_response())
+    }
+}

@@ -1,0 +1,173 @@
+//! Copies what a program prints into its log, at a bounded pace.
+//!
+//! It has a thread of its own in the keeper: a disk that hangs must not keep a keeper from ending its agent in time.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    os::fd::{AsFd, OwnedFd},
+    path::PathBuf,
+    sync::mpsc,
+    thread,
+    time::{Duration, Instant},
+};
+
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+
+use super::{LINE_BYTES, STARTED, write::LogWriter};
+use crate::{
+    budget::{Budget, Pace},
+    model::{OutputPolicy, OutputSource},
+};
+
+/// Bytes of one file. With the rotated one a placement has twice that.
+const FILE_BYTES: u64 = 4 << 20;
+
+/// How fast a log grows at most.
+const PACE: Pace = Pace {
+    per_second: 1 << 20,
+    saved: 2 << 20,
+};
+
+/// Milliseconds for which the beginning of a line waits for its end.
+const LINE_WAIT: u16 = 1_000;
+
+/// How long output that is still in the pipes is waited for once the program has ended.
+const DRAIN: Duration = Duration::from_secs(5);
+
+/// The copying of one program's output.
+pub(in crate::runner) struct Capture(mpsc::Receiver<LogWriter>);
+
+impl Capture {
+    /// Starts to copy standard output and standard error.
+    ///
+    /// # Errors
+    /// When the system has no thread to give.
+    pub fn start(dir: PathBuf, policy: OutputPolicy, out: OwnedFd, err: OwnedFd) -> io::Result<Self> {
+        let (done, wait) = mpsc::channel();
+        thread::Builder::new().spawn(move || {
+            let mut log = LogWriter::open(dir, FILE_BYTES);
+            log.note(STARTED);
+            let pipes = vec![
+                Pipe::new(out, OutputSource::Stdout),
+                Pipe::new(err, OutputSource::Stderr),
+            ];
+            copy(&mut log, policy, pipes);
+            done.send(log)
+        })?;
+        Ok(Self(wait))
+    }
+
+    /// Waits for the rest, and adds a last note.
+    pub fn finish(self, note: &str) {
+        if let Ok(mut log) = self.0.recv_timeout(DRAIN) {
+            log.note(note);
+            log.flush();
+        }
+    }
+}
+
+fn copy(log: &mut LogWriter, policy: OutputPolicy, mut pipes: Vec<Pipe>) {
+    let (mut budget, mut buffer) = (Budget::whole(PACE), vec![0; LINE_BYTES]);
+    while !pipes.is_empty() {
+        let overdrawn = budget.spend(log.flush());
+        if policy == OutputPolicy::Block {
+            thread::sleep(overdrawn);
+        }
+        let mut ready = readable(&pipes).into_iter();
+        let drops = policy == OutputPolicy::Drop && !budget.spend(0).is_zero();
+        pipes.retain_mut(|pipe| {
+            let read = (ready.next() == Some(true)).then(|| pipe.file.read(&mut buffer).unwrap_or(0));
+            match read {
+                Some(count @ 1..) if drops => pipe.drop_bytes(&buffer[..count]),
+                Some(count) => pipe.take(&buffer[..count], log),
+                None => {}
+            }
+            let late = pipe
+                .since
+                .is_some_and(|since| since.elapsed().as_millis() >= LINE_WAIT.into());
+            if late || read == Some(0) {
+                pipe.settle(log);
+            }
+            read != Some(0)
+        });
+    }
+}
+
+/// Waits until a pipe has something, or what one holds back is due; tells of each whether it can be read.
+fn readable(pipes: &[Pipe]) -> Vec<bool> {
+    let waits = pipes.iter().any(|pipe| pipe.since.is_some());
+    let mut all: Vec<_> = pipes
+        .iter()
+        .map(|pipe| PollFd::new(pipe.file.as_fd(), PollFlags::POLLIN))
+        .collect();
+    // After an error none is ready, and it is asked again.
+    let _ = poll(&mut all, PollTimeout::from(waits.then_some(LINE_WAIT)));
+    all.iter().map(|one| one.any().unwrap_or(true)).collect()
+}
+
+struct Pipe {
+    file: File,
+    source: OutputSource,
+    /// The beginning of a line.
+    begun: Vec<u8>,
+    /// Bytes that were dropped and not told of.
+    dropped: usize,
+    /// Whether the beginning of the line that comes was dropped.
+    torn: bool,
+    /// Since when something is held back.
+    since: Option<Instant>,
+}
+
+impl Pipe {
+    fn new(fd: OwnedFd, source: OutputSource) -> Self {
+        Self {
+            file: fd.into(),
+            source,
+            begun: Vec::new(),
+            dropped: 0,
+            torn: false,
+            since: None,
+        }
+    }
+
+    fn drop_bytes(&mut self, bytes: &[u8]) {
+        self.dropped += std::mem::take(&mut self.begun).len() + bytes.len();
+        self.torn = !bytes.ends_with(b"\n");
+        self.since.get_or_insert_with(Instant::now);
+    }
+
+    fn take(&mut self, bytes: &[u8], log: &mut LogWriter) {
+        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
+            if self.torn {
+                self.drop_bytes(piece);
+                continue;
+            }
+            if self.dropped > 0 || self.begun.len() + piece.len() > LINE_BYTES {
+                self.settle(log);
+            }
+            self.begun.extend_from_slice(piece);
+            if let Some(line) = self.begun.strip_suffix(b"\n") {
+                log.push(self.source, false, line);
+                self.begun.clear();
+                self.since = None;
+            } else {
+                self.since.get_or_insert_with(Instant::now);
+            }
+        }
+    }
+
+    /// Writes what was held back.
+    fn settle(&mut self, log: &mut LogWriter) {
+        if self.dropped > 0 {
+            log.note(&format!(
+                "{} bytes of output were dropped: they came too fast",
+                self.dropped
+            ));
+        }
+        if !self.begun.is_empty() {
+            log.push(self.source, true, &std::mem::take(&mut self.begun));
+        }
+        (self.dropped, self.since) = (0, None);
+    }
+}

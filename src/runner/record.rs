@@ -1,0 +1,76 @@
+//! What a runner notes of a process before it starts it, so that the next start of the runner can take it up.
+
+use std::{collections::BTreeMap, fs, io, path::Path, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use super::{dirs::Dirs, process::Process, stray::Mark};
+use crate::model::{ContainerId, PlacementId, ReplicaId, Revision};
+
+const FILE: &str = "run.json";
+
+/// One start of a placement's process. A newer runner reads it, so a field that is added needs a default.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub container: ContainerId,
+    pub replica: ReplicaId,
+    pub epoch: Revision,
+    pub restarts: u32,
+    /// When it was started, by the clock of leases.
+    pub started: Duration,
+    /// The user that only its processes have.
+    pub own_user: Option<u32>,
+    pub gpus: Vec<usize>,
+    /// Of its local API.
+    pub token: String,
+    /// Of its local API on loopback; zero without one.
+    pub port: u16,
+    /// The versions of the configs and secrets that it has, by what they are called in words.
+    pub inputs: BTreeMap<String, Revision>,
+    /// Whether it has passed its health check, or has none.
+    pub healthy: bool,
+    /// How many processes had been killed for want of memory before it.
+    pub oom_kills: u64,
+}
+
+impl Record {
+    /// It is not synced: what it tells of does not outlive the machine. Blocks.
+    pub(super) fn save(&self, home: &Path) -> io::Result<()> {
+        let new = home.join(FILE).with_extension("new");
+        fs::write(&new, serde_json::to_vec(self)?)?;
+        fs::rename(new, home.join(FILE))
+    }
+
+    /// Forgets a process that the runner has ended: how it took that says nothing of its work. Blocks.
+    pub(super) fn forget(home: &Path) {
+        if let Err(error) = fs::remove_file(home.join(FILE)) {
+            tracing::warn!(dir = %home.display(), %error, "the record of a process is not removed");
+        }
+    }
+}
+
+/// A process of an earlier start of this runner.
+pub(super) struct Earlier {
+    pub record: Record,
+    /// If it still runs.
+    pub process: Option<Process>,
+}
+
+impl Earlier {
+    /// Looks for that of a placement.
+    pub(super) async fn find(dirs: &Dirs, id: PlacementId) -> Option<Self> {
+        let text = tokio::fs::read(dirs.home(id).join(FILE)).await.ok()?;
+        let record: Record = serde_json::from_slice(&text).ok()?;
+        let mark = Mark::of_replica(record.container, record.replica).with_users(record.own_user);
+        let process = Process::take_up(&dirs.memory(id), mark).await;
+        Some(Self { record, process })
+    }
+
+    /// Kills it, and waits until it is gone.
+    pub(super) async fn kill(self) {
+        if let Some(mut process) = self.process {
+            // What can go wrong here is only knowing how it ended.
+            let _ = process.kill().await;
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! All that a process is given before it starts: its user, limit, GPUs, inputs and local API.
+//!
+//! A process that is taken up gets the same again from its record, and nothing that it has is changed.
+
+use std::{io, sync::Arc};
+
+use super::{
+    agent::Order,
+    context::AgentContext,
+    dirs::passable,
+    inputs::InputFiles,
+    local_api,
+    moment::Moment,
+    process::{Launch, Wiring},
+    program::Who,
+    record::Record,
+    tether::NewTether,
+};
+use crate::http::Listener;
+
+/// What one process has.
+pub(super) struct Setup {
+    pub record: Record,
+    /// Without its command.
+    pub launch: Arc<Launch>,
+    pub files: InputFiles,
+}
+
+impl Setup {
+    /// For a process that is still to start; also gives what starts it. Blocks.
+    ///
+    /// # Errors
+    /// Why it can't be started, for a person to act on.
+    pub(super) fn fresh(
+        context: &AgentContext,
+        who: Who,
+        order: &Order,
+        restarts: u32,
+    ) -> Result<(Self, Listener, Launch, Wiring), String> {
+        let (id, spec, dirs) = (who.placement, &order.spec, &context.facilities.dirs);
+        let gpus = context.facilities.gpus.take(id, spec.resources.gpus);
+        let record = Record {
+            container: who.container,
+            replica: who.replica,
+            epoch: who.epoch,
+            restarts,
+            started: Moment::now().0,
+            own_user: None,
+            gpus: gpus.ok_or("not enough GPUs are free in its container")?,
+            token: format!("{:032x}", rand::random::<u128>()),
+            port: 0,
+            inputs: order
+                .inputs
+                .iter()
+                .map(|(key, value)| (key.to_string(), value.version))
+                .collect(),
+            healthy: spec.health.is_none(),
+            oom_kills: 0,
+        };
+        let (mut setup, listener) = Self::of(context, who, order, record)?;
+        setup.record.oom_kills = setup.launch.options.limit.oom_kills();
+        setup.files.provide(spec, &order.inputs)?;
+        let launch = setup.launch.of_command(&spec.command, &spec.args)?;
+        // In this order no record ever stands beside the ending of the process before it.
+        let tether = NewTether::make(&dirs.home(id), &dirs.memory(id)).map_err(failed)?;
+        setup.record.save(&dirs.home(id)).map_err(failed)?;
+        Ok((setup, listener, launch, Wiring::Tether(tether, dirs.log(id))))
+    }
+
+    /// For the process of a record. Blocks.
+    ///
+    /// # Errors
+    /// What can't be had, for a person to act on.
+    pub(super) fn of(
+        context: &AgentContext,
+        who: Who,
+        order: &Order,
+        mut record: Record,
+    ) -> Result<(Self, Listener), String> {
+        let (id, spec, facilities) = (who.placement, &order.spec, &context.facilities);
+        let place = facilities
+            .separation
+            .prepare(&facilities.dirs.home(id), spec.user.as_deref())?;
+        record.own_user = place.own_user;
+        let files = InputFiles {
+            dir: facilities.dirs.memory(id),
+            in_memory: facilities.dirs.has_memory(),
+            owner: place.confinement.user,
+        };
+        passable(&files.dir).map_err(failed)?;
+        let (listener, api) =
+            local_api::listen(spec.local_api, &files.dir, files.owner, &mut record).map_err(failed)?;
+        let mut env = files.variables(spec, &order.inputs);
+        env.extend(api);
+        if !record.gpus.is_empty() {
+            env.extend(
+                ["QUORATE_GPU", "CUDA_VISIBLE_DEVICES"]
+                    .map(|name| (name.into(), listed(&record.gpus).into())),
+            );
+        }
+        let mut launch = facilities.inherited.launch_of(spec, who, place, env);
+        launch.options.limit = facilities.cgroups.limit(id, spec.resources.memory_bytes);
+        launch.fence = order.is_exclusive().then(|| context.lease.fence().clone());
+        Ok((
+            Self {
+                record,
+                launch: Arc::new(launch),
+                files,
+            },
+            listener,
+        ))
+    }
+
+    /// What an operator is told of it.
+    pub(super) fn words(&self) -> impl Iterator<Item = String> {
+        let Record { gpus, inputs, .. } = &self.record;
+        let limit = self.launch.options.limit.words().map(str::to_owned);
+        let gpus = (!gpus.is_empty()).then(|| format!("GPU {}", listed(gpus)));
+        let inputs = inputs
+            .iter()
+            .map(|(key, version)| format!("{key} at version {version}"));
+        limit.into_iter().chain(gpus).chain(inputs)
+    }
+}
+
+fn listed(indexes: &[usize]) -> String {
+    indexes.iter().map(usize::to_string).collect::<Vec<_>>().join(",")
+}
+
+fn failed(error: io::Error) -> String {
+    format!("cannot prepare a process: {error}")
+}

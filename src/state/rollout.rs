@@ -1,0 +1,224 @@
+//! Roll-outs: outdated placements are replaced, a few at a time.
+//!
+//! ```text
+//!  rolling ──all replaced──> done
+//!     ├──fails, `revert`──> reverting ──all replaced──> reverted
+//!     └──fails, `pause`───> paused <──fails──┘          a newer spec leads from each of them to rolling
+//! ```
+//!
+//! The next step is a function of the state and the time. The leader proposes `Advance` when one is due, and apply
+//! computes it again. So a proposal that is late, repeated or of an old leader can't stop one replica too many.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use super::{State, quota::bounded, update::scaled};
+use crate::model::{
+    Agent, AgentId, AgentKind, AgentState, ContainerState, Desired, FailurePolicy, Millis, Placement,
+    ReplicaId, Rollout, RolloutState,
+};
+
+/// What a roll-out does next.
+enum Step {
+    Replace(Vec<Arc<Placement>>),
+    Finish,
+    Fail(String),
+}
+
+impl State {
+    /// Has the outdated placements of an agent replaced. `before` is the agent without the change that outdated them.
+    pub(super) fn begin_rollout(&mut self, before: &Agent, reason: &str) {
+        let Some(agent) = self
+            .agents
+            .get(&before.id)
+            .filter(|agent| agent.desired == Desired::Running)
+        else {
+            return;
+        };
+        let unfinished = before
+            .rollout
+            .as_ref()
+            .filter(|rollout| !rollout.state.is_complete());
+        planted!(NewerSpecWaits => if unfinished.is_some() { return });
+        let live: Vec<_> = self
+            .placements_of(agent.id)
+            .filter(|one| !one.is_over())
+            .cloned()
+            .collect();
+        let serves = unfinished.is_some() || live.iter().any(|one| one.running_since.is_some());
+        if !serves || agent.spec.kind == AgentKind::Job {
+            // There is nothing to keep healthy, and nothing to go back to.
+            self.change_agent(before.id, |agent| agent.rollout = None);
+            return live.iter().for_each(|placement| self.dismiss(placement, reason));
+        }
+        let from = unfinished.map_or(before.generation, |rollout| rollout.from);
+        self.set_rollout(before.id, self.rollout(RolloutState::Rolling, reason, from));
+        self.advance_agent(before.id);
+    }
+
+    /// Lets a paused roll-out go on. The replicas that made it fail do not do so again; they count as not healthy.
+    pub(super) fn resume_rollout(&mut self, known: &Agent) {
+        if known
+            .rollout
+            .as_ref()
+            .is_some_and(|rollout| rollout.state == RolloutState::Paused)
+        {
+            self.revive(known.id, |state| {
+                matches!(state, AgentState::Failed | AgentState::CrashLoop)
+            });
+            self.begin_rollout(known, "resumed by an operator");
+        }
+    }
+
+    fn rollout(&self, state: RolloutState, reason: &str, from: u64) -> Rollout {
+        Rollout {
+            state,
+            reason: bounded(reason),
+            from,
+            began: self.revision,
+            stepped_at: self.now,
+        }
+    }
+
+    fn set_rollout(&mut self, id: AgentId, rollout: Rollout) {
+        self.change_agent(id, |agent| agent.rollout = Some(Arc::new(rollout)));
+    }
+
+    /// Whether some agent waits for time to pass.
+    pub fn awaits_steps(&self) -> bool {
+        !self.index.rolling.is_empty() || !self.index.crashed.is_empty()
+    }
+
+    /// The agents for which `Advance` would do something at this time.
+    pub fn steps_due(&self, now: Millis) -> BTreeSet<AgentId> {
+        let rolling = self.index.rolling.iter().filter_map(|id| self.agents.get(id));
+        let rolling = rolling.filter(|agent| self.step(agent, now).is_some());
+        let crashed = self.index.crashed.iter().filter(|id| self.move_is_due(**id, now));
+        rolling
+            .map(|agent| agent.id)
+            .chain(crashed.map(|id| id.agent))
+            .collect()
+    }
+
+    fn move_is_due(&self, id: ReplicaId, now: Millis) -> bool {
+        let replica = self
+            .agents
+            .get(&id.agent)
+            .and_then(|agent| agent.replica(id.ordinal));
+        self.index.crashed.contains(&id) && replica.is_some_and(|replica| replica.move_at <= now)
+    }
+
+    pub(super) fn advance_agent(&mut self, id: AgentId) {
+        let Some(agent) = self.agents.get(&id).cloned() else {
+            return;
+        };
+        // Before the moves, which take away the placements that show a failure.
+        if let Some((step, rollout)) = self.step(&agent, self.now).zip(agent.rollout.as_deref()) {
+            self.take_step(&agent, rollout.clone(), step);
+        }
+        let due = self
+            .placements_of(id)
+            .filter(|one| self.move_is_due(one.replica, self.now));
+        for placement in due.cloned().collect::<Vec<_>>() {
+            self.end_placement(&placement, Some("it is moved, as it kept crashing".into()));
+        }
+    }
+
+    fn take_step(&mut self, agent: &Agent, mut rollout: Rollout, step: Step) {
+        let rolling = rollout.state == RolloutState::Rolling;
+        rollout.stepped_at = self.now;
+        match step {
+            Step::Replace(placements) => {
+                let reason = format!("it is replaced by one of generation {}", agent.generation);
+                for placement in &placements {
+                    let now = self.now;
+                    self.change_replica(placement.replica, |replica| replica.begin_anew(now));
+                    self.dismiss(placement, &reason);
+                }
+            }
+            Step::Finish if rolling => rollout.state = RolloutState::Done,
+            Step::Finish => rollout.state = RolloutState::Reverted,
+            Step::Fail(why) => {
+                let reverts =
+                    rolling && agent.spec.update.unwrap_or_default().on_failure == FailurePolicy::Revert;
+                // A restart has nothing to go back to.
+                let before = agent
+                    .spec_of(rollout.from)
+                    .filter(|spec| reverts && !spec.runs_as(&agent.spec));
+                let state = before.map_or(RolloutState::Paused, |spec| {
+                    self.set_spec(agent, scaled(spec, agent.spec.replicas));
+                    self.revive(agent.id, |state| state.is_over() || state.is_unplaced());
+                    RolloutState::Reverting
+                });
+                let reason = format!("generation {} failed: {why}", agent.generation);
+                rollout = self.rollout(state, &reason, rollout.from);
+            }
+        }
+        self.set_rollout(agent.id, rollout);
+    }
+
+    /// The next step of an agent's roll-out; `None` while it waits.
+    fn step(&self, agent: &Agent, now: Millis) -> Option<Step> {
+        let rollout = agent
+            .rollout
+            .as_ref()
+            .filter(|rollout| rollout.state.is_under_way())?;
+        let policy = agent.spec.update.unwrap_or_default();
+        let settle = Duration::from_secs(policy.settle_seconds.into());
+        let (mut unhealthy, mut old, mut useless) = (Vec::new(), Vec::new(), Vec::new());
+        for status in self
+            .replicas(agent)
+            .into_iter()
+            .take(agent.spec.replicas as usize)
+        {
+            let staying = status.active.as_ref().filter(|one| !one.leaving);
+            let outdated = staying.filter(|one| agent.is_outdated(one));
+            let on_trial = status.epoch > rollout.began && staying.is_some() && outdated.is_none();
+            // A service that exits with 0 serves nobody either.
+            if on_trial && (status.state.is_over() || status.restarts() > 0) {
+                return Some(Step::Fail(format!(
+                    "replica {}: {}",
+                    status.id.ordinal, status.reason
+                )));
+            }
+            let settled = |one: &Placement| one.running_since.is_some_and(|since| now.since(since) >= settle);
+            if staying.is_some_and(|one| settled(one) && self.is_healthy(one)) {
+                old.extend(outdated.cloned());
+            } else if status.state != AgentState::Stopped {
+                // It serves nobody, so no bound protects it. That is how a newer spec gets past a broken one.
+                let broken =
+                    |one: &&Arc<Placement>| one.running_since.is_none() || one.restarts > 0 && !settled(one);
+                useless.extend(outdated.filter(broken).cloned());
+                unhealthy.push(status);
+            }
+        }
+        if unhealthy.is_empty() && old.is_empty() {
+            return Some(Step::Finish);
+        }
+        let spare = agent.spec.replicas.saturating_sub(policy.min_healthy).max(1);
+        let room = (spare.min(policy.max_parallel) as usize).saturating_sub(unhealthy.len());
+        old.truncate(if planted!(RolloutIgnoresHealth) { 1 } else { room });
+        old.append(&mut useless);
+        if !old.is_empty() {
+            return Some(Step::Replace(old));
+        }
+        let grace = agent
+            .spec_of(rollout.from)
+            .map_or(0, |spec| spec.stop_grace_seconds);
+        let deadline = u64::from(policy.deadline_seconds).saturating_add(grace);
+        let late = unhealthy
+            .first()
+            .filter(|_| now.since(rollout.stepped_at).as_secs() >= deadline)?;
+        let ordinal = late.id.ordinal;
+        Some(Step::Fail(format!(
+            "replica {ordinal} is not healthy after {deadline} s: {}",
+            late.reason
+        )))
+    }
+
+    /// Whether a placement is running, in a container that is heard from.
+    fn is_healthy(&self, placement: &Placement) -> bool {
+        let container = self.containers.get(&placement.container);
+        placement.state == AgentState::Running
+            && container.is_some_and(|one| one.state == ContainerState::Ready)
+    }
+}

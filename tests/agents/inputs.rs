@@ -1,0 +1,169 @@
+//! Configs, secrets and the local API.
+
+use std::process::Command;
+
+use quorate::model::AgentState;
+use serde_json::json;
+
+use crate::{
+    stage::{API, IDLE, Stage},
+    support::{Cluster, redis::RedisServer, runner::Runner},
+};
+
+const CANARY: &str = "canary-7f3a9c41e2";
+
+async fn put(stage: &Stage, what: &str, value: &str) {
+    let output = stage.fed(what, value.as_bytes()).await;
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_reach_agents_as_their_specs_say() {
+    let Some(stage) = Stage::with(&["a"]).await else {
+        return;
+    };
+    put(&stage, "config put mode", "slow").await;
+    let script = "trap 'cat $QUORATE_CONFIGS/mode > /tmp/told' HUP; echo set > /tmp/told; while :; do sleep 1000 & wait; done";
+    let fields = json!({"secrets": [{"name": "key"}], "configs": [{"name": "mode", "on_change": "signal"}], "local_api": "loopback"});
+    stage.deploy("files", script, fields).await;
+    stage
+        .reaches("files", AgentState::Starting, "waits for secret `key`")
+        .await;
+    put(&stage, "secret put key", "one").await;
+    let before = stage
+        .reaches("files", AgentState::Running, "secret `key` at version")
+        .await;
+    let fields =
+        json!({"secrets": [{"name": "key", "env": "KEY"}], "update": {"settle_seconds": 0}, "user": "app"});
+    stage
+        .deploy("variable", "echo $KEY > /tmp/key; exec sleep 1000", fields)
+        .await;
+    stage.shows("a", "cat /tmp/key /tmp/told", "one\nset").await;
+
+    let version = stage.client.secrets(&Default::default()).await.unwrap().items[0].version;
+    let watch = format!("agent exec files -- {API}; api secrets/key?after={version}");
+    let (watched, ()) = tokio::join!(stage.ok(&watch), async {
+        stage
+            .shows("a", "ps | grep -c '[w]get -qO-.*127.0.0.1'", "1")
+            .await;
+        put(&stage, "secret put key", "two").await;
+    });
+    assert_eq!(watched, "two");
+    put(&stage, "config put mode", "fast").await;
+    stage.shows("a", "cat /tmp/key /tmp/told", "two\nfast").await;
+    let line =
+        "agent exec files -- cd $QUORATE_SECRETS; echo $(cat key) $(stat -c %a key) $(stat -fc %T key)";
+    assert_eq!(stage.ok(line).await, "two 400 tmpfs\n");
+    let after = stage.running("files").await;
+    assert_eq!((after.epoch, after.restarts), (before.epoch, 0));
+    stage.fails("secret rm key", 4, "names secret `key`").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secret_is_found_nowhere_but_in_its_agent_also_under_a_new_key() {
+    let redis = RedisServer::start();
+    let managers = Cluster::of(3)
+        .set("redis.url", redis.url())
+        .set("raft.snapshot_every", 20)
+        .set("logs.level", "info,quorate=debug");
+    let Some(mut stage) = Stage::of(managers).await else {
+        return;
+    };
+    stage.add("a", "-e QUORATE_LOGS_LEVEL=debug").await;
+    put(&stage, "secret put key", CANARY).await;
+    let ca = stage.client.ca().await.unwrap().ca.fingerprint;
+    stage.ok("secret rotate-key").await;
+    let replaced = async || {
+        stage
+            .client
+            .ca()
+            .await
+            .is_ok_and(|now| now.ca.fingerprint != ca && now.ca.earlier == 0)
+    };
+    stage.cluster.eventually("the first key is gone", replaced).await;
+    stage
+        .deploy(
+            "holder",
+            IDLE,
+            json!({"secrets": [{"name": "key"}, {"name": "key", "env": "KEY"}]}),
+        )
+        .await;
+    stage.running("holder").await;
+    assert_eq!(
+        stage
+            .ok("agent exec holder -- echo -n $KEY; cat $QUORATE_SECRETS/key")
+            .await,
+        CANARY.repeat(2)
+    );
+
+    let file = stage
+        .ok("agent exec holder -- echo -n $QUORATE_SECRETS/key")
+        .await;
+    let thief = format!(
+        "agent run --set local_api=loopback -- {API}; api secrets/key; cat {file} /proc/*/environ /proc/*/cmdline; true"
+    );
+    for line in [
+        &*thief,
+        "agent get holder -o json",
+        "secret ls -o json",
+        "events -o json",
+        "cluster audit -o json",
+    ] {
+        assert!(!stage.ok(line).await.contains(CANARY), "{line}");
+    }
+    for _ in 0..60 {
+        stage
+            .client
+            .put_secret("other", "x".into(), quorate::client::Condition::Any)
+            .await
+            .unwrap();
+    }
+    // The agent's name shows that each place is really looked into.
+    let dir = stage.cluster.dir.path().display();
+    let places = [
+        format!("find {dir} -type f -path '*snapshot*' -exec cat {{}} +"),
+        format!("find {dir} -type f -exec cat {{}} +"),
+        format!(
+            "redis-cli -u {0} config set rdbcompression no; redis-cli -u {0} config set repl-diskless-sync-delay 0; redis-cli -u {0} --rdb -",
+            redis.url()
+        ),
+        format!(
+            "docker logs {0}; docker exec {0} tar -c /data /tmp; echo holder",
+            stage.on_engine("a")
+        ),
+    ];
+    for place in places {
+        let has = |word| {
+            Command::new("sh")
+                .args(["-c", &format!("({place}) 2>&1 | grep -qa {word}")])
+                .status()
+                .unwrap()
+                .success()
+        };
+        stage.cluster.eventually(&place, async || has("holder")).await;
+        assert!(!has(CANARY), "{place}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_curl_lines_of_the_local_api_work() {
+    let Some(stage) = Stage::with(&[]).await else {
+        return;
+    };
+    // On this machine, which has curl.
+    let _runner = Runner::start(&stage.cluster, "here");
+    stage.cluster.ready("here").await;
+    put(&stage, "config put settings", "a config").await;
+    put(&stage, "secret put api-key", "a secret").await;
+    let page = stage.ok("agent-api").await;
+    let lines = page.split("```").nth(1).unwrap().strip_prefix("sh").unwrap();
+    let run = format!("agent run --config settings --secret api-key -- set -e; {lines}");
+    let said = stage.ok(&run).await;
+    assert!(
+        said.contains("\"replica\":1") && said.ends_with("a configa configa secret"),
+        "{said}"
+    );
+    stage
+        .fails(&format!("{run} QUORATE_API_TOKEN=wrong; api self"), 22, "401")
+        .await;
+}

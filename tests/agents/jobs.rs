@@ -1,0 +1,125 @@
+//! Jobs, and what a process finds when it starts.
+
+use quorate::model::AgentState;
+use serde_json::json;
+
+use crate::stage::{IDLE, Stage};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_gives_its_output_and_exit_code_and_can_run_again() {
+    let Some(stage) = Stage::with(&["a"]).await else {
+        return;
+    };
+    for count in ["1", "2"] {
+        let line =
+            r"agent run --name count --user app -- echo >> /tmp/n; wc -l < /tmp/n; printf '\377'; exit 7";
+        let output = stage.fed(line, b"").await;
+        assert_eq!(
+            (output.status.code(), &output.stdout),
+            (Some(7), &[count.as_bytes(), b"\n\xff"].concat()),
+            "{output:?}"
+        );
+    }
+    let kept = stage.client.agent("count").await.unwrap();
+    assert_eq!(
+        (kept.state, kept.replicas[0].exit_code),
+        (AgentState::Failed, Some(7))
+    );
+    stage
+        .fails(
+            "agent run --rm --timeout 1s -- sleep 100",
+            124,
+            "timed out after 1 s",
+        )
+        .await;
+    stage
+        .fails("agent run --rm --set command=nothing", 126, "no such program")
+        .await;
+    stage
+        .fails(
+            "agent run --rm --working-dir /etc/passwd -- true",
+            126,
+            "is not a directory",
+        )
+        .await;
+    stage
+        .fails(
+            "agent run --rm --constraints zone=x -- true",
+            1,
+            "a: does not match `zone=x`",
+        )
+        .await;
+    stage
+        .ok("agent run --rm -- (setsid sleep 777 &); exec >&- 2>&-; rm -rf $PWD; true")
+        .await;
+    assert_eq!(stage.inside("a", "pidof sleep; true"), "");
+    assert_eq!(
+        stage
+            .client
+            .agents(&Default::default())
+            .await
+            .unwrap()
+            .items
+            .len(),
+        1
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_finds_its_containers_environment_and_nothing_of_its_runner() {
+    let Some(mut stage) = Stage::with(&[]).await else {
+        return;
+    };
+    let options = "-e API_KEY=theirs -e MODE=theirs -e QUORATE_CAPACITY_GPUS=3 --workdir /etc";
+    stage
+        .add_running("a", options, "exec quorate runner 7</etc/passwd")
+        .await;
+    let script = "echo $API_KEY $MODE $PWD $QUORATE_REPLICA $QUORATE_JOIN_TOKEN $(umask); touch ~/x; ls /proc/$$/fd; true";
+    let said = stage
+        .ok(&format!("agent run --rm --env MODE=ours -- {script}"))
+        .await;
+    assert_eq!(said, "theirs ours /etc 1 0022\n0\n1\n2\n");
+    assert_eq!(
+        stage
+            .ok("agent run --rm --set clean_env=true -- echo $API_KEY")
+            .await,
+        "\n"
+    );
+
+    stage
+        .deploy("two", IDLE, json!({"resources": {"gpus": 2}, "replicas": 2}))
+        .await;
+    stage
+        .until("two", |agent| {
+            (agent.counts.running, agent.counts.pending) == (1, 1)
+        })
+        .await;
+    let line = "agent run --rm --gpus 1 --constraints cap.gpu>=3 -- echo $QUORATE_GPU $CUDA_VISIBLE_DEVICES";
+    assert_eq!(stage.ok(line).await, "2 2\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn memory_is_limited_as_the_container_allows_and_death_by_it_is_told() {
+    let Some(mut stage) = Stage::with(&[]).await else {
+        return;
+    };
+    let greedy = "exec dd if=/dev/zero of=/dev/null bs=900M count=1";
+    stage.add("a", "--memory 300m --memory-swap 300m").await;
+    stage.deploy("neighbour", IDLE, json!({})).await;
+    let before = stage.running("neighbour").await;
+    stage
+        .fails(
+            &format!("agent run --rm --memory 64MiB -- {greedy}"),
+            1,
+            "memory is limited by rlimit",
+        )
+        .await;
+    stage
+        .fails(
+            &format!("agent run --rm -- {greedy}"),
+            137,
+            "oom: its container ran out of memory",
+        )
+        .await;
+    assert_eq!(stage.running("neighbour").await.replicas, before.replicas);
+}

@@ -1,0 +1,227 @@
+//! Three managers, containers of busybox with runners in them, and the command line.
+
+use std::{
+    fs,
+    process::{Output, Stdio},
+};
+
+use quorate::{
+    client::{Client, types::AgentView},
+    dev::docker::{self, docker},
+    model::AgentState,
+};
+use serde_json::{Value, json};
+use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
+
+use crate::support::{Cluster, PATIENCE, setup::Setup};
+
+const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+
+/// A script that does nothing until it is stopped.
+pub const IDLE: &str = "exec sleep 1000";
+
+/// Defines `api PATH [OPTION]` for the script of an agent whose local API is on loopback.
+pub const API: &str =
+    r#"api() { wget -qO- --header "Authorization: Bearer $QUORATE_API_TOKEN" $2 "$QUORATE_API_URL/v1/$1"; }"#;
+
+pub struct Stage {
+    pub cluster: Cluster,
+    pub client: Client,
+    /// The name of the image, and the beginning of its containers' names on the engine.
+    id: String,
+    containers: Vec<String>,
+}
+
+impl Drop for Stage {
+    fn drop(&mut self) {
+        for name in &self.containers {
+            if std::thread::panicking() {
+                let _ = std::process::Command::new("docker")
+                    .args(["logs", "--tail", "40", name])
+                    .status();
+            }
+            let _ = docker(&["rm", "--force", name]);
+        }
+        let _ = docker(&["rmi", "--force", &self.id]);
+    }
+}
+
+impl Stage {
+    /// With containers of these names; `None` where this machine can't have any.
+    pub async fn with(containers: &[&str]) -> Option<Self> {
+        let mut stage = Self::of(Cluster::of(3)).await?;
+        for name in containers {
+            stage.add(name, "").await;
+        }
+        Some(stage)
+    }
+
+    pub async fn of(managers: Setup) -> Option<Self> {
+        let usable = cfg!(target_feature = "crt-static") && fs::exists("/bin/busybox").unwrap();
+        let lacks =
+            (!usable).then(|| "it takes busybox and a static build, as `make test` has them".to_owned());
+        if let Some(why) = lacks.or_else(docker::missing) {
+            assert!(std::env::var_os("CI").is_none(), "{why}");
+            eprintln!("skipped: {why}");
+            return None;
+        }
+        let (cluster, id) = (
+            managers.start().await,
+            format!("quorate-agents-{:08x}", rand::random::<u32>()),
+        );
+        let image = format!(
+            "umask 022; mkdir -p image/bin image/etc; cd image; mkdir -m 1777 tmp; cp /bin/busybox bin; \
+             ln -s busybox bin/sh; echo app:x:1234:1234::/:/bin/sh > etc/passwd; \
+             tar --owner=0 --group=0 -c . | docker import - {id}"
+        );
+        let made = Command::new("sh")
+            .args(["-ec", &image])
+            .current_dir(cluster.dir.path())
+            .output();
+        assert!(made.await.unwrap().status.success());
+        Some(Self {
+            client: cluster.client_of_all(),
+            cluster,
+            id,
+            containers: Vec::new(),
+        })
+    }
+
+    /// Starts a container whose first process is its runner, with more options of `docker run`.
+    pub async fn add(&mut self, name: &str, options: &str) {
+        self.add_running(name, options, "exec quorate runner").await;
+    }
+
+    /// Starts a container with a script that starts its runner.
+    pub async fn add_running(&mut self, name: &str, options: &str, script: &str) {
+        let managers = [0, 1, 2]
+            .map(|at| format!("127.0.0.1:{}", self.cluster.session_port(at)))
+            .join(",");
+        let token = fs::read_to_string(self.cluster.bundle().join("join.token")).unwrap();
+        self.containers.push(self.on_engine(name));
+        let line = format!(
+            "--detach --network host --name {} -e QUORATE_JOIN_TOKEN -e QUORATE_NAME={name} \
+             -e QUORATE_MANAGERS={managers} -e QUORATE_DATA_DIR=/data {options} {}",
+            self.on_engine(name),
+            self.id
+        );
+        let (volume, script) = (
+            format!("{QUORATE}:/bin/quorate:ro"),
+            format!("busybox --install -s /bin; {script}"),
+        );
+        let mut args = vec!["run", "--volume", &volume];
+        args.extend(line.split_whitespace().chain(["sh", "-c", &script]));
+        docker::docker_with(("QUORATE_JOIN_TOKEN", token.trim()), &args).unwrap();
+        self.cluster.ready(name).await;
+    }
+
+    pub fn on_engine(&self, name: &str) -> String {
+        format!("{}-{name}", self.id)
+    }
+
+    /// What a script prints that the engine runs in a container.
+    pub fn inside(&self, container: &str, script: &str) -> String {
+        docker(&["exec", &self.on_engine(container), "sh", "-c", script]).unwrap()
+    }
+
+    /// Waits until a script prints this.
+    pub async fn shows(&self, container: &str, script: &str, expected: &str) {
+        let (what, script) = (
+            format!("`{script}` prints `{expected}`"),
+            format!("{script}; true"),
+        );
+        self.cluster
+            .eventually(&what, async || self.inside(container, &script) == expected)
+            .await;
+    }
+
+    /// The command line with these words. What follows ` -- ` is a script for `sh`.
+    pub fn command(&self, line: &str) -> Command {
+        let endpoints = [0, 1, 2].map(|at| format!("https://127.0.0.1:{}", self.cluster.api_port(at)));
+        let (words, script) = line
+            .split_once(" -- ")
+            .map_or((line, None), |(words, script)| (words, Some(script)));
+        let mut command = Command::new(QUORATE);
+        command
+            .args([
+                "--endpoint",
+                &endpoints.join(","),
+                "--ca",
+                "ca.pem",
+                "--token-file",
+                "admin.token",
+            ])
+            .args(words.split_whitespace())
+            .args(script.into_iter().flat_map(|script| ["--", "sh", "-c", script]))
+            .current_dir(self.cluster.bundle())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
+        command
+    }
+
+    pub async fn fed(&self, line: &str, input: &[u8]) -> Output {
+        let mut child = self.command(line).spawn().unwrap();
+        let mut stdin = child.stdin.take().unwrap();
+        let written = async move { stdin.write_all(input).await };
+        tokio::join!(written, timeout(2 * PATIENCE, child.wait_with_output()))
+            .1
+            .expect(line)
+            .unwrap()
+    }
+
+    /// The standard output of a line that works.
+    pub async fn ok(&self, line: &str) -> String {
+        let output = self.fed(line, b"").await;
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// That a line ends with this code, and says these words on standard error.
+    pub async fn fails(&self, line: &str, code: i32, words: &str) {
+        let output = self.fed(line, b"").await;
+        let said = String::from_utf8_lossy(&output.stderr).contains(words);
+        assert!(said && output.status.code() == Some(code), "{line}: {output:?}");
+    }
+
+    /// Deploys an agent that runs a script, or updates it.
+    pub async fn deploy(&self, name: &str, script: &str, mut fields: Value) {
+        (fields["name"], fields["command"], fields["args"]) =
+            (json!(name), json!("sh"), json!(["-c", script]));
+        let output = self.fed("agent deploy -f -", fields.to_string().as_bytes()).await;
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    /// Waits until something holds of an agent.
+    pub async fn until(&self, name: &str, holds: impl Fn(&AgentView) -> bool) -> AgentView {
+        let began = std::time::Instant::now();
+        loop {
+            let agent = self.client.agent(name).await.unwrap();
+            if holds(&agent) {
+                return agent;
+            }
+            assert!(
+                began.elapsed() < PATIENCE,
+                "{name}: {:#?} {:?}",
+                agent.replicas,
+                agent.rollout
+            );
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Waits until an agent is in a state, for a reason with these words.
+    pub async fn reaches(&self, name: &str, state: AgentState, words: &str) -> AgentView {
+        self.until(name, |agent| agent.state == state && agent.reason.contains(words))
+            .await
+    }
+
+    pub async fn running(&self, name: &str) -> AgentView {
+        self.reaches(name, AgentState::Running, "").await
+    }
+}
+
+pub fn epochs(agent: &AgentView) -> Vec<u64> {
+    agent.replicas.iter().map(|replica| replica.epoch).collect()
+}
