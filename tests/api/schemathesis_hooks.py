@@ -55,6 +55,9 @@ def filter_case(context, case):
     cidrs = body.get("cidrs") if isinstance(body, dict) else None
     is_foreign = isinstance(cidrs, list) and not all(map(is_network, cidrs))
     operation = case.operation.definition.raw["operationId"]
+    # It tries ids that it has seen elsewhere, whatever their pattern is here.
+    if operation == "agents.logs" and ":" not in str((case.headers or {}).get("Last-Event-ID", ":")):
+        return False
     if pages or conditions or is_foreign or has_fractions(body):
         return False
     return goes_together(operation, body)
