@@ -2,16 +2,17 @@
 
 CARGO ?= cargo
 ARGS ?=
+PREFIX ?= $(HOME)/.local
 
 # What is built static is built for this machine by name, so that build scripts and procedural macros,
 # which can't be static, are left as they are.
 TARGET := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
 
-.PHONY: demo test static short planted faults simulation jepsen soak measure bench scale build fmt image
+.PHONY: demo test static short planted faults simulation jepsen soak measure bench scale build release install fmt image
 
 ## A cluster that outlives its leader and a container; ARGS=--once to end by itself.
-demo: build
-	target/release/quorate demo $(ARGS)
+demo: release
+	dist/quorate demo $(ARGS)
 
 ## Everything that has to hold; nothing is skipped where CI is set.
 test:
@@ -95,11 +96,17 @@ build:
 fmt:
 	$(CARGO) fmt --all
 
-## The image quorate:latest, from a static binary that is left in dist/.
-image:
+## dist/quorate: static, so that it runs in any container, and stripped. The one with symbols stays below target/.
+release:
 	RUSTFLAGS="-C target-feature=+crt-static" $(CARGO) build --release --locked --bin quorate --target $(TARGET)
 	mkdir -p dist
+	install -s -m 755 target/$(TARGET)/release/quorate dist/
+
+## The release as ~/.local/bin/quorate; PREFIX=/usr/local for another place.
+install: release
+	install -D -m 755 dist/quorate $(DESTDIR)$(PREFIX)/bin/quorate
+
+## The image quorate:latest, of the release and nothing else.
+image: release
 	cp config/docker/Dockerfile dist/
-	install -m 755 target/$(TARGET)/release/quorate dist/
-	strip --strip-debug dist/quorate
 	docker build --tag quorate:latest dist

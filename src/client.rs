@@ -9,6 +9,7 @@
 //! It trusts the CA it is given and nothing else; plain `http://` is for loopback only.
 
 mod agents;
+mod attempts;
 mod containers;
 mod discovery;
 mod error;
@@ -46,6 +47,8 @@ struct Inner {
     limits: setup::Limits,
     /// Whether writes get an idempotency key where the caller chose none.
     keys: bool,
+    /// Who is told of each attempt.
+    trace: Option<fn(&str)>,
 }
 
 /// What was answered.
@@ -90,6 +93,19 @@ impl Client {
     /// Sets a client up.
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
+    }
+
+    /// The same client for each manager alone, in the order of [`endpoints`](Self::endpoints).
+    pub fn of_each(&self) -> impl Iterator<Item = Self> {
+        self.endpoints().iter().map(|endpoint| Self {
+            inner: Arc::new(Inner {
+                http: self.inner.http.clone(),
+                endpoints: vec![endpoint.clone()],
+                preferred: AtomicUsize::new(0),
+                headers: self.inner.headers.clone(),
+                ..*self.inner
+            }),
+        })
     }
 
     /// The managers it knows, as `scheme://host:port`.

@@ -66,7 +66,7 @@
 //! | `client` | typed HTTP client | `model` `api` |
 //! | `cli` | nouns and verbs of the command line | `model` `client` `security` |
 //! | `process` | from arguments to a running process and its exit code | `machine` `model` `config` `security` `telemetry` `consensus` `node` `runner` |
-//! | `dev` | a cluster on one machine, and its demonstration | `backoff` `model` `config` `security` `client` `process` |
+//! | `dev` | a cluster on one machine, and its demonstration | `backoff` `model` `config` `security` `engine` `client` `process` |
 
 #![forbid(unsafe_code)]
 
@@ -80,8 +80,10 @@ pub mod backoff;
 pub mod command;
 pub mod config;
 pub mod consensus;
+pub mod control;
 pub mod model;
 pub mod peers;
+pub mod plan;
 pub mod state;
 pub mod telemetry;
 pub mod wire;
@@ -100,8 +102,6 @@ pub mod cli;
 #[cfg(feature = "program")]
 pub mod client;
 #[cfg(feature = "program")]
-pub mod control;
-#[cfg(feature = "program")]
 pub mod destinations;
 #[cfg(feature = "program")]
 pub mod dev;
@@ -113,8 +113,6 @@ pub mod http;
 pub mod machine;
 #[cfg(feature = "program")]
 pub mod node;
-#[cfg(feature = "program")]
-pub mod plan;
 #[cfg(feature = "program")]
 pub mod probe;
 #[cfg(feature = "program")]

@@ -8,8 +8,9 @@ use std::{
 };
 
 use nix::sys::{
-    resource::{Resource, getrlimit, setrlimit},
+    resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit},
     statvfs::statvfs,
+    time::TimeValLike,
 };
 
 /// Raises the limit of files that are open at a time, connections among them, as far as this process may; gives it. The
@@ -62,6 +63,48 @@ pub fn disk(dir: &Path) -> Option<(u64, u64)> {
     let disk = statvfs(dir).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
     Some((bytes(disk.blocks()), bytes(disk.blocks_available())))
+}
+
+/// What this process uses. What the system does not tell is `None`.
+#[derive(Debug, Clone, Copy)]
+pub struct Usage {
+    /// User and system time, in microseconds.
+    pub cpu_micros: Option<u64>,
+    /// Bytes in memory.
+    pub resident: Option<u64>,
+    /// Bytes of address space.
+    pub mapped: Option<u64>,
+    /// Threads.
+    pub threads: Option<u64>,
+    /// Open files.
+    pub files: Option<u64>,
+    /// How many may be open.
+    pub file_limit: Option<u64>,
+}
+
+/// What this process uses now.
+pub fn usage() -> Usage {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let number = |key: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(key))?;
+        line.split_whitespace().next()?.parse::<u64>().ok()
+    };
+    let times = getrusage(UsageWho::RUSAGE_SELF).ok();
+    // Since Linux 6.2 the size of the directory is their number, which saves reading thousands of names.
+    let counted = fs::metadata("/proc/self/fd").ok().map(|dir| dir.len());
+    let listed = || Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64);
+    Usage {
+        cpu_micros: times.map(|used| {
+            (used.user_time() + used.system_time())
+                .num_microseconds()
+                .unsigned_abs()
+        }),
+        resident: number("VmRSS:").map(|kib| kib << 10),
+        mapped: number("VmSize:").map(|kib| kib << 10),
+        threads: number("Threads:"),
+        files: counted.filter(|count| *count > 0).or_else(listed),
+        file_limit: getrlimit(Resource::RLIMIT_NOFILE).ok().map(|(soft, _)| soft),
+    }
 }
 
 /// The number that a file holds. `max`, for none, is not one.

@@ -2,9 +2,9 @@
 
 #![forbid(unsafe_code)]
 
-use std::process::ExitCode;
+use std::{ffi::OsStr, process::ExitCode};
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate::{
     cli::{self, Global, Noun},
     dev::{self, DevArgs, demo::DemoArgs},
@@ -54,9 +54,10 @@ enum What {
 
 fn main() -> ExitCode {
     let mut args = std::env::args_os().skip(1);
+    let first = args.next().unwrap_or_default();
     security::files::keep_to_owner();
     // Before anything else: what follows becomes another program, and must not start threads first.
-    if args.next().is_some_and(|first| first == exec::SUBCOMMAND) {
+    if first == exec::SUBCOMMAND {
         exec::run(args)
     }
     if let Err(error) = machine::forbid_core_dumps() {
@@ -69,6 +70,9 @@ fn main() -> ExitCode {
             return ExitCode::from(end::USAGE);
         }
     };
+    if let Some(code) = run_process(&first) {
+        return ExitCode::from(code);
+    }
     // A failure to parse ends the process here, with 2.
     let mut command = command();
     let matches = command.get_matches_mut();
@@ -80,12 +84,32 @@ fn main() -> ExitCode {
         What::Manager(args) => process::manager(&args),
         What::Runner(args) => process::runner(&args),
         What::ExampleAgent(args) => example_agent::run(&args),
-        What::Noun(noun) => {
-            security::install_crypto();
-            let builder = tokio::runtime::Builder::new_current_thread();
-            process::block_on(builder, async { Ok(cli::run(global, *noun, &mut command).await) })
-        }
+        What::Noun(noun) => match noun.recover() {
+            Some(asked) => process::recover(&asked.data_dir, asked.force, asked.wait(), |what| {
+                asked.sure.agrees_to(what)
+            }),
+            None => {
+                security::install_crypto();
+                let builder = tokio::runtime::Builder::new_current_thread();
+                process::block_on(builder, async { Ok(cli::run(global, *noun, &mut command).await) })
+            }
+        },
     })
+}
+
+/// Runs a manager or a runner without building the whole command line, whose megabytes they would keep for their life. Gives
+/// `None` for anything else, and for help and mistakes, which the whole command line tells.
+fn run_process(first: &OsStr) -> Option<u8> {
+    fn parsed<A: Args>() -> Option<A> {
+        let alone = A::augment_args(clap::Command::new("quorate"));
+        let matches = alone.try_get_matches_from(std::env::args_os().skip(1)).ok()?;
+        A::from_arg_matches(&matches).ok()
+    }
+    match first.to_str()? {
+        "manager" => parsed().map(|args| process::manager(&args)),
+        "runner" => parsed().map(|args| process::runner(&args)),
+        _ => None,
+    }
 }
 
 /// What the environment asks for in a build for tests; nothing in any other.
@@ -98,7 +122,7 @@ fn faults_of_tests() -> Result<failpoints::Armed, String> {
 
 /// The whole command line. Processes take none of what says which cluster to speak to.
 fn command() -> clap::Command {
-    let mut command = CommandLine::command();
+    let mut command = cli::with_examples(CommandLine::command());
     // Only now have the subcommands what all of them share.
     command.build();
     let unshared = |arg: clap::Arg| if arg.is_global_set() { arg.hide(true) } else { arg };

@@ -140,6 +140,9 @@ bugs! {
     NewerSpecWaits "newer-spec-waits":
         "a newer spec does not replace a roll-out that has failed",
         shown by "the state's tests" under "a broken update";
+    StepsWaitForWallClock "steps-wait-for-wall-clock":
+        "a roll-out stands still for as long as the leader's wall clock is behind log time",
+        shown by "the simulation's agents" under "clocks that are set back";
     FinishedRunsAgain "finished-runs-again":
         "a job that has finished runs again when its container goes",
         shown by "the state's tests" under "a container that is lost";

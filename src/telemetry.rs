@@ -1,16 +1,18 @@
 //! Logs and metrics: set-up, and every metric name in one place.
 //!
 //! Logs go to standard error, so that standard output stays the program's own. Libraries that say
-//! much at `info` are held at `warn` until they are named in `logs.level`. What others said stands in many lines: nothing
+//! much are held down until they are named in `logs.level`. Warnings that repeat are counted ([`Repeats`]). What others said stands in many lines: nothing
 //! in one begins another, or makes a terminal act.
 //!
 //! A handle for a metric (`metrics::counter!(PROPOSALS)`) is looked up by name; on a hot path the
 //! caller makes it once and keeps it. Recording is then an atomic operation. No metric carries a
 //! secret or an unbounded label. All managers of a test process share one set of metrics.
 
+mod repeats;
+
 use std::fmt;
 use std::io::{self, IsTerminal};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
 use metrics::{Unit, describe_counter, describe_gauge, describe_histogram};
@@ -23,8 +25,11 @@ use tracing_subscriber::fmt::{
     MakeWriter,
     format::{Writer, debug_fn},
 };
+use tracing_subscriber::layer::SubscriberExt;
 
+pub use self::repeats::Repeats;
 use crate::config::{LogFormat, LogsConfig};
+use crate::model::Versions;
 use crate::model::text::{escaped, escaped_json};
 
 /// Declares constants for names and, from the same lines, `describe_all`.
@@ -54,6 +59,14 @@ names! {
     gauge IS_LEADER = "quorate_is_leader", Count, "1 on the leader, else 0.";
     gauge TERM = "quorate_term", Count, "The current term.";
     gauge APPLIED_REVISION = "quorate_applied_revision", Count, "The last revision applied on this manager.";
+    gauge HAS_QUORUM = "quorate_has_quorum", Count, "1 while this manager knows a leader that hears from a majority of the voters, else 0.";
+    gauge MANAGERS = "quorate_managers", Count, "Members of the cluster, by `role`: voter or learner.";
+    gauge MANAGERS_HEALTHY = "quorate_managers_healthy", Count, "Those that the leader has heard from lately, by `role`.";
+    gauge QUEUE_LENGTH = "quorate_queue_length", Count, "What waits on this manager, by `queue`: proposals and reads for their answers, entries to be applied.";
+    gauge DISK_FREE = "quorate_disk_free_bytes", Bytes, "What this manager may still fill of the disk of its data directory.";
+    gauge DISK_SIZE = "quorate_disk_size_bytes", Bytes, "The size of that disk.";
+    gauge HAS_ROOM = "quorate_has_room", Count, "0 while this manager has too little disk or memory left to take more, else 1.";
+    gauge BUILD_INFO = "quorate_build_info", Count, "Always 1. `version` is the release, and `cluster_version` the last cluster version that it speaks.";
     counter DIGESTS = "quorate_digests_total", Count, "Digests of runners' heartbeats this manager sent to the leader.";
     counter DIGEST_BYTES = "quorate_digest_bytes_total", Bytes, "Bytes of those digests, without frames and TLS.";
     gauge SESSIONS = "quorate_sessions", Count, "Runner sessions this manager holds.";
@@ -63,9 +76,10 @@ names! {
     gauge AGENTS = "quorate_agents", Count, "Replicas of agents, by observed `state`. Those that are pending or unschedulable are the queue of placement.";
     gauge AGENT_RESTARTS = "quorate_agent_restarts", Count, "How often processes were started again, in all placements that there are.";
     histogram PLACEMENT_LATENCY = "quorate_placement_latency_seconds", Seconds, "How long replicas waited until the leader chose a container.";
+    counter OUTPUT_DROPPED = "quorate_output_dropped_bytes_total", Bytes, "Output of agents that was dropped because it came too fast, as runners told this manager.";
     gauge CERTIFICATE_END = "quorate_certificate_end_seconds", Seconds, "When a `certificate` ends, in seconds since 1970: this manager's or its ca's.";
     gauge CACHE_CONNECTED = "quorate_cache_connected", Count, "1 while cached reads of this manager can go to Redis, else 0.";
-    gauge CACHE_LAG = "quorate_cache_lag", Count, "How many revisions Redis is behind the leader; 0 elsewhere.";
+    gauge CACHE_LAG = "quorate_cache_lag_revisions", Count, "How many revisions Redis is behind the leader; 0 elsewhere.";
     counter CACHE_WRITES = "quorate_cache_writes_total", Count, "Objects this manager wrote to Redis or removed there.";
     counter CACHE_REFUSED = "quorate_cache_refused_total", Count, "Writes that Redis refused for something newer that is there.";
     counter CACHE_REFILLS = "quorate_cache_refills_total", Count, "How often this manager began to fill Redis with everything.";
@@ -78,8 +92,8 @@ names! {
 /// Of each container with a session here, its name and description. They come and go with sessions, which
 /// the recorder's do not, so `session` writes them by itself.
 pub const CONTAINER_CPU: (&str, &str) = (
-    "quorate_container_cpu_millis",
-    "Thousandths of a processor in use, of each container whose session this manager holds.",
+    "quorate_container_cpu_cores",
+    "Processors in use, of each container whose session this manager holds.",
 );
 
 /// As [`CONTAINER_CPU`].
@@ -93,6 +107,36 @@ pub const CONTAINERS_UNSHOWN: (&str, &str) = (
     "quorate_container_figures_unshown",
     "Containers whose metrics are not shown here because there are too many.",
 );
+
+/// The figures of a process under the names that all clients of Prometheus give them, each with its type and its
+/// description. They are read when they are asked for, and one is a counter of fractions, so `node` writes them by itself.
+pub mod process {
+    /// A name, a type and a description.
+    pub type Figure = (&'static str, &'static str, &'static str);
+
+    /// Processor time.
+    pub const CPU: Figure = (
+        "process_cpu_seconds_total",
+        "counter",
+        "User and system time used.",
+    );
+    /// Memory in use.
+    pub const RESIDENT: Figure = ("process_resident_memory_bytes", "gauge", "Resident memory.");
+    /// Address space.
+    pub const VIRTUAL: Figure = ("process_virtual_memory_bytes", "gauge", "Virtual memory.");
+    /// Open files.
+    pub const OPEN_FDS: Figure = ("process_open_fds", "gauge", "Open files, connections among them.");
+    /// Their limit.
+    pub const MAX_FDS: Figure = ("process_max_fds", "gauge", "How many files may be open.");
+    /// Threads.
+    pub const THREADS: Figure = ("process_threads", "gauge", "Threads of the system.");
+    /// Its start.
+    pub const START: Figure = (
+        "process_start_time_seconds",
+        "gauge",
+        "When it started, in seconds since 1970.",
+    );
+}
 
 /// From 50 µs, a sync on a fast disk, to the longest request.
 const SECONDS: [f64; 17] = [
@@ -108,7 +152,8 @@ const UPKEEP: Duration = Duration::from_secs(1);
 
 /// Libraries, and the most they may say unasked.
 const QUIET: [(&str, LevelFilter); 6] = [
-    ("openraft", LevelFilter::WARN),
+    // It warns of each message that does not arrive. `consensus` and `node` tell what that means.
+    ("openraft", LevelFilter::ERROR),
     ("sled", LevelFilter::WARN),
     ("hyper", LevelFilter::INFO),
     ("h2", LevelFilter::INFO),
@@ -130,6 +175,23 @@ pub enum TelemetryError {
     Metrics(#[from] BuildError),
 }
 
+/// What the log of this process leaves out. [`Repeats::sum_up`] must run.
+pub fn repeats() -> &'static Repeats {
+    static REPEATS: LazyLock<Repeats> = LazyLock::new(Repeats::default);
+    &REPEATS
+}
+
+/// Writes an error to standard error as a line of JSON, whatever the level, and also before logs are set up.
+pub fn error_as_json(message: &str) {
+    let config = LogsConfig {
+        level: "error".into(),
+        format: LogFormat::Json,
+    };
+    if let Ok(subscriber) = subscriber(&config, io::stderr, false, Repeats::default()) {
+        tracing::subscriber::with_default(subscriber, || tracing::error!(target: "quorate", "{message}"));
+    }
+}
+
 /// Sends logs to standard error as configured. A second call changes nothing.
 ///
 /// # Errors
@@ -138,7 +200,12 @@ pub fn init_logs(config: &LogsConfig) -> Result<(), TelemetryError> {
     static DONE: Mutex<bool> = Mutex::new(false);
     let mut done = DONE.lock().unwrap_or_else(PoisonError::into_inner);
     if !*done {
-        let subscriber = subscriber(config, std::io::stderr, std::io::stderr().is_terminal())?;
+        let subscriber = subscriber(
+            config,
+            std::io::stderr,
+            std::io::stderr().is_terminal(),
+            repeats().clone(),
+        )?;
         tracing::subscriber::set_global_default(subscriber).map_err(TelemetryError::Logs)?;
         *done = true;
     }
@@ -149,6 +216,7 @@ fn subscriber<W>(
     config: &LogsConfig,
     writer: W,
     colours: bool,
+    repeats: Repeats,
 ) -> Result<Box<dyn Subscriber + Send + Sync>, TelemetryError>
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
@@ -156,6 +224,8 @@ where
     let filter = EnvFilter::builder()
         .parse(directives(&config.level))
         .map_err(TelemetryError::Level)?;
+    // Who looks for a fault wants every line.
+    let repeats = (overall(&config.level) < LevelFilter::DEBUG).then_some(repeats);
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(writer)
@@ -163,14 +233,20 @@ where
         .log_internal_errors(false)
         .with_ansi(colours);
     Ok(match config.format {
-        LogFormat::Text => Box::new(builder.fmt_fields(debug_fn(write_field).delimited(" ")).finish()),
+        LogFormat::Text => Box::new(
+            builder
+                .fmt_fields(debug_fn(write_field).delimited(" "))
+                .finish()
+                .with(repeats),
+        ),
         LogFormat::Json => Box::new(
             builder
                 .map_writer(ShownJson)
                 .json()
                 .flatten_event(true)
                 .with_current_span(false)
-                .finish(),
+                .finish()
+                .with(repeats),
         ),
     })
 }
@@ -210,15 +286,18 @@ impl<W: io::Write> io::Write for ShownJson<W> {
 /// The level that was asked for, with the libraries held down. Of two directives for one target
 /// the later counts, so what was asked for comes last.
 fn directives(level: &str) -> String {
-    let overall = level
-        .split(',')
-        .rev()
-        .find_map(|part| part.trim().parse::<LevelFilter>().ok());
-    let overall = overall.unwrap_or(LevelFilter::ERROR);
+    let overall = overall(level);
     let quiet = QUIET
         .iter()
         .map(|(target, most)| format!("{target}={},", overall.min(*most)));
     quiet.chain([level.to_owned()]).collect()
+}
+
+/// The level of the targets that are not named.
+fn overall(level: &str) -> LevelFilter {
+    let mut parts = level.split(',').rev();
+    let named = parts.find_map(|part| part.trim().parse().ok());
+    named.unwrap_or(LevelFilter::ERROR)
 }
 
 /// The metrics of this process.
@@ -243,6 +322,11 @@ impl Metrics {
             .set_buckets_for_metric(Matcher::Suffix("_entries".into()), &ENTRIES)?
             .install_recorder()?;
         describe_all();
+        // An alert on its increase would miss the first one if it began above zero.
+        metrics::counter!(OUTPUT_DROPPED).increment(0);
+        let speaks = Versions::of_managers().highest().to_string();
+        metrics::gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION"), "cluster_version" => speaks)
+            .set(1.0);
         Ok(installed.insert(Metrics { handle }).clone())
     }
 

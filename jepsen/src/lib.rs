@@ -15,7 +15,8 @@
 //! | `net` | namespaces, packet filters, links that are slow and lossy; or proxies on the loopback |
 //! | `disk` | a file system that forgets what was not synced, fills up, slows down and fails |
 //! | `nemesis` | the faults, one family a file, each with evidence that it was in effect |
-//! | `beat` | an agent that says when it lived |
+//! | `beat`, `replica` | an agent that says when it lived; one that also says which spec and secret it has |
+//! | `canary` | a secret's value that must be found nowhere, and the search for it |
 //! | `workload` | what clients do, and what they were told |
 //! | `history` | operations and faults in order of time |
 //! | `checker` | what must hold of a history |
@@ -26,6 +27,7 @@
 #![forbid(unsafe_code)]
 
 pub mod beat;
+pub mod canary;
 pub mod checker;
 pub mod cluster;
 pub mod disk;
@@ -36,6 +38,7 @@ pub mod matrix;
 pub mod nemesis;
 pub mod net;
 pub mod options;
+pub mod replica;
 pub mod report;
 pub mod run;
 pub mod workload;

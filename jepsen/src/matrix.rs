@@ -4,9 +4,10 @@ use anyhow::{Context, Error, Result, ensure};
 use comfy_table::{Table, presets::ASCII_MARKDOWN};
 
 use crate::machine::Machine;
-use crate::nemesis::Plan;
+use crate::nemesis::{Plan, RESPAWN};
 use crate::options::{MatrixOptions, RunOptions};
 use crate::run::{Outcome, run};
+use crate::workload::ROLLOUTS;
 
 /// The fault sets: a name, its faults, and whether it belongs to the quick matrix.
 const SETS: [(&str, &[&str], bool); 36] = [
@@ -73,6 +74,23 @@ const SETS: [(&str, &[&str], bool); 36] = [
     ("everything", &["everything"], true),
 ];
 
+/// The fault sets of the workload `rollouts`, which runs by itself.
+const ROLLOUT_SETS: [(&str, &[&str], bool); 3] = [
+    ("rollouts, runners killed", &[RESPAWN], false),
+    ("rollouts, leader killed", &["kill-leader"], false),
+    (
+        "rollouts, leader silent",
+        &["partition-leader", "pause-leader"],
+        false,
+    ),
+];
+
+/// Every fault set, after the workload that runs under it.
+fn sets() -> impl Iterator<Item = (&'static str, (&'static str, &'static [&'static str], bool))> {
+    let all = SETS.into_iter().map(|set| ("all", set));
+    all.chain(ROLLOUT_SETS.map(|set| (ROLLOUTS, set)))
+}
+
 /// Seconds of a run, unless told otherwise.
 const TIME: u64 = 60;
 const QUICK_TIME: u64 = 15;
@@ -83,9 +101,8 @@ const QUICK_TIME: u64 = 15;
 /// No fault set is left, or the table cannot be written. A run that could not be carried out is a row that says so, and
 /// the others go on.
 pub async fn matrix(options: &MatrixOptions, machine: &Machine) -> Result<bool> {
-    let sets: Vec<_> = SETS
-        .iter()
-        .filter(|(name, _, quick)| {
+    let sets: Vec<_> = sets()
+        .filter(|(_, (name, _, quick))| {
             let asked =
                 options.only.is_empty() || options.only.iter().any(|part| name.contains(part.as_str()));
             asked && (*quick || !options.quick)
@@ -96,7 +113,7 @@ pub async fn matrix(options: &MatrixOptions, machine: &Machine) -> Result<bool> 
         .time
         .unwrap_or(if options.quick { QUICK_TIME } else { TIME });
     let mut rows = Vec::new();
-    for (name, faults, _) in &sets {
+    for (workload, (name, faults, _)) in &sets {
         let nemesis: Vec<_> = faults.iter().map(|fault| (*fault).to_owned()).collect();
         if let Err(why) = Plan::of(&nemesis, &|tools| machine.lacks(tools)) {
             eprintln!("left out {name}: {why:#}");
@@ -104,7 +121,7 @@ pub async fn matrix(options: &MatrixOptions, machine: &Machine) -> Result<bool> 
             continue;
         }
         let one = RunOptions {
-            workload: vec!["all".to_owned()],
+            workload: vec![(*workload).to_owned()],
             nemesis,
             time,
             rate: options.rate,
@@ -216,7 +233,7 @@ mod tests {
     /// Otherwise it would be left out, as what a machine can't do is.
     #[test]
     fn every_fault_set_is_made_of_faults_there_are() {
-        for (name, faults, _) in SETS {
+        for (_, (name, faults, _)) in sets() {
             let nemesis: Vec<_> = faults.iter().map(|fault| (*fault).to_owned()).collect();
             assert!(Plan::of(&nemesis, &|_| None).is_ok(), "{name}");
         }

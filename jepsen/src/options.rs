@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::machine::{Choice, Machine};
-use crate::{beat, matrix, nemesis, report, run, workload};
+use crate::{beat, matrix, nemesis, replica, report, run, workload};
 
 /// Breaks a cluster of real managers under load, and judges what clients were told.
 ///
@@ -39,6 +39,17 @@ pub enum Verb {
     Beat {
         /// Where they write down when they lived
         lives: PathBuf,
+    },
+    /// What agents of the workload `rollouts` run
+    #[command(hide = true)]
+    Replica {
+        /// Where they write down when they lived
+        lives: PathBuf,
+        /// Which of its agent's specs this is
+        edition: u64,
+        /// Crash soon after the start
+        #[arg(long)]
+        broken: bool,
     },
 }
 
@@ -137,9 +148,15 @@ fn seconds(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// It could not be done.
 pub fn act(options: &Options) -> Result<bool> {
-    if let Verb::Beat { lives } = &options.verb {
-        // Many of them run at once: no runtime.
-        return beat::beat(lives).map(|()| true);
+    // Many agents run at once: no runtime.
+    match &options.verb {
+        Verb::Beat { lives } => return beat::beat(lives).map(|()| true),
+        Verb::Replica {
+            lives,
+            edition,
+            broken,
+        } => return replica::act(lives, *edition, *broken).map(|()| true),
+        _ => {}
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -170,13 +187,13 @@ async fn dispatch(verb: &Verb) -> Result<bool> {
         }
         Verb::Check { history } => check(history),
         // It was done before.
-        Verb::Beat { .. } => Ok(true),
+        Verb::Beat { .. } | Verb::Replica { .. } => Ok(true),
     }
 }
 
 fn list() {
     println!("workloads:");
-    for workload in workload::all() {
+    for workload in workload::known() {
         println!("  {}", workload.name());
     }
     println!("\nfaults, by family (the name of a family stands for all of it):");

@@ -99,11 +99,16 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         let binary = machine.static_binary.iter();
         settings.extend(binary.map(|path| format!("adoption.binary={}", path.display())));
     }
+    let runs = |name: &str| workloads.iter().any(|one| one.name() == name);
+    if runs(workload::ROLLOUTS) {
+        // It writes little, and snapshots are to be searched too.
+        settings.push("raft.snapshot_every=100".to_owned());
+    }
     settings.extend(options.set.iter().cloned());
     let needs = Needs {
         managers: options.nodes,
         spare: plan.tools.spare,
-        runners: if plan.tools.runners || workloads.iter().any(|one| one.name() == workload::CONTAINERS) {
+        runners: if plan.tools.runners || runs(workload::CONTAINERS) || runs(workload::ROLLOUTS) {
             RUNNERS
         } else {
             0
@@ -147,14 +152,17 @@ fn planted(name: &str) -> (String, String) {
 }
 
 fn chosen(names: &[String]) -> Result<Vec<Arc<dyn Workload>>> {
-    let all = workload::all();
+    let known = workload::known();
     if names.iter().any(|name| name == "all") {
-        return Ok(all);
+        let all = workload::all();
+        let wanted =
+            |name: &str| all.iter().any(|one| one.name() == name) || names.iter().any(|one| one == name);
+        return Ok(known.into_iter().filter(|one| wanted(one.name())).collect());
     }
     names
         .iter()
         .map(|name| {
-            let found = all.iter().find(|workload| workload.name() == name);
+            let found = known.iter().find(|workload| workload.name() == name);
             found
                 .cloned()
                 .with_context(|| format!("there is no workload `{name}`; `jepsen list` has them"))
@@ -273,6 +281,7 @@ impl Test<'_> {
             stop,
             seed: self.seed.wrapping_add(index),
             agent_files: self.agent_files.clone(),
+            places: self.cluster.places(),
         }
     }
 

@@ -34,6 +34,7 @@ fn context(
         stop: stop.clone(),
         seed: 7,
         agent_files: agent_files.clone(),
+        places: Vec::new(),
     }
 }
 

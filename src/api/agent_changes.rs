@@ -299,7 +299,7 @@ impl Trial {
         let stopped =
             live.filter(|one| !after.shall_run(one) || agent.is_some_and(|agent| agent.is_outdated(one)));
         Ok(self.view.json(&DryRun {
-            agent: agent.map(|agent| agent.view(&after)),
+            agent: agent.map(|agent| agent.whole_view(&after)),
             stops: stopped.count(),
             explanation: agent
                 .map(|agent| explanation(&after, agent, DEFAULT_LIMIT))

@@ -11,6 +11,7 @@ use super::{
     App, Routes, cached,
     freshness::LABELLED_LIST,
     parameters::{Fresh, Limited, Paged, Selected, UnlessKnown},
+    reasons::Reasons,
     resource::{self, Named, Resource},
     types::{AgentView, Explained, GenerationView, List, hide_environment},
     view::View,
@@ -66,6 +67,11 @@ impl Resource for Agent {
 
     fn view(&self, state: &state::State) -> AgentView {
         AgentView::new(self, state)
+    }
+
+    fn completer(state: &state::State) -> impl FnMut(&mut AgentView) {
+        let mut reasons = Reasons::new(state);
+        move |view| reasons.complete(view)
     }
 
     fn veil(view: &mut AgentView) {

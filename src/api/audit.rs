@@ -218,7 +218,8 @@ impl Refusals {
     pub fn note(&self, app: &App, asked: &Asked, status: StatusCode) {
         let rates = match status {
             StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => &self.forbidden,
-            StatusCode::TOO_MANY_REQUESTS => return,
+            // A condition that does not hold is an ordinary answer: it is how compare-and-swap works.
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::PRECONDITION_FAILED => return,
             _ if status.is_client_error() && !asked.method.is_safe() => &self.others,
             _ => return,
         };

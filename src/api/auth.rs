@@ -233,7 +233,13 @@ impl App {
             return verdict.map(|known| self.remember(headers, known));
         }
         self.confirm().up_to_date(self.consensus()).await?;
-        check(&self.consensus().objects(), &shown, action)
+        let state = self.consensus().objects();
+        if state.cluster_id().is_none() {
+            // It has a leader, and not its first tokens yet.
+            let detail = "the cluster is still being formed; nothing was changed, try again";
+            return Err(Problem::new(Code::NoQuorum, detail));
+        }
+        check(&state, &shown, action)
             .unwrap_or_else(|| {
                 Err(refused(
                     "this cluster has no such token: it was revoked, or it is another cluster's",

@@ -1,7 +1,5 @@
 //! `/api/v1/cluster/ca`: the cluster's CA, and another one in its place.
 
-use std::time::{Duration, SystemTime};
-
 use axum::{
     extract::{Request, State},
     http::StatusCode,
@@ -13,16 +11,13 @@ use super::{
     cluster::local,
     freshness::only_local,
     parameters::{Keyed, Local},
-    types::{CaCertificate, CaView, Changed, Check},
+    types::{CaCertificate, CaView, Changed},
 };
 use crate::{
     command::{ClusterCommand, Command},
     http::{Problem, precondition},
     security::{Action, Leaf},
 };
-
-/// Before a certificate ends there is a warning for so long. Managers' are renewed months before.
-const WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: get, rotate)
@@ -41,28 +36,6 @@ impl App {
             earlier: authority.cas.len().saturating_sub(1),
             runners_to_renew: state.runners_to_renew(),
             replacing: authority.wanted.clone(),
-        }
-    }
-
-    /// Whether the certificates that this manager needs last.
-    pub(super) fn certificates_check(&self) -> Check {
-        let left = |end: SystemTime| end.duration_since(SystemTime::now()).unwrap_or_default();
-        let days = |left: Duration| left.as_secs() / 86_400;
-        let own = left(self.credentials().with_leaf(Leaf::not_after));
-        let ca = left(self.keyring().ca().trust().not_after());
-        let detail = if ca < WARNING {
-            let days = days(ca);
-            format!("the cluster's CA ends in {days} days: run `quorate cluster ca rotate`")
-        } else if own < WARNING {
-            let days = days(own);
-            format!("this manager's certificate ends in {days} days and is not renewed: its log says why")
-        } else {
-            format!("this manager's lasts {} days, the CA's {}", days(own), days(ca))
-        };
-        Check {
-            name: "certificates".into(),
-            healthy: own.min(ca) >= WARNING,
-            detail,
         }
     }
 }

@@ -154,7 +154,7 @@ pub(super) async fn get<R: Cached>(app: &App, request: Request) -> Result<Respon
     };
     let view = app.view_after(&params, miss).await?;
     let object = resource::named::<R>(&view, &name)?;
-    let shown = resource::shown_to::<R>(&call.caller, object.view(&view.state));
+    let shown = resource::shown_to::<R>(&call.caller, object.whole_view(&view.state));
     Ok(view.object(&unless, object.version(), &shown))
 }
 
@@ -223,7 +223,8 @@ impl Asked<'_> {
         if R::shown_id(&object) != id {
             return Err(Miss::Damaged);
         }
-        let object = seen_by::<R>(caller, object)?;
+        let mut object = seen_by::<R>(caller, object)?;
+        R::completer(&state)(&mut object);
         self.app.reads().note(Consistency::Cached);
         Ok((View::cached(state.clone(), found.revision), object))
     }
@@ -262,6 +263,7 @@ impl Asked<'_> {
             }
             more |= rest.next().is_some();
         }
+        items.iter_mut().for_each(R::completer(&state));
         self.app.reads().note(Consistency::Cached);
         let next = last.filter(|_| more).map(|key| write_continue(&key.to_string()));
         let view = View::cached(state.clone(), revision);

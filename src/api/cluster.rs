@@ -1,7 +1,5 @@
 //! `/api/v1/cluster`: status, health, managers, leadership.
 
-use std::collections::BTreeMap;
-
 use axum::{
     extract::{Request, State},
     http::{HeaderValue, StatusCode},
@@ -14,19 +12,19 @@ use super::{
     App, Routes, cached, call,
     freshness::only_local,
     headers::QUORATE_SOURCE,
+    health::health_of,
     parameters::Local,
     types::{
-        CacheView, Changed, Check, ClusterStatus, Finalized, Health, List, ManagerView, MassSilenceView,
+        CacheView, Changed, ClusterStatus, Finalized, Health, List, ManagerView, MassSilenceView,
         TransferRequest,
     },
 };
 use crate::{
     cache::Reader,
-    consensus::{DEADLINE, ManagerStatus, MembershipError, ReadError, Status},
+    consensus::{DEADLINE, MembershipError, ReadError},
     http::{Problem, precondition},
-    model::{ContainerState, EngineState, ManagerId},
+    model::ManagerId,
     security::Action,
-    state,
 };
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -41,21 +39,8 @@ pub(super) fn local(mut response: Response) -> Response {
     response
 }
 
-fn shown(status: &ManagerStatus) -> ManagerView {
-    ManagerView {
-        id: status.id,
-        api: status.info.api.clone(),
-        peer: status.info.peer.clone(),
-        session: status.info.session.clone(),
-        voter: status.voter,
-        healthy: status.healthy,
-        applied: status.applied,
-        version: status.version,
-        clock_ahead: status.clock_ahead,
-    }
-}
-
-/// The cluster as the answering manager sees it. Needs no quorum, and may be old.
+/// The cluster as the answering manager sees it. It asks the other managers how they are, and waits a quarter of a second
+/// for them. Needs no quorum, so the rest may be old.
 #[utoipa::path(get, path = "/api/v1/cluster/status", tag = "cluster",
     operation_id = "cluster.status",
     params(Local),
@@ -63,8 +48,8 @@ fn shown(status: &ManagerStatus) -> ManagerView {
 pub(super) async fn status(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     only_local(&call.params(&["consistency"])?)?;
+    let (status, managers) = app.roll_call().take().await;
     let state = app.consensus().state();
-    let status = app.consensus().status();
     let answer = ClusterStatus {
         cluster_id: state.cluster_id().map(str::to_owned),
         answered_by: status.id,
@@ -72,7 +57,7 @@ pub(super) async fn status(State(app): State<App>, request: Request) -> Result<R
         term: status.term,
         revision: state.revision(),
         version: state.cluster_version(),
-        managers: status.managers.values().map(shown).collect(),
+        managers,
         breaker: state.breaker().open.as_ref().map(MassSilenceView::from),
         ca: Some(app.ca_view()),
         cache: app.cache().map(cache_view),
@@ -107,144 +92,19 @@ pub(super) async fn health(State(app): State<App>, request: Request) -> Result<R
         .probe()
         .lately(app.consensus(), Instant::now() + DEADLINE)
         .await;
+    let quorum = quorum.map_err(|error| match error {
+        // Its own words end with advice for a read.
+        ReadError::NoQuorum(why) => format!("no quorum confirms a leader ({why})"),
+        other => other.to_string(),
+    });
+    let (status, managers) = app.roll_call().take().await;
     let state = app.consensus().state();
-    let status = app.consensus().status();
-    let mut health = health_of(&state, &status, quorum.map_err(|error| error.to_string()));
-    // Of this manager alone, and so not part of what others show of the cluster.
-    let certificates = app.certificates_check();
-    health.healthy &= certificates.healthy;
-    health.checks.push(certificates);
+    let health = health_of(&state, &status, &managers, quorum, Some(app.ca_view().ends_at));
     let answer = call::json(StatusCode::OK, state.revision(), &health);
     Ok(cached::explained(answer, miss))
 }
 
-/// The checks, for whoever knows whether a quorum confirms the leader.
-pub(super) fn health_of(state: &state::State, status: &Status, quorum: Result<(), String>) -> Health {
-    let mut checks = vec![
-        check(
-            "quorum",
-            quorum.is_ok(),
-            quorum.map_or_else(|why| why, |()| "a quorum confirms the leader".into()),
-        ),
-        check(
-            "bootstrap",
-            state.cluster_id().is_some(),
-            state.cluster_id().map_or_else(
-                || "the cluster has no identity yet: the leader makes it once there is one".into(),
-                |id| format!("cluster {id}"),
-            ),
-        ),
-        managers_check(status),
-        clocks_check(status),
-    ];
-    checks.extend(engines_check(state));
-    checks.push(containers_check(state));
-    checks.push(breaker_check(state));
-    let healthy = checks.iter().all(|check| check.healthy);
-    Health { healthy, checks }
-}
-
-fn check(name: &str, healthy: bool, detail: String) -> Check {
-    Check {
-        name: name.to_owned(),
-        healthy,
-        detail,
-    }
-}
-
-fn managers_check(status: &Status) -> Check {
-    let leads = status.leader == Some(status.id);
-    let silent: Vec<_> = status.managers.values().filter(|m| !m.healthy).collect();
-    if leads && !silent.is_empty() {
-        let ids: Vec<_> = silent.iter().map(|m| m.id.to_string()).collect();
-        let detail = format!(
-            "the leader does not hear from manager {}: look at its log",
-            ids.join(", ")
-        );
-        return check("managers", false, detail);
-    }
-    let scope = if leads {
-        ""
-    } else {
-        " (only the leader sees all of them: ask it)"
-    };
-    check(
-        "managers",
-        status.leader.is_some(),
-        match status.leader {
-            Some(leader) => format!("{} managers, {leader} leads{scope}", status.managers.len()),
-            None => "no leader is known: a quorum of managers has to run and reach each other".into(),
-        },
-    )
-}
-
-fn clocks_check(status: &Status) -> Check {
-    let wrong = status.managers.values().filter(|m| !m.clock_is_right());
-    let wrong: Vec<_> = wrong
-        .map(|m| {
-            let ahead = m.clock_ahead.unwrap_or_default();
-            let side = if ahead < 0 { "behind" } else { "ahead of" };
-            format!(
-                "manager {}'s is {} s {side} most managers'",
-                m.id,
-                ahead.unsigned_abs() / 1000
-            )
-        })
-        .collect();
-    let detail = if wrong.is_empty() {
-        "the managers' wall clocks are together".to_owned()
-    } else {
-        format!("{}: set it, best by NTP", wrong.join(", "))
-    };
-    check("clocks", wrong.is_empty(), detail)
-}
-
-fn engines_check(state: &state::State) -> Option<Check> {
-    let total = state.engines().count();
-    if total == 0 {
-        return None;
-    }
-    let away: Vec<_> = state
-        .engines()
-        .filter(|engine| engine.state == EngineState::Unreachable)
-        .map(|engine| format!("{} ({})", engine.name, engine.reason))
-        .collect();
-    let detail = if away.is_empty() {
-        format!("{total} engines, none unreachable")
-    } else {
-        format!("unreachable: {}", away.join(", "))
-    };
-    Some(check("engines", away.is_empty(), detail))
-}
-
-fn containers_check(state: &state::State) -> Check {
-    let mut counts: BTreeMap<ContainerState, usize> = BTreeMap::new();
-    for container in state.containers(None) {
-        *counts.entry(container.state).or_default() += 1;
-    }
-    let of = |wanted| counts.get(&wanted).copied().unwrap_or_default();
-    let (suspect, lost) = (of(ContainerState::Suspect), of(ContainerState::Lost));
-    let detail = format!(
-        "{} ready, {suspect} suspect, {lost} lost, {} stopped",
-        of(ContainerState::Ready),
-        of(ContainerState::Stopped)
-    );
-    check("containers", suspect + lost == 0, detail)
-}
-
-fn breaker_check(state: &state::State) -> Check {
-    let detail = match &state.breaker().open {
-        None => "closed".to_owned(),
-        Some(open) => format!(
-            "open: {}; none of them is lost by silence, and no agent of theirs moves, until they are back or \
-             somebody who knows that they are gone runs `quorate cluster breaker lift`",
-            open.reason
-        ),
-    };
-    check("breaker", state.breaker().open.is_none(), detail)
-}
-
-/// Lists the managers as the answering one sees them. Needs no quorum, and may be old.
+/// Lists the managers as `status` shows them. Needs no quorum.
 #[utoipa::path(get, path = "/api/v1/cluster/managers", tag = "cluster",
     operation_id = "cluster.managers",
     params(Local),
@@ -252,10 +112,10 @@ fn breaker_check(state: &state::State) -> Check {
 pub(super) async fn managers(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     only_local(&call.params(&["consistency"])?)?;
+    let (_, items) = app.roll_call().take().await;
     let revision = app.consensus().state().revision();
-    let status = app.consensus().status();
     let list = List {
-        items: status.managers.values().map(shown).collect(),
+        items,
         next: None,
         revision,
     };

@@ -85,7 +85,7 @@ pub(super) async fn create(State(app): State<App>, request: Request) -> Result<R
         if asked.uses == Some(0) {
             return Err(Problem::new(
                 Code::InvalidField,
-                "`uses` is 0: use at least 1, or leave it out for no limit",
+                "`uses` is 0: use at least 1, or null for no limit",
             ));
         }
         let bounds = JoinBounds {

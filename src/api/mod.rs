@@ -30,11 +30,13 @@ mod echo;
 mod engines;
 mod errors;
 mod events;
+mod examples;
 mod exec;
 mod freshness;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod headers;
+mod health;
 mod join_tokens;
 mod liveness;
 mod logs;
@@ -47,8 +49,10 @@ mod ops;
 mod parameters;
 mod peer_queries;
 mod quotas;
+mod reasons;
 mod refusals;
 mod resource;
+mod roll_call;
 mod secrets;
 mod serving;
 mod shapes;
@@ -67,7 +71,7 @@ use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 use utoipa_axum::router::OpenApiRouter;
 
-use self::{auth::Confirm, metrics::ReadMetrics, quotas::Quotas, verified::Verified};
+use self::{auth::Confirm, metrics::ReadMetrics, quotas::Quotas, roll_call::RollCall, verified::Verified};
 pub use self::{peer_queries::PeerQueries, serving::serve, shapes::ApiShapes};
 pub use crate::http::{Hosts, Limits, Transport};
 use crate::{
@@ -75,6 +79,7 @@ use crate::{
     consensus::Consensus,
     engine::EngineAccess,
     http::rate::Rates,
+    peers::Peers,
     probe::Prober,
     security::{Credentials, Keyring},
     session::Streams,
@@ -103,6 +108,8 @@ pub struct Deps {
     pub metrics: RenderMetrics,
     /// Asks managers for what is not in the state.
     pub peer_queries: Arc<dyn PeerQueries>,
+    /// The ways to the other managers, who are asked how they are.
+    pub peers: Peers,
     /// The way into containers.
     pub streams: Arc<Streams>,
     /// Redis, if there is one.
@@ -137,6 +144,7 @@ struct Shared {
     engines: EngineAccess,
     metrics: RenderMetrics,
     peer_queries: Arc<dyn PeerQueries>,
+    roll_call: Arc<RollCall>,
     streams: Arc<Streams>,
     openapi: Bytes,
     limits: Limits,
@@ -155,6 +163,7 @@ impl fmt::Debug for App {
 impl App {
     fn new(deps: Deps, limits: Limits, openapi: Bytes, stopping: CancellationToken) -> Self {
         Self(Arc::new(Shared {
+            roll_call: RollCall::start(deps.consensus.clone(), deps.credentials.clone(), &deps.peers),
             consensus: deps.consensus,
             cache: deps.cache,
             confirm: Confirm::default(),
@@ -234,6 +243,10 @@ impl App {
 
     fn peer_queries(&self) -> &dyn PeerQueries {
         &*self.0.peer_queries
+    }
+
+    fn roll_call(&self) -> &RollCall {
+        &self.0.roll_call
     }
 
     fn streams(&self) -> &Streams {

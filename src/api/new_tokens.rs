@@ -105,7 +105,7 @@ pub fn end_of(life_seconds: Option<u64>, now: Millis) -> Result<Option<Millis>, 
         Some(seconds @ 1..=MAX_LIFE_SECONDS) => Ok(Some(now.after(Duration::from_secs(seconds)))),
         Some(seconds) => Err(Problem::new(
             Code::InvalidField,
-            format!("`expires_in_seconds` is {seconds}: use 1 to {MAX_LIFE_SECONDS}, or leave it out"),
+            format!("`expires_in_seconds` is {seconds}: use 1 to {MAX_LIFE_SECONDS}, or null for no end"),
         )),
     }
 }

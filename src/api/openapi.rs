@@ -13,7 +13,7 @@ use utoipa::{
     },
 };
 
-use super::{Routes, refusals, types::LogLine};
+use super::{Routes, examples, refusals, types::LogLine};
 
 #[derive(OpenApi)]
 #[openapi(
@@ -21,8 +21,9 @@ use super::{Routes, refusals, types::LogLine};
         title = "Quorate",
         description = "A replicated control plane for agents that run inside containers. Any manager \
             answers any call. Errors are `application/problem+json` with a stable `code`; 504 means that \
-            the outcome is unknown, every other error that nothing was changed. Every write takes \
-            `Idempotency-Key`; every answer carries `Quorate-Revision`."
+            the outcome is unknown, and a 500 must be taken the same way. Every other error means that nothing \
+            was changed. A write that names `Idempotency-Key` can be repeated with it and has one effect. \
+            `Quorate-Revision` says which revision an answer shows."
     ),
     modifiers(&Bearer),
     components(schemas(refusals::Problem, LogLine))
@@ -58,6 +59,7 @@ pub fn document(mut description: openapi::OpenApi) -> String {
                 say_who_may(&method, operation);
                 refusals::describe(&method, operation);
                 say_what_answers_are(operation);
+                examples::add(operation);
             }
         }
     }

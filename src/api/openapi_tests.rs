@@ -207,6 +207,10 @@ fn every_body_that_is_sent_says_what_is_in_it() {
         if let Some(body) = operation["requestBody"]["content"].get("application/json") {
             bodies += 1;
             bare(&description, &body["schema"], &place, &mut found);
+            assert!(
+                body["example"].is_object(),
+                "{place}: add an example to examples.rs"
+            );
         }
     }
     assert!(bodies > 10, "the bodies were not found");

@@ -16,7 +16,7 @@ use super::{App, Routes};
 const READY_WITHIN: Duration = Duration::from_secs(1);
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes!(routes: livez, readyz, metrics, openapi, docs)
+    routes!(routes: livez, readyz, metrics, openapi, docs, home)
 }
 
 fn text(status: StatusCode, kind: &'static str, body: impl Into<Body>) -> Response {
@@ -82,17 +82,25 @@ pub(super) async fn openapi(State(app): State<App>) -> Response {
     text(StatusCode::OK, "application/json", app.openapi())
 }
 
-/// A page that lists the calls and tries them. It is all of one piece: nothing is fetched from
-/// elsewhere, and its policy lets it speak to this manager only.
+/// A page that says what this is, for whoever opens the address in a browser.
+#[utoipa::path(get, path = "/", tag = "ops",
+    operation_id = "ops.home", security(()),
+    responses((status = 200, description = "A page with links", content_type = "text/html")))]
+pub(super) async fn home() -> Response {
+    page(include_str!("home.html"))
+}
+
+/// A page that shows this description and tries the calls.
 #[utoipa::path(get, path = "/docs", tag = "ops",
     operation_id = "ops.docs", security(()),
     responses((status = 200, description = "A page to try the API", content_type = "text/html")))]
 pub(super) async fn docs() -> Response {
-    let mut response = text(
-        StatusCode::OK,
-        "text/html; charset=utf-8",
-        include_str!("docs.html"),
-    );
+    page(include_str!("docs.html"))
+}
+
+/// A page is all of one piece: nothing is fetched from elsewhere, and its policy lets it speak to this manager only.
+fn page(html: &'static str) -> Response {
+    let mut response = text(StatusCode::OK, "text/html; charset=utf-8", html);
     let headers = response.headers_mut();
     headers.insert(
         header::CONTENT_SECURITY_POLICY,

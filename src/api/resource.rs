@@ -61,6 +61,16 @@ pub(super) trait Resource: Sized + 'static {
     }
     /// What is shown of it.
     fn view(&self, state: &State) -> Self::View;
+    /// Adds to the views of one answer what is found out only when they are read.
+    fn completer(_state: &State) -> impl FnMut(&mut Self::View) {
+        |_| {}
+    }
+    /// What is shown of it where it stands alone in an answer.
+    fn whole_view(&self, state: &State) -> Self::View {
+        let mut view = self.view(state);
+        Self::completer(state)(&mut view);
+        view
+    }
     /// Hides what only those see who may change it.
     fn veil(_view: &mut Self::View) {}
 }
@@ -107,12 +117,17 @@ pub(super) fn page<R: Resource>(
     after: Option<R::Key>,
     caller: &Caller,
 ) -> Response {
+    let mut complete = R::completer(&view.state);
     view.list(
         paging,
         R::all(&view.state, after),
         R::label,
         |object| object.key().to_string(),
-        |object| shown_to::<R>(caller, object.view(&view.state)),
+        |object| {
+            let mut shown = object.view(&view.state);
+            complete(&mut shown);
+            shown_to::<R>(caller, shown)
+        },
     )
 }
 
@@ -252,6 +267,6 @@ pub(super) async fn changed<R: Named>(
 /// The object as a failed precondition shows it.
 pub(super) fn current<R: Named>(state: &State, id: R::Id) -> Option<(Revision, Value)> {
     let object = R::of(state, id)?;
-    let shown = serde_json::to_value(object.view(state)).ok()?;
+    let shown = serde_json::to_value(object.whole_view(state)).ok()?;
     Some((object.version(), shown))
 }

@@ -79,7 +79,7 @@ fn with_refusals(router: Router<App>) -> Router<App> {
             let path: String = uri.path().chars().take(120).collect();
             Problem::new(
                 Code::NoSuchPath,
-                format!("there is no `{path}`: see /api/v1/openapi.json"),
+                format!("there is no `{path}`: see /docs or /api/v1/openapi.json"),
             )
         })
         .method_not_allowed_fallback(async || {

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::{cluster, resource::Resource, types::PlacementView};
+use super::{health::health_of, resource::Resource, roll_call, types::PlacementView};
 use crate::{
     cache::Shapes,
     consensus::Status,
@@ -64,7 +64,13 @@ impl Shapes for ApiShapes {
                 "the leader hears from {healthy} of {all} voters: it may not lead any more"
             ))
         };
-        json(&cluster::health_of(state, status, quorum))
+        json(&health_of(
+            state,
+            status,
+            &roll_call::unasked(status),
+            quorum,
+            None,
+        ))
     }
 }
 

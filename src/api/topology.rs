@@ -39,15 +39,17 @@ pub(super) fn routes(routes: Routes) -> Routes {
 pub(super) async fn topology(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let view = app.view(&call.params(TOPOLOGY)?).await?;
-    let others = app.peer_queries().neighbours_of_others().await;
+    let asking = app.peer_queries().neighbours_of_others();
+    let (others, (mut status, managers)) = tokio::join!(asking, app.roll_call().take());
+    for now in managers {
+        status
+            .managers
+            .entry(now.id)
+            .and_modify(|known| known.healthy = now.healthy);
+    }
     let mut neighbours = others.answered;
     neighbours.insert(app.consensus().id(), app.peer_queries().neighbours_here());
-    let topology = draw(
-        &view.state,
-        &app.consensus().status(),
-        neighbours,
-        others.unanswered,
-    );
+    let topology = draw(&view.state, &status, neighbours, others.unanswered);
     Ok(view.json(&topology))
 }
 

@@ -185,7 +185,7 @@ impl View {
         objects: impl Iterator<Item = &'a Arc<T>>,
         label: impl for<'t> Fn(&'t T, &str) -> Option<&'t str>,
         key: impl Fn(&T) -> String,
-        show: impl Fn(&T) -> V,
+        mut show: impl FnMut(&T) -> V,
     ) -> Response {
         let mut items = Vec::new();
         let mut last: Option<&Arc<T>> = None;

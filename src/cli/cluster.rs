@@ -1,19 +1,27 @@
 //! `quorate cluster`.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::{
     Context, Failure, audit, authority,
+    confirm::Sure,
     container::condition,
-    join_token, liveness,
+    join_token,
+    listing::{Labelled, Listing},
+    liveness, managers,
     output::{Output, Row, age, or_dash},
+    removal,
+    token::lifetime,
     topology,
 };
 use crate::{
-    client::types::{BreakerView, CacheView, Check, ClusterStatus, Finalized, ManagerView},
+    client::types::{BreakerView, CacheView, Check, ClusterStatus, Finalized},
     model::{ManagerId, Revision, with_causes},
     security::{
         Bundle, CA_CERT_FILE, SecurityError,
@@ -29,7 +37,8 @@ pub enum Verb {
     /// Whether all is well, check by check; exits with 1 if not
     Health,
     /// The managers
-    Managers,
+    #[command(visible_alias = "members")]
+    Managers(Listing),
     /// Draws what there is and who reaches whom, with measured round trips
     Topology,
     /// Hands leadership to another manager
@@ -39,12 +48,16 @@ pub enum Verb {
         to: Option<ManagerId>,
     },
     /// Finalizes an upgrade, once all managers run the new version; an older one can't come back afterwards
-    Finalize,
+    Finalize(Sure),
     /// Removes a manager for ever; refused when that would cost the quorum
     RemoveManager {
         /// Its id
         id: ManagerId,
+        #[command(flatten)]
+        sure: Sure,
     },
+    /// Makes a new cluster of one manager, when the quorum is lost for good; run it beside that manager, which is stopped
+    Recover(Recover),
     /// Whether silence means anything just now, or too many containers are silent at once
     Breaker {
         /// Only with it the breaker is changed
@@ -68,7 +81,7 @@ pub enum Verb {
     /// Makes the bundle that a new cluster starts from: its CA and first tokens
     Init(Init),
     /// Join tokens, which let runners and managers in
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "join-tokens")]
     JoinToken(join_token::Verb),
 }
 
@@ -80,7 +93,33 @@ pub enum BreakerVerb {
         /// Only if the breaker is at this version
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
+        #[command(flatten)]
+        sure: Sure,
     },
+}
+
+/// The manager that goes on alone.
+#[derive(Debug, Args)]
+pub struct Recover {
+    /// Its data directory; of several, take the manager that has applied the most
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: PathBuf,
+    /// Goes on although something listens where another manager was
+    #[arg(long)]
+    pub force: bool,
+    /// Waits so long for leases to end, such as `2m`; needed where this manager may have missed a longer fence
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    wait: Option<u64>,
+    /// Whether to ask first.
+    #[command(flatten)]
+    pub sure: Sure,
+}
+
+impl Recover {
+    /// The least time to wait.
+    pub fn wait(&self) -> Duration {
+        Duration::from_secs(self.wait.unwrap_or(0))
+    }
 }
 
 /// The bundle to make.
@@ -95,32 +134,6 @@ pub struct Init {
     /// Also writes the runners' join token to this file, for machines that must not have the rest
     #[arg(long, value_name = "FILE")]
     join_token_to: Option<PathBuf>,
-}
-
-impl Row for ManagerView {
-    fn head(wide: bool) -> Vec<&'static str> {
-        let mut head = vec!["ID", "API", "VOTER", "HEALTHY", "APPLIED", "VERSION", "CLOCK"];
-        if wide {
-            head.extend(["PEER", "SESSION"]);
-        }
-        head
-    }
-
-    fn cells(&self, wide: bool) -> Vec<String> {
-        let mut cells = vec![
-            self.id.to_string(),
-            self.api.clone(),
-            yes(self.voter),
-            yes(self.healthy),
-            or_dash(self.applied),
-            or_dash(self.version),
-            or_dash(self.clock_ahead.map(seconds)),
-        ];
-        if wide {
-            cells.extend([self.peer.clone(), self.session.clone()]);
-        }
-        cells
-    }
 }
 
 impl Row for BreakerView {
@@ -162,14 +175,7 @@ impl Row for Check {
     }
 }
 
-/// Milliseconds, to a tenth of a second and with their sign.
-fn seconds(ahead: i64) -> String {
-    let sign = if ahead < 0 { '-' } else { '+' };
-    let tenths = ahead.unsigned_abs() / 100;
-    format!("{sign}{}.{} s", tenths / 10, tenths % 10)
-}
-
-fn yes(yes: bool) -> String {
+pub(super) fn yes(yes: bool) -> String {
     if yes { "yes" } else { "no" }.to_owned()
 }
 
@@ -185,20 +191,26 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             }
             Err(Failure::local(
                 "the cluster is not healthy",
-                "see the checks that say `no`",
+                "do what the lines with `no` say",
             ))
         }
-        Verb::Managers => output.list(&client.managers().await?),
+        Verb::Managers(listing) => {
+            listing
+                .show(output, Labelled::Not, async |_: &_| client.managers().await)
+                .await
+        }
         Verb::Topology => topology::show(&client.topology().await?, output),
         Verb::Transfer { to } => {
             let changed = client.transfer_leadership(to).await?;
             output.changed("leadership was handed over", &changed)
         }
-        Verb::Finalize => {
+        Verb::Finalize(sure) => {
+            sure.warn("The cluster will go to the last version that all managers speak. No older program can come back then.").await?;
             let finalized = client.finalize().await?;
             output.said(&finalized_as(&finalized), &finalized)
         }
-        Verb::RemoveManager { id } => {
+        Verb::RemoveManager { id, sure } => {
+            sure.ask(async || removal::of_manager(client, id).await).await?;
             let changed = client.remove_manager(id).await?;
             let said = format!(
                 "manager {id} was removed for ever, and join tokens have ended; revoke API tokens that it may have seen \
@@ -208,8 +220,9 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Breaker { verb: None } => output.one(&client.breaker().await?),
         Verb::Breaker {
-            verb: Some(BreakerVerb::Lift { if_version }),
+            verb: Some(BreakerVerb::Lift { if_version, sure }),
         } => {
+            sure.warn("Containers that stay silent will be taken for gone, and their agents will be started elsewhere.").await?;
             let changed = client.lift_breaker(condition(if_version)).await?;
             output.changed("the breaker is lifted: those who are silent are judged", &changed)
         }
@@ -218,6 +231,8 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         Verb::Audit(asked) => audit::run(context, asked).await,
         Verb::Ca { verb } => authority::run(context, verb).await,
         Verb::Init(asked) => init(&asked, output),
+        // It is done on a manager's data, before a client is made: see `Noun::recover`.
+        Verb::Recover(_) => Ok(()),
     }
 }
 
@@ -242,6 +257,7 @@ fn status(status: &ClusterStatus, output: &Output) -> Result<(), Failure> {
             status.answered_by,
         );
         super::output::print_lines(&head)?;
+        super::output::print_lines(&managers::remarks(status))?;
         if let Some(open) = &status.breaker {
             let line = format!(
                 "the breaker is open for {}: {}; see `quorate cluster breaker`\n\n",

@@ -9,7 +9,10 @@ use super::{
     Context, Failure,
     container::condition,
     input,
-    output::{self, Output, Row, age, all_pages, bytes as size},
+    listing::{Labelled, Listing},
+    names::{Begun, Kind},
+    output::{self, Output, Row, age, bytes as size},
+    removal::Removal,
 };
 use crate::{
     client::{
@@ -25,6 +28,7 @@ pub enum Verb {
     /// Writes a config
     Put(Put),
     /// Prints a config's value, byte for byte; on a terminal, what that would act on is written out
+    #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get {
         /// Its name
         name: Name,
@@ -34,20 +38,10 @@ pub enum Verb {
     },
     /// Lists configs
     #[command(visible_alias = "list")]
-    Ls {
-        /// At most so many
-        #[arg(long)]
-        limit: Option<usize>,
-    },
+    Ls(Listing),
     /// Deletes a config
-    #[command(visible_alias = "remove")]
-    Rm {
-        /// Its name
-        name: Name,
-        /// Only if it is at this version
-        #[arg(long, value_name = "VERSION")]
-        if_version: Option<Revision>,
-    },
+    #[command(visible_aliases = ["remove", "delete"])]
+    Rm(Removal),
     /// Prints a config's latest value, now and whenever there is a later one, until interrupted
     Watch {
         /// Its name
@@ -112,22 +106,35 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 consistency: stale.then(|| "stale".to_owned()),
                 ..Page::default()
             };
+            // The list of all would need a quorum.
+            let name = if stale { name } else { whole(client, name).await? };
             get(output, &name, client.get_config(&name, &fresh).await?)
         }
-        Verb::Ls { limit } => {
-            let page = Page {
-                limit,
-                ..Page::default()
-            };
-            let fetch = async |page: &Page| client.configs(page).await;
-            output.list(&all_pages(page, fetch).await?)
+        Verb::Ls(listing) => {
+            listing
+                .show(output, Labelled::Not, async |page: &Page| {
+                    client.configs(page).await
+                })
+                .await
         }
-        Verb::Rm { name, if_version } => {
-            let changed = client.delete_config(&name, condition(if_version)).await?;
-            output.changed(&format!("config {name} was deleted"), &changed)
+        Verb::Rm(asked) => {
+            let warning = async |name: &str| {
+                let version = client.get_config(name, &Page::default()).await?.version;
+                let goes = "It will be deleted, and its value can't be brought back.";
+                Ok(format!("Config {name} is at version {version}. {goes}"))
+            };
+            let remove = async |name: &str, expected| client.delete_config(name, expected).await;
+            asked
+                .run(context, Kind::Config, "was deleted", warning, remove)
+                .await
         }
         Verb::Watch { name } => watch(client, output, &name).await,
     }
+}
+
+async fn whole(client: &Client, given: Name) -> Result<Name, Failure> {
+    let whole = Kind::Config.whole(client, &given, Begun::Tell).await?;
+    Ok(whole.parse().unwrap_or(given))
 }
 
 async fn write(client: &Client, output: &Output, put: Put) -> Result<(), Failure> {
@@ -146,7 +153,8 @@ async fn write(client: &Client, output: &Output, put: Put) -> Result<(), Failure
     let key = put.idempotency_key.as_deref();
     let written = client
         .put_config(&put.name, &put.content_type, value, expected, key)
-        .await?;
+        .await
+        .map_err(|error| Failure::of_put(error, put.create, &format!("config {}", put.name)))?;
     let did = if written.created { "created" } else { "written" };
     output.said(
         &format!("config {} was {did} at version {}", written.name, written.version),
@@ -182,7 +190,7 @@ async fn watch(client: &Client, output: &Output, name: &Name) -> Result<(), Fail
             output::print_on(format!("{what} {} {}\n", value.version, escaped(&shown)).as_bytes())
         } else {
             // One line an event, for programs that read line by line.
-            output::print_json_on(&json!({ "event": what, "config": value }).to_string())
+            output.line(&json!({ "event": what, "config": value }))
         };
         if !goes_on? {
             return Ok(());

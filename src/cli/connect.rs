@@ -18,7 +18,10 @@ use super::{
     failure::Failure,
     input,
 };
-use crate::{client::Client, model::Name};
+use crate::{
+    client::{Client, ClientBuilder},
+    model::Name,
+};
 
 /// Taken when nothing else is said and it exists.
 const DEV_DIR: &str = "quorate-dev";
@@ -102,11 +105,11 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// A client for it.
+    /// What a client for it needs.
     ///
     /// # Errors
     /// A usage failure that names what is missing.
-    pub fn client(&self) -> Result<Client, Failure> {
+    pub fn builder(&self) -> Result<ClientBuilder, Failure> {
         let mut builder = Client::builder().endpoints(self.endpoints.iter().cloned());
         if let Some(token) = &self.token {
             builder = builder.token(token);
@@ -122,7 +125,7 @@ impl Target {
                 ));
             }
         }
-        Ok(builder.build()?)
+        Ok(builder)
     }
 }
 
@@ -158,11 +161,7 @@ impl Connect {
     /// # Errors
     /// A usage failure that names what is missing.
     pub(super) fn target(&self) -> Result<Target, Failure> {
-        let given = Given {
-            options: self,
-            variable: &|name| std::env::var_os(name),
-            here: Path::new(DEV_DIR),
-        };
+        let given = self.given();
         let target = given.target()?;
         if let Some(found) = &target.found
             && given.token_variable().is_some()
@@ -170,6 +169,24 @@ impl Connect {
             eprintln!("note: the API token in the environment is not used: this is {found}");
         }
         Ok(target)
+    }
+
+    /// As [`Self::target`], for a line that is still being typed. It prints no note. Where options name a cluster, its own
+    /// token may be yet to come, so the environment's is not sent there.
+    pub(super) fn unfinished_target(&self) -> Result<Target, Failure> {
+        let given = self.given();
+        let named = given.named_by_options()?.is_some();
+        let variable =
+            &|name: &str| (given.variable)(name).filter(|_| !(named && name.starts_with("QUORATE_TOKEN")));
+        Given { variable, ..given }.target()
+    }
+
+    fn given(&self) -> Given<'_> {
+        Given {
+            options: self,
+            variable: &|name| std::env::var_os(name),
+            here: Path::new(DEV_DIR),
+        }
     }
 }
 

@@ -297,7 +297,8 @@ fn what_is_missing_is_a_usage_failure() {
     }
     assert_eq!(Shell::default().refuses(Connect::default()), failure::USAGE);
     for unusable in [at("h:1"), at("http://10.0.0.1:1")] {
-        let client = Shell::default().ask(unusable).unwrap().client();
+        let builder = Shell::default().ask(unusable).unwrap().builder();
+        let client = builder.and_then(|builder| Ok(builder.build()?));
         assert_eq!(client.unwrap_err().exit_code(), failure::USAGE);
     }
 }

@@ -1,20 +1,21 @@
 //! `quorate container`.
 
-use std::{
-    collections::BTreeMap,
-    io::{self, IsTerminal},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use super::{
     Context, Failure,
+    confirm::{agreed, can_ask},
     container_details::show,
-    echo::{echoed, size},
-    output::{Row, age, ago, all_pages, bytes, or_dash, word},
+    echo::echoed,
+    listing::{Labelled, Listing},
+    names::{Begun, Kind, Names},
+    output::{Row, age, ago, bytes, or_dash, word},
+    removal::{self, Removal},
     stats,
     token::lifetime,
+    units::{cpu, size},
 };
 use crate::{
     client::{
@@ -28,13 +29,11 @@ use crate::{
 #[derive(Debug, Subcommand)]
 pub enum Verb {
     /// Lists containers
-    #[command(visible_alias = "list")]
-    Ls(Selection),
-    /// Shows one container
-    Get {
-        /// Its name or id
-        name: String,
-    },
+    #[command(visible_aliases = ["list", "ps"])]
+    Ls(Listing),
+    /// Shows containers, with their labels and what their runners found
+    #[command(visible_aliases = ["inspect", "describe", "show"])]
+    Get(Names),
     /// Shows what was in use in a container
     Stats {
         /// Its name or id
@@ -72,8 +71,8 @@ pub enum Verb {
     },
     /// Keeps new agents out of a container; those that are there stay
     Cordon {
-        /// Its name or id
-        name: String,
+        #[command(flatten)]
+        names: Names,
         /// Why, for whoever asks why nothing is placed there
         #[arg(
             long,
@@ -88,8 +87,8 @@ pub enum Verb {
     },
     /// Lets new agents into a container again
     Uncordon {
-        /// Its name or id
-        name: String,
+        #[command(flatten)]
+        names: Names,
         /// Only if it is at this version
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
@@ -109,8 +108,8 @@ pub enum Verb {
     Limit {
         /// Its name or id
         name: String,
-        /// Thousandths of a core
-        #[arg(long, value_name = "MILLIS", default_value_t = 0, hide_default_value = true)]
+        /// CPU, such as `500m` or `2cores`; a bare number is thousandths of a core
+        #[arg(long, value_name = "CPU", default_value = "0", hide_default_value = true, value_parser = cpu)]
         cpu: u64,
         /// Memory, such as `4GiB`
         #[arg(long, value_name = "SIZE", default_value = "0", hide_default_value = true, value_parser = size)]
@@ -120,35 +119,8 @@ pub enum Verb {
         if_version: Option<Revision>,
     },
     /// Forgets a container that has no agents
-    #[command(visible_alias = "remove")]
-    Rm {
-        /// Its name or id
-        name: String,
-        /// Only if it is at this version
-        #[arg(long, value_name = "VERSION")]
-        if_version: Option<Revision>,
-    },
-}
-
-/// Which objects of a list.
-#[derive(Debug, Args)]
-pub struct Selection {
-    /// Only those with these labels, such as `tier=web,!canary`
-    #[arg(short = 'l', long)]
-    selector: Option<String>,
-    /// At most so many
-    #[arg(long)]
-    limit: Option<usize>,
-}
-
-impl Selection {
-    pub(super) fn page(self) -> Page {
-        Page {
-            limit: self.limit,
-            selector: self.selector,
-            ..Page::default()
-        }
-    }
+    #[command(visible_aliases = ["remove", "delete"])]
+    Rm(Removal),
 }
 
 /// `key=value`.
@@ -250,7 +222,7 @@ fn standing(container: &ContainerView) -> String {
 async fn looked_at(context: &Context, name: &str) -> Result<String, Failure> {
     const COMPARE: &str = "compare the key in its runner's log with `quorate discovery candidates`, and give it as \
         --fingerprint KEY";
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+    if !can_ask() {
         return Err(Failure::usage(
             format!("which key {name} must have is not said, and nobody can be asked"),
             COMPARE,
@@ -264,24 +236,17 @@ async fn looked_at(context: &Context, name: &str) -> Result<String, Failure> {
         ));
     };
     eprintln!(
-        "candidate {} at {} has the key\n  {key}\nDoes its runner's log show the same key? [y/N]",
+        "candidate {} at {} has the key\n  {key}",
         known.name,
         or_dash(known.address.as_ref())
     );
-    let mut answer = String::new();
-    let read = io::stdin().read_line(&mut answer);
-    if read.is_ok() && agrees(&answer) {
+    if agreed("Does its runner's log show the same key?") {
         return Ok(key);
     }
     Err(Failure::local(
         format!("container {name} was not approved"),
         COMPARE,
     ))
-}
-
-/// Whether an answer is a yes; nothing else is.
-fn agrees(answer: &str) -> bool {
-    matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
 }
 
 async fn approve(context: &Context, name: &str, given: Option<String>) -> Result<(), Failure> {
@@ -324,14 +289,37 @@ async fn relabel(
     context.output.changed(&sentence, &changed)
 }
 
-pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
-    let (client, output) = (&context.client, &context.output);
-    match verb {
-        Verb::Ls(selection) => {
-            let fetch = async |page: &Page| client.containers(page).await;
-            output.list(&all_pages(selection.page(), fetch).await?)
+impl Verb {
+    /// The name of a verb that is for one container that is there.
+    fn one(&mut self) -> Option<(&mut String, Begun)> {
+        match self {
+            Self::Stats { name, .. } | Self::Echo { name, .. } => Some((name, Begun::Tell)),
+            Self::Approve { name, .. } | Self::Label { name, .. } | Self::Limit { name, .. } => {
+                Some((name, Begun::Ask))
+            }
+            Self::Exec(exec) => Some((&mut exec.name, Begun::Ask)),
+            _ => None,
         }
-        Verb::Get { name } => show(output, &client.container(&name).await?),
+    }
+}
+
+pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure> {
+    let (client, output) = (&context.client, &context.output);
+    if let Some((name, begun)) = verb.one() {
+        *name = Kind::Container.whole(client, name, begun).await?;
+    }
+    match verb {
+        Verb::Ls(listing) => {
+            listing
+                .show(output, Labelled::ByApi, async |page: &Page| {
+                    client.containers(page).await
+                })
+                .await
+        }
+        Verb::Get(names) => {
+            let act = async |name: &str| show(output, &client.container(name).await?);
+            Kind::Container.each(client, &names.all, Begun::Tell, act).await
+        }
         Verb::Stats { name, last } => {
             let since = ago(Duration::from_secs(last));
             let stats = client.container_stats(&name, since).await?;
@@ -351,22 +339,28 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Approve { name, fingerprint } => approve(context, &name, fingerprint).await,
         Verb::Cordon {
-            name,
+            names,
             reason,
             if_version,
         } => {
             let asked = CordonRequest { reason };
-            let changed = client
-                .cordon_container(&name, &asked, condition(if_version))
-                .await?;
-            output.changed(
-                &format!("container {name} is cordoned: no new agents go there"),
-                &changed,
-            )
+            let act = async |name: &str| {
+                let changed = client
+                    .cordon_container(name, &asked, condition(if_version))
+                    .await?;
+                output.changed(
+                    &format!("container {name} is cordoned: no new agents go there"),
+                    &changed,
+                )
+            };
+            Kind::Container.each(client, &names.all, Begun::Ask, act).await
         }
-        Verb::Uncordon { name, if_version } => {
-            let changed = client.uncordon_container(&name, condition(if_version)).await?;
-            output.changed(&format!("container {name} takes agents again"), &changed)
+        Verb::Uncordon { names, if_version } => {
+            let act = async |name: &str| {
+                let changed = client.uncordon_container(name, condition(if_version)).await?;
+                output.changed(&format!("container {name} takes agents again"), &changed)
+            };
+            Kind::Container.each(client, &names.all, Begun::Ask, act).await
         }
         Verb::Label {
             name,
@@ -390,24 +384,12 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 &changed,
             )
         }
-        Verb::Rm { name, if_version } => {
-            let changed = client.remove_container(&name, condition(if_version)).await?;
-            output.changed(&format!("container {name} was removed"), &changed)
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_yes_approves() {
-        for yes in ["y\n", "Y\n", " yes \n", "YES\r\n"] {
-            assert!(agrees(yes), "{yes:?}");
-        }
-        for no in ["", "\n", "n\n", "yesterday\n", "ja\n", "y y\n"] {
-            assert!(!agrees(no), "{no:?}");
+        Verb::Rm(asked) => {
+            let warning = async |name: &str| Ok(removal::of_container(&client.container(name).await?));
+            let remove = async |name: &str, expected| client.remove_container(name, expected).await;
+            asked
+                .run(context, Kind::Container, "was removed", warning, remove)
+                .await
         }
     }
 }

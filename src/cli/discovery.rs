@@ -7,11 +7,13 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::{
     Context, Failure,
+    listing::{Labelled, Listing},
     output::{Row, age, all_pages, or_dash, word},
+    patience::patiently,
 };
 use crate::{
     client::{
-        Client, Page,
+        Client, ClientError, Page,
         types::{ContainerView, DiscoveryView, FindingView, List, ScanRequest, ScanView},
     },
     model::{Cidr, ContainerState, ScanId},
@@ -33,7 +35,7 @@ pub enum Verb {
         id: ScanId,
     },
     /// The containers that were found and wait for `quorate container approve`
-    Candidates,
+    Candidates(Listing),
 }
 
 /// What to look at.
@@ -142,20 +144,32 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             let changed = client.cancel_scan(&id.to_string()).await?;
             output.changed(&format!("scan {id} was cancelled"), &changed)
         }
-        Verb::Candidates => {
-            let fetch = async |page: &Page| client.containers(page).await;
-            let all = all_pages(Page::default(), fetch).await?;
-            let candidates = all
-                .items
-                .into_iter()
-                .filter(|c| c.state == ContainerState::Candidate);
-            output.list(&List {
-                items: candidates.map(Candidate).collect(),
-                next: None,
-                revision: all.revision,
-            })
+        Verb::Candidates(listing) => {
+            listing
+                .show(output, Labelled::ByApi, async |page: &Page| {
+                    candidates(client, page).await
+                })
+                .await
         }
     }
+}
+
+/// All of them as one page: a page of containers may hold none.
+async fn candidates(client: &Client, page: &Page) -> Result<List<Candidate>, ClientError> {
+    let first = Page {
+        limit: None,
+        ..page.clone()
+    };
+    let all = all_pages(first, async |page: &Page| client.containers(page).await).await?;
+    let waiting = all
+        .items
+        .into_iter()
+        .filter(|one| one.state == ContainerState::Candidate);
+    Ok(List {
+        items: waiting.map(Candidate).collect(),
+        next: None,
+        revision: all.revision,
+    })
 }
 
 /// For people, below the scans; as data they are in the whole.
@@ -215,7 +229,7 @@ async fn follow(
     bar: &ProgressBar,
 ) -> Result<(ScanView, DiscoveryView), Failure> {
     loop {
-        let view = client.discovery().await?;
+        let view = patiently(async || client.discovery().await).await?;
         let Some(scan) = view.scans.iter().find(|scan| scan.id == id).cloned() else {
             return Err(Failure::local(
                 format!("scan {id} is no longer shown: others came after it"),

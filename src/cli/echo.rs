@@ -5,19 +5,6 @@ use std::time::Duration;
 use super::output::bytes;
 use crate::client::types::EchoView;
 
-/// A size such as `64MiB`, or a number of bytes.
-pub(super) fn size(text: &str) -> Result<u64, String> {
-    const UNITS: [(&str, u32); 4] = [("GiB", 30), ("MiB", 20), ("KiB", 10), ("B", 0)];
-    let (number, shift) = UNITS
-        .iter()
-        .find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, *shift)))
-        .unwrap_or((text, 0));
-    let number: Option<u64> = number.trim_end().parse().ok();
-    number
-        .and_then(|number| number.checked_mul(1 << shift))
-        .ok_or_else(|| format!("`{text}` is no size: write it as 1000, 64KiB, 64MiB or 1GiB"))
-}
-
 /// What came of an echo.
 pub(super) fn echoed(view: &EchoView) -> String {
     let [opened, took] = [view.opened_micros, view.took_micros].map(Duration::from_micros);
@@ -34,22 +21,6 @@ pub(super) fn echoed(view: &EchoView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sizes_have_units_and_bounds() {
-        for (text, expected) in [
-            ("0", 0),
-            ("1000", 1000),
-            ("7B", 7),
-            ("64KiB", 65_536),
-            ("2 GiB", 2 << 30),
-        ] {
-            assert_eq!(size(text), Ok(expected), "{text}");
-        }
-        for text in ["", "MiB", "1MB", "-1", "1.5GiB", "99999999999GiB"] {
-            assert!(size(text).unwrap_err().contains("is no size"), "{text}");
-        }
-    }
 
     #[test]
     fn an_echo_is_told_with_its_rate() {

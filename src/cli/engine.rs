@@ -4,16 +4,18 @@ use clap::Subcommand;
 
 use super::{
     Context, Failure,
-    container::condition,
+    listing::{Labelled, Listing},
+    names::{Begun, Kind, Names},
     network,
-    output::{Row, age, all_pages, word},
+    output::{Row, age, word},
+    removal::Removal,
 };
 use crate::{
     client::{
         Page,
         types::{EngineRequest, EngineView},
     },
-    model::{EngineUrl, Name, Revision},
+    model::{EngineUrl, Name},
 };
 
 /// What can be done with engines.
@@ -31,24 +33,16 @@ pub enum Verb {
     },
     /// Lists engines
     #[command(visible_alias = "list")]
-    Ls,
-    /// Shows one engine
-    Get {
-        /// Its name or id
-        name: String,
-    },
+    Ls(Listing),
+    /// Shows engines
+    #[command(visible_aliases = ["inspect", "describe", "show"])]
+    Get(Names),
     /// An engine's networks: list, create, remove, connect and disconnect containers
     #[command(subcommand, visible_alias = "networks")]
     Network(network::Verb),
     /// Stops watching an engine; its containers stay registered (for admins)
-    #[command(visible_alias = "remove")]
-    Rm {
-        /// Its name or id
-        name: String,
-        /// Only if it is at this version
-        #[arg(long, value_name = "VERSION")]
-        if_version: Option<Revision>,
-    },
+    #[command(visible_aliases = ["remove", "delete"])]
+    Rm(Removal),
 }
 
 impl Row for EngineView {
@@ -89,15 +83,30 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             let created = client.add_engine(&EngineRequest { name, url }).await?;
             output.created("engine", &created)
         }
-        Verb::Ls => {
-            let fetch = async |page: &Page| client.engines(page).await;
-            output.list(&all_pages(Page::default(), fetch).await?)
+        Verb::Ls(listing) => {
+            listing
+                .show(output, Labelled::Not, async |page: &Page| {
+                    client.engines(page).await
+                })
+                .await
         }
-        Verb::Get { name } => output.one(&client.engine(&name).await?),
+        Verb::Get(names) => {
+            let act = async |name: &str| output.one(&client.engine(name).await?);
+            Kind::Engine.each(client, &names.all, Begun::Tell, act).await
+        }
         Verb::Network(verb) => network::run(context, verb).await,
-        Verb::Rm { name, if_version } => {
-            let changed = client.remove_engine(&name, condition(if_version)).await?;
-            output.changed(&format!("engine {name} is no longer watched"), &changed)
+        Verb::Rm(asked) => {
+            let warning = async |name: &str| {
+                let url = client.engine(name).await?.url;
+                let stays = "Its containers will stay registered.";
+                Ok(format!(
+                    "Engine {name} at {url} will no longer be watched. {stays}"
+                ))
+            };
+            let remove = async |name: &str, expected| client.remove_engine(name, expected).await;
+            asked
+                .run(context, Kind::Engine, "is no longer watched", warning, remove)
+                .await
         }
     }
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::{
     Context,
     failure::Failure,
-    output::{self, Output, Row, age, or_dash, word},
+    output::{self, Output, Row, age, moment, or_dash, word},
 };
 use crate::{
     client::{Client, EventFilter, Page, types::EventView},
@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug, Args)]
 pub struct Asked {
     /// Go on with each event as it happens
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "watch", short_alias = 'w')]
     follow: bool,
     /// How many of the newest are shown; all of them with --after
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u16).range(0..=1000), conflicts_with = "after")]
@@ -116,8 +116,11 @@ async fn follow(client: &Client, output: &Output, filter: &EventFilter) -> Resul
 
 /// One line an event, for people as for programs that read line by line; whether anybody still reads.
 fn print(output: &Output, event: &EventView) -> Result<bool, Failure> {
+    if output.is_names() {
+        return output::print_on(format!("{}\n", event.id).as_bytes());
+    }
     if !output.is_table() {
-        return output::print_json_on(&json!(event).to_string());
+        return output.line(&json!(event));
     }
     let name = event
         .name
@@ -125,6 +128,11 @@ fn print(output: &Output, event: &EventView) -> Result<bool, Failure> {
         .map(|name| format!(" {name}"))
         .unwrap_or_default();
     let (kind, what) = (event.kind, word(&event.event));
-    let line = format!("{} {kind}{name} {what}: {}\n", event.id, escaped(&event.reason));
+    let line = format!(
+        "{} {} {kind}{name} {what}: {}\n",
+        moment(event.at),
+        event.id,
+        escaped(&event.reason)
+    );
     output::print_on(line.as_bytes())
 }

@@ -42,6 +42,30 @@ impl Failure {
         }
     }
 
+    /// An object that is not there.
+    pub fn missing(what: impl Into<String>) -> Self {
+        Self {
+            what: what.into(),
+            next: None,
+            cluster: None,
+            code: NOT_FOUND,
+        }
+    }
+
+    /// Why a `put` was refused. With `--create`, a condition that fails means that the object exists.
+    pub fn of_put(error: ClientError, create: bool, object: &str) -> Self {
+        if !create || error.status() != Some(412) {
+            return error.into();
+        }
+        Self {
+            code: CONFLICT,
+            ..Self::usage(
+                format!("{object} exists already, and was left as it is"),
+                "leave --create out to replace its value",
+            )
+        }
+    }
+
     /// Ends as a command did that ran elsewhere. It has said for itself what there is to say.
     pub fn exit(code: u8) -> Result<(), Self> {
         let silent = Self {
@@ -59,6 +83,27 @@ impl Failure {
             cluster: found,
             ..self
         }
+    }
+
+    /// Says which command lists what there is, where an object was not found.
+    pub fn listed_by(mut self, list: Option<&str>) -> Self {
+        if self.code == NOT_FOUND && self.next.is_none() {
+            self.next = list.map(|list| format!("`quorate {list}` shows what there is"));
+        }
+        self
+    }
+
+    /// Whether the same would happen with any other object.
+    pub fn is_of_all(&self) -> bool {
+        matches!(self.code, UNAVAILABLE | UNKNOWN | UNAUTHORIZED)
+    }
+
+    /// This one, with an earlier failure of the same command told before it. The advice and the exit code are the last one's.
+    pub fn after(mut self, earlier: Option<Self>) -> Self {
+        if let Some(earlier) = earlier {
+            self.what = format!("{}\nerror: {}", earlier.what, self.what);
+        }
+        self
     }
 
     /// The process's exit code.
@@ -90,7 +135,9 @@ impl From<ClientError> for Failure {
             ),
             ClientError::Unavailable(_) => (
                 UNAVAILABLE,
-                Some("check that the managers run and that --endpoint names them; nothing was changed"),
+                Some(
+                    "check that the managers run and that --endpoint names them; this request changed nothing",
+                ),
             ),
             ClientError::Unknown(_) => (
                 UNKNOWN,
@@ -120,7 +167,7 @@ fn refused(status: u16, code: &str) -> (u8, Option<&'static str>) {
             Some("give a valid token with --token-file or QUORATE_TOKEN, or use `quorate login`"),
         ),
         (403, _) => (UNAUTHORIZED, Some("use a token with a wider role")),
-        (404, _) => (NOT_FOUND, Some("`quorate <noun> ls` shows what there is")),
+        (404, _) => (NOT_FOUND, None),
         (409, "already_exists") => (CONFLICT, Some("choose another name, or remove the old one first")),
         (410, _) => (
             FAILED,
@@ -133,7 +180,10 @@ fn refused(status: u16, code: &str) -> (u8, Option<&'static str>) {
         (409, _) => (CONFLICT, None),
         (429 | 503, "no_quorum") => (
             UNAVAILABLE,
-            Some("a majority of the managers has to run: see `quorate cluster status`"),
+            Some(
+                "start the managers that are missing: `quorate cluster status` shows them, or the log of a manager whose cluster \
+                 has not formed yet; see \"When the quorum is lost\" in docs/command-line.md",
+            ),
         ),
         (502, "engine_unreachable") => (
             FAILED,

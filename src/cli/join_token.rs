@@ -4,10 +4,13 @@ use clap::{Subcommand, ValueEnum};
 
 use super::{
     Context, Failure,
+    confirm::Sure,
     container::{labels, pair},
-    echo::size,
-    output::{Row, all_pages, end, or_dash, word},
+    listing::{Labelled, Listing},
+    names::Kind,
+    output::{Row, end, or_dash, word},
     token::lifetime,
+    units::{cpu, size},
 };
 use crate::{
     client::{
@@ -25,12 +28,12 @@ pub enum Verb {
         /// What may join with it
         #[arg(long, value_enum, default_value_t)]
         role: Joiner,
-        /// When it ends, such as 30m, 12h or 7d; never when left out
-        #[arg(long, value_name = "TIME", value_parser = lifetime)]
-        expires: Option<u64>,
-        /// How often it may be used; without limit when left out
-        #[arg(long)]
-        uses: Option<u32>,
+        /// When it ends, such as 30m, 12h or 7d, or `never`
+        #[arg(long, value_name = "TIME", default_value = "24h", value_parser = life)]
+        expires: Bound<u64>,
+        /// How many may join with it, or `unlimited`
+        #[arg(long, value_name = "COUNT", default_value = "1", value_parser = uses)]
+        uses: Bound<u32>,
         /// A label of the containers that join with it, `key=value`; repeat it for more
         #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
         label: Vec<(String, String)>,
@@ -38,8 +41,8 @@ pub enum Verb {
         /// left by another runner
         #[arg(long, value_name = "PATTERN")]
         name: Option<NamePattern>,
-        /// What each of those containers hosts at most, in thousandths of a core; 0 is no bound
-        #[arg(long, value_name = "MILLIS", default_value_t = 0)]
+        /// What each of those containers hosts at most, such as `500m` or `4cores`; 0 is no bound
+        #[arg(long, value_name = "CPU", default_value = "0", value_parser = cpu)]
         cpu: u64,
         /// And of memory, such as `4GiB`
         #[arg(long, value_name = "SIZE", default_value = "0", value_parser = size)]
@@ -47,12 +50,33 @@ pub enum Verb {
     },
     /// Lists join tokens, without their secrets
     #[command(visible_alias = "list")]
-    Ls,
-    /// Revokes a join token; what has joined with it stays
+    Ls(Listing),
+    /// Revokes join tokens; what has joined with them stays
+    #[command(visible_aliases = ["rm", "remove", "delete"])]
     Revoke {
-        /// Its id, `j-…`
-        id: String,
+        /// Their ids, `j-…`
+        #[arg(value_name = "ID", required = true)]
+        ids: Vec<String>,
+        #[command(flatten)]
+        sure: Sure,
     },
+}
+
+/// A bound, or none. `clap` takes a bare `Option` for an option that may be left out.
+#[derive(Debug, Clone, Copy)]
+pub struct Bound<T>(Option<T>);
+
+fn life(text: &str) -> Result<Bound<u64>, String> {
+    let seconds = (text != "never").then(|| lifetime(text)).transpose();
+    seconds.map(Bound).map_err(|why| format!("{why}, or `never`"))
+}
+
+fn uses(text: &str) -> Result<Bound<u32>, String> {
+    match text.parse() {
+        Ok(count @ 1..) => Ok(Bound(Some(count))),
+        _ if text == "unlimited" => Ok(Bound(None)),
+        _ => Err("write a number from 1 on, or `unlimited`".into()),
+    }
 }
 
 /// What may join.
@@ -98,8 +122,8 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                     Joiner::Runner => JoinRole::Runner,
                     Joiner::Manager => JoinRole::Manager,
                 },
-                expires_in_seconds: expires,
-                uses,
+                expires_in_seconds: expires.0,
+                uses: uses.0,
                 labels: labels(label)?,
                 name,
                 capacity: Resources {
@@ -108,15 +132,26 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                     gpus: 0,
                 },
             };
-            output.new_token(&client.create_join_token(&asked).await?)
+            let token = client.create_join_token(&asked).await?;
+            if output.is_table() && asked.uses == Some(1) {
+                eprintln!("it can be used once: --uses makes a token for more");
+            }
+            output.new_token(&token)
         }
-        Verb::Ls => {
-            let fetch = async |page: &Page| client.join_tokens(page).await;
-            output.list(&all_pages(Page::default(), fetch).await?)
+        Verb::Ls(listing) => {
+            listing
+                .show(output, Labelled::Here, async |page: &Page| {
+                    client.join_tokens(page).await
+                })
+                .await
         }
-        Verb::Revoke { id } => {
-            let changed = client.revoke_join_token(&id).await?;
-            output.changed(&format!("join token {id} was revoked"), &changed)
+        Verb::Revoke { ids, sure } => {
+            let act = async |id: &str| {
+                sure.warn(&format!("Join token {id} will be revoked. Nobody can join with it any more, and what has joined will stay.")).await?;
+                let changed = client.revoke_join_token(id).await?;
+                output.changed(&format!("join token {id} was revoked"), &changed)
+            };
+            Kind::JoinToken.each(client, &ids, sure.into(), act).await
         }
     }
 }

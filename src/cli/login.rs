@@ -9,7 +9,8 @@ use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
 
 use super::{
-    Connect, Failure,
+    Failure, Global,
+    confirm::Sure,
     contexts::{self, Contexts, Login},
     output::{Output, Row, or_dash},
 };
@@ -17,9 +18,6 @@ use crate::{
     model::{Name, TokenId, with_causes},
     security::{self, ApiToken, Fingerprint, Trust},
 };
-
-/// How long a manager may take to show its certificate.
-const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What to log in to.
 #[derive(Debug, Args)]
@@ -45,12 +43,15 @@ pub enum Verb {
         name: Name,
     },
     /// Forgets one, and its token, here; the token stays valid
-    #[command(visible_alias = "remove")]
+    #[command(visible_aliases = ["remove", "delete"])]
     Rm {
         /// Its name
         name: Name,
+        #[command(flatten)]
+        sure: Sure,
     },
     /// Shows one, without its token
+    #[command(visible_aliases = ["get", "inspect", "describe"])]
     Show {
         /// Its name; the current one when left out
         name: Option<Name>,
@@ -130,10 +131,10 @@ fn path() -> Result<PathBuf, Failure> {
 const UNNAMED: &str = "default";
 
 /// Looks whether a token is good where it is for, and keeps both.
-pub(super) async fn login(connect: &Connect, asked: Asked, output: &Output) -> Result<(), Failure> {
-    let mut target = connect.target()?;
+pub(super) async fn login(global: &Global, asked: Asked, output: &Output) -> Result<(), Failure> {
+    let mut target = global.connect.target()?;
     if let Some(fingerprint) = asked.fingerprint {
-        target.ca = Some(shown_ca(&target.endpoints, fingerprint).await?);
+        target.ca = Some(shown_ca(&target.endpoints, fingerprint, global.timeout).await?);
     }
     let Some(token) = target.token.clone() else {
         return Err(Failure::usage(
@@ -141,7 +142,7 @@ pub(super) async fn login(connect: &Connect, asked: Asked, output: &Output) -> R
             "give one with --token-file FILE; `-` is standard input",
         ));
     };
-    let client = target.client()?;
+    let client = global.client(&target)?;
     let cluster = client.cluster_status().await?.cluster_id;
     let ca = if target.ca.is_some() {
         // The one that signs now: it may have taken over from the one that was given.
@@ -178,11 +179,15 @@ pub(super) async fn login(connect: &Connect, asked: Asked, output: &Output) -> R
     )
 }
 
-/// The CA certificate with this fingerprint, as the first manager that answers shows it.
-async fn shown_ca(endpoints: &[String], fingerprint: Fingerprint) -> Result<String, Failure> {
+/// The CA certificate with this fingerprint, as the first manager that answers shows it. Each may take `patience`.
+async fn shown_ca(
+    endpoints: &[String],
+    fingerprint: Fingerprint,
+    patience: Duration,
+) -> Result<String, Failure> {
     let mut why = "there is no manager with TLS among them".to_owned();
     for address in endpoints.iter().filter_map(|endpoint| address(endpoint)) {
-        match timeout(PATIENCE, ask_for_ca(&address, fingerprint)).await {
+        match timeout(patience, ask_for_ca(&address, fingerprint)).await {
             Ok(Ok(pem)) => return Ok(pem),
             Ok(Err(error)) => why = format!("{address}: {error}"),
             Err(_) => why = format!("{address} did not answer in time"),
@@ -216,7 +221,7 @@ async fn ask_for_ca(address: &str, fingerprint: Fingerprint) -> Result<String, S
     Ok(trust.pem().to_owned())
 }
 
-pub(super) fn run(verb: Verb, output: &Output) -> Result<(), Failure> {
+pub(super) async fn run(verb: Verb, output: &Output) -> Result<(), Failure> {
     let path = path()?;
     let mut contexts = Contexts::read(&path)?;
     match verb {
@@ -245,8 +250,14 @@ pub(super) fn run(verb: Verb, output: &Output) -> Result<(), Failure> {
                 &json!({ "name": name }),
             )
         }
-        Verb::Rm { name } => {
+        Verb::Rm { name, sure } => {
             contexts.get(name.as_str())?;
+            sure.warn(&format!(
+                "Context {name} will be forgotten here, and this copy of its token with it."
+            ))
+            .await?;
+            // The answer may have taken long.
+            let mut contexts = Contexts::read(&path)?;
             contexts.contexts.remove(&name);
             contexts.current = contexts.current.filter(|current| *current != name);
             contexts.write(&path)?;

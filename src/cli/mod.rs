@@ -8,7 +8,9 @@ mod agent;
 mod audit;
 mod authority;
 mod cluster;
+mod completion;
 mod config;
+mod confirm;
 mod connect;
 mod container;
 mod container_details;
@@ -19,25 +21,36 @@ mod engine;
 mod events;
 mod exec;
 mod failure;
+mod format;
+mod help;
 mod input;
 mod join_token;
+mod listing;
 mod liveness;
 mod login;
+mod managers;
+mod names;
 mod network;
 mod output;
+mod patience;
+mod removal;
 mod secret;
 mod stats;
 mod token;
 mod topology;
+mod units;
+mod version;
+
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-pub use self::connect::Connect;
+pub use self::{connect::Connect, help::with_examples};
 use self::{
     failure::Failure,
     output::{Format, Output},
 };
-use crate::client::Client;
+use crate::{client::Client, model::text::escaped};
 
 /// What scripts may rely on, for `--help`.
 pub const EXIT_CODES: &str = "\
@@ -58,26 +71,49 @@ pub struct Global {
     /// Which cluster, and as whom.
     #[command(flatten)]
     pub connect: Connect,
-    /// How answers are shown
+    /// How long the managers are asked for one answer; verbs that wait or follow go on for longer
+    #[arg(id = "request_timeout", long = "timeout", alias = "request-timeout", global = true, value_name = "TIME", default_value = "5s", value_parser = patience::timeout, help_heading = "Cluster")]
+    timeout: Duration,
+    /// Tell each request on standard error: to whom it went, how long it took, and what came of it
+    #[arg(short, long, global = true, help_heading = "Output")]
+    verbose: bool,
+    /// How answers are shown: table, wide, json, jsonl (a line for each object), yaml, name, or jsonpath=PATH
     #[arg(
         short,
         long,
         global = true,
-        value_enum,
-        default_value_t,
+        value_name = "FORMAT",
+        default_value = "table",
         help_heading = "Output"
     )]
     pub output: Format,
+    /// Show only names, as `-o name` does
+    #[arg(short, long, global = true, help_heading = "Output")]
+    quiet: bool,
+    /// Leave the first line of tables out
+    #[arg(long, global = true, help_heading = "Output")]
+    no_headers: bool,
+}
+
+impl Global {
+    /// A client for a cluster, as the options want it.
+    fn client(&self, target: &connect::Target) -> Result<Client, Failure> {
+        let mut builder = target.builder()?.timeout(self.timeout);
+        if self.verbose {
+            builder = builder.trace(|line| eprintln!("> {}", escaped(line)));
+        }
+        Ok(builder.build()?)
+    }
 }
 
 /// The nouns.
 #[derive(Debug, Subcommand)]
 pub enum Noun {
     /// The cluster itself: status, health, managers, the breaker, join tokens, and a new cluster's bundle
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "clusters")]
     Cluster(cluster::Verb),
     /// Configs: named, versioned values that agents read and watch
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "configs")]
     Config(config::Verb),
     /// Containers that can host agents
     #[command(subcommand, visible_alias = "containers")]
@@ -88,6 +124,10 @@ pub enum Noun {
     /// Agents: deploy, run, update, scale, read their output
     #[command(subcommand, visible_alias = "agents")]
     Agent(agent::Verb),
+    /// Creates or updates the agents and configs of files
+    Apply(agent::apply::Apply),
+    /// Shows what `apply` would change, field by field; exits with 1 if anything differs
+    Diff(agent::apply::Files),
     /// Secrets: values that only the agents get that name them
     #[command(subcommand, visible_alias = "secrets")]
     Secret(secret::Verb),
@@ -97,6 +137,7 @@ pub enum Noun {
     #[command(subcommand, visible_alias = "engines")]
     Engine(engine::Verb),
     /// What happened to containers, agents, engines and the breaker, and what happens
+    #[command(visible_alias = "event")]
     Events(events::Asked),
     /// API tokens
     #[command(subcommand, visible_alias = "tokens")]
@@ -106,11 +147,39 @@ pub enum Noun {
     /// The clusters that you have logged in to
     #[command(subcommand, visible_alias = "contexts")]
     Context(login::Verb),
-    /// Prints what a shell needs to complete commands
-    Completion {
-        /// Which shell
-        shell: clap_complete::Shell,
-    },
+    /// Prints what a shell needs to complete commands, and names from the cluster
+    Completion(completion::Asked),
+    /// Writes a manual page for each noun and verb
+    Man(help::Manual),
+    /// The version of this program, and of each manager
+    Version(version::Asked),
+}
+
+impl Noun {
+    /// The arguments of `cluster recover`. That verb works on a manager's data, so it is not for [`run`].
+    pub fn recover(&self) -> Option<&cluster::Recover> {
+        match self {
+            Self::Cluster(cluster::Verb::Recover(asked)) => Some(asked),
+            _ => None,
+        }
+    }
+
+    /// The command that lists its objects.
+    fn list(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Cluster(cluster::Verb::JoinToken(_)) => "cluster join-token ls",
+            Self::Cluster(_) => "cluster managers",
+            Self::Config(_) => "config ls",
+            Self::Container(_) => "container ls",
+            Self::Discovery(_) => "discovery status",
+            Self::Agent(_) => "agent ls",
+            Self::Secret(_) => "secret ls",
+            Self::Engine(engine::Verb::Network(_)) => "engine network ls ENGINE",
+            Self::Engine(_) => "engine ls",
+            Self::Token(_) => "token ls",
+            _ => return None,
+        })
+    }
 }
 
 /// What a verb needs.
@@ -133,22 +202,30 @@ pub async fn run(global: Global, noun: Noun, command: &mut clap::Command) -> u8 
 }
 
 async fn dispatch(global: Global, noun: Noun, command: &mut clap::Command) -> Result<(), Failure> {
-    let output = Output::new(global.output);
+    let format = if global.quiet {
+        Format::Name
+    } else {
+        global.output.clone()
+    };
+    let output = Output::new(format).headers(!global.no_headers);
     let noun = match noun {
-        Noun::Completion { shell } => return output::completion(shell, command),
+        Noun::Completion(asked) => return completion::run(&asked, command).await,
         Noun::Cluster(cluster::Verb::Init(asked)) => return cluster::init(&asked, &output),
         Noun::AgentApi => return output::print(include_bytes!("../../docs/local-api.md")),
-        Noun::Login(asked) => return login::login(&global.connect, asked, &output).await,
-        Noun::Context(verb) => return login::run(verb, &output),
+        Noun::Login(asked) => return login::login(&global, asked, &output).await,
+        Noun::Context(verb) => return login::run(verb, &output).await,
+        Noun::Man(asked) => return help::manual(&asked, command, &output),
+        Noun::Version(asked) => return version::run(&global, &asked, &output).await,
         noun => noun,
     };
     let target = global.connect.target()?;
     let context = Context {
-        client: target.client()?,
+        client: global.client(&target)?,
         output,
     };
+    let list = noun.list();
     let done = ask(&context, noun).await;
-    done.map_err(|failure| failure.of_cluster(target.found))
+    done.map_err(|failure| failure.listed_by(list).of_cluster(target.found))
 }
 
 /// Does what is done by asking the managers.
@@ -159,12 +236,19 @@ async fn ask(context: &Context, noun: Noun) -> Result<(), Failure> {
         Noun::Container(verb) => container::run(context, verb).await,
         Noun::Discovery(verb) => discovery::run(context, verb).await,
         Noun::Agent(verb) => agent::run(context, verb).await,
+        Noun::Apply(asked) => agent::apply::apply(context, asked).await,
+        Noun::Diff(files) => agent::apply::diff(context, files).await,
         Noun::Secret(verb) => secret::run(context, verb).await,
         Noun::Engine(verb) => engine::run(context, verb).await,
         Noun::Events(asked) => events::run(context, asked).await,
         Noun::Token(verb) => token::run(context, verb).await,
-        // They ask nobody.
-        Noun::AgentApi | Noun::Login(_) | Noun::Context(_) | Noun::Completion { .. } => Ok(()),
+        // They are done before a client is made.
+        Noun::AgentApi
+        | Noun::Login(_)
+        | Noun::Context(_)
+        | Noun::Completion(_)
+        | Noun::Man(_)
+        | Noun::Version(_) => Ok(()),
     }
 }
 
@@ -266,6 +350,6 @@ mod tests {
         let script = String::from_utf8(script).unwrap();
         assert!(script.contains("join-token") && script.contains("container"));
         let parsed = Whole::try_parse_from(["quorate", "completion", "zsh"]).unwrap();
-        assert!(matches!(parsed.noun, Noun::Completion { .. }));
+        assert!(matches!(parsed.noun, Noun::Completion(_)));
     }
 }

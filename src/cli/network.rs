@@ -4,11 +4,17 @@ use clap::Subcommand;
 
 use super::{
     Context, Failure,
+    confirm::Sure,
     container::{labels, pair},
+    listing::{Labelled, Listing},
+    names::{Begun, Kind},
     output::{Row, or_dash},
 };
 use crate::{
-    client::types::{NetworkChanged, NetworkConnect, NetworkDisconnect, NetworkRequest, NetworkView},
+    client::{
+        Page,
+        types::{NetworkChanged, NetworkConnect, NetworkDisconnect, NetworkRequest, NetworkView},
+    },
     model::{Name, NetworkName},
 };
 
@@ -20,6 +26,8 @@ pub enum Verb {
     Ls {
         /// The engine's name or id
         engine: String,
+        #[command(flatten)]
+        listing: Listing,
     },
     /// Makes a network
     Create {
@@ -38,12 +46,14 @@ pub enum Verb {
         label: Vec<(String, String)>,
     },
     /// Removes a network that no running container is connected to
-    #[command(visible_alias = "remove")]
+    #[command(visible_aliases = ["remove", "delete"])]
     Rm {
         /// The engine's name or id
         engine: String,
         /// The network's name, or the engine's id of it
         network: NetworkName,
+        #[command(flatten)]
+        sure: Sure,
     },
     /// Connects a container to a network, where others reach it by its name
     Connect {
@@ -68,6 +78,8 @@ pub enum Verb {
         /// Even if the engine can't make the container let go
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        sure: Sure,
     },
 }
 
@@ -110,7 +122,14 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         output.said(&sentence, done)
     };
     match verb {
-        Verb::Ls { engine } => output.list(&client.networks(&engine).await?),
+        Verb::Ls { engine, listing } => {
+            let engine = Kind::Engine.whole(client, &engine, Begun::Tell).await?;
+            listing
+                .show(output, Labelled::Here, async |page: &Page| {
+                    client.networks(&engine, page).await
+                })
+                .await
+        }
         Verb::Create {
             engine,
             network,
@@ -126,7 +145,15 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             };
             said(&client.create_network(&engine, &asked).await?, "was made on")
         }
-        Verb::Rm { engine, network } => {
+        Verb::Rm {
+            engine,
+            network,
+            sure,
+        } => {
+            sure.warn(&format!(
+                "Network {network} will be removed from engine {engine}."
+            ))
+            .await?;
             let done = client.remove_network(&engine, network.as_str()).await?;
             said(&done, "was removed from")
         }
@@ -148,7 +175,12 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             network,
             container,
             force,
+            sure,
         } => {
+            let what = format!(
+                "Container {container} will leave network {network}. Its runner is cut off if it has no other way to the managers."
+            );
+            sure.warn(&what).await?;
             let asked = NetworkDisconnect { container, force };
             let done = client
                 .disconnect_network(&engine, network.as_str(), &asked)

@@ -2,14 +2,16 @@
 
 use std::{
     io::{self, IsTerminal, Write},
+    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, SystemTime},
 };
 
-use clap::ValueEnum;
 use comfy_table::{Table, presets::NOTHING};
 use serde::Serialize;
+use serde_json::{Value, json};
 
-use super::failure::Failure;
+pub use super::format::Format;
+use super::{failure::Failure, format::bare};
 use crate::{
     client::{
         ClientError, Page,
@@ -20,20 +22,6 @@ use crate::{
         text::{escaped, escaped_json, escaped_lines, escaped_text, is_plain},
     },
 };
-
-/// How answers are shown.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum Format {
-    /// A table
-    #[default]
-    Table,
-    /// A table with more columns
-    Wide,
-    /// JSON
-    Json,
-    /// YAML
-    Yaml,
-}
 
 /// Something that can be a row.
 pub trait Row {
@@ -47,6 +35,9 @@ pub trait Row {
 #[derive(Debug)]
 pub struct Output {
     format: Format,
+    headers: bool,
+    /// Whether a document of YAML was written.
+    begun: AtomicBool,
 }
 
 fn broken(error: io::Error) -> Failure {
@@ -80,7 +71,7 @@ fn print_json(json: &str) -> Result<(), Failure> {
 }
 
 /// As [`print_json`], of what goes on and on; whether anybody still reads it.
-pub fn print_json_on(json: &str) -> Result<bool, Failure> {
+fn print_json_on(json: &str) -> Result<bool, Failure> {
     print_on(format!("{}\n", escaped_json(json)).as_bytes())
 }
 
@@ -93,28 +84,51 @@ pub fn print_on(bytes: &[u8]) -> Result<bool, Failure> {
     }
 }
 
-/// Prints what a shell needs to complete `command`.
-pub fn completion(shell: clap_complete::Shell, command: &mut clap::Command) -> Result<(), Failure> {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, command, "quorate", &mut script);
-    print(&script)
+fn table<R: Row>(rows: &[R], wide: bool) -> String {
+    let head = R::head(wide).into_iter().map(str::to_owned).collect();
+    aligned([head].into_iter().chain(rows.iter().map(|row| row.cells(wide))))
 }
 
-fn table<R: Row>(rows: &[R], wide: bool) -> String {
+/// Cells in columns, a line for each row.
+pub fn aligned(rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
-    table.load_style(NOTHING).set_header(R::head(wide));
-    for row in rows {
+    table.load_style(NOTHING);
+    for cells in rows {
         // Whoever wrote a reason or a label could make up rows otherwise.
-        table.add_row(row.cells(wide).iter().map(|cell| escaped(cell)));
+        table.add_row(cells.iter().map(|cell| escaped(cell)));
     }
-    let text = table.to_string();
-    let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
-    format!("{}\n", lines.join("\n"))
+    table
+        .lines()
+        .flat_map(|line| [line.trim_end().to_owned(), "\n".to_owned()])
+        .collect()
+}
+
+/// What a row is called: its first cell.
+pub fn name_of<R: Row>(row: &R) -> String {
+    row.cells(false).into_iter().next().unwrap_or_default()
 }
 
 impl Output {
     pub fn new(format: Format) -> Self {
-        Self { format }
+        Self {
+            format,
+            headers: true,
+            begun: AtomicBool::new(false),
+        }
+    }
+
+    /// With or without the first line of tables.
+    pub fn headers(self, headers: bool) -> Self {
+        Self { headers, ..self }
+    }
+
+    pub fn has_headers(&self) -> bool {
+        self.headers
+    }
+
+    /// Whether only names are shown.
+    pub fn is_names(&self) -> bool {
+        matches!(self.format, Format::Name)
     }
 
     /// Whether the answer is for people.
@@ -122,36 +136,71 @@ impl Output {
         matches!(self.format, Format::Table | Format::Wide)
     }
 
-    fn wide(&self) -> bool {
-        self.format == Format::Wide
+    pub fn wide(&self) -> bool {
+        matches!(self.format, Format::Wide)
     }
 
-    /// A value as JSON or YAML.
+    /// A value as data.
     pub fn value<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
         let unwritable =
             |error: String| Failure::local(format!("the answer can't be shown: {error}"), "try `-o json`");
-        if self.format == Format::Yaml {
-            let yaml = serde_yaml_ng::to_string(value).map_err(|error| unwritable(error.to_string()))?;
-            if yaml.lines().all(is_plain) {
-                return print(yaml.as_bytes());
+        match self.format {
+            Format::JsonLines | Format::JsonPath(_) | Format::Name => {
+                return self.line(&json!(value)).map(drop);
             }
-            // A terminal would act on it. JSON is YAML, too, and can say the same by other characters.
+            Format::Yaml => {
+                if self.begun.swap(true, Ordering::Relaxed) {
+                    print(b"---\n")?;
+                }
+                let yaml = serde_yaml_ng::to_string(value).map_err(|error| unwritable(error.to_string()))?;
+                if yaml.lines().all(is_plain) {
+                    return print(yaml.as_bytes());
+                }
+                // A terminal would act on it. JSON is YAML, too, and can say the same by other characters.
+            }
+            Format::Json | Format::Table | Format::Wide => {}
         }
         let json = serde_json::to_string_pretty(value).map_err(|error| unwritable(error.to_string()))?;
         print_json(&json)
     }
 
-    /// Objects as a table, or `whole` as data.
+    /// One of many values that follow each other, for programs that read line by line; whether anybody still reads.
+    pub fn line(&self, value: &Value) -> Result<bool, Failure> {
+        match &self.format {
+            Format::JsonPath(template) if io::stdout().is_terminal() => {
+                print_on(escaped_text(&template.fill(value)).as_bytes())
+            }
+            Format::JsonPath(template) => print_on(template.fill(value).as_bytes()),
+            Format::Name => match value.get("name").or_else(|| value.get("id")) {
+                Some(name) => print_on(format!("{}\n", escaped(&bare(name))).as_bytes()),
+                None => Ok(true),
+            },
+            _ => print_json_on(&value.to_string()),
+        }
+    }
+
+    /// Objects as a table or by their names, or `whole` as data.
     pub fn rows<R: Row, T: Serialize>(&self, rows: &[R], whole: &T) -> Result<(), Failure> {
-        if self.is_table() {
+        if self.is_names() {
+            let names: Vec<_> = rows
+                .iter()
+                .map(|row| format!("{}\n", escaped(&name_of(row))))
+                .collect();
+            print(names.concat().as_bytes())
+        } else if !self.is_table() {
+            self.value(whole)
+        } else if self.headers {
             print(table(rows, self.wide()).as_bytes())
         } else {
-            self.value(whole)
+            print(aligned(rows.iter().map(|row| row.cells(self.wide()))).as_bytes())
         }
     }
 
     /// A list.
     pub fn list<R: Row + Serialize>(&self, list: &List<R>) -> Result<(), Failure> {
+        if matches!(self.format, Format::JsonLines) {
+            return list.items.iter().try_for_each(|item| self.value(item));
+        }
         self.rows(&list.items, list)?;
         if self.is_table() && list.next.is_some() {
             eprintln!("there are more: leave --limit out to see all");
@@ -187,6 +236,10 @@ impl Output {
     pub fn new_token(&self, token: &NewToken) -> Result<(), Failure> {
         if self.is_table() {
             eprintln!("{} is shown this once: keep it in a safe place", token.id);
+        }
+        if self.is_names() {
+            // It would be lost otherwise.
+            return print_lines(&format!("{}\n", token.token));
         }
         self.said(&token.token, token)
     }
@@ -258,6 +311,14 @@ fn now() -> Millis {
 /// How long ago a moment was.
 pub fn age(then: Millis) -> String {
     span(now().since(then).as_secs())
+}
+
+/// A moment in UTC, as RFC 3339 has it.
+pub fn moment(at: Millis) -> String {
+    let time = i64::try_from(at.0)
+        .ok()
+        .and_then(chrono::DateTime::from_timestamp_millis);
+    or_dash(time.map(|time| time.format("%FT%T%.3fZ")))
 }
 
 /// The moment so long ago.

@@ -8,10 +8,13 @@ use super::{
     Context, Failure,
     container::condition,
     input,
-    output::{Row, age, all_pages, or_dash},
+    listing::{Labelled, Listing},
+    names::Kind,
+    output::{Row, age, or_dash},
+    removal::Removal,
 };
 use crate::{
-    client::{Page, types::SecretView},
+    client::{Condition, Page, types::SecretView},
     model::{MAX_SECRET_BYTES, Name, Revision},
 };
 
@@ -19,9 +22,6 @@ use crate::{
 #[derive(Debug, Subcommand)]
 pub enum Verb {
     /// Makes a secret, or gives it another value
-    #[command(
-        after_help = "Examples:\n  printf %s \"$KEY\" | quorate secret put api-key\n  quorate secret put tls-key key.pem"
-    )]
     Put {
         /// Its name
         name: Name,
@@ -29,21 +29,18 @@ pub enum Verb {
         #[arg(default_value = "-")]
         file: PathBuf,
         /// Only if it is at this version
-        #[arg(long, value_name = "VERSION")]
+        #[arg(long, value_name = "VERSION", conflicts_with = "create")]
         if_version: Option<Revision>,
+        /// Only if it does not exist
+        #[arg(long)]
+        create: bool,
     },
     /// Lists secrets; no command shows their values
     #[command(visible_alias = "list")]
-    Ls,
+    Ls(Listing),
     /// Deletes a secret that no agent names
-    #[command(visible_alias = "remove")]
-    Rm {
-        /// Its name
-        name: Name,
-        /// Only if it is at this version
-        #[arg(long, value_name = "VERSION")]
-        if_version: Option<Revision>,
-    },
+    #[command(visible_aliases = ["remove", "delete"])]
+    Rm(Removal),
     /// Seals all secrets with a new key; the cluster's CA is replaced with it, and no agent is restarted
     RotateKey,
 }
@@ -72,20 +69,37 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             name,
             file,
             if_version,
+            create,
         } => {
             // One byte more, so that what is too large is refused and not cut.
             let value = input::bytes(&file, MAX_SECRET_BYTES as u64 + 1)?;
-            let changed = client
-                .put_secret(&name, value.into(), condition(if_version))
-                .await?;
+            let expected = if create {
+                Condition::Absent
+            } else {
+                condition(if_version)
+            };
+            let changed = client.put_secret(&name, value.into(), expected).await;
+            let changed =
+                changed.map_err(|error| Failure::of_put(error, create, &format!("secret {name}")))?;
             output.changed(&format!("secret {name} is put"), &changed)
         }
-        Verb::Ls => {
-            output.list(&all_pages(Page::default(), async |page: &Page| client.secrets(page).await).await?)
+        Verb::Ls(listing) => {
+            listing
+                .show(output, Labelled::Not, async |page: &Page| {
+                    client.secrets(page).await
+                })
+                .await
         }
-        Verb::Rm { name, if_version } => {
-            let changed = client.delete_secret(&name, condition(if_version)).await?;
-            output.changed(&format!("secret {name} is deleted"), &changed)
+        Verb::Rm(asked) => {
+            let warning = async |name: &str| {
+                Ok(format!(
+                    "Secret {name} will be deleted, and its value can't be brought back."
+                ))
+            };
+            let remove = async |name: &str, expected| client.delete_secret(name, expected).await;
+            asked
+                .run(context, Kind::Secret, "is deleted", warning, remove)
+                .await
         }
         Verb::RotateKey => {
             let sentence =

@@ -4,7 +4,10 @@ use clap::{Subcommand, ValueEnum};
 
 use super::{
     Context, Failure,
-    output::{Row, all_pages, end, word},
+    confirm::Sure,
+    listing::{Labelled, Listing},
+    names::{Kind, Names},
+    output::{Row, end, word},
 };
 use crate::{
     client::{
@@ -30,11 +33,14 @@ pub enum Verb {
     },
     /// Lists API tokens, without their secrets
     #[command(visible_alias = "list")]
-    Ls,
-    /// Revokes an API token
+    Ls(Listing),
+    /// Revokes API tokens
+    #[command(visible_aliases = ["rm", "remove", "delete"])]
     Revoke {
-        /// Its id, `t-…`, or name
-        id: String,
+        #[command(flatten)]
+        names: Names,
+        #[command(flatten)]
+        sure: Sure,
     },
 }
 
@@ -101,13 +107,23 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             };
             output.new_token(&client.create_token(&asked).await?)
         }
-        Verb::Ls => {
-            let fetch = async |page: &Page| client.tokens(page).await;
-            output.list(&all_pages(Page::default(), fetch).await?)
+        Verb::Ls(listing) => {
+            listing
+                .show(output, Labelled::Not, async |page: &Page| {
+                    client.tokens(page).await
+                })
+                .await
         }
-        Verb::Revoke { id } => {
-            let changed = client.revoke_token(&id).await?;
-            output.changed(&format!("token {id} was revoked"), &changed)
+        Verb::Revoke { names, sure } => {
+            let act = async |id: &str| {
+                sure.warn(&format!(
+                    "API token {id} will be revoked. Whoever uses it will be refused from now on."
+                ))
+                .await?;
+                let changed = client.revoke_token(id).await?;
+                output.changed(&format!("token {id} was revoked"), &changed)
+            };
+            Kind::Token.each(client, &names.all, sure.into(), act).await
         }
     }
 }

@@ -54,6 +54,11 @@ impl ClientError {
         }
     }
 
+    /// Whether the managers can't answer just now, so that who waits for something asks again.
+    pub fn is_passing(&self) -> bool {
+        matches!(self, Self::Unavailable(_)) || matches!(self.status(), Some(429 | 503))
+    }
+
     /// Whether it is certain that the request had no effect.
     pub fn had_no_effect(&self) -> bool {
         match self {

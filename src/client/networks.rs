@@ -1,9 +1,11 @@
 //! The calls about engines' networks.
 
+use std::time::Duration;
+
 use reqwest::Method;
 
 use super::{
-    Client, ClientError,
+    Client, ClientError, Page,
     resources::{at, step},
     send::Outgoing,
     types::{List, NetworkChanged, NetworkConnect, NetworkDisconnect, NetworkRequest, NetworkView},
@@ -19,13 +21,19 @@ fn one(engine: &str, network: &str) -> String {
     format!("{}/{}", all(engine), step(network))
 }
 
+/// Longer than a manager waits for an engine, so that its answer says who was silent.
+const LISTED: Duration = Duration::from_secs(12);
+
 impl Client {
     /// An engine's networks by name.
     ///
     /// # Errors
     /// [`ClientError`]; `engine_unreachable` when the manager does not reach it.
-    pub async fn networks(&self, engine: &str) -> Result<List<NetworkView>, ClientError> {
-        self.json(Outgoing::read(all(engine))).await
+    pub async fn networks(&self, engine: &str, page: &Page) -> Result<List<NetworkView>, ClientError> {
+        // They come in one piece.
+        let mut request = Outgoing::read(all(engine)).query("consistency", page.consistency.as_ref());
+        request.within = LISTED;
+        self.json(request).await
     }
 
     /// Makes a network.

@@ -11,7 +11,7 @@ use rustls::{AlertDescription, CertificateError};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Answer, Client, ClientError, Problem};
+use super::{Answer, Client, ClientError, Problem, attempts::Attempts};
 use crate::model::with_causes;
 
 /// The largest problem that is read: one may show a config of 256 KiB, escaped at worst sixfold.
@@ -138,39 +138,62 @@ impl Client {
     /// Sends a request to the managers in turn until one answers it.
     pub(super) async fn send(&self, request: &Outgoing) -> Result<Response, ClientError> {
         let inner = &self.inner;
-        let deadline = Instant::now() + inner.limits.total;
+        let mut attempts = Attempts::new(inner.limits, inner.endpoints.len());
         let first = inner.preferred.load(Ordering::Relaxed);
-        let mut unsure: Option<String> = None;
         loop {
-            let mut not_taken = None;
+            let mut asked = false;
             for turn in 0..inner.endpoints.len() {
                 let index = (first + turn) % inner.endpoints.len();
-                match self.attempt(index, request).await {
+                let Some(within) = attempts.allowed(index, request.repeat) else {
+                    continue;
+                };
+                asked = true;
+                let began = Instant::now();
+                let attempt = self.attempt(index, request, within.max(request.within)).await;
+                let took = began.elapsed();
+                self.trace(index, request, &attempt, took);
+                match attempt {
                     Attempt::Answered(response) => {
                         inner.preferred.store(index, Ordering::Relaxed);
                         return Ok(response);
                     }
-                    Attempt::NotTaken(error) => not_taken = Some(error),
+                    Attempt::NotTaken(error) => attempts.not_taken(index, took, error),
                     Attempt::Unsure(why) if request.repeat == Repeat::UntilTaken => {
                         return Err(ClientError::Unknown(why));
                     }
-                    Attempt::Unsure(why) => unsure = Some(why),
+                    Attempt::Unsure(why) => attempts.unsure(index, took, why),
                 }
             }
-            if Instant::now() + PAUSE >= deadline {
-                let changes = request.changes();
-                return Err(match (unsure, not_taken) {
-                    (Some(why), _) if changes => ClientError::Unknown(why),
-                    (Some(why), None) => ClientError::Unavailable(why),
-                    (_, Some(error)) => error,
-                    (None, None) => ClientError::Unavailable("there is no manager to ask".into()),
-                });
+            if !asked || attempts.left() <= PAUSE {
+                return Err(attempts.error(request.changes()));
             }
             sleep(PAUSE).await;
         }
     }
 
-    async fn attempt(&self, index: usize, request: &Outgoing) -> Attempt {
+    fn trace(&self, index: usize, request: &Outgoing, attempt: &Attempt, took: Duration) {
+        let Some(tell) = self.inner.trace else { return };
+        let came = match attempt {
+            Attempt::Answered(response) => response.status().to_string(),
+            Attempt::NotTaken(ClientError::Unavailable(why)) | Attempt::Unsure(why) => why.clone(),
+            Attempt::NotTaken(error) => error.to_string(),
+        };
+        let query: Vec<_> = request
+            .query
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
+        let (endpoint, mark) = (
+            &self.inner.endpoints[index],
+            if query.is_empty() { "" } else { "?" },
+        );
+        let (method, path, query) = (&request.method, &request.path, query.join("&"));
+        tell(&format!(
+            "{method} {endpoint}{path}{mark}{query} ({took:.1?}): {came}"
+        ));
+    }
+
+    async fn attempt(&self, index: usize, request: &Outgoing, within: Duration) -> Attempt {
         let endpoint = &self.inner.endpoints[index];
         let mut outgoing = self
             .inner
@@ -182,7 +205,6 @@ impl Client {
         for (name, value) in &request.headers {
             outgoing = outgoing.header(name, value);
         }
-        let within = self.inner.limits.attempt.max(request.within);
         let sent = timeout(within, outgoing.send()).await;
         let response = match sent {
             Err(_) => return Attempt::Unsure(format!("{endpoint} did not answer in time")),
@@ -274,10 +296,20 @@ pub(super) async fn refused(mut response: Response) -> ClientError {
 /// The causes of an error, which say what really happened; its own words name the address only.
 pub(super) fn chain(error: &reqwest::Error) -> String {
     let causes = error.source().map_or_else(|| error.to_string(), with_causes);
-    match tls_error(error).and_then(meaning) {
+    let no_http = || is_no_http(error).then_some(NO_HTTP);
+    match tls_error(error).and_then(meaning).or_else(no_http) {
         Some(meaning) => format!("{meaning} ({causes})"),
         None => causes,
     }
+}
+
+/// Said where `http://` meets a port of managers or runners.
+const NO_HTTP: &str =
+    "this port does not speak plain HTTP: is it `https://`, or another port than the API's?";
+
+/// Whether what was answered is not HTTP.
+fn is_no_http(error: &(dyn Error + 'static)) -> bool {
+    error.downcast_ref().is_some_and(hyper::Error::is_parse) || error.source().is_some_and(is_no_http)
 }
 
 /// What TLS says is wrong, wherever it is among the causes.

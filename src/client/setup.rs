@@ -29,6 +29,10 @@ pub(super) struct Limits {
     pub attempt: Duration,
     /// How long managers are tried in all.
     pub total: Duration,
+    /// Whether `total` also ends an attempt that is under way.
+    pub strict: bool,
+    /// How long a connection may take to be made.
+    pub connect: Duration,
 }
 
 /// Collects what a [`Client`] needs.
@@ -39,6 +43,7 @@ pub struct ClientBuilder {
     ca: Option<String>,
     limits: Limits,
     keys: bool,
+    trace: Option<fn(&str)>,
 }
 
 impl std::fmt::Debug for ClientBuilder {
@@ -58,8 +63,11 @@ impl Default for ClientBuilder {
             limits: Limits {
                 attempt: Duration::from_secs(5),
                 total: Duration::from_secs(10),
+                strict: false,
+                connect: CONNECT,
             },
             keys: true,
+            trace: None,
         }
     }
 }
@@ -108,6 +116,24 @@ impl ClientBuilder {
         self
     }
 
+    /// As [`retry_for`](Self::retry_for), but a request ends within this time also when a manager is silent. Streams,
+    /// echoes and lists of networks go on for longer.
+    #[must_use]
+    pub fn timeout(mut self, total: Duration) -> Self {
+        self.limits.total = total;
+        self.limits.strict = true;
+        self.limits.attempt = self.limits.attempt.max(total / 3);
+        self.limits.connect = CONNECT.min(total / 3);
+        self
+    }
+
+    /// Has each attempt told in a line: the request, what came of it, and how long it took. No token and no body is in it.
+    #[must_use]
+    pub fn trace(mut self, tell: fn(&str)) -> Self {
+        self.trace = Some(tell);
+        self
+    }
+
     /// Sends writes without an idempotency key, unless the caller chooses one, and so repeats none that may
     /// have been taken. For fault injection, where what becomes of each single request is what counts; with
     /// one endpoint and [`retry_for`](Self::retry_for) zero, a call is one request to one manager.
@@ -147,7 +173,7 @@ impl ClientBuilder {
             .use_preconfigured_tls(trust(self.ca.as_deref())?)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(CONNECT)
+            .connect_timeout(self.limits.connect)
             .pool_idle_timeout(IDLE)
             .tcp_nodelay(true)
             .build()
@@ -160,6 +186,7 @@ impl ClientBuilder {
                 headers,
                 limits: self.limits,
                 keys: self.keys,
+                trace: self.trace,
             }),
         })
     }

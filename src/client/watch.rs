@@ -249,8 +249,7 @@ impl Feed {
         (self.stream, self.broke) = (None, true);
         sleep(PAUSE).await;
         match self.dial().await {
-            Err(ClientError::Unavailable(_)) => Ok(()),
-            Err(ClientError::Refused(problem)) if problem.status == 503 || problem.status == 429 => Ok(()),
+            Err(error) if error.is_passing() => Ok(()),
             other => other,
         }
     }

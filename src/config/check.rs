@@ -63,17 +63,12 @@ impl ManagerConfig {
 
     fn check_addresses(&self, problems: &mut Problems) {
         let machine = host_name();
-        let advertised = [
-            ("api.advertise", &self.api.advertise, &self.api.listen),
-            ("peers.advertise", &self.peers.advertise, &self.peers.listen),
-            (
-                "sessions.advertise",
-                &self.sessions.advertise,
-                &self.sessions.listen,
-            ),
-        ];
-        for (key, advertise, listen) in advertised {
-            check_advertised(advertise.as_ref(), listen, &machine, key, problems);
+        for port in self.ports() {
+            // What the list has is checked with the list.
+            let told = port.told();
+            if port.advertise.is_some() || told.is_none() {
+                check_advertised(told, port.listen, &machine, port.advertise_key, problems);
+            }
         }
         let listen = [
             ("peers.listen", &self.peers.listen, "api.listen", &self.api.listen),
@@ -126,7 +121,9 @@ pub(super) fn check_dialable(address: &Address, key: &'static str, problems: &mu
 impl BootstrapConfig {
     pub(super) fn check(&self, problems: &mut Problems) {
         let together = !self.peers.is_empty();
-        problems.require(!together || self.dir.is_some(), "bootstrap.dir", "must name the bundle that all `bootstrap.peers` share; `quorate cluster init --out DIR` makes one");
+        // A manager that replaces a founder joins with the founder's file.
+        let joins = !self.join.is_empty();
+        problems.require(!together || joins || self.dir.is_some(), "bootstrap.dir", "must name the bundle that all `bootstrap.peers` share; `quorate cluster init --out DIR` makes one");
         problems.require(
             !together || self.own().is_some(),
             "bootstrap.id",
@@ -148,13 +145,6 @@ impl BootstrapConfig {
                 check_dialable(address, "bootstrap.peers", problems);
             }
         }
-        let joins = !self.join.is_empty();
-        let alone = self.peers.is_empty() && self.dir.is_none();
-        problems.require(
-            !joins || alone,
-            "bootstrap.join",
-            "excludes `bootstrap.peers` and `bootstrap.dir`: a manager joins a cluster or begins one",
-        );
         problems.require(
             !joins || self.join_token_file.is_some(),
             "bootstrap.join_token_file",

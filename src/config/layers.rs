@@ -13,6 +13,7 @@ use toml::{Table, Value};
 
 use super::error::{ConfigError, Origin, Problem, Problems};
 use super::file::{self, Found};
+use super::logs::LogFormat;
 use super::schema::Schema;
 use super::text;
 
@@ -24,6 +25,9 @@ pub trait Layered: Serialize + DeserializeOwned + Default {
     /// A value in which every key is filled in, also those that have no default; a map that takes
     /// any key has the one key `*`. Which keys are known is told from this.
     fn complete() -> Self;
+
+    /// Fills in the defaults that follow from other values. `is_set` says whether a layer has set a key.
+    fn derive(&mut self, _is_set: impl Fn(&str) -> bool) {}
 
     /// Notes what is wrong between values that are each well-formed.
     fn check(&self, problems: &mut Problems);
@@ -97,12 +101,31 @@ impl Sources {
     /// # Errors
     /// [`ConfigError`], with all the problems that were found.
     pub fn load<T: Layered>(self) -> Result<T, ConfigError> {
-        let mut layers = Layers::new(Schema::new(
-            Table::try_from(T::complete()).map_err(ConfigError::Print)?,
-        ));
+        let mut layers = Layers::of::<T>()?;
         if let Some(path) = &self.file {
             layers.read_file(path)?;
         }
+        self.read_texts(&mut layers);
+        layers.finish()
+    }
+
+    /// The format of logs that is asked for, whatever else is wrong. Mistakes are told in it.
+    pub fn log_format<T: Layered>(self) -> Option<LogFormat> {
+        let mut layers = Layers::of::<T>().ok()?;
+        if let Some(path) = &self.file {
+            // The other layers may still say it.
+            let _ = layers.read_file(path);
+        }
+        self.read_texts(&mut layers);
+        let last = layers
+            .settings
+            .into_iter()
+            .rfind(|setting| setting.path == ["logs", "format"]);
+        last?.value.try_into().ok()
+    }
+
+    /// Reads the variables and the flags.
+    fn read_texts(self, layers: &mut Layers) {
         for (name, value) in self.variables {
             layers.read_variable(&name, &value);
         }
@@ -118,7 +141,6 @@ impl Sources {
                 layers.read_text(&key, &value, origin);
             }
         }
-        layers.finish()
     }
 }
 
@@ -136,12 +158,12 @@ struct Layers {
 }
 
 impl Layers {
-    fn new(schema: Schema) -> Self {
-        Layers {
-            schema,
+    fn of<T: Layered>() -> Result<Self, ConfigError> {
+        Ok(Layers {
+            schema: Schema::new(Table::try_from(T::complete()).map_err(ConfigError::Print)?),
             settings: Vec::new(),
             problems: Vec::new(),
-        }
+        })
     }
 
     fn problem(&mut self, key: impl Into<String>, origin: Origin, reason: impl Into<String>) {
@@ -237,9 +259,10 @@ impl Layers {
             origin: origins.get(key).cloned(),
             reason,
         };
-        let config: T = effective.try_into().map_err(|error| {
+        let mut config: T = effective.try_into().map_err(|error| {
             ConfigError::Problems(vec![wrong("configuration", error.message().to_owned())])
         })?;
+        config.derive(|key| origins.contains_key(key));
         let mut problems = Problems::default();
         config.check(&mut problems);
         let problems: Vec<Problem> = problems

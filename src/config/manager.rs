@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 use crate::model::{Cidr, Mass, OPEN_ENGINE_PORT, PROBE_PORT, ScanPlan, ScanPlanError, Selector, Windows};
 
 use super::values::{duration, selector};
-use super::{Address, Layered, LogFormat, LogsConfig, Problems, RedisConfig, Size, host_name, machine_name};
+use super::{Address, Layered, LogFormat, LogsConfig, Problems, RedisConfig, Size, machine_name, valid_name};
 
 /// All of a manager's configuration. `config/manager.toml` explains every key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ManagerConfig {
     /// Where everything is kept; one directory a manager.
     pub data_dir: PathBuf,
-    /// What people call this manager. By default the machine's name.
+    /// What people call this manager. By default the machine's name, with `bootstrap.id` behind it.
     pub name: String,
     pub api: ApiConfig,
     pub peers: PortConfig,
@@ -35,7 +35,7 @@ pub struct ManagerConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiConfig {
     pub listen: Address,
-    /// Under which address others reach it; see [`advertised`].
+    /// Under which address others reach it; see [`Port::told`](super::Port::told).
     pub advertise: Option<Address>,
     /// Plain HTTP instead of TLS; on a loopback address only.
     pub plain: bool,
@@ -53,7 +53,7 @@ pub struct ApiConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortConfig {
     pub listen: Address,
-    /// Under which address others reach it; see [`advertised`].
+    /// Under which address others reach it; see [`Port::told`](super::Port::told).
     pub advertise: Option<Address>,
 }
 
@@ -65,7 +65,7 @@ pub struct BootstrapConfig {
     pub dir: Option<PathBuf>,
     /// Which of `peers` this manager is.
     pub id: Option<u64>,
-    /// Session addresses of managers whose cluster this one joins.
+    /// Session addresses of managers whose cluster this one joins. It then begins none, whatever else is set.
     #[serde(default)]
     pub join: Vec<Address>,
     /// A file with a join token for managers.
@@ -228,6 +228,8 @@ pub struct AdoptionConfig {
     /// managers tell each other.
     #[serde(default)]
     pub managers: Vec<Address>,
+    /// A further address at which runners are let in, for containers that do not reach `sessions.listen`.
+    pub listen: Option<Address>,
     /// Only containers with these labels.
     #[serde(with = "selector")]
     pub selector: Selector,
@@ -260,7 +262,7 @@ impl Default for ManagerConfig {
             sessions: port(7402),
             bootstrap: BootstrapConfig::default(),
             raft: RaftConfig {
-                heartbeat: Duration::from_millis(50),
+                heartbeat: Duration::from_millis(100),
                 election_min: Duration::from_millis(200),
                 election_max: Duration::from_millis(300),
                 snapshot_every: 200_000,
@@ -282,6 +284,7 @@ impl Default for ManagerConfig {
                 plain_tcp: false,
                 binary: None,
                 managers: Vec::new(),
+                listen: None,
                 selector: Selector::default(),
                 grace: Duration::from_secs(3),
                 at_once: 4,
@@ -329,6 +332,7 @@ impl Layered for ManagerConfig {
             adoption: AdoptionConfig {
                 binary: Some("quorate".into()),
                 managers: vec![address()],
+                listen: Some(address()),
                 ..defaults.adoption
             },
             redis: RedisConfig::complete(),
@@ -340,46 +344,15 @@ impl Layered for ManagerConfig {
         }
     }
 
+    fn derive(&mut self, is_set: impl Fn(&str) -> bool) {
+        if let Some(id) = self.bootstrap.id.filter(|_| !is_set("name")) {
+            // The id has twenty digits at most, and must not be cut off.
+            self.name = valid_name(&format!("{:.42}-{id}", self.name));
+        }
+    }
+
     fn check(&self, problems: &mut Problems) {
         self.check_all(problems);
-    }
-}
-
-impl ManagerConfig {
-    /// Under which hosts this manager is known, each once: the names of its certificate.
-    pub fn hosts(&self) -> Vec<String> {
-        let own = self.bootstrap.own();
-        let configured = [
-            advertised(&self.api.listen, self.api.advertise.as_ref(), 0),
-            advertised(&self.peers.listen, self.peers.advertise.as_ref(), 0),
-            advertised(&self.sessions.listen, self.sessions.advertise.as_ref(), 0),
-        ];
-        let bootstrap = own
-            .into_iter()
-            .flat_map(|own| [&own.peer, &own.api, &own.session]);
-        let mut hosts: Vec<String> = configured
-            .iter()
-            .chain(bootstrap)
-            .map(|address| address.host().to_owned())
-            .collect();
-        hosts.sort_unstable();
-        hosts.dedup();
-        hosts
-    }
-}
-
-/// The address to tell others for a port that listens: the one configured, else the one it listens
-/// on, else, where that stands for all of the machine's, the machine's name. `bound` is the port
-/// the system gave, for where port 0 was asked for.
-pub fn advertised(listen: &Address, advertise: Option<&Address>, bound: u16) -> Address {
-    if let Some(address) = advertise {
-        return address.clone();
-    }
-    let port = if listen.port() == 0 { bound } else { listen.port() };
-    if listen.is_unspecified() {
-        Address::new(host_name(), port)
-    } else {
-        Address::new(listen.host(), port)
     }
 }
 

@@ -12,6 +12,7 @@
 //! [`Sources`] puts the layers together for a [`Layered`] type: [`ManagerConfig`] or
 //! [`RunnerConfig`]. It leaves out reading the command line, and the files that values name.
 
+mod addresses;
 mod cache;
 mod check;
 mod error;
@@ -28,13 +29,14 @@ mod tests;
 mod text;
 mod values;
 
+pub use addresses::{Port, advertised};
 pub use cache::RedisConfig;
 pub use error::{ConfigError, Origin, Problem, Problems};
 pub use layers::{Layered, Sources};
 pub use logs::{LogFormat, LogsConfig};
 pub use manager::{
     AdoptionConfig, ApiConfig, BootstrapConfig, BootstrapPeer, DestinationsConfig, DiscoveryConfig,
-    EnginesConfig, LivenessConfig, ManagerConfig, PortConfig, RaftConfig, advertised,
+    EnginesConfig, LivenessConfig, ManagerConfig, PortConfig, RaftConfig,
 };
 pub use runner::{AgentsConfig, CapacityConfig, ProbeConfig, RunnerConfig, SeparationLevel};
 pub use values::{Address, Hidden, Size, ValueError};

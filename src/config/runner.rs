@@ -65,8 +65,8 @@ pub struct AgentsConfig {
     pub separation: SeparationLevel,
     /// Agents' own users have ids from this one on.
     pub first_user_id: u32,
-    /// A control group in which the runner may make one for each agent.
-    pub cgroup: Option<PathBuf>,
+    /// Control groups in which the runner may make one for each agent.
+    pub cgroups: Vec<PathBuf>,
 }
 
 /// How far agents are kept apart, where the runner may do it.
@@ -87,7 +87,7 @@ impl Default for AgentsConfig {
             separation: SeparationLevel::Users,
             // Above what people have, and within what most user name spaces have.
             first_user_id: 40_000,
-            cgroup: None,
+            cgroups: Vec::new(),
         }
     }
 }
@@ -167,7 +167,7 @@ impl Layered for RunnerConfig {
                 gpus: Some(2),
             },
             agents: AgentsConfig {
-                cgroup: Some("/sys/fs/cgroup/agents".into()),
+                cgroups: vec!["/sys/fs/cgroup/agents".into()],
                 ..AgentsConfig::default()
             },
             probe: ProbeConfig {

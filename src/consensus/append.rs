@@ -226,7 +226,7 @@ pub(super) async fn serve(core: Arc<Core>, stream: BoxedStream) {
                         tracing::warn!(%why, "a manager sent what no leader sends; its connection is closed");
                         return None;
                     }
-                    hears.heard();
+                    hears.heard_of(&request.vote, request.leader_commit);
                     // Not even into the log: what comes behind it may have fields that this program would lose.
                     let mut entries = request.entries.iter();
                     if let Some(why) = entries.find_map(|entry| finalize::beyond(&entry.payload)) {

@@ -161,17 +161,21 @@ impl Clocks {
     fn log_time(&self, term: u64, reached: impl FnOnce() -> Millis) -> Millis {
         let mut seen = self.seen();
         let agreed = seen.agreed.map(Carried::now);
-        let led = match seen.led {
+        let carried = match seen.led {
             Some((led, since)) if led == term => since,
             _ => {
                 // A new cluster has no time yet.
                 let reached = Some(reached()).filter(|time| *time > Millis::default());
-                let since = Carried::from(reached.or(agreed).unwrap_or_else(|| self.own.now()));
-                seen.led = Some((term, since));
-                since
+                Carried::from(reached.or(agreed).unwrap_or_else(|| self.own.now()))
             }
         };
-        agreed.map_or(led.now(), |agreed| agreed.max(led.now()))
+        // It goes on from wherever it was moved to: most clocks may be earlier ones at the next comparison.
+        let carried = seen
+            .agreed
+            .filter(|agreed| agreed.now() > carried.now())
+            .unwrap_or(carried);
+        seen.led = Some((term, carried));
+        carried.now()
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {
@@ -277,6 +281,15 @@ mod tests {
         assert_eq!(clocks.log_time(2, || ahead), ahead);
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(clocks.log_time(2, || ahead).0, ahead.0 + 1_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn log_time_goes_on_when_most_clocks_are_earlier_ones_than_before() {
+        let clocks = clocks(&[(1, 0), (2, 60_000), (3, 60_000)]);
+        assert_eq!(clocks.log_time(1, || NOW).0, NOW.0 + 60_000);
+        clocks.learn([(1, 0), (2, 60_000)].into(), &[1, 2, 3].into());
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(clocks.log_time(1, || NOW).0, NOW.0 + 61_000);
     }
 
     #[tokio::test(start_paused = true)]

@@ -13,7 +13,8 @@ use std::{
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use openraft::{
-    ReadPolicy, ServerState, alias::SnapshotOf, async_runtime::watch::WatchReceiver, raft::SnapshotResponse,
+    LinearizerOption, ReadPolicy, ServerState, alias::SnapshotOf, async_runtime::watch::WatchReceiver,
+    raft::SnapshotResponse,
 };
 use tokio::{
     sync::{Semaphore, oneshot},
@@ -28,7 +29,7 @@ use super::{
     log_store::LogStore,
     proposer,
     questions::{
-        AskClock, AskPreVote, AskStatus, AskVote, Change, ForwardError, Heartbeat, IsMember, Join, Probe,
+        AskClock, AskPreVote, AskStanding, AskStatus, AskVote, Change, ForwardError, Heartbeat, Join, Probe,
         Probed, Propose, ReadIndex, SnapshotTurn, Transfer,
     },
     reads,
@@ -39,7 +40,7 @@ use super::{
     status::Fatal,
     terms::{Terms, check_log},
     turns::Turns,
-    types::{Raft, SnapshotMeta, TypeConfig, Vote},
+    types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote},
 };
 use crate::{
     command::{Proposal, Reply},
@@ -78,6 +79,8 @@ pub(super) struct Core {
     pub began: Instant,
     /// When a leader was last heard, in milliseconds after `began`; zero before the first time.
     pub silent_since: AtomicU64,
+    /// How far the log is committed, as a leader last said; the greatest number before the first time.
+    pub committed: AtomicU64,
     /// Called when this manager must not go on.
     pub fatal: Fatal,
 }
@@ -166,12 +169,14 @@ impl Core {
     }
 
     /// An index that every write acknowledged before this call is at or below. Only on the leader.
-    pub async fn read_index(&self) -> Result<Revision, String> {
+    pub async fn read_index(&self, within: Duration) -> Result<Revision, String> {
         planted!(SkipReadindexQuorum => return Ok(self.shared.revision.load(Ordering::Acquire)););
-        let linearizer = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
-        linearizer
-            .map(|l| l.read_log_id().index())
-            .map_err(|error| error.to_string())
+        let round = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(within);
+        match timeout(within, self.raft.get_read_linearizer(round)).await {
+            Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index()),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err(format!("none within {within:?}")),
+        }
     }
 
     /// This manager's vote: whom it follows, as of some moment within this call. `None` when raft has ended.
@@ -204,17 +209,30 @@ impl Core {
         wait.await.unwrap_or(Err(ReadError::Stopping))
     }
 
-    /// Notes that the leader was heard.
-    pub fn heard(&self) {
-        let now = whole_millis(self.began.elapsed()).max(1);
-        self.silent_since.store(now, Ordering::Relaxed);
+    /// Notes that the leader with this vote was heard, and gives true, unless a later term has begun.
+    pub fn heard(&self, vote: &Vote) -> bool {
+        let leads = vote.leader_id.term >= self.raft.metrics().borrow_watched().current_term;
+        if leads {
+            let now = whole_millis(self.began.elapsed()).max(1);
+            self.silent_since.store(now, Ordering::Relaxed);
+        }
+        leads
     }
 
-    /// Whether this manager may have missed what became of the others.
+    /// As [`Self::heard`], with what the leader has committed.
+    pub fn heard_of(&self, vote: &Vote, committed: Option<LogId>) {
+        if self.heard(vote) {
+            let committed = committed.map_or(0, |last| last.index);
+            self.committed.store(committed, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether this manager may have missed what became of the others. The leader is heard before its entries are here.
     fn is_out_of_touch(&self) -> bool {
-        let leads = self.raft.metrics().borrow_watched().state == ServerState::Leader;
-        let heard = self.silent_since.load(Ordering::Relaxed) > 0;
-        !leads && (!heard || self.silence() >= OUT_OF_TOUCH)
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let lacks = metrics.last_log_index.unwrap_or(0) < self.committed.load(Ordering::Relaxed);
+        metrics.state != ServerState::Leader && (lacks || self.silence() >= OUT_OF_TOUCH)
     }
 
     /// For how long no leader was heard. Raft remembers the last leader for ever.
@@ -254,7 +272,7 @@ impl Core {
         meta: SnapshotMeta,
         receiver: Incoming,
     ) -> Result<SnapshotResponse<TypeConfig>, String> {
-        self.heard();
+        self.heard(&vote);
         let finished = blocking(move || receiver.finish()).await;
         let file: SnapshotFile = finished.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
         let snapshot: SnapshotOf<TypeConfig, SnapshotFile> = openraft::Snapshot { meta, snapshot: file };
@@ -312,27 +330,28 @@ impl Members for Core {
             if is_member && !self.is_out_of_touch() {
                 return true;
             }
-            let question = &IsMember(id);
+            let question = &AskStanding(id);
             let others: Vec<_> = self.others().into_keys().filter(|other| *other != id).collect();
             let half = others.len() / 2;
             let asked = others
                 .into_iter()
                 .map(|other| self.peers.ask(other, question, VOUCH));
             let mut answers: FuturesUnordered<_> = asked.collect();
-            let mut denied = 0;
+            let (mut removed, mut unknown) = (0, 0);
             while let Some(answer) = answers.next().await {
                 match answer {
-                    Ok(true) => return true,
-                    Ok(false) => denied += 1,
+                    Ok(Standing::Member { .. }) => return true,
+                    Ok(Standing::Removed) => removed += 1,
+                    Ok(Standing::Stranger | Standing::Unformed) => unknown += 1,
                     Err(_) => {}
                 }
             }
             if is_member {
-                // Who denies it may have been removed itself.
-                return denied <= half;
+                // Who does not know it may just be behind, and who calls it removed may have been removed itself.
+                return removed <= half;
             }
             // Where nobody can say it the CA's word has to do, unless a removed manager has its key.
-            denied == 0 && self.shared.published.load().authority().wanted.is_none()
+            removed + unknown == 0 && self.shared.published.load().authority().wanted.is_none()
         }
         .boxed()
     }
@@ -371,8 +390,8 @@ pub(super) fn register(core: &Arc<Core>) {
         core.rooms.hear(from, room);
         Ok(core.shared.status.borrow().clone())
     });
-    peers.answer(Lane::FORWARD, core, |core, _, IsMember(id)| async move {
-        Ok(matches!(core.standing(id), Standing::Member { .. }))
+    peers.answer(Lane::FORWARD, core, |core, _, AskStanding(id)| async move {
+        Ok(core.standing(id))
     });
     peers.answer(Lane::FORWARD, core, |core, _, Change(request)| async move {
         core.leads()?;
@@ -402,8 +421,9 @@ fn register_votes(core: &Arc<Core>) {
     peers.answer(Lane::CONTROL, core, |core, _, Heartbeat(rpc)| async move {
         core.terms.check(&rpc.vote)?;
         check_log(&rpc.vote, append::places(&rpc))?;
+        let (vote, committed) = (rpc.vote, rpc.leader_commit);
         let answer = core.raft.append_entries(rpc).await.map_err(|e| e.to_string())?;
-        core.heard();
+        core.heard_of(&vote, committed);
         Ok(answer)
     });
     peers.answer(Lane::CONTROL, core, |core, _, AskClock| async move {

@@ -21,6 +21,7 @@ use super::{
     error::{MembershipError, ProposeError, ReadError},
     metrics::ConsensusMetrics,
     tables::TableWatches,
+    vitals::Noted,
 };
 use crate::{
     command::{Command, Principal, Proposal, Reply, RequestKey},
@@ -153,6 +154,7 @@ pub(super) struct Shared {
     pub in_snapshot: AtomicU64,
     pub tables: TableWatches,
     pub metrics: ConsensusMetrics,
+    pub noted: Noted,
     pub applied: watch::Sender<Revision>,
     pub status: watch::Sender<Status>,
     pub leadership: watch::Sender<Option<Leadership>>,
@@ -251,6 +253,7 @@ impl Consensus {
             .map_err(|_| ProposeError::Stopping)?;
         // The proposer answers each pending proposal; it only drops one when the process ends. Those that travel together
         // are answered together, which may be after the deadline of the first.
+        let _waiting = self.shared.metrics.waiting_proposals.enter();
         let answer = timeout_at(deadline + ANSWER_MARGIN, wait).await;
         self.shared.metrics.proposals.increment(1);
         self.shared.metrics.proposal_seconds.record(began.elapsed());
@@ -288,6 +291,7 @@ impl Consensus {
             mpsc::error::TrySendError::Full(_) => ReadError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => ReadError::Stopping,
         })?;
+        let _waiting = self.shared.metrics.waiting_reads.enter();
         match timeout_at(deadline, wait).await {
             Ok(Ok(Ok(_))) if planted!(ReadBeforeApply) => Ok(self.state()),
             Ok(Ok(Ok(index))) => self.at_least(index, deadline).await,
@@ -410,7 +414,7 @@ impl Consensus {
     /// Returns once a quorum has confirmed, after this call began, that this manager leads.
     ///
     /// # Errors
-    /// When it did not lead all the while, or nobody confirmed it in time.
+    /// When it did not lead all the while, or no quorum confirmed it within [`DEADLINE`].
     pub async fn confirm_leading(&self) -> Result<(), ReadError> {
         let (answer, wait) = oneshot::channel();
         self.shared

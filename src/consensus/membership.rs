@@ -188,7 +188,10 @@ impl Core {
     /// The state with everything that was committed before this call. Fails unless this manager leads.
     pub(super) async fn confirmed_state(&self) -> Result<Arc<State>, MembershipError> {
         let confirmed = async {
-            let index = self.read_index().await.map_err(MembershipError::Unconfirmed)?;
+            let index = self
+                .read_index(ROUND)
+                .await
+                .map_err(MembershipError::Unconfirmed)?;
             let mut applied = self.shared.applied.subscribe();
             let stopping = |_| MembershipError::Unconfirmed("this manager is stopping".into());
             applied.wait_for(|now| *now >= index).await.map_err(stopping)?;

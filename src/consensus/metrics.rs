@@ -4,13 +4,17 @@ use std::fmt;
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-use super::handle::{Consensus, Status};
+use super::{
+    handle::{Consensus, Status},
+    room::Level,
+};
 use crate::{
     model::{AgentState, ContainerState, ObjectKind, Tables},
     state::State,
     telemetry::{
-        AGENT_RESTARTS, AGENTS, APPLIED_REVISION, BREAKER_OPEN, CONTAINERS, IS_LEADER, PROPOSAL_SECONDS,
-        PROPOSALS, READ_ROUND_SECONDS, TERM,
+        AGENT_RESTARTS, AGENTS, APPLIED_REVISION, BREAKER_OPEN, CONTAINERS, DISK_FREE, DISK_SIZE, HAS_QUORUM,
+        HAS_ROOM, IS_LEADER, MANAGERS, MANAGERS_HEALTHY, PROPOSAL_SECONDS, PROPOSALS, QUEUE_LENGTH,
+        READ_ROUND_SECONDS, TERM,
     },
 };
 
@@ -19,9 +23,34 @@ pub(super) struct ConsensusMetrics {
     pub proposals: Counter,
     pub proposal_seconds: Histogram,
     pub round_seconds: Histogram,
+    pub waiting_proposals: Queue,
+    pub waiting_reads: Queue,
+    unapplied: Gauge,
+    quorum: Gauge,
+    /// All and the healthy ones, of the learners and of the voters.
+    managers: [(Gauge, Gauge); 2],
     leads: Gauge,
     term: Gauge,
     applied: Gauge,
+}
+
+/// Counts those who wait for something.
+pub(super) struct Queue(Gauge);
+
+/// One who waits, until this is dropped: a caller may go away at any await.
+pub(super) struct Waiting<'a>(&'a Gauge);
+
+impl Queue {
+    pub fn enter(&self) -> Waiting<'_> {
+        self.0.increment(1.0);
+        Waiting(&self.0)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.decrement(1.0);
+    }
 }
 
 impl fmt::Debug for ConsensusMetrics {
@@ -36,6 +65,16 @@ impl Default for ConsensusMetrics {
             proposals: counter!(PROPOSALS),
             proposal_seconds: histogram!(PROPOSAL_SECONDS),
             round_seconds: histogram!(READ_ROUND_SECONDS),
+            waiting_proposals: Queue(gauge!(QUEUE_LENGTH, "queue" => "proposals")),
+            waiting_reads: Queue(gauge!(QUEUE_LENGTH, "queue" => "reads")),
+            unapplied: gauge!(QUEUE_LENGTH, "queue" => "entries"),
+            quorum: gauge!(HAS_QUORUM),
+            managers: ["learner", "voter"].map(|role| {
+                (
+                    gauge!(MANAGERS, "role" => role),
+                    gauge!(MANAGERS_HEALTHY, "role" => role),
+                )
+            }),
             leads: gauge!(IS_LEADER),
             term: gauge!(TERM),
             applied: gauge!(APPLIED_REVISION),
@@ -44,9 +83,9 @@ impl Default for ConsensusMetrics {
 }
 
 impl ConsensusMetrics {
-    /// Shows a status.
+    /// Shows a status, and how many entries of the log are not applied yet.
     #[allow(clippy::cast_precision_loss)] // gauges are floats; terms and revisions stay below 2^53
-    pub fn show(&self, status: &Status) {
+    pub fn show(&self, status: &Status, unapplied: u64) {
         self.leads.set(if status.leader == Some(status.id) {
             1.0
         } else {
@@ -54,6 +93,31 @@ impl ConsensusMetrics {
         });
         self.term.set(status.term as f64);
         self.applied.set(status.applied as f64);
+        self.unapplied.set(unapplied as f64);
+        let counts = [false, true].map(|voter| {
+            let these = status.managers.values().filter(|manager| manager.voter == voter);
+            (
+                these.clone().count(),
+                these.filter(|manager| manager.healthy).count(),
+            )
+        });
+        for ((all, healthy), counted) in self.managers.iter().zip(counts) {
+            all.set(counted.0 as f64);
+            healthy.set(counted.1 as f64);
+        }
+        let [_, (voters, heard)] = counts;
+        self.quorum
+            .set(u8::from(status.leader.is_some() && 2 * heard > voters));
+    }
+}
+
+/// Shows what is left for this manager to fill.
+#[allow(clippy::cast_precision_loss)] // disks stay below 2^53 bytes
+pub(super) fn show_room(disk: Option<Level>, has_room: bool) {
+    gauge!(HAS_ROOM).set(u8::from(has_room));
+    if let Some(disk) = disk {
+        gauge!(DISK_FREE).set(disk.free as f64);
+        gauge!(DISK_SIZE).set(disk.size as f64);
     }
 }
 

@@ -29,6 +29,7 @@ mod proposer;
 mod questions;
 mod queues;
 mod reads;
+mod recovery;
 mod room;
 mod runtime;
 mod snapshot_lane;
@@ -41,9 +42,11 @@ mod tables;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod ticks;
 mod trim;
 mod turns;
 mod types;
+mod vitals;
 
 #[cfg(test)]
 pub(crate) use self::tables::TableWatches;
@@ -52,9 +55,11 @@ pub use self::{
     clocks::Clock,
     error::{MembershipError, ProposeError, ReadError},
     handle::{Consensus, DEADLINE, Leadership, MAX_PROPOSAL_BYTES, ManagerStatus, Status},
+    recovery::Remains,
     room::{Gauge, Level, Levels},
     runtime::Runtime,
     start::{Options, RaftSettings, Running, StartError, Stores},
     status::{Fatal, Halt},
     types::TypeConfig,
+    vitals::Vitals,
 };

@@ -85,7 +85,7 @@ pub(super) struct Peer {
     member: Member,
     control: Arc<Link>,
     /// Where streams of entries go; without it they go one by one over the control lane, as heartbeats do:
-    /// raft makes a stream of each, and a connection for each would be made twenty times a second.
+    /// raft makes a stream of each, and a connection for each would be made ten times a second.
     append: Option<AppendLane>,
 }
 
@@ -98,6 +98,13 @@ impl Peer {
     }
 
     fn failed(&self, action: RPCTypes, limit: Duration, error: AskError) -> RPCError<TypeConfig> {
+        // The log counts these lines when they repeat. An answer that is late now and then is no news.
+        let (manager, at) = (self.target, &self.member.info.peer);
+        match &error {
+            AskError::NotSent(_) => tracing::warn!(manager, %at, %error, "a manager can't be reached"),
+            AskError::Refused(_) => tracing::warn!(manager, %at, %error, "a manager refuses"),
+            AskError::Lost(_) => {}
+        }
         match error {
             AskError::Refused(why) => NetworkError::from_string(why).into(),
             AskError::NotSent(_) => Unreachable::new(&error).into(),

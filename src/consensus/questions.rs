@@ -15,7 +15,7 @@ use super::{
 use crate::{
     command::{Proposal, Reply},
     model::{ManagerId, Member, Millis, Revision},
-    peers::{Question, QuestionId},
+    peers::{Question, QuestionId, Standing},
 };
 
 /// Gives a question its number and the form of its answer.
@@ -92,10 +92,10 @@ pub(super) struct SnapshotTurn {
 }
 question!(SnapshotTurn, 21, bool);
 
-/// Whether a manager is a member, as far as is known there.
+/// What is known there of a manager. Number 22 asked only whether it is a member.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct IsMember(pub ManagerId);
-question!(IsMember, 22, bool);
+pub(super) struct AskStanding(pub ManagerId);
+question!(AskStanding, 23, Standing);
 
 /// Why a forwarded proposal has no reply.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -9,6 +9,7 @@ use super::{
     handle::{CLIENT_BYTES, MembershipCall, PROPOSAL_BYTES, Pending, READ_QUEUE, ReadWaiter, Shared, Status},
     metrics::ConsensusMetrics,
     tables::TableWatches,
+    vitals::Noted,
 };
 use crate::{model::ManagerId, state::State};
 
@@ -38,6 +39,7 @@ impl Shared {
             in_snapshot: AtomicU64::new(0),
             tables: TableWatches::default(),
             metrics: ConsensusMetrics::default(),
+            noted: Noted::default(),
             applied: watch::Sender::new(0),
             status: watch::Sender::new(Status::default()),
             leadership: watch::Sender::new(None),

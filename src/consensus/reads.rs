@@ -22,7 +22,7 @@ use tokio::{sync::mpsc, time::Instant};
 use super::{
     core::{Core, ROUND, Route},
     error::ReadError,
-    handle::ReadWaiter,
+    handle::{DEADLINE, ReadWaiter},
     questions::ReadIndex,
     types::{TypeConfig, Vote},
 };
@@ -65,7 +65,7 @@ pub(super) async fn run(core: Arc<Core>, mut queue: mpsc::Receiver<ReadWaiter>) 
 
 async fn round(core: &Core) -> Option<Revision> {
     match core.route() {
-        Route::Here => tokio::time::timeout(ROUND, core.read_index()).await.ok()?.ok(),
+        Route::Here => core.read_index(ROUND).await.ok(),
         Route::There(_) if planted!(LocalReadOnFollower) => {
             Some(core.shared.revision.load(Ordering::Acquire))
         }
@@ -105,16 +105,12 @@ pub(super) fn confirmed(
 }
 
 /// Confirms that this manager leads, each time by a round of its own. The shared round would not do: it goes
-/// on at another leader.
+/// on at another leader. Nobody asks again at once where this fails, so a busy quorum gets all the time that a write has.
 pub(super) async fn run_confirmations(core: Arc<Core>, mut queue: mpsc::Receiver<ReadWaiter>) {
     while let Some(answer) = queue.recv().await {
         let core = core.clone();
         tokio::spawn(async move {
-            let confirmed = match tokio::time::timeout(ROUND, core.read_index()).await {
-                Ok(Ok(index)) => Ok(index),
-                Ok(Err(why)) => Err(ReadError::NoQuorum(why)),
-                Err(_) => Err(ReadError::NoQuorum(format!("none within {ROUND:?}"))),
-            };
+            let confirmed = core.read_index(DEADLINE).await.map_err(ReadError::NoQuorum);
             // Nobody waits any more: the connection of whoever asked has ended.
             let _ = answer.send(confirmed);
         });

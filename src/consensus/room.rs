@@ -28,6 +28,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use super::{
     core::{Core, Route},
     membership::quorum,
+    metrics::show_room,
     runtime::blocking,
     status::followers,
 };
@@ -297,6 +298,9 @@ pub(super) async fn run(core: Arc<Core>, dir: PathBuf, gauge: Gauge) {
         let before = core.rooms.own();
         let now = Room::of(levels, kept, &before);
         tell(&before, &now);
+        let disk = levels.disk.filter(|disk| disk.size > 0);
+        core.shared.noted.room(disk, now.left());
+        show_room(disk, !now.is_short());
         core.rooms.own.store(Arc::new(now.clone()));
         // Where adding is refused, the next snapshot may be far away.
         let has_shrunk = in_last > 2 * state + WORTH_IT;

@@ -126,7 +126,9 @@ pub(super) async fn serve(core: Arc<Core>, stream: BoxedStream) {
     } = stream.into();
     let mut arriving: Option<Arriving> = None;
     while let Ok(Ok(Some(piece))) = timeout(STEP, reader.read::<Piece>()).await {
-        core.heard();
+        if let Some(Arriving { vote, .. }) = &arriving {
+            core.heard(vote);
+        }
         let taken = match take(&core, &mut arriving, piece).await {
             Ok(taken) => taken,
             Err(why) => Taken::Failed(why),

@@ -29,7 +29,7 @@ use super::{
     status::{self, Fatal, Halt},
     step_down,
     terms::Terms,
-    trim,
+    ticks, trim,
     turns::Turns,
     types::{Raft, TypeConfig},
 };
@@ -210,6 +210,7 @@ impl Consensus {
         };
         let machine = blocking(move || StateMachine::open(publish, files, ends)).await??;
         let (config, snapshot_every) = (Arc::new(raft_config(&raft).validate()?), raft.snapshot_every);
+        let patience = raft.election_min;
         let vote = log.clone().read_vote().await?;
         let terms = Arc::new(Terms::new(vote.as_ref()));
         let network = Network {
@@ -238,6 +239,7 @@ impl Consensus {
             terms,
             began: Instant::now(),
             silent_since: AtomicU64::new(0),
+            committed: AtomicU64::new(u64::MAX),
             fatal: fatal.clone(),
         };
         let core = Arc::new(core);
@@ -263,6 +265,7 @@ impl Consensus {
             tokio::spawn(show_objects(handle.clone())),
             tokio::spawn(clocks::run(core.clone())),
             tokio::spawn(step_down::run(core.clone())),
+            tokio::spawn(ticks::run(core.clone(), patience)),
             tokio::spawn(trim::run(core.clone(), snapshot_every)),
         ];
         Ok((handle, Running { core, tasks }))

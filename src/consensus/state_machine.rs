@@ -22,7 +22,7 @@ use super::{
     runtime::blocking,
     snapshot_store::{SnapshotFile, SnapshotStore},
     status::{Fatal, Halt},
-    types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
+    types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
 use crate::{
     command::{Outcome, Reply},
@@ -51,6 +51,14 @@ pub(super) struct SnapshotFiles {
 }
 
 impl SnapshotFiles {
+    /// Writes a snapshot of a state, and keeps it.
+    pub(super) async fn write(&self, meta: &SnapshotMeta, state: State) -> io::Result<SnapshotFile> {
+        let snapshots = self.snapshots.clone();
+        let head = postcard::to_stdvec(meta).map_err(io::Error::other)?;
+        let write = move || snapshots.write(state.revision(), &head, |out| state.write_to(out));
+        self.keep(blocking(write).await?.map_err(io::Error::other)?).await
+    }
+
     /// Keeps a snapshot that raft goes on from. Raft has truncated what contradicts it before, and appended what it
     /// is of, but on the disk that may be still to come: a manager that died in between would find both histories.
     async fn keep(&self, snapshot: SnapshotFile) -> io::Result<SnapshotFile> {
@@ -110,16 +118,8 @@ impl StateMachine {
         let mut current = self.shared.lock();
         let before = *current.tables();
         for (entry, responder) in chunk.drain(..) {
-            let (revision, term) = (entry.log_id.index, entry.log_id.committed_leader_id().term);
             self.applied = Some(entry.log_id);
-            let reply = match entry.payload {
-                EntryPayload::Normal(proposal) => current.apply(revision, term, &proposal),
-                EntryPayload::Blank => advance(&mut current, revision, term),
-                EntryPayload::Membership(membership) => {
-                    self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    advance(&mut current, revision, term)
-                }
-            };
+            let reply = apply_entry(&mut current, &mut self.membership, entry);
             answers.extend(responder.map(|responder| (responder, reply)));
         }
         let (revision, touched) = (current.revision(), current.tables().since(&before));
@@ -149,7 +149,14 @@ impl StateMachine {
     }
 }
 
-fn advance(state: &mut State, revision: Revision, term: u64) -> Reply {
+/// Applies one entry. That of a change of the managers replaces `membership`.
+pub(super) fn apply_entry(state: &mut State, membership: &mut StoredMembership, entry: Entry) -> Reply {
+    let (revision, term) = (entry.log_id.index, entry.log_id.committed_leader_id().term);
+    match entry.payload {
+        EntryPayload::Normal(proposal) => return state.apply(revision, term, &proposal),
+        EntryPayload::Blank => {}
+        EntryPayload::Membership(new) => *membership = StoredMembership::new(Some(entry.log_id), new),
+    }
     state.advance(revision, term);
     Reply {
         revision,
@@ -267,11 +274,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let (state, snapshots) = (self.state.clone(), self.files.snapshots.clone());
-        let head = postcard::to_stdvec(&self.meta).map_err(io::Error::other)?;
-        let write = move || snapshots.write(state.revision(), &head, |out| state.write_to(out));
-        let written = blocking(write).await?.map_err(io::Error::other)?;
-        let snapshot = self.files.keep(written).await?;
+        let snapshot = self.files.write(&self.meta, self.state.clone()).await?;
         self.shared
             .in_snapshot
             .store(self.state.bytes(), Ordering::Relaxed);

@@ -135,6 +135,9 @@ pub(super) async fn run(core: Arc<Core>) {
     let mut changes = core.raft.server_metrics();
     loop {
         let plain = look(&core);
+        if plain.leader.is_some() {
+            core.shared.noted.led();
+        }
         // A change of leader is told at once; the rest may wait for the leader's view.
         core.shared.status.send_if_modified(|known| {
             let changed = (known.leader, known.term) != (plain.leader, plain.term);
@@ -144,7 +147,7 @@ pub(super) async fn run(core: Arc<Core>) {
             changed
         });
         let status = with_leaders_view(&core, plain).await;
-        core.shared.metrics.show(&status);
+        core.shared.metrics.show(&status, unapplied(&core));
         core.shared.status.send_if_modified(|known| {
             let changed = *known != status;
             *known = status;
@@ -154,6 +157,13 @@ pub(super) async fn run(core: Arc<Core>) {
             return;
         }
     }
+}
+
+/// How many entries this manager holds and has not applied.
+fn unapplied(core: &Core) -> u64 {
+    let last = core.raft.metrics().borrow_watched().last_log_index;
+    last.unwrap_or_default()
+        .saturating_sub(core.shared.revision.load(Ordering::Acquire))
 }
 
 /// Only the leader hears from everybody: elsewhere its view of the others is added, when it answers.
@@ -197,8 +207,11 @@ pub(super) async fn run_leadership(core: Arc<Core>) {
         {
             core.shared.leadership.send_replace(Some(Leadership { term }));
         }
-        if let Ok(Err(_)) = tokio::time::timeout(REFRESH, changes.changed()).await {
-            return;
+        let waits = term.is_some() && core.shared.leadership.borrow().is_none();
+        tokio::select! {
+            biased;
+            changed = changes.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(REFRESH), if waits => {}
         }
     }
 }
@@ -214,7 +227,7 @@ async fn confirm(core: &Core) -> bool {
         if !matches!(core.route(), Route::Here) {
             return false;
         }
-        let Ok(index) = core.read_index().await else {
+        let Ok(index) = core.read_index(REFRESH).await else {
             return false;
         };
         let mut applied = core.shared.applied.subscribe();

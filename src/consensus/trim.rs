@@ -6,13 +6,16 @@
 //!
 //! All managers come to an entry at the same moment. Were all to write then, nobody's disk would be free for the log, and
 //! no write would be acknowledged meanwhile. So they take [`turns`](super::turns), unless one is long overdue.
+//!
+//! A manager that is sent a snapshot needs the entries behind it next. If the leader's next snapshot took these away
+//! meanwhile, it would be sent that one, too, and so on for as long as the writes last. So the leader waits for it.
 
 use std::{sync::Arc, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::{core::Core, turns::MyTurn};
+use super::{core::Core, status::followers, turns::MyTurn};
 use crate::model::Revision;
 
 /// The log may hold so many bytes, or as many as the last snapshot: writing snapshots must not become most
@@ -24,6 +27,9 @@ const DISK_PART: u64 = 16;
 
 /// How often the log is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// How long a snapshot waits for a manager that takes the one before it, at most.
+const WAITS: Duration = Duration::from_secs(60);
 
 /// The log as it is at a look.
 #[derive(Debug, Clone, Copy)]
@@ -41,6 +47,8 @@ struct Look {
     every: u64,
     /// Whether the disk takes a snapshot.
     fits: bool,
+    /// Whether another manager takes the last snapshot now, or has just taken it.
+    is_taken: bool,
 }
 
 /// What to do about it.
@@ -60,6 +68,7 @@ impl Look {
         match self.due() {
             // It would end this manager, at each start again.
             Step::Snapshot | Step::SnapshotNow if !self.fits => Step::Nothing,
+            Step::Snapshot | Step::SnapshotNow if self.is_taken && self.bytes <= self.bound => Step::Nothing,
             due => due,
         }
     }
@@ -89,16 +98,21 @@ fn look(core: &Core, every: u64) -> Look {
     let bound = usize::try_from(snapshot).unwrap_or(usize::MAX).max(least);
     let bytes = core.log.bytes();
     let keep_from = (bytes > bound).then(|| core.log.newest(bound / 4));
+    let followers = followers(&core.raft);
     let metrics = core.raft.metrics();
     let metrics = metrics.borrow_watched();
+    let covered = metrics.snapshot.as_ref().map(|id| id.index);
+    let purged = metrics.purged.as_ref().map(|id| id.index);
+    let takes_it = |holds| purged.is_some() && (holds < purged || holds == covered);
     Look {
         bytes,
         bound,
         keep_from: keep_from.flatten(),
-        covered: metrics.snapshot.as_ref().map(|id| id.index),
+        covered,
         applied: metrics.last_applied.as_ref().map(|id| id.index),
         every,
         fits: core.rooms.takes_snapshot(),
+        is_taken: followers.values().any(|one| one.healthy && takes_it(one.matched)),
     }
 }
 
@@ -110,9 +124,14 @@ pub(super) async fn run(core: Arc<Core>, every: u64) {
     let mut turn = MyTurn::default();
     // What was covered when a snapshot was last asked for: until that changes, it is being made.
     let mut asked_at = None;
+    let mut not_taken_at = Instant::now();
     loop {
         looks.tick().await;
-        let look = look(&core, every);
+        let mut look = look(&core, every);
+        if !look.is_taken {
+            not_taken_at = Instant::now();
+        }
+        look.is_taken &= not_taken_at.elapsed() < WAITS;
         let step = look.step();
         // Asked again while it is written, and by one that does not wait, too: others are to see that it writes.
         let mine = if matches!(step, Step::Snapshot | Step::SnapshotNow) {
@@ -150,7 +169,14 @@ mod tests {
             applied: Some(applied),
             every: 100,
             fits: true,
+            is_taken: false,
         };
+        let taken = Look {
+            is_taken: true,
+            ..look
+        }
+        .step();
+        assert_eq!(taken, if bytes > 100 { look.step() } else { Step::Nothing });
         let full = Look { fits: false, ..look }.step();
         assert!(matches!(full, Step::Nothing | Step::Purge(_)), "{full:?}");
         look.step()

@@ -29,6 +29,7 @@ openraft::declare_raft_types!(
 
 /// The raft core's handle.
 pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+pub(super) type Entry = openraft::alias::EntryOf<TypeConfig>;
 pub(super) type LogId = LogIdOf<TypeConfig>;
 pub(super) type Vote = VoteOf<TypeConfig>;
 pub(super) type StoredMembership = StoredMembershipOf<TypeConfig>;

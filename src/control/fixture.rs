@@ -70,7 +70,7 @@ impl Alone {
     }
 
     /// Changes the state at once.
-    fn change<T>(&self, change: impl FnOnce(&mut StateBench) -> T) -> T {
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut StateBench) -> T) -> T {
         let mut bench = self.inner.bench.lock().unwrap();
         let before = *bench.state.tables();
         let changed = change(&mut bench);

@@ -380,23 +380,24 @@ async fn propose<R: Replica>(
         fenced,
         reason,
     } = judgement;
-    tracing::info!(container = %container.name, ?state, fenced, %reason, "a container is judged");
     let command = ContainerCommand::Judge {
         id: container.id,
         version: container.version,
         term,
         state,
         fenced,
-        reason,
+        reason: reason.clone(),
     };
     match replica.propose(Loop::Liveness, Command::Container(command)).await {
         Ok(reply) => {
+            // Not before: without a quorum the same verdict is proposed again and again.
+            tracing::info!(container = %container.name, ?state, fenced, %reason, "a container is judged");
             if let Err(rejection) = reply.result {
                 tracing::debug!(container = %container.name, %rejection, "the verdict came too late");
             }
         }
         Err(error) => {
-            tracing::warn!(container = %container.name, %error, "a verdict was not confirmed");
+            tracing::warn!(tried = %container.name, %error, "a verdict was not confirmed");
         }
     }
     container.id

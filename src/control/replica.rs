@@ -1,13 +1,13 @@
 //! What a control loop needs of the replicated state.
 
-use std::{future::Future, sync::Arc};
+use std::{future::Future, sync::Arc, time::SystemTime};
 
 use tokio::sync::watch;
 
 use crate::{
     command::{Command, Loop, Principal, Reply},
     consensus::{Consensus, Leadership, ProposeError},
-    model::{Revision, Tables},
+    model::{Millis, Revision, Tables},
     state::State,
 };
 
@@ -28,6 +28,11 @@ pub trait Replica: Clone + Send + Sync + 'static {
 
     /// Where runners reach the managers.
     fn session_addresses(&self) -> Vec<String>;
+
+    /// This manager's wall clock.
+    fn wall(&self) -> Millis {
+        SystemTime::now().into()
+    }
 }
 
 impl Replica for Consensus {

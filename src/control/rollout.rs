@@ -1,13 +1,16 @@
 //! Advances roll-outs, and moves replicas that keep crashing. The state decides each step; this loop says when.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
 
 use super::Replica;
 use crate::{
     command::{AgentCommand, Command, Loop},
-    model::{ObjectKind, Tables},
+    model::{Millis, ObjectKind, Tables},
 };
 
 /// Agents in one entry.
@@ -18,6 +21,7 @@ const PERIOD: Duration = Duration::from_millis(100);
 
 pub(super) async fn run<R: Replica>(replica: R) {
     let mut applied = replica.watch(Tables::of(&[ObjectKind::Agent]));
+    let (mut reached, mut seen) = (Millis::default(), Instant::now());
     loop {
         sleep(PERIOD).await;
         applied.mark_unchanged();
@@ -28,8 +32,12 @@ pub(super) async fn run<R: Replica>(replica: R) {
             let _ = applied.changed().await;
             continue;
         }
-        // Log time stands still between entries. Where this clock is ahead of it, apply finds nothing due yet.
-        let now = state.now().max(SystemTime::now().into());
+        // Log time stands still between entries, and the wall clock may be far behind it: the monotonic one carries it on.
+        if state.now() != reached || planted!(StepsWaitForWallClock) {
+            (reached, seen) = (state.now(), Instant::now());
+        }
+        // Where the wall clock is ahead, apply finds nothing due yet.
+        let now = reached.after(seen.elapsed()).max(replica.wall());
         let Ok(due) = spawn_blocking(move || Vec::from_iter(state.steps_due(now))).await else {
             return;
         };

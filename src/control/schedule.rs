@@ -18,8 +18,8 @@ use crate::{
     telemetry::PLACEMENT_LATENCY,
 };
 
-/// Placements in one entry.
-const BATCH: usize = 1_000;
+/// Placements in one entry: 150 kB, and some tens of milliseconds to apply. Each plan looks at all containers once.
+const BATCH: usize = 5_000;
 
 /// The pause after a batch: what was deployed meanwhile goes into one next batch.
 const BETWEEN_BATCHES: Duration = Duration::from_millis(10);

@@ -33,15 +33,17 @@ async fn agents_are_placed_while_leading_and_only_then() {
     for n in 1..=3 {
         alone.ready(ContainerId(n), 1);
     }
-    for n in 1..=2_500 {
-        alone.deploy(n, "");
+    for n in 1..=12 {
+        alone
+            .change(|bench| bench.deploy(n, |spec| spec.replicas = 1_000))
+            .unwrap();
     }
     let (stop, controller) = start(&alone);
     tokio::task::yield_now().await;
     assert!(batches(&alone).is_empty(), "a follower decides nothing");
     alone.lead(true);
     alone.until("all placed", |s| s.pending().next().is_none()).await;
-    assert_eq!(batches(&alone), [1_000, 1_000, 500]);
+    assert_eq!(batches(&alone), [5_000, 5_000, 2_000]);
 
     alone.deploy(3_000, "");
     alone.until("woken", |s| s.pending().next().is_none()).await;

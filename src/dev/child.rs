@@ -6,6 +6,7 @@ use std::{
     path::PathBuf,
     pin::pin,
     process::{ExitStatus, Stdio},
+    sync::Arc,
     time::Duration,
 };
 
@@ -19,7 +20,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::ready;
+use super::{data_dir::DataDir, ready};
 use crate::{backoff::Backoff, client::Client, process::end};
 
 /// The pauses before a child is started again.
@@ -72,6 +73,7 @@ pub(super) struct Files {
 #[derive(Debug)]
 pub(super) struct Child {
     pub program: PathBuf,
+    pub dir: Arc<DataDir>,
     pub kind: ProcessKind,
     pub number: u16,
     pub files: Files,
@@ -82,10 +84,11 @@ pub(super) struct Child {
 }
 
 impl Child {
-    /// Starts the process, and starts it again when it dies, until the end.
+    /// Starts the process, and starts it again when it dies, until the end or until it is removed from the cluster.
     pub async fn keep_running(self) {
         let mut backoff = PAUSES;
         while !self.end.is_cancelled() {
+            let mut may_be_removed = false;
             let how = match self.start() {
                 Ok(process) => match self.watch(process).await {
                     Some((status, was_of_use)) => {
@@ -93,6 +96,7 @@ impl Child {
                         if was_of_use {
                             backoff.reset();
                         }
+                        may_be_removed = status.code() == Some(end::CONSENSUS.into());
                         ending(status)
                     }
                     None => return,
@@ -102,6 +106,11 @@ impl Child {
             // Its id may be another process's soon.
             let _ = fs::remove_file(&self.files.pid);
             let name = self.kind.name(self.number);
+            if may_be_removed && ready::was_removed(&self.dir, self.number).await {
+                say!("{name} was removed from the cluster; it stays down");
+                // It has not failed, and nobody is to take its end for that.
+                return self.end.cancelled().await;
+            }
             if !self.restart {
                 say!("{name} {how}; it stays down");
                 return;

@@ -8,6 +8,7 @@
 //! | `manager-N.pid`, `runner-N.pid` | the process, while it runs |
 //! | `manager-N.log`, `runner-N.log` | what it says |
 //! | `manager-N/`, `runner-N/` | its configuration and data |
+//! | `manager-N.removed` | is there once that manager was removed from the cluster; it is not started any more |
 
 use std::{
     fs::{self, File},
@@ -21,11 +22,16 @@ use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::{DevArgs, child::Files, child::ProcessKind};
+use super::{
+    DevArgs,
+    adoption::{Adoption, NoAdoption},
+    child::Files,
+    child::ProcessKind,
+};
 use crate::{
     config::{
-        Address, AgentsConfig, ApiConfig, BootstrapConfig, BootstrapPeer, ConfigError, DestinationsConfig,
-        Layered, ManagerConfig, PortConfig, RunnerConfig, SeparationLevel,
+        Address, AdoptionConfig, AgentsConfig, ApiConfig, BootstrapConfig, BootstrapPeer, ConfigError,
+        DestinationsConfig, Layered, ManagerConfig, PortConfig, RunnerConfig, SeparationLevel,
     },
     process::end,
     security::{
@@ -98,6 +104,7 @@ pub(super) struct DataDir {
     made: Made,
     runners: u16,
     plain: bool,
+    adoption: Result<Adoption, NoAdoption>,
     _held: Flock<File>,
 }
 
@@ -113,6 +120,7 @@ impl DataDir {
             made,
             runners: args.runners,
             plain: args.plain,
+            adoption: Adoption::find(args),
             _held: held,
         };
         dir.wait_for_ports().await?;
@@ -124,19 +132,53 @@ impl DataDir {
         &self.root
     }
 
-    pub fn managers(&self) -> u16 {
+    fn managers(&self) -> u16 {
         self.made.managers
+    }
+
+    /// The managers that are not known to be removed. A manager's number is its id.
+    pub fn members(&self) -> Vec<u16> {
+        let all = 1..=self.managers();
+        all.filter(|manager| !self.removed(*manager).exists()).collect()
+    }
+
+    /// Keeps in mind that a manager was removed from the cluster.
+    pub fn note_removed(&self, manager: u16) -> Result<(), DataDirError> {
+        files::write(&self.removed(manager), b"", Access::Public)?;
+        self.write_endpoints()
+    }
+
+    fn removed(&self, manager: u16) -> PathBuf {
+        self.data(ProcessKind::Manager, manager).with_extension("removed")
+    }
+
+    fn write_endpoints(&self) -> Result<(), DataDirError> {
+        let endpoints = self.endpoints().join("\n") + "\n";
+        Ok(files::write(
+            &self.root.join("endpoints"),
+            endpoints.as_bytes(),
+            Access::Public,
+        )?)
+    }
+
+    pub fn adoption(&self) -> Result<&Adoption, &NoAdoption> {
+        self.adoption.as_ref()
     }
 
     pub fn runners(&self) -> u16 {
         self.runners
     }
 
-    /// The URLs of the managers' APIs.
+    /// The URLs of the members' APIs.
     pub fn endpoints(&self) -> Vec<String> {
+        let members = self.members().into_iter();
+        members.map(|manager| self.endpoint(manager)).collect()
+    }
+
+    /// The URL of a manager's API.
+    pub fn endpoint(&self, manager: u16) -> String {
         let scheme = if self.plain { "http" } else { "https" };
-        let url = |number| format!("{scheme}://{HOST}:{}", self.port(number));
-        (1..=self.managers()).map(url).collect()
+        format!("{scheme}://{HOST}:{}", self.port(manager))
     }
 
     /// The admin token and the CA's certificate, PEM.
@@ -203,13 +245,20 @@ impl DataDir {
     }
 
     fn check_ports(&self) -> Result<(), DataDirError> {
-        for manager in 1..=self.managers() {
+        for manager in self.members() {
             for (above, what) in (0..).zip(["the API", "the other managers", "the runners"]) {
                 let port = self.port(manager) + above;
                 if TcpListener::bind((HOST, port)).is_err() {
                     let what = format!("{what} of manager {manager}");
                     return Err(DataDirError::Port { port, what });
                 }
+            }
+            let port = self.port(manager) + 2;
+            if let Ok(Adoption { bridge, .. }) = self.adoption()
+                && TcpListener::bind((*bridge, port)).is_err()
+            {
+                let what = format!("the containers of manager {manager} at {bridge}");
+                return Err(DataDirError::Port { port, what });
             }
         }
         Ok(())
@@ -245,8 +294,7 @@ impl DataDir {
             let content = files::read(&bundle.join(file))?;
             files::write(&self.root.join(file), content.as_bytes(), access)?;
         }
-        let endpoints = self.endpoints().join("\n") + "\n";
-        files::write(&self.root.join("endpoints"), endpoints.as_bytes(), Access::Public)?;
+        self.write_endpoints()?;
         for (kind, number) in self.children() {
             files::make_dir(&self.data(kind, number))?;
             let config = match kind {
@@ -291,6 +339,22 @@ impl DataDir {
             },
             // All of it is on this machine.
             destinations: DestinationsConfig { loopback: true },
+            adoption: self.adopting(number, defaults.adoption),
+            ..defaults
+        }
+    }
+
+    fn adopting(&self, number: u16, defaults: AdoptionConfig) -> AdoptionConfig {
+        let Ok(adoption) = self.adoption() else {
+            return defaults;
+        };
+        let session = |manager| Address::new(adoption.bridge.to_string(), self.port(manager) + 2);
+        AdoptionConfig {
+            enabled: true,
+            binary: adoption.binary.clone(),
+            managers: self.members().into_iter().map(session).collect(),
+            listen: Some(session(number)),
+            selector: adoption.selector.clone(),
             ..defaults
         }
     }

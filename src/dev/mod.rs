@@ -13,6 +13,7 @@ macro_rules! say {
     }};
 }
 
+mod adoption;
 mod child;
 mod data_dir;
 pub mod demo;
@@ -22,6 +23,7 @@ mod ready;
 use std::{
     io::{self, Write},
     path::PathBuf,
+    sync::Arc,
     time::Duration,
 };
 
@@ -37,6 +39,7 @@ use self::{
     data_dir::DataDir,
 };
 use crate::{
+    model::Selector,
     process::{block_on, end, parent, shutdown},
     security,
 };
@@ -63,6 +66,12 @@ pub struct DevArgs {
     /// Plain HTTP instead of TLS on the API
     #[arg(long)]
     plain: bool,
+    /// Adopts only those Docker containers with the label `quorate.enable=true` that match this too, such as `team=a`
+    #[arg(long, value_name = "SELECTOR")]
+    adopt: Option<Selector>,
+    /// Brings no runners into Docker containers, and listens on loopback only
+    #[arg(long, conflicts_with = "adopt")]
+    no_adopt: bool,
     /// Ends when the process with this id does
     #[arg(long, value_name = "PID", hide = true)]
     die_with: Option<u32>,
@@ -86,7 +95,7 @@ pub fn run(args: &DevArgs) -> u8 {
     block_on(Builder::new_current_thread(), async {
         let shutdown = shutdown()?;
         let dir = match DataDir::open(args).await {
-            Ok(dir) => dir,
+            Ok(dir) => Arc::new(dir),
             Err(error) => return Ok(end::failed(&error, error.code())),
         };
         let served = cluster(&dir, !args.no_restart, &shutdown).await;
@@ -96,11 +105,12 @@ pub fn run(args: &DevArgs) -> u8 {
 }
 
 /// Starts everything, says when it serves, and ends it in order on `shutdown`.
-async fn cluster(dir: &DataDir, restart: bool, shutdown: &CancellationToken) -> io::Result<()> {
+async fn cluster(dir: &Arc<DataDir>, restart: bool, shutdown: &CancellationToken) -> io::Result<()> {
     let (managers_end, runners_end) = (CancellationToken::new(), CancellationToken::new());
     let program = std::env::current_exe()?;
     let child = |kind, number, client, end: &CancellationToken| Child {
         program: program.clone(),
+        dir: dir.clone(),
         kind,
         number,
         files: dir.files(kind, number),
@@ -109,8 +119,8 @@ async fn cluster(dir: &DataDir, restart: bool, shutdown: &CancellationToken) -> 
         end: end.clone(),
     };
     let mut managers = JoinSet::new();
-    for (number, endpoint) in (1..).zip(dir.endpoints()) {
-        let client = ready::client(dir, [endpoint], Duration::ZERO)?;
+    for number in dir.members() {
+        let client = ready::client(dir, [dir.endpoint(number)], Duration::ZERO)?;
         managers.spawn(child(ProcessKind::Manager, number, Some(client), &managers_end).keep_running());
     }
     let mut runners = JoinSet::new();
@@ -139,8 +149,8 @@ async fn cluster(dir: &DataDir, restart: bool, shutdown: &CancellationToken) -> 
 }
 
 async fn serve(dir: &DataDir) -> io::Result<()> {
-    let urls = dir.endpoints();
     ready::wait(dir).await?;
+    let urls = dir.endpoints();
     ready::add_local_engine(dir).await?;
     // Who started this may not want to hear it; the cluster runs all the same.
     let _ = writeln!(io::stdout(), "ready {}", urls.join(" ")).and_then(|()| io::stdout().flush());
@@ -148,5 +158,9 @@ async fn serve(dir: &DataDir) -> io::Result<()> {
         "try `quorate --dir {} cluster status`; Ctrl-C ends everything",
         dir.root().display()
     );
+    match dir.adoption() {
+        Ok(adoption) => say!("{}", adoption.hint()),
+        Err(why) => say!("Docker containers are not adopted: {why}"),
+    }
     Ok(())
 }

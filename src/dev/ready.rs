@@ -7,11 +7,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::data_dir::DataDir;
+use super::{adoption::DOCKER, data_dir::DataDir};
 use crate::client::{Client, ClientError, types::EngineRequest};
 
-/// Where a Docker Engine listens unless it was told otherwise.
-const DOCKER: &str = "/var/run/docker.sock";
+/// What this machine's Docker Engine is called.
 const ENGINE: &str = "local";
 
 /// Between two looks at a manager.
@@ -20,19 +19,24 @@ const LOOK: Duration = Duration::from_millis(20);
 /// Between two words about what is waited for.
 const SAY: Duration = Duration::from_secs(5);
 
-/// Waits until every manager answers reads that a quorum confirms.
+/// Waits until every manager answers reads that a quorum confirms, and knows the admin's token.
 pub(super) async fn wait(dir: &DataDir) -> io::Result<()> {
     let begin = Instant::now();
     say!(
         "starting; managers: {}, runners: {}",
-        dir.managers(),
+        dir.members().len(),
         dir.runners()
     );
-    for endpoint in dir.endpoints() {
+    for manager in dir.members() {
+        let endpoint = dir.endpoint(manager);
         let client = client(dir, [endpoint.clone()], Duration::ZERO)?;
         let mut say = begin + SAY;
-        while let Err(error) = client.get("/readyz").await {
+        while let Err(error) = serves(&client).await {
             if Instant::now() > say {
+                // An operator may have revoked the first token.
+                if error.status() == Some(401) || was_removed(dir, manager).await {
+                    break;
+                }
                 say += SAY;
                 let log = dir.root().display();
                 say!("still waiting for {endpoint}: {error} (see the logs in {log})");
@@ -42,6 +46,33 @@ pub(super) async fn wait(dir: &DataDir) -> io::Result<()> {
     }
     say!("all managers serve, {:.1?} after the start", begin.elapsed());
     Ok(())
+}
+
+/// A new cluster has a quorum a moment before it has its first tokens.
+async fn serves(client: &Client) -> Result<(), ClientError> {
+    client.get("/readyz").await?;
+    client.cluster_status().await.map(drop)
+}
+
+/// Whether a manager was removed from the cluster, as another one tells. The directory then keeps that in mind.
+pub(super) async fn was_removed(dir: &DataDir, manager: u16) -> bool {
+    for other in dir.members().into_iter().filter(|other| *other != manager) {
+        let Ok(client) = client(dir, [dir.endpoint(other)], Duration::ZERO) else {
+            continue;
+        };
+        let Ok(status) = client.cluster_status().await else {
+            continue;
+        };
+        // One that has no cluster yet knows nobody.
+        let mut known = status.managers.iter().map(|known| known.id);
+        if !status.managers.is_empty() && !known.any(|id| id == u64::from(manager)) {
+            if let Err(error) = dir.note_removed(manager) {
+                say!("it can't be noted that manager {manager} was removed: {error}");
+            }
+            return true;
+        }
+    }
+    false
 }
 
 /// Returns once a manager serves.

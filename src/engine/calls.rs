@@ -11,8 +11,8 @@ use crate::model::EngineUrl;
 /// Calls that may be under way at once.
 const ALL: usize = 64;
 
-/// Those to one engine.
-const TO_ONE: usize = 8;
+/// Those to one engine. The longest list of networks takes about 6 MiB while it is read.
+const TO_ONE: usize = 4;
 
 /// The calls that are under way, by where they go.
 #[derive(Debug, Default)]

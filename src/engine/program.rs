@@ -26,7 +26,7 @@ pub enum ProgramError {
     #[error("it is no 64-bit Linux program")]
     Unknown,
     /// It would need libraries that a container need not have.
-    #[error("it is not static: build one with `make image`, which leaves it in dist/quorate")]
+    #[error("it is not static: build one with `make release`, which leaves it in dist/quorate")]
     Dynamic,
 }
 

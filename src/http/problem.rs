@@ -1,7 +1,8 @@
 //! Errors as `application/problem+json` (RFC 9457), and the one table of their stable codes.
 //!
 //! The table is one for all that is served, so that a code means the same everywhere. Unknown is never
-//! told as failed: it is 504 with `"outcome": "unknown"`, and everything else had no effect.
+//! told as failed: it is 504 with `"outcome": "unknown"`, and a 500 must be taken the same way. Everything else
+//! had no effect.
 
 use axum::{
     body::Body,

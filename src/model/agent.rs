@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    AgentSpec, Generation, Millis, PastSpec, Placement, Replica, ReplicaId, Revision, Rollout, id::typed_id,
-    named::named,
+    AgentSpec, Generation, Millis, PastSpec, Placement, Replica, ReplicaId, Replicas, Revision, Rollout,
+    id::typed_id, named::named,
 };
 
 /// Replicas of one agent, at most.
@@ -96,9 +96,8 @@ pub struct Agent {
     pub generation: Generation,
     /// What the operator wants.
     pub desired: Desired,
-    /// Its replicas, in the order of their ordinals, which begin with 1. Those beyond the number that the spec asks for
-    /// stay until they have stopped.
-    pub replicas: Box<[Replica]>,
+    /// Its replicas. Those beyond the number that the spec asks for stay until they have stopped.
+    pub replicas: Replicas,
     /// The revision of its last change, those of its placements among them.
     pub version: Revision,
     /// Log time of its deployment.
@@ -145,12 +144,7 @@ impl Agent {
 
     /// A replica by its ordinal.
     pub fn replica(&self, ordinal: u32) -> Option<&Replica> {
-        self.replicas.get(place_of(ordinal)?)
-    }
-
-    /// A replica by its ordinal, to be changed.
-    pub fn replica_mut(&mut self, ordinal: u32) -> Option<&mut Replica> {
-        self.replicas.get_mut(place_of(ordinal)?)
+        self.replicas.get(ordinal)
     }
 
     /// Its replicas' ids, in order.
@@ -160,8 +154,4 @@ impl Agent {
             .zip(0..self.replicas.len())
             .map(move |(ordinal, _)| ReplicaId { agent, ordinal })
     }
-}
-
-fn place_of(ordinal: u32) -> Option<usize> {
-    usize::try_from(ordinal).ok()?.checked_sub(1)
 }

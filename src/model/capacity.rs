@@ -31,6 +31,17 @@ impl CapacityBounds {
 }
 
 impl Resources {
+    /// These bounds, and those of `other` where these have none.
+    #[must_use]
+    pub fn or(self, other: Self) -> Self {
+        let either = |own: u64, other: u64| if own == 0 { other } else { own };
+        Self {
+            cpu_millis: either(self.cpu_millis, other.cpu_millis),
+            memory_bytes: either(self.memory_bytes, other.memory_bytes),
+            gpus: either(self.gpus, other.gpus),
+        }
+    }
+
     /// No more than `bound`, which is none where it is zero.
     #[must_use]
     pub fn at_most(self, bound: Self) -> Self {

@@ -29,9 +29,14 @@ impl Constraints {
         self.0.is_none()
     }
 
-    /// Whether every term holds of what `value` gives for a key.
-    pub fn holds<T: AsRef<str>>(&self, value: impl Fn(&str) -> Option<T>) -> bool {
-        self.0.as_ref().is_none_or(|selector| selector.holds(value))
+    /// How many terms it has.
+    pub fn len(&self) -> usize {
+        self.0.as_ref().map_or(0, |selector| selector.len())
+    }
+
+    /// The first term that does not hold of what `value` gives for a key.
+    pub fn failing<T: AsRef<str>>(&self, value: impl Fn(&str) -> Option<T>) -> Option<&str> {
+        self.0.as_ref()?.failing(value)
     }
 }
 

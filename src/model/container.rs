@@ -340,6 +340,16 @@ impl Container {
         Some(number.to_string().into())
     }
 
+    /// Whether no runner has opened a session in this container yet.
+    pub fn waits_for_runner(&self) -> bool {
+        matches!(self.state, ContainerState::Candidate | ContainerState::Registered)
+    }
+
+    /// Whether it waits for a runner, and none has joined for it that is yet to open its first session.
+    pub fn is_unclaimed(&self) -> bool {
+        self.waits_for_runner() && (!self.enrolled || self.starts.last != 0)
+    }
+
     /// Forgets its place on an engine, and what only that engine could tell.
     pub fn leave_engine(&mut self) {
         self.engine = None;

@@ -87,6 +87,9 @@ impl ScanPlan {
         cidrs.sort_unstable();
         // Two networks have nothing in common, or one holds the other and stands before it.
         cidrs.dedup_by(|next, kept| kept.holds(next));
+        if ports.len() > MAX_SCAN_PORTS {
+            return Err(ScanPlanError::TooManyPorts(ports.len()));
+        }
         ports.sort_unstable();
         ports.dedup();
         if cidrs.is_empty() {
@@ -100,9 +103,6 @@ impl ScanPlan {
         }
         if ports.contains(&0) {
             return Err(ScanPlanError::PortZero);
-        }
-        if ports.len() > MAX_SCAN_PORTS {
-            return Err(ScanPlanError::TooManyPorts(ports.len()));
         }
         if let Some(large) = cidrs.iter().find(|cidr| cidr.size() > MAX_SCANNED) {
             return Err(ScanPlanError::TooMany {

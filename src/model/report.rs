@@ -22,7 +22,7 @@ pub struct PlacementReport {
     pub exit_code: Option<u8>,
     /// Why, for a person to act on.
     pub reason: String,
-    /// Starts after the first one in this placement.
+    /// Starts after the first one in this placement, but for those after a lost lease or a lack of any runner.
     pub restarts: u32,
     /// Counts what this start of the runner observed, from 1: of two reports the later one has the greater number,
     /// in whichever order they arrive.

@@ -24,6 +24,7 @@ enum Relation {
 /// One term of a selector, as places in the selector's text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Term {
+    whole: Span,
     relation: Relation,
     key: Span,
     value: Span,
@@ -79,7 +80,12 @@ impl Selector {
 
     /// Whether every term holds of what `value` gives for a key.
     pub fn holds<T: AsRef<str>>(&self, value: impl Fn(&str) -> Option<T>) -> bool {
-        self.terms.iter().all(|term| {
+        self.failing(value).is_none()
+    }
+
+    /// The first term that does not hold, as it was written.
+    pub fn failing<T: AsRef<str>>(&self, value: impl Fn(&str) -> Option<T>) -> Option<&str> {
+        let holds = |term: &Term| {
             let found = value(term.key.in_text(&self.text));
             let (found, wanted) = (found.as_ref().map(T::as_ref), term.value.in_text(&self.text));
             let among = || wanted.split(',').any(|one| Some(one.trim()) == found);
@@ -96,7 +102,14 @@ impl Selector {
                 Relation::Above => order().is_some_and(Ordering::is_gt),
                 Relation::Below => order().is_some_and(Ordering::is_lt),
             }
-        })
+        };
+        let failing = self.terms.iter().find(|term| !holds(term));
+        failing.map(|term| term.whole.in_text(&self.text))
+    }
+
+    /// How many terms it has.
+    pub fn len(&self) -> usize {
+        self.terms.len()
     }
 
     /// The text it was parsed from.
@@ -154,6 +167,7 @@ impl Term {
         check_value(key, value)?;
         let value = if value.is_empty() { &text[..0] } else { value };
         Ok(Self {
+            whole: Span::of(text, raw.trim())?,
             relation,
             key: Span::of(text, key)?,
             value: Span::of(text, value)?,
@@ -249,6 +263,8 @@ mod tests {
         ] {
             assert_eq!(text.parse::<Selector>().unwrap().holds(value), holds, "{text}");
         }
+        let several: Selector = "gpu, zone in (a, c) ,rack".parse().unwrap();
+        assert_eq!(several.failing(value), Some("zone in (a, c)"));
         for text in [
             "zone in (a",
             "zone in a",

@@ -20,7 +20,7 @@ use super::{
 
 /// The versions of these types that are spoken here. What came with a later one is only sent in a session whose
 /// welcome names that one or a later one.
-pub const PROTOCOL: Versions = Versions::only(8);
+pub const PROTOCOL: Versions = Versions::only(9);
 
 /// The versions that a process offers and takes: [`PROTOCOL`], and where it plays the next version one more.
 pub fn spoken() -> Versions {
@@ -109,6 +109,11 @@ pub enum FromRunner {
     },
     /// The runner keeps the last certificate that it was given in this session, and shows it from here on.
     Renewed,
+    /// Output of agents was dropped since the runner last said so. It is said once, also if the session breaks over it.
+    Dropped {
+        /// How much.
+        bytes: u64,
+    },
 }
 
 /// Who a runner is, said at the start of each session.

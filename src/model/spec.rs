@@ -40,7 +40,8 @@ pub struct AgentSpec {
     /// Labels for selectors.
     #[serde(default)]
     pub labels: Labels,
-    /// What it needs; a container without that much free is not chosen. The memory is its limit, too.
+    /// What it needs; a container without that much free is not chosen. The memory is its limit, too, and so is
+    /// the CPU where its runner has a control group.
     #[serde(default)]
     pub resources: Resources,
     /// Containers must match this label selector, such as `zone=a,gpu`. It may also ask for what a runner

@@ -95,7 +95,7 @@ struct Follower {
     credentials: Arc<Credentials>,
     dir: PathBuf,
     id: ManagerId,
-    hosts: [String; 3],
+    hosts: Vec<String>,
 }
 
 impl Base {

@@ -34,7 +34,7 @@ pub(super) struct Base {
     /// What it knows managers and runners by.
     pub pins: Arc<dyn KeyPins>,
     /// The hosts in its addresses, for its certificate.
-    pub hosts: [String; 3],
+    pub hosts: Vec<String>,
     pub consensus: Consensus,
     pub peers: Peers,
     pub local: Arc<Local>,

@@ -107,10 +107,7 @@ impl Identity {
     }
 
     fn known(config: &ManagerConfig, dir: PathBuf, stored: Stored) -> Result<Self, IdentityError> {
-        if stored.begun && !dir.join("raft").join("db").exists() {
-            return Err(IdentityError::LogGone(dir));
-        }
-        let keyring = Keyring::load(&tls_dir(&dir))?.ok_or_else(|| IdentityError::KeysGone(dir.clone()))?;
+        let keyring = keys(&dir, &stored)?;
         // As at the first start: what it began may not have come to its end. Consensus knows whether
         // there is anything left to do.
         let joined = stored.joined;
@@ -324,6 +321,25 @@ fn form(config: &ManagerConfig) -> BootstrapMode {
         })
         .collect();
     BootstrapMode::Form(peers)
+}
+
+/// The manager whose log is in a directory, and its keys.
+pub(super) fn manager_of(dir: &Path) -> Result<(ManagerId, Arc<Keyring>), IdentityError> {
+    let stored = read(dir)?.ok_or_else(|| IdentityError::File {
+        path: dir.join(FILE),
+        source: io::ErrorKind::NotFound.into(),
+    })?;
+    // What another user writes there, the manager could not read.
+    files::claim_dir(dir)?;
+    Ok((stored.manager, keys(dir, &stored)?))
+}
+
+/// The keys of a manager that has an identity, unless they or its log are gone.
+fn keys(dir: &Path, stored: &Stored) -> Result<Arc<Keyring>, IdentityError> {
+    if stored.begun && !dir.join("raft").join("db").exists() {
+        return Err(IdentityError::LogGone(dir.to_owned()));
+    }
+    Keyring::load(&tls_dir(dir))?.ok_or_else(|| IdentityError::KeysGone(dir.to_owned()))
 }
 
 fn tls_dir(dir: &Path) -> PathBuf {

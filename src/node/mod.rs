@@ -14,9 +14,12 @@ mod first_tokens;
 mod identity;
 mod join;
 mod keys;
+mod outages;
 mod peer_port;
 mod peer_queries;
 mod ports;
+mod process_metrics;
+mod recovery;
 mod rotation;
 mod start;
 mod windows;
@@ -36,9 +39,14 @@ use crate::{
     control::{self, Controller},
     security::SecurityError,
     session::SessionServer,
+    telemetry,
 };
 
-pub use self::{identity::IdentityError, join::JoinError};
+pub use self::{
+    identity::IdentityError,
+    join::JoinError,
+    recovery::{Recovery, RecoveryError},
+};
 
 /// How long handing over leadership may hold up a stop.
 const HAND_OVER: Duration = Duration::from_secs(2);
@@ -111,6 +119,8 @@ pub async fn run(
     fatal: Fatal,
     shutdown: CancellationToken,
 ) -> Result<(), NodeError> {
+    let started = std::time::SystemTime::now();
+    let metrics = std::sync::Arc::new(move || metrics() + &process_metrics::render(started));
     let bounds = Bounds::find(config.api.max_connections)?;
     let ports = Ports::bind(&config).await?;
     let program = adoption::program(&config.adoption)?;
@@ -127,14 +137,16 @@ pub async fn run(
     tasks.spawn(base.follow_authority());
     tasks.spawn(base.rotate_authority());
     tasks.spawn(base.compare_windows());
+    tasks.spawn(base.tell_outages());
     let controller = base.start_loops(program);
     let sessions = base.serve_sessions(ports.sessions)?;
     let cache = base.start_cache()?;
     let api = tasks.spawn(base.serve_api(ports.api, metrics, cache.as_ref())?);
-    info!(manager = base.id(), api = %me.api, peers = %me.peer, sessions = %me.session, "started");
+    info!(manager = base.id(), name = %base.config.name, api = %me.api, peers = %me.peer, sessions = %me.session, "started");
 
     shutdown.cancelled().await;
     info!("stopping");
+    telemetry::repeats().expect_end();
     hand_over(&base.consensus).await;
     let running = Parts {
         api,

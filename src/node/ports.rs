@@ -6,7 +6,7 @@ use tokio::net::TcpListener;
 
 use super::NodeError;
 use crate::{
-    config::{Address, ManagerConfig, PortConfig, advertised},
+    config::{Address, ManagerConfig, Port, advertised},
     model::PeerInfo,
     wire,
 };
@@ -19,11 +19,12 @@ const UNDELIVERED: Duration = Duration::from_secs(75);
 pub(super) struct Ports {
     pub api: TcpListener,
     pub peers: TcpListener,
-    pub sessions: TcpListener,
+    /// The one that is advertised, and that of `adoption.listen`.
+    pub sessions: Vec<TcpListener>,
     /// The addresses, as others are told them.
     pub info: PeerInfo,
-    /// The hosts in these addresses, for the manager's certificate.
-    pub hosts: [String; 3],
+    /// The hosts under which it is known, for its certificate.
+    pub hosts: Vec<String>,
 }
 
 impl Ports {
@@ -31,13 +32,23 @@ impl Ports {
     ///
     /// # Errors
     /// `Listen` when one is taken, or its address is not of this machine.
-    pub async fn bind(config: &ManagerConfig) -> Result<Self, NodeError> {
-        let ManagerConfig {
-            api, peers, sessions, ..
-        } = config;
-        let (api, api_at) = listen(&api.listen, api.advertise.as_ref(), "the API", "api.listen").await?;
-        let (peers, peers_at) = listen_port(peers, "other managers", "peers.listen").await?;
-        let (sessions, sessions_at) = listen_port(sessions, "runners", "sessions.listen").await?;
+    pub async fn bind<'a>(config: &'a ManagerConfig) -> Result<Self, NodeError> {
+        let [api, peers, sessions] = config.ports();
+        for doubt in [api, peers, sessions].iter().filter_map(Port::doubt) {
+            tracing::warn!("{doubt}");
+        }
+        let open = |port: Port<'a>, what| listen(port.listen, port.told(), what, port.listen_key);
+        let (api, api_at) = open(api, "the API").await?;
+        let (peers, peers_at) = open(peers, "other managers").await?;
+        let (sessions, sessions_at) = open(sessions, "runners").await?;
+        let mut sessions = vec![sessions];
+        if let Some(address) = &config.adoption.listen {
+            sessions.push(
+                listen(address, None, "runners in containers", "adoption.listen")
+                    .await?
+                    .0,
+            );
+        }
         Ok(Self {
             api,
             peers,
@@ -47,7 +58,7 @@ impl Ports {
                 api: api_at.to_string(),
                 session: sessions_at.to_string(),
             },
-            hosts: [api_at, peers_at, sessions_at].map(|address| address.host().to_owned()),
+            hosts: config.hosts(),
         })
     }
 }
@@ -70,12 +81,4 @@ async fn listen(
     wire::give_up_after(&listener, UNDELIVERED).map_err(refused)?;
     let bound = listener.local_addr().map_err(refused)?.port();
     Ok((listener, advertised(address, advertise, bound)))
-}
-
-async fn listen_port(
-    port: &PortConfig,
-    what: &'static str,
-    key: &'static str,
-) -> Result<(TcpListener, Address), NodeError> {
-    listen(&port.listen, port.advertise.as_ref(), what, key).await
 }

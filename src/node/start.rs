@@ -98,7 +98,7 @@ impl Base {
     }
 
     /// Runners' sessions.
-    pub fn serve_sessions(&self, listener: TcpListener) -> Result<SessionServer, NodeError> {
+    pub fn serve_sessions(&self, listeners: Vec<TcpListener>) -> Result<SessionServer, NodeError> {
         let counting = self.liveness.clone();
         let deps = session::Deps {
             consensus: self.consensus.clone(),
@@ -111,7 +111,7 @@ impl Base {
             roster: self.local.roster.clone(),
             connections: self.bounds.sessions,
         };
-        Ok(SessionServer::start(listener, deps, self.shutdown.child_token()))
+        Ok(SessionServer::start(listeners, deps, self.shutdown.child_token()))
     }
 
     /// Redis, if there is to be one.
@@ -141,7 +141,8 @@ impl Base {
     ) -> Result<impl Future<Output = ()> + use<>, NodeError> {
         let transport = if self.config.api.plain {
             // By its advertised name it is reached through a tunnel, or another program on this machine.
-            let advertised = self.config.api.advertise.as_ref().map(Address::host);
+            let [port, ..] = self.config.ports();
+            let advertised = port.told().map(Address::host);
             api::Transport::Plain(api::Hosts::new(advertised))
         } else {
             api::Transport::Tls(self.credentials.api_server()?)
@@ -159,6 +160,7 @@ impl Base {
             engines: self.engines.clone(),
             metrics: Arc::new(move || metrics() + &shown()),
             peer_queries: self.local.clone(),
+            peers: self.peers.clone(),
             streams: Streams::start(self.local.roster.clone(), self.peers.clone()),
             cache: cache.map(Cache::reader),
         };

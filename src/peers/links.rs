@@ -1,7 +1,7 @@
 //! The ways to all other managers, for one purpose each.
 //!
 //! Those for what can't wait (heartbeats, votes, handing over leadership) are kept open, one to each other
-//! manager, and looked at twice a second. A heartbeat has 50 ms and a vote 200 ms, which on a busy machine is
+//! manager, and looked at twice a second. A heartbeat has 100 ms and a vote 200 ms, which on a busy machine is
 //! less than a connection takes to be made: an election that begins with dialling is lost before the question
 //! is asked, and so is the next one.
 

@@ -32,7 +32,11 @@ mod transit;
 use std::{collections::BTreeMap, fmt::Debug, io, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
-use tokio::io::{AsyncRead, AsyncWrite, ReadHalf, WriteHalf};
+use serde::{Deserialize, Serialize};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadHalf, WriteHalf},
+    time::Instant,
+};
 
 use self::{hello::Dialer, links::Links, question::Look, services::Services};
 pub use self::{
@@ -75,7 +79,7 @@ pub trait Dial: Debug + Send + Sync + 'static {
 }
 
 /// What the membership here says of a manager.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
     /// There is no membership yet.
     Unformed,
@@ -142,6 +146,9 @@ struct Shared {
     control: Links,
     /// The ways for all other questions, made when there is one.
     forward: Links,
+    /// For questions with little time.
+    aside: Links,
+    began: Instant,
 }
 
 impl Debug for Peers {
@@ -160,8 +167,10 @@ impl Peers {
             shared: Arc::new(Shared {
                 control: Links::new(dialer.clone(), Lane::CONTROL),
                 forward: Links::new(dialer.clone(), Lane::FORWARD),
+                aside: Links::new(dialer.clone(), Lane::FORWARD),
                 dialer,
                 services: Services::default(),
+                began: Instant::now(),
             }),
         }
     }
@@ -230,12 +239,36 @@ impl Peers {
         question: &Q,
         limit: Duration,
     ) -> Result<Q::Answer, AskError> {
+        self.ask_over(&self.shared.forward, target, question, limit).await
+    }
+
+    /// As [`Self::ask`], over a connection of its own. A question that is far too late ends its connection, and one with little
+    /// time must not take the runners' heartbeats along.
+    ///
+    /// # Errors
+    /// [`AskError`].
+    pub async fn ask_aside<Q: Question>(
+        &self,
+        target: ManagerId,
+        question: &Q,
+        limit: Duration,
+    ) -> Result<Q::Answer, AskError> {
+        self.ask_over(&self.shared.aside, target, question, limit).await
+    }
+
+    async fn ask_over<Q: Question>(
+        &self,
+        links: &Links,
+        target: ManagerId,
+        question: &Q,
+        limit: Duration,
+    ) -> Result<Q::Answer, AskError> {
         let others = self.others();
         let Some(member) = others.get(&target) else {
             return Err(AskError::NotSent(format!("manager {target} is no other member")));
         };
-        self.shared.forward.keep_only(|id| others.contains_key(id));
-        self.shared.forward.to(target, member).ask(question, limit).await
+        links.keep_only(|id| others.contains_key(id));
+        links.to(target, member).ask(question, limit).await
     }
 
     /// Asks all other managers at once, each with the same time.

@@ -5,7 +5,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::{
     sync::{Semaphore, mpsc},
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{MissedTickBehavior, interval_at, timeout},
 };
 use tracing::{debug, warn};
 
@@ -64,8 +64,11 @@ impl Peers {
             let members = self.members().filter(|_| caller.lane != Lane::JOIN);
             members.is_some_and(|members| members.standing(caller.from) == Standing::Removed)
         };
+        // All connections look at the same moments, which wakes an idle manager once for all of them.
+        let mut looks = interval_at(self.shared.began, LOOK_EVERY);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         while !is_removed() {
-            sleep(LOOK_EVERY).await;
+            looks.tick().await;
         }
         debug!(peer = caller.from, lane = ?caller.lane, "a manager with a connection is none any more");
     }

@@ -18,6 +18,7 @@ mod place;
 mod preempt;
 mod refusals;
 mod score;
+mod waits;
 
 pub use self::{
     breaker::{Quiet, Tally, tally},
@@ -26,6 +27,7 @@ pub use self::{
     health::{Health, Judgement, judge, verdict},
     load::Load,
     place::{Plan, Planner, Waiting},
+    waits::{Wait, Waits},
 };
 
 #[cfg(test)]

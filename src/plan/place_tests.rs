@@ -101,10 +101,7 @@ fn what_a_runner_declared_or_found_can_be_asked_for() {
     bench.ready_with(2, "", 900);
     bench.waiting(1, "capability/camera,interpreter/python3", 100);
     let reason = place(&bench.state, 9).waiting[0].reason.to_string();
-    assert_eq!(
-        reason,
-        "2 containers: 2 do not match `capability/camera,interpreter/python3`"
-    );
+    assert_eq!(reason, "2 containers: 2 do not match `capability/camera`");
     let assessment = Assessment {
         number: 1,
         interpreters: [("python3".into(), "3.11.2".into())].into(),
@@ -121,7 +118,7 @@ fn what_a_runner_declared_or_found_can_be_asked_for() {
     let agent = bench.state.agent(AgentId(1)).unwrap();
     assert_eq!(
         verdict(&bench, agent, 1).to_string(),
-        "does not match `capability/camera,interpreter/python3`"
+        "does not match `capability/camera`"
     );
     assert!(verdict(&bench, agent, 2).to_string().starts_with("fits"));
     let reply = bench.reply(None, Command::Agent(AgentCommand::Place(plan.bindings)));
@@ -199,7 +196,7 @@ fn explain_has_a_word_for_every_container() {
         serde_json::json!(data),
         serde_json::json!([
             {"verdict": "fits", "load": {"share": 0, "agents": 0}},
-            {"verdict": "mismatch", "constraints": "gpu"},
+            {"verdict": "mismatch", "constraints": "gpu", "term": "gpu"},
             {"verdict": "no_room",
                 "needs": {"cpu_millis": 100, "memory_bytes": 0, "gpus": 0},
                 "free": {"cpu_millis": 10, "memory_bytes": 1 << 30, "gpus": 0}},

@@ -37,6 +37,15 @@ impl<'a> Refusals<'a> {
         }
     }
 
+    /// What to do about the containers that came furthest in the pipeline.
+    pub(super) fn remedy(&self) -> &'static str {
+        let furthest = self.0.iter().map(|(why, _)| why).max();
+        furthest.map_or(
+            "start a runner with a token of `quorate cluster join-token create`",
+            Why::remedy,
+        )
+    }
+
     /// Each filter in the order of the pipeline, with how many it refused.
     fn sentence(&self) -> String {
         let mut groups = self.0.clone();

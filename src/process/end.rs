@@ -3,7 +3,9 @@
 use std::{
     error::Error,
     io::{self, Write},
-    process, thread,
+    process,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
     time::Duration,
 };
 
@@ -12,6 +14,7 @@ use crate::{
     model::{text::escaped_lines, with_causes},
     node::{IdentityError, NodeError},
     runner::RunnerError,
+    telemetry,
 };
 
 /// It did what it was asked for.
@@ -39,6 +42,14 @@ Exit codes:
 
 /// How long an orderly exit may take before the process is aborted.
 const EXIT_WITHIN: Duration = Duration::from_secs(2);
+
+/// Whether a program reads standard error, and takes nothing but JSON.
+static AS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// From now on the last words of this process are JSON, as its log is.
+pub(super) fn speak_json() {
+    AS_JSON.store(true, Ordering::Relaxed);
+}
 
 /// Ends the process at once: a manager that goes on could answer what is not so.
 pub fn halt(why: Halt) {
@@ -68,6 +79,9 @@ pub fn failed(error: &dyn Error, code: u8) -> u8 {
 
 /// Says something on standard error, which may be a terminal that was closed.
 pub(super) fn say(what: &str) {
+    if AS_JSON.load(Ordering::Relaxed) {
+        return telemetry::error_as_json(what);
+    }
     let _ = writeln!(io::stderr(), "quorate: {}", escaped_lines(what));
 }
 

@@ -29,6 +29,9 @@ pub struct ExampleAgentArgs {
     /// Milliseconds between two lines
     #[arg(long, value_name = "MILLIS", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
+    /// Ends each line with these words
+    #[arg(long, value_name = "WORDS")]
+    say: Option<String>,
 }
 
 /// Runs until it is told to stop or its time is over; gives its exit code.
@@ -40,6 +43,7 @@ async fn act(args: ExampleAgentArgs) -> io::Result<u8> {
     let shutdown = shutdown()?;
     let told = |name| env::var(name).unwrap_or_else(|_| "-".into());
     let (agent, epoch) = (told("QUORATE_AGENT"), told("QUORATE_EPOCH"));
+    let words = args.say.map(|words| format!(": {words}")).unwrap_or_default();
     let begin = Instant::now();
     let mut lines = interval(Duration::from_millis(args.every));
     lines.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -49,7 +53,7 @@ async fn act(args: ExampleAgentArgs) -> io::Result<u8> {
             _ = lines.tick() => {
                 line += 1;
                 // A reader that went away is no reason to end: it may come back with the runner.
-                let _ = writeln!(io::stdout(), "agent {agent} epoch {epoch} line {line}");
+                let _ = writeln!(io::stdout(), "agent {agent} epoch {epoch} line {line}{words}");
             }
             () = after(begin, args.exit_after) => return Ok(end::OK),
             () = after(begin, args.fail_after) => {

@@ -9,6 +9,7 @@ mod args;
 pub mod end;
 pub mod example_agent;
 pub mod parent;
+mod recover;
 mod signals;
 
 use std::{future::Future, io, path::Path, sync::Arc};
@@ -18,10 +19,11 @@ use tokio::runtime::{Builder, Runtime};
 
 pub use self::{
     args::{ManagerArgs, RunnerArgs, Settings},
+    recover::recover,
     signals::shutdown,
 };
 use crate::{
-    config::{ConfigError, Layered, LogsConfig, ManagerConfig, RunnerConfig},
+    config::{Layered, LogFormat, LogsConfig, ManagerConfig, RunnerConfig, Sources},
     machine, node, runner, security,
     telemetry::{self, Metrics},
 };
@@ -36,7 +38,7 @@ const BLOCKING_PART: u64 = 4;
 
 /// Runs a manager until it is told to stop; gives its exit code.
 pub fn manager(args: &ManagerArgs) -> u8 {
-    match configured::<ManagerConfig>(&args.settings, || args.sources().load()) {
+    match configured::<ManagerConfig>(&args.settings, || args.sources()) {
         Ok(Some(config)) => run_manager(config),
         Ok(None) => end::OK,
         Err(code) => code,
@@ -45,7 +47,7 @@ pub fn manager(args: &ManagerArgs) -> u8 {
 
 /// Runs a runner until it is told to stop; gives its exit code.
 pub fn runner(args: &RunnerArgs) -> u8 {
-    match configured::<RunnerConfig>(&args.settings, || args.sources().load()) {
+    match configured::<RunnerConfig>(&args.settings, || args.sources()) {
         Ok(Some(config)) => run_runner(config),
         Ok(None) => end::OK,
         Err(code) => code,
@@ -53,16 +55,18 @@ pub fn runner(args: &RunnerArgs) -> u8 {
 }
 
 /// The configuration to run with; `None` when it was to be printed only.
-fn configured<T: Layered>(
-    settings: &Settings,
-    load: impl FnOnce() -> Result<T, ConfigError>,
-) -> Result<Option<T>, u8> {
+fn configured<T: Layered>(settings: &Settings, sources: impl Fn() -> Sources) -> Result<Option<T>, u8> {
     if let Some(parent) = settings.die_with
         && !parent::tie_to(parent)
     {
         return Err(end::OK);
     }
-    let config = load().map_err(|error| end::failed(&error, end::USAGE))?;
+    let config = sources().load::<T>().map_err(|error| {
+        if sources().log_format::<T>() == Some(LogFormat::Json) {
+            end::speak_json();
+        }
+        end::failed(&error, end::USAGE)
+    })?;
     if !settings.print_config {
         return Ok(Some(config));
     }
@@ -80,7 +84,7 @@ fn run_manager(config: ManagerConfig) -> u8 {
         let shutdown = shutdown()?;
         tokio::spawn(metrics.clone().upkeep());
         let render = Arc::new(move || metrics.render());
-        let ran = node::run(config, render, Arc::new(end::halt), shutdown).await;
+        let ran = counting_repeats(node::run(config, render, Arc::new(end::halt), shutdown)).await;
         Ok(ran.map_or_else(|error| end::failed(&error, end::of_node(&error)), |()| end::OK))
     };
     block_on(Builder::new_multi_thread(), manager)
@@ -99,12 +103,23 @@ fn run_runner(config: RunnerConfig) -> u8 {
     builder.worker_threads(RUNNER_THREADS);
     block_on(builder, async {
         signals::upgrade_on_request()?;
-        let ran = runner::run(config, shutdown()?).await;
+        let ran = counting_repeats(runner::run(config, shutdown()?)).await;
         Ok(ran.map_or_else(|error| end::failed(&error, end::of_runner(&error)), |()| end::OK))
     })
 }
 
+/// Does `work`, and tells meanwhile and at its end what the log has left out.
+async fn counting_repeats<T>(work: impl Future<Output = T>) -> T {
+    tokio::spawn(telemetry::repeats().clone().sum_up());
+    let done = work.await;
+    telemetry::repeats().flush();
+    done
+}
+
 fn begin(logs: &LogsConfig) -> Result<Metrics, u8> {
+    if logs.format == LogFormat::Json {
+        end::speak_json();
+    }
     security::install_crypto();
     let set_up = telemetry::init_logs(logs).and_then(|()| Metrics::install());
     set_up.map_err(|error| end::failed(&error, end::FAILED))

@@ -135,7 +135,7 @@ impl Actor {
                 Some(self.how_it_ended(None).await)
             }
         };
-        self.context.facilities.gpus.release(self.id);
+        self.context.facilities.clone().take_back(self.id).await;
         Some((end?, restarts))
     }
 
@@ -163,10 +163,8 @@ impl Actor {
             };
             let (code, words) = match end {
                 ProcessEnd::Ordered => return,
-                ProcessEnd::Abandoned => {
-                    restarts += 1;
-                    continue;
-                }
+                // No restart is counted: that would fail a roll-out, and the spec is not at fault.
+                ProcessEnd::Abandoned => continue,
                 ProcessEnd::Itself { code, words } => (code, words),
             };
             if !self.latest(order).spec.restarts_after(code == 0) {
@@ -223,7 +221,7 @@ impl Actor {
                 }
                 None => {
                     let end = self.start(&latest, restarts).await;
-                    self.context.facilities.gpus.release(self.id);
+                    self.context.facilities.clone().take_back(self.id).await;
                     return end;
                 }
             };
@@ -275,7 +273,8 @@ impl Actor {
             placement: self.id,
             replica: self.replica,
             epoch: order.epoch,
-            generation: order.generation,
+            // A cluster that was recovered may know only an earlier one.
+            generation: order.generation.min(self.orders.borrow().generation),
             state,
             exit_code: None,
             reason,

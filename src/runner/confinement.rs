@@ -27,8 +27,8 @@ use super::account::Account;
 /// Files that an agent may have open at a time.
 const OPEN_FILES: rlim_t = 1 << 16;
 
-/// Processes and threads that an agent may have at a time, where they are all that its user has.
-const PROCESSES: rlim_t = 4096;
+/// Processes and threads that an agent may have at a time, at most. [`super::limits`] may allow fewer.
+pub(super) const PROCESSES: rlim_t = 4096;
 
 const USER: &str = "--user=";
 const UNPRIVILEGED: &str = "--unprivileged";
@@ -183,9 +183,13 @@ fn failed<E: Display>(what: &str) -> impl FnOnce(E) -> String {
 }
 
 /// Lowers a limit; who has less keeps that.
+pub(super) fn lower(what: Resource, most: rlim_t) -> nix::Result<()> {
+    let (soft, hard) = getrlimit(what)?;
+    setrlimit(what, soft.min(most), hard.min(most))
+}
+
 fn limit(what: Resource, most: rlim_t) -> Result<(), String> {
-    let lowered = getrlimit(what).and_then(|(soft, hard)| setrlimit(what, soft.min(most), hard.min(most)));
-    lowered.map_err(failed("lower its limits"))
+    lower(what, most).map_err(failed("lower its limits"))
 }
 
 /// Whether system calls can be refused here: not by every kernel, nor in every sandbox. Blocks.

@@ -5,7 +5,7 @@ use std::{
     fs::File,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicU64},
 };
 
 use tokio_util::sync::CancellationToken;
@@ -36,6 +36,8 @@ pub(super) struct Facilities {
     pub inherited: Inherited,
     pub cgroups: Cgroups,
     pub gpus: Gpus,
+    /// Bytes of output that were dropped, and that no manager was told of yet.
+    pub dropped: AtomicU64,
     /// How the agents run that have a process now, for commands that are to run beside them.
     launches: Mutex<BTreeMap<PlacementId, Arc<Launch>>>,
 }
@@ -57,8 +59,9 @@ impl Facilities {
             separation: Separation::find(&config.agents, &dirs.agents),
             dirs,
             inherited: Inherited::of_runner(by_engine),
-            cgroups: Cgroups::new(config.agents.cgroup.clone(), by_engine),
+            cgroups: Cgroups::new(&config.agents.cgroups, by_engine),
             gpus: Gpus::new(resources.bounded().gpus),
+            dropped: AtomicU64::new(0),
             launches: Mutex::default(),
         }))
     }
@@ -80,6 +83,12 @@ impl Facilities {
 
     pub(super) fn launches(&self) -> MutexGuard<'_, BTreeMap<PlacementId, Arc<Launch>>> {
         self.launches.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes back what a process had, once it has ended. Its secrets would outlast a runner that is killed.
+    pub(super) async fn take_back(self: Arc<Self>, id: PlacementId) {
+        self.gpus.release(id);
+        blocking(move || self.dirs.clear_memory(id)).await;
     }
 
     /// Takes back all that a placement had, once it has no process.

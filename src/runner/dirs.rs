@@ -3,7 +3,7 @@
 //! ```text
 //! DATA/agents/PLACEMENT/    work/ (the agent's), run.json, ending      until the placement leaves
 //! DATA/logs/PLACEMENT/      output.log, output.log.1                   for a while after that
-//! MEMORY/PLACEMENT/         keeper.sock, api.sock, configs/, secrets/  until the placement leaves
+//! MEMORY/PLACEMENT/         keeper.sock, api.sock, configs/, secrets/  while it has a process
 //! MEMORY/lease
 //! ```
 //!
@@ -19,7 +19,7 @@ use std::{
 
 use nix::unistd::Uid;
 
-use super::{output::Archive, removal};
+use super::{output::Archive, removal, tether::Ending};
 use crate::{model::PlacementId, security::files::AGENTS_DIR};
 
 const SHARED_MEMORY: &str = "/dev/shm";
@@ -65,6 +65,11 @@ impl Dirs {
             .into_iter()
             .filter(|id| !dirs.home(*id).exists());
         left.for_each(|id| dirs.archive.keep(dirs.log(id)));
+        // Keepers may have been killed with the last runner, and no manager may ever say what is to become of these.
+        let unkept = placements_in(&dirs.memory)
+            .into_iter()
+            .filter(|id| !Ending::has_keeper(&dirs.home(*id)));
+        unkept.for_each(|id| dirs.clear_memory(id));
         Ok(dirs)
     }
 
@@ -94,9 +99,14 @@ impl Dirs {
         placements_in(&self.agents)
     }
 
+    /// Removes the sockets, configs and secrets of a placement that has no process.
+    pub(super) fn clear_memory(&self, id: PlacementId) {
+        complain(&self.memory(id), fs::remove_dir_all(self.memory(id)));
+    }
+
     /// Removes what a placement has left, but for its log.
     pub(super) fn vacate(&self, id: PlacementId) {
-        complain(&self.memory(id), fs::remove_dir_all(self.memory(id)));
+        self.clear_memory(id);
         complain(&self.home(id), removal::remove(&self.home(id)));
         self.archive.keep(self.log(id));
     }

@@ -87,9 +87,9 @@ impl SessionError {
         }
     }
 
-    /// One line with the whole chain of causes.
+    /// One line with the whole chain of causes. The log counts it when other managers give the same.
     pub(super) fn complain(&self, manager: &str) {
-        tracing::warn!(%manager, "no session: {}", with_causes(self));
+        tracing::warn!(tried = %manager, "no session: {}", with_causes(self));
     }
 }
 

@@ -65,34 +65,25 @@ impl Options {
     pub(super) fn words(&self) -> impl Iterator<Item = String> {
         let path = |name, path: &PathBuf| format!("--{name}={}", path.display());
         let own = [
-            match &self.limit {
-                Limit::None => None,
-                Limit::Rlimit(bytes) => Some(format!("--memory={bytes}")),
-                Limit::Cgroup(dir) => Some(path("cgroup", dir)),
-            },
             self.lease.as_ref().map(|file| path("lease", file)),
             self.log.as_ref().map(|dir| path("log", dir)),
             (self.output == OutputPolicy::Drop).then(|| "--drop".into()),
             self.terminal.then(|| "--terminal".into()),
         ];
-        own.into_iter().flatten().chain(self.confinement.words())
+        own.into_iter()
+            .flatten()
+            .chain(self.limit.arguments())
+            .chain(self.confinement.words())
     }
 
     /// Takes one of [`Self::words`]; gives whether it is one.
     fn take(&mut self, word: &str) -> bool {
         match word.split_once('=').unwrap_or((word, "")) {
-            ("--memory", bytes) => {
-                return bytes
-                    .parse()
-                    .map(|bytes| self.limit = Limit::Rlimit(bytes))
-                    .is_ok();
-            }
-            ("--cgroup", dir) => self.limit = Limit::Cgroup(dir.into()),
             ("--lease", file) => self.lease = Some(file.into()),
             ("--log", dir) => self.log = Some(dir.into()),
             ("--drop", "") => self.output = OutputPolicy::Drop,
             ("--terminal", "") => self.terminal = true,
-            _ => return self.confinement.take(word),
+            _ => return self.limit.take(word) || self.confinement.take(word),
         }
         true
     }
@@ -187,7 +178,7 @@ fn become_program(
     options
         .limit
         .enter()
-        .map_err(|error| free(format!("its memory can't be limited: {error}")))?;
+        .map_err(|error| free(format!("it can't be put under its limits: {error}")))?;
     if options.terminal {
         take_terminal().map_err(|error| free(format!("it can't have its terminal: {error}")))?;
     }

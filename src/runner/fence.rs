@@ -8,6 +8,7 @@
 
 use std::{
     collections::BTreeSet,
+    fs::File,
     io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -16,7 +17,7 @@ use std::{
 };
 
 use super::{
-    deadline::Deadline,
+    deadline::{Deadline, LeaseEnd},
     moment::{Alarm, Moment},
     process::kill_all,
 };
@@ -45,8 +46,8 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Until when exclusive agents may act, if they may.
-    until: Option<Moment>,
+    /// Until when exclusive agents may act.
+    until: Moment,
     /// The keepers of those that run.
     keepers: BTreeSet<i32>,
     closed: bool,
@@ -61,7 +62,7 @@ impl Shared {
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         change(&mut state);
-        self.wake_at(state.until.filter(|_| !state.closed));
+        self.wake_at((!state.closed).then_some(state.until));
     }
 
     /// Wakes the thread then, or at once.
@@ -81,10 +82,11 @@ impl Shared {
             if state.closed {
                 return;
             }
-            match state.until.filter(|until| !until.has_passed()) {
+            if state.until.has_passed() {
+                std::mem::take(&mut state.keepers).into_iter().for_each(kill_all);
+            } else {
                 // It was put off when the alarm had gone off already.
-                Some(until) => self.wake_at(Some(until)),
-                None => std::mem::take(&mut state.keepers).into_iter().for_each(kill_all),
+                self.wake_at(Some(state.until));
             }
         }
     }
@@ -97,14 +99,18 @@ impl Drop for Handle {
 }
 
 impl Fence {
-    /// Starts the thread. Keepers read the end of the lease in the file at `path`.
+    /// Starts the thread. Keepers read the end of the lease in the file at `path`. What an earlier start has written there
+    /// holds until this one has a lease of its own: for its agents, and for the checks and commands that run beside them.
     ///
     /// # Errors
     /// When the system has no thread, memory or timer to give.
     pub(super) fn start(path: &Path) -> io::Result<Self> {
         let deadline = Deadline::open(path)?;
         let shared = Arc::new(Shared {
-            state: Mutex::default(),
+            state: Mutex::new(State {
+                until: LeaseEnd::of(File::open(path)?).read(),
+                ..State::default()
+            }),
             alarm: Alarm::new()?,
         });
         let watched = shared.clone();
@@ -118,12 +124,9 @@ impl Fence {
         })))
     }
 
-    /// Exclusive agents may act until then, or may not.
-    pub(super) fn set(&self, until: Option<Moment>) {
-        // A lease is never taken back: it runs out. Agents of an earlier start act under theirs until this one has its own.
-        if let Some(until) = until {
-            self.0.deadline.set(until);
-        }
+    /// Exclusive agents may act until then. A lease is never taken back: it runs out.
+    pub(super) fn set(&self, until: Moment) {
+        self.0.deadline.set(until);
         self.0.shared.change(|state| state.until = until);
     }
 
@@ -185,11 +188,11 @@ mod tests {
     fn it_needs_no_runtime_to_end_what_a_lease_no_longer_covers() {
         let fence = Fence::start(tempfile::NamedTempFile::new().unwrap().path()).unwrap();
         let ((mut one, first), (mut two, second)) = (sleeper(), sleeper());
-        fence.set(Some(Moment::now() + Duration::from_secs(60)));
+        fence.set(Moment::now() + Duration::from_secs(60));
         let _post = fence.guard(first);
         drop(fence.guard(second));
         let until = Moment::now() + Duration::from_millis(200);
-        fence.set(Some(until));
+        fence.set(until);
         assert_eq!(one.wait().unwrap().signal(), Some(9));
         assert!(until.has_passed());
         // All of a pass end under its lock, and the first signal counts.
@@ -204,5 +207,17 @@ mod tests {
         let (mut three, third) = sleeper();
         let _post = fence.guard(third);
         assert_eq!(three.wait().unwrap().signal(), Some(9));
+    }
+
+    #[test]
+    fn a_command_beside_an_agent_that_was_taken_up_lives_as_long_as_the_earlier_lease() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let until = Moment::now() + Duration::from_millis(500);
+        Fence::start(file.path()).unwrap().set(until);
+        let (mut command, pid) = sleeper();
+        let next = Fence::start(file.path()).unwrap();
+        let _post = next.guard(pid);
+        assert_eq!(command.wait().unwrap().signal(), Some(9));
+        assert!(until.has_passed());
     }
 }

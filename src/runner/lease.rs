@@ -56,7 +56,6 @@ pub(super) struct Lapsed;
 impl Lease {
     /// None yet; `fence` ends its agents when it ends.
     pub(super) fn new(fence: Fence) -> Self {
-        fence.set(None);
         Self {
             terms: watch::Sender::new(Terms::default()),
             fence,
@@ -76,12 +75,13 @@ impl Lease {
     fn change(&self, change: impl FnOnce(&mut Terms)) {
         self.terms.send_modify(|terms| {
             change(terms);
-            let until = terms.until.filter(|_| terms.fresh);
-            self.fence.set(if planted!(LeaseNotKept) {
-                until.map(|until| until + Duration::from_secs(3600))
-            } else {
-                until
-            });
+            if let Some(until) = terms.until.filter(|_| terms.fresh) {
+                self.fence.set(if planted!(LeaseNotKept) {
+                    until + Duration::from_secs(3600)
+                } else {
+                    until
+                });
+            }
         });
     }
 

@@ -1,6 +1,9 @@
 //! One process of a placement, from its start or its taking up to its end.
 
-use std::{future::pending, os::unix::process::ExitStatusExt, pin::pin, process::ExitStatus, time::Duration};
+use std::{
+    future::pending, os::unix::process::ExitStatusExt, pin::pin, process::ExitStatus, sync::atomic::Ordering,
+    time::Duration,
+};
 
 use nix::sys::signal::Signal;
 use tokio::{sync::watch, time::sleep};
@@ -12,7 +15,7 @@ use super::{
     health::{Checker, Signs, seconds, stuck},
     local_api::AgentApi,
     moment::Moment,
-    output::last_words,
+    output::{Dropped, last_words},
     process::Process,
     program::{ending, exit_code},
     record::Record,
@@ -26,6 +29,9 @@ use crate::{
 
 /// The exit code of a process that ran for too long, as `timeout(1)` has it.
 const TIMED_OUT: u8 = 124;
+
+/// Between two looks at how much output was dropped.
+const COUNT: Duration = Duration::from_secs(1);
 
 /// Why a process is no more.
 pub(super) enum ProcessEnd {
@@ -95,6 +101,18 @@ impl Actor {
         }
     }
 
+    /// Counts the output that is dropped while a process lives, and once more when it is over.
+    async fn count_dropped(&self, dropped: Option<Dropped>, over: &CancellationToken) {
+        let Some(mut dropped) = dropped else { return };
+        let mut lives = true;
+        while lives {
+            lives = over.run_until_cancelled(sleep(COUNT)).await.is_some();
+            let more;
+            (more, dropped) = blocking(move || (dropped.more(), dropped)).await;
+            self.context.facilities.dropped.fetch_add(more, Ordering::Relaxed);
+        }
+    }
+
     /// How the last process ended, by its keeper's word, or else by the keeper's own status.
     pub(super) async fn how_it_ended(&self, keeper: Option<ExitStatus>) -> ProcessEnd {
         let dirs = &self.context.facilities.dirs;
@@ -135,6 +153,7 @@ impl Life<'_> {
             lease: self.order.is_exclusive().then(|| actor.context.lease.clone()),
         };
         let over = CancellationToken::new();
+        let counted = actor.count_dropped(self.setup.dropped.take(), &over);
         let watched = async {
             let _over = over.drop_guard_ref();
             facilities.launches().insert(actor.id, self.setup.launch.clone());
@@ -142,7 +161,7 @@ impl Life<'_> {
             facilities.launches().remove(&actor.id);
             end
         };
-        let (end, ()) = tokio::join!(watched, api.serve(listener, over.clone()));
+        let (end, (), ()) = tokio::join!(watched, counted, api.serve(listener, over.clone()));
         if !matches!(end, ProcessEnd::Itself { .. }) {
             let home = facilities.dirs.home(actor.id);
             blocking(move || Record::forget(&home)).await;

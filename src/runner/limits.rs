@@ -1,32 +1,83 @@
-//! The limit of an agent's memory, and who is to blame when memory runs out. Everything here blocks.
+//! The limits of an agent's memory, CPU and processes, and who is to blame when memory runs out. Everything here blocks.
 //!
-//! Where the runner has a control group in which it may make others, each agent gets one, and the kernel holds all its
-//! processes to the limit together. Elsewhere each process is held to it by `RLIMIT_DATA`, and its allocations fail.
+//! Where the runner has control groups in which it may make others, each agent gets its own, and the kernel holds all its
+//! processes to the limits together. Version 2 of control groups has one for all limits, and version 1 has one for each.
+//!
+//! Elsewhere `RLIMIT_DATA` limits the memory of each process, `RLIMIT_NPROC` the processes of an agent that has a user of its
+//! own, and nothing limits CPU.
 
 use std::{
+    collections::BTreeSet,
     fs, io,
     path::{Path, PathBuf},
 };
 
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::resource::Resource;
 
-use crate::model::PlacementId;
+use super::confinement::{PROCESSES, lower};
+use crate::{
+    machine,
+    model::{PlacementId, Resources},
+};
 
-/// Where a container has its own group, by version 1 and by version 2 of control groups.
-const OWN: [&str; 2] = ["/sys/fs/cgroup/memory", "/sys/fs/cgroup"];
+/// Where a container has its own groups, by version 1 and by version 2 of control groups.
+const OWN: [&str; 4] = [
+    "/sys/fs/cgroup/memory",
+    "/sys/fs/cgroup/cpu",
+    "/sys/fs/cgroup/pids",
+    "/sys/fs/cgroup",
+];
 
-/// How a process is limited.
+/// Microseconds in which an agent gets its share of CPU. A new group has this period.
+const PERIOD: u64 = 100_000;
+
+/// The kernel takes no smaller share of a period, in microseconds.
+const LEAST_QUOTA: u64 = 1_000;
+
+/// How a process is limited. By default it is not.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) enum Limit {
-    #[default]
-    None,
-    /// To so many bytes.
-    Rlimit(u64),
-    /// By the group in this directory.
-    Cgroup(PathBuf),
+pub(super) struct Limit {
+    /// The groups that it enters.
+    groups: BTreeSet<PathBuf>,
+    /// A group that only bounds its processes. It asked for none, so it runs also where it can't enter that.
+    process_group: Option<PathBuf>,
+    /// Bytes, by rlimit.
+    memory: Option<u64>,
+    /// Processes and threads of its user, by rlimit.
+    processes: Option<u64>,
+    /// Which of its groups limits memory. Only the runner knows this.
+    memory_group: Option<PathBuf>,
+    /// Whether one of its groups limits CPU. Only the runner knows this.
+    limits_cpu: bool,
 }
 
 impl Limit {
+    /// As arguments.
+    pub(super) fn arguments(&self) -> impl Iterator<Item = String> {
+        let groups = self
+            .groups
+            .iter()
+            .map(|dir| format!("--cgroup={}", dir.display()));
+        let process_group = self.process_group.iter();
+        groups
+            .chain(process_group.map(|dir| format!("--process-cgroup={}", dir.display())))
+            .chain(self.memory.map(|bytes| format!("--memory={bytes}")))
+            .chain(self.processes.map(|most| format!("--processes={most}")))
+    }
+
+    /// Takes one of [`Self::arguments`]; gives whether it is one.
+    pub(super) fn take(&mut self, word: &str) -> bool {
+        let (name, value) = word.split_once('=').unwrap_or_default();
+        match (name, value.parse()) {
+            ("--cgroup", _) => _ = self.groups.insert(value.into()),
+            ("--process-cgroup", _) => self.process_group = Some(value.into()),
+            ("--memory", Ok(bytes)) => self.memory = Some(bytes),
+            ("--processes", Ok(most)) => self.processes = Some(most),
+            _ => return false,
+        }
+        true
+    }
+
     /// Puts this process under it.
     ///
     /// # Errors
@@ -34,26 +85,30 @@ impl Limit {
     pub(super) fn enter(&self) -> io::Result<()> {
         // When a container runs out of memory the kernel is to take an agent, not the runner. Not every user may say so.
         let _ = fs::write("/proc/self/oom_score_adj", "500");
-        match self {
-            Self::None => Ok(()),
-            Self::Rlimit(bytes) => {
-                let (soft, hard) = getrlimit(Resource::RLIMIT_DATA)?;
-                Ok(setrlimit(
-                    Resource::RLIMIT_DATA,
-                    soft.min(*bytes),
-                    hard.min(*bytes),
-                )?)
-            }
-            Self::Cgroup(dir) => fs::write(dir.join("cgroup.procs"), "0"),
+        for dir in &self.groups {
+            fs::write(dir.join("cgroup.procs"), "0")?;
         }
+        if let Some(dir) = &self.process_group {
+            let _ = fs::write(dir.join("cgroup.procs"), "0");
+        }
+        if let Some(most) = self.processes {
+            lower(Resource::RLIMIT_NPROC, most)?;
+        }
+        if let Some(bytes) = self.memory {
+            lower(Resource::RLIMIT_DATA, bytes)?;
+        }
+        Ok(())
     }
 
     /// For the record.
     pub(super) fn words(&self) -> Option<&'static str> {
-        match self {
-            Self::None => None,
-            Self::Rlimit(_) => Some("memory is limited by rlimit"),
-            Self::Cgroup(_) => Some("memory is limited by cgroup"),
+        match (&self.memory_group, self.memory, self.limits_cpu) {
+            (Some(_), _, true) => Some("memory and CPU are limited by cgroup"),
+            (Some(_), _, false) => Some("memory is limited by cgroup"),
+            (None, Some(_), true) => Some("memory is limited by rlimit, and CPU by cgroup"),
+            (None, Some(_), false) => Some("memory is limited by rlimit"),
+            (None, None, true) => Some("CPU is limited by cgroup"),
+            (None, None, false) => None,
         }
     }
 
@@ -64,9 +119,9 @@ impl Limit {
                 .iter()
                 .find_map(|file| counter(dir, file, "oom_kill "))
         };
-        let kills = match self {
-            Self::Cgroup(dir) => of(dir),
-            Self::None | Self::Rlimit(_) => OWN.iter().find_map(|dir| of(Path::new(dir))),
+        let kills = match &self.memory_group {
+            Some(dir) => of(dir),
+            None => OWN.iter().find_map(|dir| of(Path::new(dir))),
         };
         kills.unwrap_or_default()
     }
@@ -76,7 +131,7 @@ impl Limit {
         if self.oom_kills() <= before {
             return None;
         }
-        let Self::Cgroup(dir) = self else {
+        let Some(dir) = &self.memory_group else {
             return killed.then_some(
                 "oom: its container ran out of memory, which this agent or another one had taken",
             );
@@ -99,10 +154,21 @@ fn counter(dir: &Path, file: &str, key: &str) -> Option<u64> {
 pub(super) struct Cgroups(Vec<PathBuf>);
 
 impl Cgroups {
-    /// The one that was configured, or else the container's own if the runner is known to be in one.
-    pub(super) fn new(configured: Option<PathBuf>, in_container: bool) -> Self {
-        let own = OWN.iter().filter(|_| in_container).map(PathBuf::from);
-        Self(configured.map_or_else(|| own.collect(), |dir| vec![dir]))
+    /// Those that were configured, or else the container's own if the runner is known to be in one.
+    pub(super) fn new(configured: &[PathBuf], in_container: bool) -> Self {
+        let mut parents = configured.to_vec();
+        if parents.is_empty() && in_container {
+            // In a group beside its container an agent would be free of the container's limits.
+            parents.extend(OWN.iter().map(PathBuf::from).filter(|dir| !is_top(dir)));
+        }
+        parents.retain(|dir| dir.join("cgroup.procs").exists());
+        for dir in configured.iter().filter(|dir| !parents.contains(dir)) {
+            tracing::warn!(dir = %dir.display(), "`agents.cgroups` names what is no control group");
+        }
+        for dir in &parents {
+            hand_down(dir);
+        }
+        Self(parents)
     }
 
     fn of(&self, id: PlacementId) -> impl Iterator<Item = PathBuf> {
@@ -111,26 +177,69 @@ impl Cgroups {
             .map(move |parent| parent.join(format!("quorate-{id}")))
     }
 
-    /// The best limit that can be had for a placement.
-    pub(super) fn limit(&self, id: PlacementId, bytes: u64) -> Limit {
-        if bytes == 0 {
-            return Limit::None;
+    /// The best limits that can be had for a placement. `own_user` says that nobody else is its user.
+    pub(super) fn limit(&self, id: PlacementId, asked: Resources, own_user: bool) -> Limit {
+        let made = self
+            .of(id)
+            .filter(|dir| dir.exists() || fs::create_dir(dir).is_ok());
+        let dirs: Vec<_> = made.collect();
+        let bytes = Some(asked.memory_bytes).filter(|bytes| *bytes > 0);
+        let quota =
+            (asked.cpu_millis > 0).then(|| asked.cpu_millis.saturating_mul(PERIOD / 1000).max(LEAST_QUOTA));
+        let processes = most_processes();
+        let memory_group = set(&dirs, ["memory.max", "memory.limit_in_bytes"], bytes);
+        let cpu_group = set(&dirs, ["cpu.max", "cpu.cfs_quota_us"], quota);
+        let process_group = set(&dirs, ["pids.max"; 2], Some(processes));
+        Limit {
+            memory: bytes.filter(|_| memory_group.is_none()),
+            processes: own_user.then_some(processes),
+            memory_group: memory_group.clone(),
+            limits_cpu: cpu_group.is_some(),
+            groups: memory_group.into_iter().chain(cpu_group).collect(),
+            process_group,
         }
-        let limited = |dir: &PathBuf| {
-            let set = |file: PathBuf| file.exists() && fs::write(file, bytes.to_string()).is_ok();
-            let there = dir.exists() || fs::create_dir(dir).is_ok();
-            there && (set(dir.join("memory.max")) || set(dir.join("memory.limit_in_bytes")))
-        };
-        self.of(id)
-            .find(limited)
-            .map_or(Limit::Rlimit(bytes), Limit::Cgroup)
     }
 
-    /// Removes a placement's group.
+    /// Removes a placement's groups.
     pub(super) fn release(&self, id: PlacementId) {
         for dir in self.of(id) {
             // Most placements have none.
             let _ = fs::remove_dir(dir);
+        }
+    }
+}
+
+/// How many processes and threads one agent may have. Half of what the container may have is left to all others.
+fn most_processes() -> u64 {
+    machine::thread_limit(Path::new("/")).map_or(PROCESSES, |all| (all / 2).min(PROCESSES))
+}
+
+/// Sets a limit, whose file has these names in version 2 and in version 1, and gives the group that has it. Without a value
+/// the limit of an earlier spec is lifted.
+fn set(dirs: &[PathBuf], [v2, v1]: [&str; 2], value: Option<u64>) -> Option<PathBuf> {
+    let write = |file: PathBuf, none: &str| {
+        let text = value.map_or_else(|| none.to_owned(), |value| value.to_string());
+        file.exists() && fs::write(file, text).is_ok()
+    };
+    let found = dirs
+        .iter()
+        .find(|dir| write(dir.join(v2), "max") || write(dir.join(v1), "-1"));
+    value.and(found.cloned())
+}
+
+/// Whether a group is that of the whole machine, by version 1 or by version 2.
+fn is_top(dir: &Path) -> bool {
+    let has = |file: &str| dir.join(file).exists();
+    has("release_agent") || has("cgroup.controllers") && !has("cgroup.type")
+}
+
+/// Lets the groups below one of version 2 have limits. No process could enter them if that one has processes itself.
+fn hand_down(dir: &Path) {
+    let file = dir.join("cgroup.subtree_control");
+    if file.exists() && fs::read(dir.join("cgroup.procs")).is_ok_and(|all| all.is_empty()) {
+        for controller in ["+memory", "+cpu", "+pids"] {
+            // An agent's reason says which limits it has got.
+            let _ = fs::write(&file, controller);
         }
     }
 }

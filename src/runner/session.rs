@@ -4,7 +4,11 @@
 //! the link, and the loop for nothing: a manager that takes nothing delays no acknowledgement, and is left in time. Agents
 //! do not end with a session; only exclusive ones end, with their lease.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use rustls::ClientConfig;
 use tokio::{
@@ -168,6 +172,7 @@ impl<'a> Session<'a> {
                 () = sleep_until(beat_at) => {
                     beat_at = Instant::now() + next_heartbeat();
                     self.beat()?;
+                    self.tell_dropped()?;
                 }
                 frame = self.link.reader.read() => self.take(frame?.ok_or(SessionError::Closed)?)?,
                 sent = self.link.writer.flush(), if unsent => {
@@ -216,6 +221,13 @@ impl<'a> Session<'a> {
             self.link.push(&FromRunner::Report(report))?;
         }
         Ok(())
+    }
+
+    fn tell_dropped(&mut self) -> Result<(), SessionError> {
+        match self.runner.facilities.dropped.swap(0, Ordering::Relaxed) {
+            0 => Ok(()),
+            bytes => self.link.push(&FromRunner::Dropped { bytes }),
+        }
     }
 
     fn tell_found(&mut self) -> Result<(), SessionError> {

@@ -11,12 +11,13 @@ use super::{
     inputs::InputFiles,
     local_api,
     moment::Moment,
+    output::Dropped,
     process::{Launch, Wiring},
     program::Who,
     record::Record,
     tether::NewTether,
 };
-use crate::http::Listener;
+use crate::{http::Listener, model::OutputPolicy};
 
 /// What one process has.
 pub(super) struct Setup {
@@ -24,6 +25,8 @@ pub(super) struct Setup {
     /// Without its command.
     pub launch: Arc<Launch>,
     pub files: InputFiles,
+    /// Where its output may be dropped.
+    pub dropped: Option<Dropped>,
 }
 
 impl Setup {
@@ -99,13 +102,17 @@ impl Setup {
             );
         }
         let mut launch = facilities.inherited.launch_of(spec, who, place, env);
-        launch.options.limit = facilities.cgroups.limit(id, spec.resources.memory_bytes);
+        launch.options.limit = facilities
+            .cgroups
+            .limit(id, spec.resources, record.own_user.is_some());
         launch.fence = order.is_exclusive().then(|| context.lease.fence().clone());
+        let drops = spec.output == OutputPolicy::Drop;
         Ok((
             Self {
                 record,
                 launch: Arc::new(launch),
                 files,
+                dropped: drops.then(|| Dropped::from_now(facilities.dirs.log(id))),
             },
             listener,
         ))

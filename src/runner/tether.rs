@@ -73,10 +73,15 @@ impl Ending {
         }
     }
 
-    /// Whether a keeper of the placement lives, wherever that is.
-    pub(super) async fn is_awaited(home: PathBuf) -> bool {
+    /// Whether a keeper of the placement lives, wherever that is. Blocks.
+    pub(super) fn has_keeper(home: &Path) -> bool {
         let locked = |file: File| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
-        blocking(move || File::open(home.join(ENDING)).is_ok_and(locked)).await
+        File::open(home.join(ENDING)).is_ok_and(locked)
+    }
+
+    /// [`Self::has_keeper`], without blocking.
+    pub(super) async fn is_awaited(home: PathBuf) -> bool {
+        blocking(move || Self::has_keeper(&home)).await
     }
 }
 

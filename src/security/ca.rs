@@ -13,6 +13,7 @@ use hmac::{Hmac, Mac};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose,
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
+    SubjectPublicKeyInfo,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -20,6 +21,7 @@ use sha2::Sha256;
 use zeroize::Zeroizing;
 
 use super::files::{self, Access};
+use super::first_ca::FirstCa;
 use super::trust::{pem_block, pem_of, read_block};
 use super::{
     Fingerprint, Leaf, MANAGER_NAME, MANAGER_ORG, RUNNER_LIFETIME, RUNNER_ORG, SecurityError, Trust,
@@ -71,20 +73,17 @@ impl Ca {
     /// The certificate of another CA as this one signs it: who trusts this one trusts the other by it.
     ///
     /// # Errors
-    /// `Make`.
-    pub(super) fn vouch(&self, other: &Ca) -> Result<CertificateDer<'static>, SecurityError> {
-        let make = || SecurityError::make("a certificate for another CA");
-        let name = |error: &dyn fmt::Display| SecurityError::pem("a CA certificate", error);
-        let (_, parsed) =
-            x509_parser::parse_x509_certificate(other.trust.certificate()).map_err(|error| name(&error))?;
-        let called = parsed.subject().iter_common_name().next();
-        let called = called.and_then(|called| called.as_str().ok());
-        let mut params = authority(called.ok_or_else(|| name(&"it has no name"))?);
-        params.use_authority_key_identifier_extension = true;
-        let signed = params
-            .signed_by(other.issuer.key(), &self.issuer)
-            .map_err(make())?;
-        Ok(signed.der().clone())
+    /// `Pem` when `other` is no CA's certificate, `Make`.
+    pub(super) fn vouch(&self, other: &CertificateDer<'_>) -> Result<CertificateDer<'static>, SecurityError> {
+        vouch(&self.issuer, other)
+    }
+
+    /// What is kept of this one for ever if it is the first of its cluster.
+    pub(super) fn as_first(&self) -> Result<FirstCa, SecurityError> {
+        FirstCa::new(
+            self.trust.certificate().clone(),
+            self.issuer.key().serialized_der(),
+        )
     }
 
     /// Shows these certificates, too, with each that it makes.
@@ -281,6 +280,23 @@ impl fmt::Debug for Ca {
             .field("fingerprint", &self.fingerprint())
             .finish_non_exhaustive()
     }
+}
+
+/// The certificate of a CA as `issuer` signs it.
+pub(super) fn vouch(
+    issuer: &Issuer<'_, KeyPair>,
+    other: &CertificateDer<'_>,
+) -> Result<CertificateDer<'static>, SecurityError> {
+    let unusable = |error: &dyn fmt::Display| SecurityError::pem("a CA certificate", error);
+    let (_, parsed) = x509_parser::parse_x509_certificate(other).map_err(|error| unusable(&error))?;
+    let key = SubjectPublicKeyInfo::from_der(parsed.public_key().raw).map_err(|error| unusable(&error))?;
+    let name = parsed.subject().iter_common_name().next();
+    let name = name.and_then(|name| name.as_str().ok());
+    let mut params = authority(name.ok_or_else(|| unusable(&"it has no name"))?);
+    params.use_authority_key_identifier_extension = true;
+    let signed = params.signed_by(&key, issuer);
+    let signed = signed.map_err(SecurityError::make("a certificate for another CA"))?;
+    Ok(signed.der().clone())
 }
 
 /// What is in a CA's certificate.

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, Zeroizing};
 
 use super::files::{self, Access};
+use super::first_ca::FirstCa;
 use super::trust::pem_of;
 use super::{ApiToken, Ca, Fingerprint, JoinToken, SecurityError, Trust, encode_id};
 
@@ -31,7 +32,7 @@ const WAY: usize = 6;
 /// How many certificates of earlier CAs are shown beside that, at most: who knows one by its fingerprint looks for it there.
 const EARLIER: usize = 12;
 
-/// A CA with its keys and what shows it to those who trust the one before: certificates and keys, PEM.
+/// A CA with its keys, what shows it to those who trust an earlier one, and the [`FirstCa`]: certificates and keys, PEM.
 type Entry = String;
 
 /// As it is kept.
@@ -152,8 +153,8 @@ impl Keyring {
         self.cas.load().iter().map(|ca| ca.trust().clone()).collect()
     }
 
-    /// Makes a CA that may replace the one that signs. That one vouches for it, as the one before did for that one: who was
-    /// away while several were replaced finds the way from the one that it trusts. Nothing is kept yet.
+    /// Makes a CA that may replace the one that signs. Whoever trusts the cluster's first CA, one of the last few, or one that
+    /// still counts finds a way to it. Nothing is kept yet.
     ///
     /// # Errors
     /// `Make`.
@@ -163,25 +164,10 @@ impl Keyring {
         let Some((last, earlier)) = cas.split_last() else {
             return Err(SecurityError::pem("a keyring", "it holds no CA"));
         };
-        let newest = [last.vouch(&next)?, last.trust().certificate().clone()];
-        let (mut way, mut own, mut names) = (Vec::new(), Vec::new(), BTreeSet::new());
-        for certificate in newest.into_iter().chain(last.chain().cloned()) {
-            let (name, is_own) = subject(&certificate)?;
-            // The first one for each is by the CA before it.
-            if names.insert((name, is_own)) {
-                let those = if is_own { &mut own } else { &mut way };
-                those.push(certificate);
-            }
-        }
-        way.truncate(WAY);
-        own.truncate(EARLIER);
-        // For those that still count and are further away.
-        for ca in &earlier[..earlier.len().saturating_sub(WAY - 1)] {
-            way.push(ca.vouch(&next)?);
-        }
-        // OpenSSL takes the first certificate that fits, and no other if that leads nowhere: a CA's own does.
-        way.append(&mut own);
-        Ok((next.fingerprint(), entry(&next, &way)))
+        let kept = Zeroizing::new(self.share(last.fingerprint()).unwrap_or_default());
+        let first = FirstCa::read(&kept)?.map_or_else(|| last.as_first(), Ok)?;
+        let shown = ways_to(next.trust().certificate(), last, earlier, &first)?;
+        Ok((next.fingerprint(), entry(&next, &shown) + &first.pem()))
     }
 
     /// Keeps a CA that was made by [`successor`](Self::successor) here or elsewhere, until the state names it.
@@ -250,6 +236,44 @@ impl Keyring {
     fn lock(&self) -> MutexGuard<'_, Kept> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The certificates that lead to the CA `next` from those before it, in the order in which they are shown.
+fn ways_to(
+    next: &CertificateDer<'_>,
+    last: &Ca,
+    earlier: &[Arc<Ca>],
+    first: &FirstCa,
+) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
+    let newest = [last.vouch(next)?, last.trust().certificate().clone()];
+    // Both lists begin with the latest CA: `way[n]` is signed by the CA whose certificate is `own[n]`.
+    let (mut way, mut own, mut names) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for certificate in newest.into_iter().chain(last.chain().cloned()) {
+        let (name, is_own) = subject(&certificate)?;
+        // The first one for each is by the CA before it.
+        if names.insert((name, is_own)) {
+            let those = if is_own { &mut own } else { &mut way };
+            those.push(certificate);
+        }
+    }
+    way.truncate(WAY);
+    own.truncate(EARLIER);
+    if !own.iter().take(WAY).any(|ca| ca == first.certificate()) {
+        // OpenSSL follows the way to its end and goes on from there. Rustls goes no further, and takes the short cut.
+        for ca in own.get(WAY - 1).into_iter().chain([next]) {
+            way.push(first.vouch(ca)?);
+        }
+    }
+    if !own.contains(first.certificate()) {
+        own.push(first.certificate().clone());
+    }
+    // For those that still count and are further away.
+    for ca in &earlier[..earlier.len().saturating_sub(WAY - 1)] {
+        way.push(ca.vouch(next)?);
+    }
+    // OpenSSL takes the first certificate that fits, and no other if that leads nowhere: a CA's own does.
+    way.append(&mut own);
+    Ok(way)
 }
 
 /// The CAs, each ready to sign: what it makes is believed by those who trust an earlier one.

@@ -25,6 +25,7 @@ mod credentials;
 mod engine;
 mod error;
 pub mod files;
+mod first_ca;
 mod keyring;
 mod leaf;
 mod peer;

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use futures::stream::{StreamExt as _, poll_fn, select_all};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -99,7 +100,7 @@ fn bounds(most: usize) -> Bounds {
 
 /// Accepts connections until the shutdown.
 pub(super) async fn run(
-    listener: TcpListener,
+    listeners: Vec<TcpListener>,
     acceptor: TlsAcceptor,
     core: Arc<Core>,
     most: usize,
@@ -113,7 +114,7 @@ pub(super) async fn run(
         newcomers: SourceRates::new(per_second, at_once),
     });
     tokio::select! {
-        () = accept(listener, port.clone(), core.clone(), most, tasks) => {}
+        () = accept(&listeners, port.clone(), core.clone(), most, tasks) => {}
         () = know_runners(&core, &port.limits) => {}
         () = core.complaints.sum_up() => {}
         () = core.shutdown.cancelled() => {}
@@ -138,10 +139,21 @@ fn addresses_of_runners(state: &State) -> impl Iterator<Item = IpAddr> {
     joined.filter_map(move |container| address(container.address.as_deref()?))
 }
 
-async fn accept(listener: TcpListener, port: Arc<Port>, core: Arc<Core>, most: usize, tasks: TaskTracker) {
+async fn accept(
+    listeners: &[TcpListener],
+    port: Arc<Port>,
+    core: Arc<Core>,
+    most: usize,
+    tasks: TaskTracker,
+) {
     let places = Arc::new(Semaphore::new(most));
-    loop {
-        let (stream, address) = match listener.accept().await {
+    // They take turns, so that a crowd at one does not shut out the others.
+    let callers = listeners
+        .iter()
+        .map(|listener| poll_fn(|context| listener.poll_accept(context).map(Some)));
+    let mut callers = select_all(callers);
+    while let Some(accepted) = callers.next().await {
+        let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 warn!(%error, "can't accept a session");

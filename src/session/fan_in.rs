@@ -7,6 +7,10 @@
 //!
 //! With its word the leader gives the lease, by the windows that it judges by itself. So no manager that lags behind can
 //! give a longer one.
+//!
+//! A word that comes late is as safe as one that comes at once, because a lease counts from the sending of its heartbeat. So
+//! it is waited for as long as that leader leads and a round may take. Runners that hear nothing turn to other managers, and
+//! their handshakes and entries would only add to what made the word late.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -15,14 +19,15 @@ use tokio::time::timeout;
 
 use super::heartbeats::DigestEntry;
 use crate::{
-    consensus::Consensus,
+    consensus::{Consensus, DEADLINE},
     control::liveness::{Counted, Digest},
+    model::ManagerId,
     peers::{AskError, Lane, Peers},
     telemetry::{DIGEST_BYTES, DIGESTS},
 };
 
 /// For the leader's quorum round, and the way there and back.
-const ANSWER: Duration = Duration::from_millis(600);
+const ANSWER: Duration = DEADLINE.saturating_add(Duration::from_millis(100));
 
 /// Counts a digest as heard now, on the leader.
 pub type Count = Arc<dyn Fn(&Digest) + Send + Sync>;
@@ -63,20 +68,28 @@ impl FanIn {
     /// # Errors
     /// When no confirmed leader took them; they may have been counted all the same.
     pub(super) async fn send(&self, heartbeats: Vec<DigestEntry>) -> Result<Counted, AskError> {
-        let me = self.consensus.id();
-        let digest = Digest { from: me, heartbeats };
-        match self.consensus.leader() {
-            Some(leader) if leader == me => self.count(digest).await,
-            Some(leader) => {
-                self.digests.increment(1);
-                // One that can't be measured can't be sent either.
-                if let Ok(size) = postcard::experimental::serialized_size(&digest) {
-                    self.digest_bytes.increment(size as u64);
-                }
-                self.peers.ask(leader, &digest, ANSWER).await
-            }
-            None => Err(AskError::NotSent("no leader is known".into())),
+        let from = self.consensus.id();
+        let mut status = self.consensus.watch_status();
+        let Some(leader) = status.borrow().leader else {
+            return Err(AskError::NotSent("no leader is known".into()));
+        };
+        let deposed = async { drop(status.wait_for(|now| now.leader != Some(leader)).await) };
+        tokio::select! {
+            counted = self.send_to(leader, Digest { from, heartbeats }) => counted,
+            () = deposed => Err(AskError::Lost("another manager leads now".into())),
         }
+    }
+
+    async fn send_to(&self, leader: ManagerId, digest: Digest) -> Result<Counted, AskError> {
+        if leader == digest.from {
+            return self.count(digest).await;
+        }
+        self.digests.increment(1);
+        // One that can't be measured can't be sent either.
+        if let Ok(size) = postcard::experimental::serialized_size(&digest) {
+            self.digest_bytes.increment(size as u64);
+        }
+        self.peers.ask(leader, &digest, ANSWER).await
     }
 
     /// Fails unless this manager led all the while.

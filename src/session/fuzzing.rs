@@ -115,6 +115,7 @@ pub fn session_seeds() -> Vec<Vec<u8>> {
             memory_bytes: 1 << 27,
             ..Sample::default()
         }),
+        FromRunner::Dropped { bytes: 300 },
     ];
     let told = FromManager::Spec {
         agent,

@@ -24,8 +24,8 @@ use crate::{control::liveness::Counted, model::ContainerId};
 /// Between digests. A heartbeat after a quiet time goes at once.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// Digests under way at most: one may hang at a leader that fell, and the next must not wait.
-const IN_FLIGHT: usize = 4;
+/// Digests under way at most. They are as many as are sent while one waits for its answer, so that none is held back.
+const IN_FLIGHT: usize = 5;
 
 /// What a digest holds of a session: container, start of its runner, latest heartbeat.
 pub(super) type DigestEntry = (ContainerId, u64, u64);

@@ -120,9 +120,9 @@ pub struct SessionServer {
 }
 
 impl SessionServer {
-    /// Starts to accept connections from `listener`. After `shutdown` runners are told to go to
+    /// Starts to accept connections from `listeners`. After `shutdown` runners are told to go to
     /// another manager.
-    pub fn start(listener: TcpListener, deps: Deps, shutdown: CancellationToken) -> Self {
+    pub fn start(listeners: Vec<TcpListener>, deps: Deps, shutdown: CancellationToken) -> Self {
         let Deps {
             consensus,
             peers,
@@ -150,7 +150,7 @@ impl SessionServer {
         let tasks = TaskTracker::new();
         let acceptor = TlsAcceptor::from(tls);
         tasks.spawn(accept::run(
-            listener,
+            listeners,
             acceptor,
             core.clone(),
             connections,

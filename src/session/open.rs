@@ -91,7 +91,12 @@ pub(super) async fn serve(
     let (opened, start) = match opened {
         Ok(opened) => opened,
         Err(refusal) => {
-            if !core.shutdown.is_cancelled() {
+            if core.shutdown.is_cancelled() {
+                // Every runner is sent away then.
+            } else if refusal.retry {
+                // Without a quorum this happens to all runners, and the log takes their lines for one.
+                tracing::warn!(tried = %name, error = %refusal.reason, "a session can't be opened for now");
+            } else {
                 complain(core, address, &refusal.reason);
             }
             return channel.farewell(&refusal.into()).await;

@@ -14,7 +14,7 @@ use crate::{
     backoff::Backoff,
     command::{Command, ContainerCommand, EngineAnswer},
     model::{
-        Container, ContainerId, ContainerState, EngineClaim, EngineRef, JoinTokenId,
+        Container, ContainerId, EngineClaim, EngineRef, JoinTokenId,
         session::{EngineProof, Hello},
     },
     state::State,
@@ -118,7 +118,7 @@ fn claimed(state: &State, id: ContainerId, boot: u64) -> Option<(EngineClaim, Op
     let known = state.container(id).filter(|known| known.boot == boot)?;
     let claim = known.engine_claim.clone()?;
     let holder = state.at_engine(&claim.container);
-    let may_leave = |holder: &Container| holder.fenced || holder.state == ContainerState::Candidate;
+    let may_leave = |holder: &Container| holder.fenced || holder.is_unclaimed();
     let free = holder.filter(|holder| holder.id == id || may_leave(holder));
     let place = free.and_then(|holder| holder.engine.clone());
     Some((claim, place))

@@ -5,6 +5,9 @@
 //! in the state: two searches in a tree, two pointer comparisons (1.3 µs unoptimised, measured with
 //! 5,000 sessions). It then rests nine times as long as it took, so that looks take a tenth of one
 //! core at most. Only sessions that see a difference are woken and read their agents.
+//!
+//! Many of them are woken at a pace. Thousands at once would stand between raft and its heartbeats. And a session that has to
+//! wait sends one list for all that has happened meanwhile, which its runner answers with one batch of reports.
 
 use std::{
     sync::{
@@ -34,6 +37,10 @@ const REST: Duration = Duration::from_millis(5);
 
 /// A rest is this many times as long as the look before it.
 const REST_SHARE: u32 = 9;
+
+/// Sessions that are woken together, and the pause after them: 4,000 a second. A list and its reports take about 0.1 ms.
+const WOKEN_TOGETHER: usize = 32;
+const AFTER_WAKING: Duration = Duration::from_millis(8);
 
 /// A session as the rest of this manager sees it.
 #[derive(Debug)]
@@ -71,7 +78,7 @@ impl LastState {
     }
 
     /// Whether nothing changed. The set of a container's placements becomes another one with each
-    /// change of any of them, so its identity stands for all of them.
+    /// change of any of them that its runner has to hear of, so its identity stands for all of them.
     fn holds(&self, state: &State, id: ContainerId) -> bool {
         let container = match (&self.container, state.container(id)) {
             (Some(seen), Some(now)) => Arc::ptr_eq(seen, now),
@@ -164,15 +171,23 @@ impl Handle {
         self.wake.notify_one();
     }
 
-    /// Wakes the session if the state is not what was seen before.
-    fn look(&self, state: &State) {
-        // Held for a comparison only, by one task.
+    /// Notes the state that the session has read. It may be newer than the one that it was woken for.
+    pub(super) fn has_read(&self, state: &State) {
+        *self.seen.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(LastState::of(state, self.container));
+    }
+
+    /// Wakes the session if the state is not what was seen before, and says whether it did.
+    fn look(&self, state: &State) -> bool {
+        // Held for a comparison only.
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if !seen.as_ref().is_some_and(|s| s.holds(state, self.container)) {
-            *seen = Some(LastState::of(state, self.container));
-            self.changed.store(true, Ordering::Release);
-            self.wake.notify_one();
+        if seen.as_ref().is_some_and(|s| s.holds(state, self.container)) {
+            return false;
         }
+        *seen = Some(LastState::of(state, self.container));
+        self.changed.store(true, Ordering::Release);
+        self.wake.notify_one();
+        true
     }
 }
 
@@ -234,19 +249,28 @@ impl Roster {
         let mut applied = consensus.watch(Tables::of(&[ObjectKind::Container, ObjectKind::Placement]));
         let mut last = Arc::clone(&consensus.objects());
         while applied.changed().await.is_ok() {
-            let began = Instant::now();
             let state = Arc::clone(&consensus.objects());
+            let mut rest = REST;
             if !state.same_placing(&last) {
-                self.look(&state);
+                rest = rest.max(self.look(&state).await * REST_SHARE);
             }
             last = state;
-            sleep(REST.max(began.elapsed() * REST_SHARE)).await;
+            sleep(rest).await;
         }
     }
 
-    fn look(&self, state: &State) {
+    /// Gives how long it has worked since its last pause.
+    async fn look(&self, state: &State) -> Duration {
         let sessions = self.with(|sessions| sessions.clone());
-        sessions.values().for_each(|handle| handle.look(state));
+        let (mut woken, mut began) = (0, Instant::now());
+        for handle in sessions.values() {
+            woken += usize::from(handle.look(state));
+            if woken == WOKEN_TOGETHER {
+                sleep(AFTER_WAKING.max(began.elapsed() * REST_SHARE)).await;
+                (woken, began) = (0, Instant::now());
+            }
+        }
+        began.elapsed()
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut OrdMap<ContainerId, Arc<Handle>>) -> T) -> T {
@@ -295,7 +319,7 @@ mod tests {
         let handles = [ONE, TWO].map(|id| Arc::new(Handle::new(id, 1)));
         let _places = handles.clone().map(|handle| roster.enter(handle));
         let look = |bench: &StateBench| {
-            roster.look(&bench.state);
+            roster.look(&bench.state).now_or_never().unwrap();
             handles.each_ref().map(|handle| woken(handle))
         };
         assert_eq!(look(&bench), [true, true], "the first look");
@@ -304,6 +328,8 @@ mod tests {
         assert_eq!(look(&bench), [false, false]);
         assert!(bench.place(7, 1));
         assert_eq!(look(&bench), [true, false]);
+        bench.report(1, 7, AgentState::Running).unwrap();
+        assert_eq!(look(&bench), [false, false], "its runner knows that");
         bench.desire(7, Desired::Stopped).unwrap();
         assert_eq!(
             look(&bench),
@@ -327,8 +353,22 @@ mod tests {
         let _place = roster.enter(handle.clone());
         assert!(handle.take_changed());
         bench.remove(1).unwrap();
-        roster.look(&bench.state);
+        roster.look(&bench.state).now_or_never().unwrap();
         assert!(woken(&handle));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_sessions_are_woken_a_few_at_a_time() {
+        let (state, roster) = (State::default(), Roster::default());
+        let handles = Vec::from_iter((1..=70).map(|id| Arc::new(Handle::new(ContainerId(id), 1))));
+        let _places = Vec::from_iter(handles.iter().map(|handle| roster.enter(handle.clone())));
+        let mut look = std::pin::pin!(roster.look(&state));
+        for expected in [WOKEN_TOGETHER, WOKEN_TOGETHER, 6] {
+            let _ = futures::poll!(&mut look);
+            let woken = handles.iter().filter_map(|one| one.woken().now_or_never());
+            assert_eq!(woken.count(), expected);
+            sleep(AFTER_WAKING).await;
+        }
     }
 
     #[test]

@@ -261,7 +261,7 @@ impl Samples {
         if latest.is_empty() {
             return text;
         }
-        let mut gauge = |name: &str, help: &str, of: &dyn Fn(&Kept) -> u64| {
+        let mut gauge = |name: &str, help: &str, of: &dyn Fn(&Kept) -> f64| {
             let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
             for (id, container, kept) in latest.iter().take(SHOWN) {
                 // Ids and names are of letters, digits and a few signs that need no escape.
@@ -272,9 +272,11 @@ impl Samples {
                 );
             }
         };
-        gauge(CONTAINER_CPU.0, CONTAINER_CPU.1, &|kept| kept.cpu_millis.into());
+        gauge(CONTAINER_CPU.0, CONTAINER_CPU.1, &|kept| {
+            f64::from(kept.cpu_millis) / 1000.0
+        });
         gauge(CONTAINER_MEMORY.0, CONTAINER_MEMORY.1, &|kept| {
-            kept.sampled().sample.memory_bytes
+            kept.sampled().sample.memory_bytes as f64
         });
         let (name, help) = CONTAINERS_UNSHOWN;
         let unshown = latest.len().saturating_sub(SHOWN);

@@ -132,7 +132,7 @@ fn figures_are_shown_while_a_session_is_open_and_not_for_too_many() {
     let first = samples.open_at(ONE, after(0));
     samples.take_at(ONE, after(0), &using(250, 8192));
     let shown = |text: &str| samples.render(name).contains(text);
-    let cpu = format!("quorate_container_cpu_millis{{id=\"{ONE}\",container=\"c1\"}} 250\n");
+    let cpu = format!("quorate_container_cpu_cores{{id=\"{ONE}\",container=\"c1\"}} 0.25\n");
     assert!(shown(&cpu), "{}", samples.render(name));
     assert!(shown("quorate_container_memory_bytes{") && shown("} 8192\n"));
     let second = samples.open_at(ONE, after(0));
@@ -149,7 +149,7 @@ fn figures_are_shown_while_a_session_is_open_and_not_for_too_many() {
         })
         .collect();
     let text = samples.render(name);
-    assert_eq!(text.matches("quorate_container_cpu_millis{").count(), SHOWN);
+    assert_eq!(text.matches("quorate_container_cpu_cores{").count(), SHOWN);
     assert!(text.ends_with("quorate_container_figures_unshown 7\n"));
     drop(many);
 }

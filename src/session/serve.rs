@@ -10,6 +10,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use metrics::counter;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
@@ -34,6 +35,7 @@ use crate::{
         session::{FromManager, FromRunner, PlacementReport},
         whole_millis,
     },
+    telemetry::OUTPUT_DROPPED,
     wire::WireError,
 };
 
@@ -315,6 +317,7 @@ impl<'a> Session<'a> {
         let id = self.handle.container;
         let state = Arc::clone(&self.core.consensus.objects());
         desired::standing(&state, id, self.handle.boot, self.terms.opened)?;
+        self.handle.has_read(&state);
         self.lists.begin(&state, id, &self.core.keyring);
         let rival = state
             .container(id)
@@ -368,6 +371,11 @@ impl<'a> Session<'a> {
             FromRunner::Report(report) => self.report(report),
             FromRunner::Sample(sample) => {
                 self.core.samples.take(self.handle.container, &sample);
+                Ok(())
+            }
+            FromRunner::Dropped { bytes } => {
+                // A runner that lies must not make the counter wrap.
+                counter!(OUTPUT_DROPPED).increment(bytes.min(1 << 36));
                 Ok(())
             }
             FromRunner::Assessed(found) => {

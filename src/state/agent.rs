@@ -78,7 +78,7 @@ impl State {
             spec: Arc::clone(spec),
             generation: 1,
             desired: Desired::Running,
-            replicas: vec![self.new_replica(); spec.replicas as usize].into(),
+            replicas: (0..spec.replicas).map(|_| self.new_replica()).collect(),
             version: self.revision,
             deployed_at: self.now,
             history: Box::default(),

@@ -96,7 +96,7 @@ impl State {
     }
 
     /// It has the keys of the CA, which is therefore replaced, and may know every join token.
-    fn retire_manager(&mut self, id: ManagerId) {
+    pub(super) fn retire_manager(&mut self, id: ManagerId) {
         self.allocated.remove(&id);
         let pin = self.manager_pin(id);
         if !pin.retired {

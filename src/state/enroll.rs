@@ -97,14 +97,7 @@ impl State {
                 known.name
             )));
         }
-        let free = match known.state {
-            ContainerState::Candidate | ContainerState::Registered => true,
-            ContainerState::Ready
-            | ContainerState::Suspect
-            | ContainerState::Lost
-            | ContainerState::Stopped => known.fenced,
-        };
-        if !free {
+        if !known.waits_for_runner() && !known.fenced {
             return Err(Rejection::Busy(format!(
                 "container `{}` is taken by a runner that is not proven stopped: use another name, or wait",
                 known.name

@@ -55,6 +55,11 @@ impl Events {
         self.kept.push_back(Arc::new(event));
     }
 
+    /// Drops all. Whoever asks for what followed an earlier revision is told that it is gone.
+    pub(super) fn begin_at(&mut self, revision: Revision) {
+        (self.kept, self.floor) = (Vector::new(), EventId::end_of(revision));
+    }
+
     /// Drops what is over the bounds, and never what nobody can have seen yet: the events of this revision.
     fn forget_old(&mut self, now: Millis, revision: Revision) {
         while let Some(oldest) = self.kept.front() {
@@ -103,10 +108,10 @@ impl State {
             let all = of_container(old.as_deref(), new.as_deref(), command).into_iter();
             told.extend(all.map(|what| (Subject::Container(*id), name.clone(), what)));
         }
-        for AgentChange { id, name, was, is } in &changed.agents {
+        for change @ AgentChange { id, name, .. } in &changed.agents {
             let both = before.agents.get(id).zip(self.agents.get(id));
             let all = both.into_iter().flat_map(|(old, new)| of_update(old, new));
-            let all = all.chain(of_agent(was.as_deref(), is.as_deref()));
+            let all = all.chain(of_agent(change));
             told.extend(all.map(|what| (Subject::Agent(*id), Some(name.clone()), what)));
         }
         // Who takes the name of another one over comes after it.
@@ -298,29 +303,22 @@ fn host(container: &Container) -> Option<&str> {
     Some(host)
 }
 
-fn of_agent(old: Option<&[ReplicaStatus]>, new: Option<&[ReplicaStatus]>) -> Vec<TypeAndReason> {
-    let Some(new) = new else {
+fn of_agent(change: &AgentChange) -> Vec<TypeAndReason> {
+    if !change.remains {
         return vec![(EventType::Removed, "deleted by an operator".into())];
-    };
-    let old = old.unwrap_or_default();
-    let all = new.iter().enumerate();
-    let changed = all.filter_map(|(at, replica)| Some((replica.id, of_replica(old.get(at), replica)?)));
-    let gone = old
-        .iter()
-        .skip(new.len())
-        .filter(|replica| replica.state != AgentState::Stopped);
-    let gone = gone.map(|replica| {
-        (
-            replica.id,
-            (EventType::Stopped, "the agent was scaled down".into()),
-        )
+    }
+    let told = change.replicas.iter().filter_map(|(was, is)| {
+        let (what, reason) = match is {
+            Some(is) => of_replica(was.as_ref(), is)?,
+            None if was.as_ref()?.state == AgentState::Stopped => return None,
+            None => (EventType::Stopped, "the agent was scaled down".into()),
+        };
+        let ordinal = is.as_ref().or(was.as_ref())?.id.ordinal;
+        Some(match change.several {
+            true => (what, format!("replica {ordinal}: {reason}")),
+            false => (what, reason),
+        })
     });
-    let told = changed
-        .chain(gone)
-        .map(|(id, (what, reason))| match old.len().max(new.len()) {
-            1 => (what, reason),
-            _ => (what, format!("replica {}: {reason}", id.ordinal)),
-        });
     told.collect()
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The plan decides by them, apply checks each placement again by them, and what people are told is what
 //! they returned. A filter is a function from what is asked and what is offered to `Ok` or [`Why`]. A new
-//! one is a variant of [`Why`] with its words, a function, and a line in one of the three lists below. All
+//! one is a variant of [`Why`] with its words and its remedy, a function, and a line in one of the three lists below. All
 //! filters in the order of the lists, and so of the variants, are the pipeline; the first that says no is
 //! the reason. Two last filters look at who else is there; [`Applicant`] has them.
 //!
@@ -66,6 +66,8 @@ pub enum Why<'a> {
     Mismatch {
         /// The agent's constraints.
         constraints: &'a Constraints,
+        /// The first of their terms that does not hold.
+        term: &'a str,
     },
     /// It has not enough left.
     NoRoom {
@@ -215,11 +217,8 @@ fn health(container: &Container) -> Result<(), Why<'_>> {
 
 fn constraints<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
     let constraints = needs.constraints;
-    if constraints.holds(|key| offer.container.fact(key)) {
-        Ok(())
-    } else {
-        Err(Why::Mismatch { constraints })
-    }
+    let failing = constraints.failing(|key| offer.container.fact(key));
+    failing.map_or(Ok(()), |term| Err(Why::Mismatch { constraints, term }))
 }
 
 fn room<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
@@ -243,7 +242,7 @@ impl fmt::Display for Why<'_> {
             Self::Unhealthy => f.write_str(
                 "is unhealthy: its engine's health check fails, and `docker inspect` shows what the check says",
             ),
-            Self::Mismatch { constraints } => write!(f, "does not match `{constraints}`"),
+            Self::Mismatch { term, .. } => write!(f, "does not match `{term}`"),
             Self::NoRoom { needs, free } => write!(f, "no room: needs {needs}, {free} free"),
             Self::AntiAffinity { agent, by } => write!(f, "a replica of `{agent}` is in the same {by}"),
             Self::PortTaken { port } => write!(f, "another agent listens on port {port}"),
@@ -253,12 +252,35 @@ impl fmt::Display for Why<'_> {
 
 impl Why<'_> {
     /// Takes in what another container was refused for, so that it can be told of both. Does nothing and
-    /// returns false if that was another filter.
+    /// returns false if that was another filter, or another term of the constraints.
     pub fn merge(&mut self, other: &Self) -> bool {
+        if let (Self::Mismatch { term, .. }, Self::Mismatch { term: another, .. }) = (&*self, other) {
+            return term == another;
+        }
         if let (Self::NoRoom { free, .. }, Self::NoRoom { free: more, .. }) = (&mut *self, other) {
             *free = free.larger_of(*more);
         }
         std::mem::discriminant(self) == std::mem::discriminant(other)
+    }
+
+    /// What an operator can do about it.
+    pub fn remedy(&self) -> &'static str {
+        match self {
+            Self::NotReady { .. } => "`quorate container ls` says why they are not ready",
+            Self::Cordoned { .. } => "open one with `quorate container uncordon`, or add a container",
+            Self::Unhealthy => "`docker inspect` shows why the health check fails",
+            Self::Mismatch { term, .. } if is_found(term) => {
+                "add a container that has it, or change the agent's `constraints`"
+            }
+            Self::Mismatch { .. } => {
+                "label one with `quorate container label`, or change the agent's `constraints`"
+            }
+            Self::NoRoom { .. } => "add a container, stop another agent, or ask for less in `resources`",
+            Self::AntiAffinity { .. } => {
+                "add a container elsewhere, run fewer replicas, or change `anti_affinity`"
+            }
+            Self::PortTaken { .. } => "add a container, run fewer replicas, or change the agent's `ports`",
+        }
     }
 
     /// The same of several containers, such as `2 are cordoned`.
@@ -272,7 +294,7 @@ impl Why<'_> {
             Self::NotReady { .. } => format!("{n} {is} not ready"),
             Self::Cordoned { .. } => format!("{n} {is} cordoned"),
             Self::Unhealthy => format!("{n} {is} unhealthy"),
-            Self::Mismatch { constraints } => format!("{n} {does} not match `{constraints}`"),
+            Self::Mismatch { term, .. } => format!("{n} {does} not match `{term}`"),
             Self::NoRoom { needs, free } => {
                 let apart = if needs.fits(*free) {
                     ", not in one container"
@@ -285,6 +307,14 @@ impl Why<'_> {
             Self::PortTaken { port } => format!("{n} {has} port {port} taken"),
         }
     }
+}
+
+/// Whether a term asks for what a runner finds, rather than for a label.
+fn is_found(term: &str) -> bool {
+    let key = term.trim_start_matches('!').trim_start();
+    ["cap.", "capability/", "interpreter/"]
+        .iter()
+        .any(|prefix| key.starts_with(prefix))
 }
 
 impl State {

@@ -5,12 +5,12 @@
 //! is a claim, and nothing else comes of it, until a manager has looked into that container through the engine. What an engine does not
 //! answer changes nothing.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Decision, State, naming::gave_way, quota::bounded};
 use crate::{
     command::{EngineAnswer, Outcome, Rejection},
-    model::{Container, ContainerId, ContainerState, EngineClaim},
+    model::{Container, ContainerId, ContainerState, EngineClaim, Labels},
 };
 
 /// Takes a runner's word for where it is as a claim. Where it is known to be it stays, but for `moved`: another start of it
@@ -35,6 +35,23 @@ fn leave(open: &mut Container) {
     open.leave_engine();
     open.engine_container = None;
     open.adoption = None;
+}
+
+/// Gives a runner's record what it would have had if the engine had told of its container before the runner joined. What
+/// operators said of both records is kept, and of the runner's own counts more.
+fn inherit(open: &mut Container, waiting: &Container) {
+    open.take_place_of(waiting);
+    // A registered one has the name of the container that was made again, or the one that an operator chose.
+    if gave_way(open, waiting) || waiting.state == ContainerState::Registered {
+        open.name = waiting.name.clone();
+    }
+    let labels = waiting.labels.operator.iter().chain(open.labels.operator.iter());
+    let labels: BTreeMap<_, _> = labels
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect();
+    open.labels.operator = Labels::lenient(labels).0;
+    open.bounds.operator = open.bounds.operator.or(waiting.bounds.operator);
+    open.cordoned = open.cordoned.take().or_else(|| waiting.cordoned.clone());
 }
 
 impl State {
@@ -77,7 +94,7 @@ impl State {
     }
 
     /// Puts a runner into the engine's container that it was found in; into none without one. It takes the place of a
-    /// candidate, or of a runner that is proven dead, and nothing from one that may live.
+    /// record that waits for its runner, or of a runner that is proven dead, and nothing from one that may live.
     pub(super) fn move_in(&mut self, open: &mut Container, theirs: Option<&str>) {
         if open.engine_container.as_deref() == theirs {
             return;
@@ -91,18 +108,10 @@ impl State {
                 self.replace_container(&dead, left);
                 open.take_place_of(&dead);
             }
-            Some(other) if other.state != ContainerState::Candidate => return,
-            Some(candidate) => {
-                self.drop_container(&candidate);
-                open.take_place_of(&candidate);
-                // Its engine had told of it before it joined, and did not answer in time then.
-                if gave_way(open, &candidate) {
-                    open.name = candidate.name.clone();
-                }
-                if open.labels.operator.is_empty() {
-                    open.labels.operator = candidate.labels.operator.clone();
-                }
-                open.cordoned = open.cordoned.take().or_else(|| candidate.cordoned.clone());
+            Some(other) if !other.is_unclaimed() => return,
+            Some(waiting) => {
+                self.drop_container(&waiting);
+                inherit(open, &waiting);
             }
             None => {}
         }

@@ -41,6 +41,7 @@ mod part;
 mod pins;
 mod placement;
 mod quota;
+mod recovery;
 mod replica;
 mod report;
 mod rollout;
@@ -336,7 +337,7 @@ impl State {
         }
         for agent in self.agents.values() {
             index.note_agent(agent);
-            for (id, replica) in agent.replica_ids().zip(&agent.replicas) {
+            for (id, replica) in agent.replica_ids().zip(agent.replicas.iter()) {
                 let active = placement::active(id, &self.placements, &index.by_replica).cloned();
                 let active = active.as_deref();
                 index

@@ -185,7 +185,17 @@ impl State {
         new.version = self.revision;
         self.index.forget_placement(old, self.holding(old).as_deref());
         self.put_placement(new);
-        self.change_replica(old.replica, |_| {});
+        self.touch_agent(old.replica.agent);
+        self.note_replica(old.replica);
+    }
+
+    /// Notes what a runner saw of a process that has not ended. It is the most frequent change, and no news to the runner:
+    /// the container's set of placements stays the one that its session has looked at.
+    pub(super) fn observe_placement(&mut self, old: &Placement, mut new: Placement) {
+        new.version = self.revision;
+        self.index.restarts = self.index.restarts - u64::from(old.restarts) + u64::from(new.restarts);
+        self.placements.insert(new.id, Arc::new(new));
+        self.touch_agent(old.replica.agent);
     }
 
     /// The spec that a placement runs.
@@ -290,7 +300,7 @@ impl Index {
         self.restarts -= u64::from(placement.restarts);
         self.by_replica.remove(&(placement.replica, placement.id));
         self.placed_agents -= usize::from(!self.is_placed(placement.replica.agent));
-        let Some(mut placed) = self.placed.get(&placement.container).cloned() else {
+        let Some(placed) = self.placed.get_mut(&placement.container) else {
             return;
         };
         placed.placements.remove(&placement.id);
@@ -302,8 +312,6 @@ impl Index {
         }
         if placed.placements.is_empty() {
             self.placed.remove(&placement.container);
-        } else {
-            self.placed.insert(placement.container, placed);
         }
     }
 }

@@ -44,14 +44,18 @@ impl ReplicaStatus {
 impl State {
     /// Changes what outlives placements, and gives the agent a new version.
     pub(super) fn change_replica(&mut self, id: ReplicaId, change: impl FnOnce(&mut Replica)) {
-        let Some(agent) = self.agents.get_mut(&id.agent).map(Arc::make_mut) else {
-            return;
-        };
-        if let Some(replica) = agent.replica_mut(id.ordinal) {
+        let agent = self.touch_agent(id.agent);
+        if let Some(replica) = agent.and_then(|agent| agent.replicas.get_mut(id.ordinal)) {
             change(replica);
         }
-        agent.version = self.revision;
         self.note_replica(id);
+    }
+
+    /// Gives an agent a new version.
+    pub(super) fn touch_agent(&mut self, id: AgentId) -> Option<&mut Agent> {
+        let agent = Arc::make_mut(self.agents.get_mut(&id)?);
+        agent.version = self.revision;
+        Some(agent)
     }
 
     /// Keeps the indexes of replicas in step.
@@ -71,7 +75,8 @@ impl State {
         let placed = self.placements_of(id).map(|placement| placement.replica.ordinal);
         let kept = placed.fold(agent.spec.replicas, u32::max) as usize;
         if kept < agent.replicas.len() {
-            self.change_agent(id, |agent| agent.replicas = agent.replicas[..kept].into());
+            let kept = agent.replicas.iter().take(kept).cloned().collect();
+            self.change_agent(id, |agent| agent.replicas = kept);
         }
     }
 

@@ -28,7 +28,7 @@ impl State {
     pub(super) fn report(&mut self, container: &Container, report: &PlacementReport) {
         match self.reported(container, report) {
             Some((known, Some(seen))) if seen.is_over() => self.note_end(&known, seen, report.exit_code),
-            Some((known, Some(seen))) => self.replace_placement(&known, seen),
+            Some((known, Some(seen))) => self.observe_placement(&known, seen),
             Some((known, None)) => {
                 if report.exit_code.is_some() && self.is_interrupted(&known) {
                     self.change_replica(known.replica, |replica| {

@@ -11,7 +11,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use super::{State, quota::bounded, update::scaled};
+use super::{ReplicaStatus, State, quota::bounded, update::scaled};
 use crate::model::{
     Agent, AgentId, AgentKind, AgentState, ContainerState, Desired, FailurePolicy, Millis, Placement,
     ReplicaId, Rollout, RolloutState,
@@ -22,6 +22,28 @@ enum Step {
     Replace(Vec<Arc<Placement>>),
     Finish,
     Fail(String),
+}
+
+/// Those of the outdated placements that serve nobody which are replaced now. One of a spec that all replicas ran, and which has
+/// not crashed, may only have lost its lease. Such ones take turns, or a broken spec would replace them all after one hiccup.
+fn paced(
+    useless: Vec<Arc<Placement>>,
+    turns: usize,
+    rollout: &Rollout,
+) -> impl Iterator<Item = Arc<Placement>> + use<> {
+    let (interrupted, broken): (Vec<_>, Vec<_>) = useless.into_iter().partition(|one| {
+        let between = matches!(one.state, AgentState::Starting | AgentState::Stopping);
+        between && one.restarts == 0 && one.generation <= rollout.from
+    });
+    broken.into_iter().chain(interrupted.into_iter().take(turns))
+}
+
+/// Whether a replica that is not healthy is so because this roll-out replaces it.
+fn is_being_replaced(status: &ReplicaStatus, agent: &Agent, rollout: &Rollout) -> bool {
+    match (&status.active, agent.replica(status.id.ordinal)) {
+        (Some(placement), _) => placement.leaving || placement.epoch > rollout.began,
+        (None, replica) => replica.is_some_and(|replica| replica.waiting_since > rollout.stepped_at),
+    }
 }
 
 impl State {
@@ -195,9 +217,14 @@ impl State {
             return Some(Step::Finish);
         }
         let spare = agent.spec.replicas.saturating_sub(policy.min_healthy).max(1);
-        let room = (spare.min(policy.max_parallel) as usize).saturating_sub(unhealthy.len());
+        let at_once = spare.min(policy.max_parallel) as usize;
+        let room = at_once.saturating_sub(unhealthy.len());
         old.truncate(if planted!(RolloutIgnoresHealth) { 1 } else { room });
-        old.append(&mut useless);
+        let replaced = unhealthy
+            .iter()
+            .filter(|one| is_being_replaced(one, agent, rollout));
+        let turns = at_once.saturating_sub(replaced.count() + old.len());
+        old.extend(paced(useless, turns, rollout));
         if !old.is_empty() {
             return Some(Step::Replace(old));
         }

@@ -4,14 +4,14 @@
 //! forget to say it, and a command that changes nothing touches nothing, and wakes nobody who waits for a change. Only the
 //! cluster's own few fields are not compared: each accepted command about them counts as a change.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::{Index, PARTS, State, answers::Answers, audit::Audit, events::Events, replica::ReplicaStatus};
 use crate::model::{
-    AgentId, AgentState, Container, ContainerId, ContainerState, Engine, EngineId, Name, ObjectKind,
-    Revision, Tables,
+    Agent, AgentId, AgentState, Container, ContainerId, ContainerState, Engine, EngineId, Name, ObjectKind,
+    ReplicaId, Revision, Tables,
 };
 
 /// The revision of the last change of each table.
@@ -53,13 +53,16 @@ pub(super) struct Changed {
     pub engines: Vec<Change<EngineId, Engine>>,
 }
 
-/// The replicas of an agent as they were and as they are; `None` while there was no such agent. It becomes another one
-/// with each change of its placements.
+/// What changed in an agent. It becomes another one with each change of its placements.
 pub(super) struct AgentChange {
     pub id: AgentId,
     pub name: Name,
-    pub was: Option<Vec<ReplicaStatus>>,
-    pub is: Option<Vec<ReplicaStatus>>,
+    /// Whether the agent is still there.
+    pub remains: bool,
+    /// Whether it had or has more than one replica.
+    pub several: bool,
+    /// The replicas that may have changed, in order, as they were and as they are. A report is about one of a thousand.
+    pub replicas: Vec<(Option<ReplicaStatus>, Option<ReplicaStatus>)>,
 }
 
 impl State {
@@ -95,17 +98,34 @@ impl State {
     }
 
     fn changed_agents(&self, before: &Self) -> Vec<AgentChange> {
+        let placements = changes(&before.placements, &self.placements).into_iter();
+        let reported: BTreeSet<_> = placements
+            .filter_map(|(_, was, is)| Some(is.or(was)?.replica))
+            .collect();
         let agents = changes(&before.agents, &self.agents).into_iter();
-        let replicas = agents.filter_map(|(id, was, is)| {
-            let name = is.as_ref().or(was.as_ref())?.spec.name.clone();
+        let changed = agents.filter_map(|(id, was, is)| {
+            let (was, is) = (was.as_deref(), is.as_deref());
+            let larger = was.into_iter().chain(is).max_by_key(|one| one.replicas.len())?;
+            let of = |ordinal| ReplicaId { agent: id, ordinal };
+            let replicas = match was.zip(is).filter(|(was, is)| want_the_same(was, is)) {
+                Some((was, is)) => {
+                    let reported = reported.range(of(0)..=of(u32::MAX)).copied();
+                    BTreeSet::from_iter(was.replicas.differing(&is.replicas).map(of).chain(reported))
+                }
+                None => larger.replica_ids().collect(),
+            };
             Some(AgentChange {
                 id,
-                name,
-                was: was.map(|was| before.replicas(&was)),
-                is: is.map(|is| self.replicas(&is)),
+                name: larger.spec.name.clone(),
+                remains: is.is_some(),
+                several: larger.replicas.len() > 1,
+                replicas: replicas
+                    .into_iter()
+                    .map(|id| (before.replica(id), self.replica(id)))
+                    .collect(),
             })
         });
-        replicas.collect()
+        changed.collect()
     }
 
     fn count(&mut self, changed: &Changed) {
@@ -114,11 +134,9 @@ impl State {
             was.iter().for_each(|was| by_state.forget_container(was.state));
             is.iter().for_each(|is| by_state.note_container(is.state));
         }
-        for AgentChange { was, is, .. } in &changed.agents {
-            let was = was.iter().flatten();
-            was.for_each(|replica| by_state.forget_replica(replica.state));
-            let is = is.iter().flatten();
-            is.for_each(|replica| by_state.note_replica(replica.state));
+        for (was, is) in changed.agents.iter().flat_map(|agent| &agent.replicas) {
+            was.iter().for_each(|was| by_state.forget_replica(was.state));
+            is.iter().for_each(|is| by_state.note_replica(is.state));
         }
     }
 
@@ -131,6 +149,11 @@ impl State {
     pub fn by_state(&self) -> &ByState {
         &self.index.by_state
     }
+}
+
+/// Whether two versions of an agent agree in what the statuses of all its replicas depend on.
+fn want_the_same(was: &Agent, is: &Agent) -> bool {
+    was.desired == is.desired && was.spec.replicas == is.spec.replicas
 }
 
 /// What differs between two tables. Takes as long as there are changes, not objects.

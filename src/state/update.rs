@@ -83,13 +83,13 @@ impl State {
         let placements: Vec<_> = self.placements_of(known.id).cloned().collect();
         let generation = known.generation + 1;
         let history = self.history_with(known, &placements);
-        let mut replicas = known.replicas.to_vec();
+        let mut replicas = Vec::from_iter(known.replicas.iter().cloned());
         replicas.resize(replicas.len().max(spec.replicas as usize), self.new_replica());
         let unwanted = replicas.iter_mut().skip(known.spec.replicas as usize);
         unwanted.for_each(|replica| replica.begin_anew(self.now));
         self.change_agent(known.id, |agent| {
             (agent.spec, agent.generation) = (spec.clone(), generation);
-            (agent.history, agent.replicas) = (history, replicas.into());
+            (agent.history, agent.replicas) = (history, replicas.into_iter().collect());
         });
         // Specs may be large, and placements many: each spec is compared once.
         let past = known.history.iter().map(|past| (past.generation, &past.spec));

@@ -28,7 +28,7 @@ fn logged(level: &str, format: LogFormat) -> Vec<String> {
         level: level.into(),
         format,
     };
-    let subscriber = subscriber(&config, move || writer.clone(), false).unwrap();
+    let subscriber = subscriber(&config, move || writer.clone(), false, Repeats::default()).unwrap();
     tracing::subscriber::with_default(subscriber, || {
         tracing::info!(manager = 7, "ours at info");
         tracing::debug!("ours at debug");
@@ -51,8 +51,9 @@ fn noisy_libraries_are_held_down_unless_asked_for() {
         ]
         .map(|text| lines.contains(text))
     };
-    assert_eq!(has("info"), [true, false, false, true]);
-    assert_eq!(has("debug"), [true, true, false, true]);
+    assert_eq!(has("info"), [true, false, false, false]);
+    assert_eq!(has("info,openraft=warn"), [true, false, false, true]);
+    assert_eq!(has("debug"), [true, true, false, false]);
     assert_eq!(has("error"), [false, false, false, false]);
     assert_eq!(has("info,openraft=info"), [true, false, true, true]);
     assert_eq!(has("openraft=off,info"), [true, false, false, false]);
@@ -69,7 +70,7 @@ fn what_others_said_makes_no_line_and_no_colour() {
             format,
             ..LogsConfig::default()
         };
-        let subscriber = subscriber(&config, move || writer.clone(), true).unwrap();
+        let subscriber = subscriber(&config, move || writer.clone(), true, Repeats::default()).unwrap();
         tracing::subscriber::with_default(subscriber, || {
             tracing::warn!(reason = %said, number = 7, "it said {said}");
         });
@@ -97,12 +98,67 @@ fn what_others_said_makes_no_line_and_no_colour() {
 
 #[test]
 fn json_lines_are_objects_with_the_fields() {
-    let lines = logged("info", LogFormat::Json);
+    let lines = logged("info,openraft=warn", LogFormat::Json);
     assert_eq!(lines.len(), 2);
     let line: serde_json::Value = serde_json::from_str(&lines[0]).unwrap();
     assert_eq!(
         (&line["level"], &line["message"], &line["manager"]),
         (&"INFO".into(), &"ours at info".into(), &7.into())
+    );
+}
+
+/// The warnings are those of a leader that has lost both followers, each as often as it comes there.
+#[tokio::test(start_paused = true)]
+async fn an_hour_of_the_same_warnings_takes_few_lines() {
+    let (buffer, repeats) = (Buffer::default(), Repeats::default());
+    let writer = buffer.clone();
+    let subscriber = subscriber(
+        &LogsConfig::default(),
+        move || writer.clone(),
+        false,
+        repeats.clone(),
+    );
+    let _logging = tracing::subscriber::set_default(subscriber.unwrap());
+    tokio::spawn(repeats.clone().sum_up());
+    let taken = || String::from_utf8(std::mem::take(&mut *buffer.0.lock().unwrap())).unwrap();
+    let unreached = |manager: u64, error: u64| tracing::warn!(manager, error, "a manager can't be reached");
+
+    for second in 0..3600 {
+        unreached(2, second);
+        unreached(3, second);
+        if second % 2 == 0 {
+            tracing::warn!("a verdict was not confirmed");
+        }
+        if second % 60 == 0 {
+            let address = format!("10.0.0.1:{}", 1000 + second);
+            tracing::warn!(%address, "refused on the session port");
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    let during = taken();
+    let counts = during.matches("these warnings came again").count();
+    assert_eq!((during.lines().count(), counts), (4 + 3, 3), "{during}");
+
+    tokio::time::sleep(Duration::from_secs(3600)).await;
+    let after = taken();
+    assert!(after.lines().count() <= 2, "{after}");
+    for whole in [
+        "3600 x [a manager can't be reached manager=3 error=3599]",
+        "1800 x [a verdict",
+        "60 x [refused",
+    ] {
+        assert!(after.contains(whole), "{whole}: {after}");
+    }
+
+    // It is news again, and what is counted at the end is not lost.
+    (0..3).for_each(|_| unreached(2, 0));
+    repeats.expect_end();
+    tracing::error!(target: "openraft::raft", "the core is gone");
+    repeats.flush();
+    let last = taken();
+    assert!(
+        last.lines().count() == 2 && last.contains("2 x [a manager"),
+        "{last}"
     );
 }
 

@@ -55,7 +55,19 @@ pub enum WireError {
     Encode(#[source] postcard::Error),
     /// The stream failed, or ended inside a frame (`UnexpectedEof`).
     #[error("the stream failed")]
-    Io(#[from] std::io::Error),
+    Io(#[source] std::io::Error),
+}
+
+impl From<std::io::Error> for WireError {
+    fn from(error: std::io::Error) -> Self {
+        let kind = error.kind();
+        // Rustls words this for programmers, with a link to its manual.
+        Self::Io(if kind == std::io::ErrorKind::UnexpectedEof {
+            std::io::Error::new(kind, "the other side is gone without a goodbye")
+        } else {
+            error
+        })
+    }
 }
 
 impl WireError {

@@ -61,6 +61,14 @@ async fn each_kind_of_check_lets_an_agent_run_and_ends_it() {
             .deploy(kind, &format!("{API}; {script}; {IDLE}"), fields)
             .await;
     }
+    // With the default interval this would take longer than the test waits, and with a grace there would be more checks.
+    let counted = json!({
+        "kind": "exec", "command": ["sh", "-c", "echo >> /tmp/checks; false"],
+        "interval_seconds": 1, "failures": 7, "grace_seconds": 0, "timeout_seconds": 60,
+    });
+    stage
+        .deploy("counted", IDLE, json!({"health": counted, "restart": "never"}))
+        .await;
     for (kind, ..) in &all {
         stage
             .reaches(kind, AgentState::Starting, "has not passed yet")
@@ -74,6 +82,8 @@ async fn each_kind_of_check_lets_an_agent_run_and_ends_it() {
     for (kind, .., why) in &all {
         stage.reaches(kind, AgentState::Failed, why).await;
     }
+    stage.reaches("counted", AgentState::Failed, "unhealthy").await;
+    assert_eq!(stage.inside("a", "wc -l < /tmp/checks"), "7");
     stage.shows("a", "pidof sleep httpd", "").await;
 }
 

@@ -2,8 +2,12 @@
 
 use quorate::model::AgentState;
 use serde_json::json;
+use tokio::time::timeout;
 
-use crate::stage::{IDLE, Stage};
+use crate::{
+    stage::{IDLE, Stage},
+    support::PATIENCE,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_gives_its_output_and_exit_code_and_can_run_again() {
@@ -79,6 +83,10 @@ async fn an_agent_finds_its_containers_environment_and_nothing_of_its_runner() {
         .ok(&format!("agent run --rm --env MODE=ours -- {script}"))
         .await;
     assert_eq!(said, "theirs ours /etc 1 0022\n0\n1\n2\n");
+    let privileges = stage
+        .ok("agent run --rm -- grep NoNewPrivs /proc/self/status")
+        .await;
+    assert_eq!(privileges, "NoNewPrivs:\t1\n");
     assert_eq!(
         stage
             .ok("agent run --rm --set clean_env=true -- echo $API_KEY")
@@ -122,4 +130,56 @@ async fn memory_is_limited_as_the_container_allows_and_death_by_it_is_told() {
         )
         .await;
     assert_eq!(stage.running("neighbour").await.replicas, before.replicas);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_has_ended_is_started_by_policy_or_by_verb_and_a_run_outlives_its_manager() {
+    let Some(mut stage) = Stage::with(&["a"]).await else {
+        return;
+    };
+    let second_try = "test -e ~/tried || { touch ~/tried; exit 1; }";
+    stage
+        .deploy("retried", second_try, json!({"restart": "on_failure"}))
+        .await;
+    assert_eq!(
+        stage
+            .reaches("retried", AgentState::Stopped, "status 0")
+            .await
+            .restarts,
+        1
+    );
+
+    let script = "test -e /tmp/mended || exit 1; trap 'sleep 8; touch /tmp/late' TERM; touch /tmp/set; sleep 1000 & wait";
+    stage
+        .deploy(
+            "once",
+            script,
+            json!({"restart": "never", "stop_grace_seconds": 0}),
+        )
+        .await;
+    stage.reaches("once", AgentState::Failed, "status 1").await;
+    stage.inside("a", "touch /tmp/mended");
+    stage.ok("agent start once").await;
+    stage.shows("a", "ls /tmp/set", "/tmp/set").await;
+    stage.ok("agent stop once --wait").await;
+    assert_eq!(
+        stage.inside("a", "rm /tmp/set; ls /tmp"),
+        "mended",
+        "the default grace lets it finish"
+    );
+    stage.ok("agent start once").await;
+    stage.shows("a", "ls /tmp/set", "/tmp/set").await;
+
+    let line = "agent run --name long -- echo one | tee /tmp/began; until test -e /tmp/go; do sleep 0.1; done; echo two; exit 3";
+    let run = stage.command(line).spawn().unwrap();
+    stage.shows("a", "cat /tmp/began", "one").await;
+    // The command line asks the first one first.
+    stage.cluster.kill(0);
+    stage.inside("a", "touch /tmp/go");
+    let output = timeout(PATIENCE, run.wait_with_output()).await.unwrap().unwrap();
+    assert_eq!(
+        (output.status.code(), &output.stdout[..]),
+        (Some(3), &b"one\ntwo\n"[..]),
+        "{output:?}"
+    );
 }

@@ -8,6 +8,20 @@ use tokio::{
 
 use crate::{stage::Stage, support::PATIENCE};
 
+/// The sum of a metric over all managers.
+async fn metric(stage: &Stage, name: &str) -> f64 {
+    let mut sum = 0.0;
+    for at in 0..stage.cluster.size() {
+        let answer = stage.cluster.patient_client(at).get("/metrics").await.unwrap();
+        let text = String::from_utf8_lossy(&answer.body);
+        let value = text
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        sum += value.map_or(0.0, |value| value.parse::<f64>().unwrap());
+    }
+    sum
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follow_loses_no_line_over_a_restart_a_dead_manager_and_a_move() {
     let Some(mut stage) = Stage::with(&["a"]).await else {
@@ -90,8 +104,20 @@ async fn logs_are_chosen_and_a_flood_fills_nothing() {
         "",
         "the flood was slowed for longer than that"
     );
+    let dropped = async || metric(&stage, "quorate_output_dropped_bytes_total").await;
+    assert_eq!(dropped().await, 0.0);
     let line = "agent run --rm --set output=drop -- dd if=/dev/zero bs=1M count=1000 2>&-";
     stage.fails(line, 0, "bytes of output were dropped").await;
+    let counted = async || dropped().await > 0.0;
+    stage
+        .cluster
+        .eventually("what was dropped is counted", counted)
+        .await;
+    assert!(
+        dropped().await < f64::from(1000 << 20),
+        "nothing is counted twice"
+    );
+    assert!(metric(&stage, "quorate_placement_latency_seconds_count").await > 0.0);
     assert!(
         stage
             .inside("a", "du -sm /data | cut -f1")

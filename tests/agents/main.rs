@@ -1,10 +1,16 @@
 //! The whole life of agents, in real containers under three managers, driven by the command line.
 
+mod bad_input;
 mod checks;
+mod completion;
 mod exec;
 mod inputs;
 mod jobs;
+mod limits;
 mod logs;
+mod losses;
+mod placement;
+mod recovery;
 mod stage;
 mod supervision;
 #[path = "../support/mod.rs"]

@@ -15,7 +15,7 @@ use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
 
 use crate::support::{Cluster, PATIENCE, setup::Setup};
 
-const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+pub const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// A script that does nothing until it is stopped.
 pub const IDLE: &str = "exec sleep 1000";
@@ -150,6 +150,7 @@ impl Stage {
                 "ca.pem",
                 "--token-file",
                 "admin.token",
+                "--timeout=30s",
             ])
             .args(words.split_whitespace())
             .args(script.into_iter().flat_map(|script| ["--", "sh", "-c", script]))

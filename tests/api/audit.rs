@@ -105,6 +105,13 @@ async fn what_is_refused_to_somebody_is_in_the_log_of_the_manager() {
     let forged = format!("{public}_{secret}");
     assert_eq!(ask("PUT", "/api/v1/configs/forged", &forged).await, 401);
     assert_eq!(ask("POST", "/forged", &forged).await, 404);
+    // Who loses a compare-and-swap is refused nothing.
+    let bearer = format!("Bearer {}", manager.token);
+    let stale = [("authorization", bearer.as_str()), ("if-match", "\"1\"")];
+    assert_eq!(
+        http.send("PUT", "/api/v1/configs/rate", &stale, "1").await.status,
+        412
+    );
     assert_eq!(ask("PUT", "/api/v1/configs/rate", &made.token).await, 403);
     assert_eq!(ask("GET", "/api/v1/tokens", &made.token).await, 403);
 

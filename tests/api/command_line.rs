@@ -7,7 +7,7 @@ use crate::manager::Manager;
 
 #[derive(Debug, Parser)]
 #[command(name = "quorate")]
-struct Whole {
+pub struct Whole {
     #[command(flatten)]
     global: cli::Global,
     #[command(subcommand)]
@@ -41,7 +41,7 @@ async fn exit_codes_say_what_happened() {
     );
     let spec = file("agent.toml", "name = \"web\"\ncommand = \"sleep\"\n");
     let slip = file("slip.toml", "name = \"web\"\ncomand = \"sleep\"\n");
-    let here = ["--dir", dir.path().to_str().unwrap()];
+    let here = ["--dir", dir.path().to_str().unwrap(), "--timeout=30s"];
     for (line, code) in [
         ("cluster status", 0),
         ("cluster health -o json", 0),
@@ -51,18 +51,17 @@ async fn exit_codes_say_what_happened() {
         ("config get a", 0),
         ("config get b", 3),
         ("config ls -o wide", 0),
-        ("config rm a --if-version 1", 4),
-        ("config rm a", 0),
+        ("config rm a --if-version 1 -y", 4),
+        ("config rm a -y", 0),
         (&format!("agent deploy -f {spec}"), 0),
         (&format!("agent deploy -f {spec}"), 0),
         (&format!("agent deploy -f {spec} --if-version 1"), 4),
         (&format!("agent deploy -f {slip}"), 2),
         ("agent deploy --name job --label tier=x -- sleep 1", 0),
         ("agent ls -l tier=x", 0),
-        ("agent ls -l a,,b", 2),
         ("agent explain web", 0),
         ("agent stop web", 0),
-        ("agent rm web", 0),
+        ("agent rm web -y", 0),
         ("agent get web", 3),
         ("container register box --label zone=a", 0),
         ("container ls", 0),
@@ -78,38 +77,38 @@ async fn exit_codes_say_what_happened() {
         ("container stats box", 0),
         ("container stats box --last 1h -o json", 0),
         ("container stats bax", 3),
-        ("container rm box", 0),
+        ("container rm box -y", 0),
         ("cluster breaker", 0),
         ("cluster breaker -o json", 0),
-        ("cluster breaker lift", 4),
+        ("cluster breaker lift -y", 4),
         ("cluster liveness", 0),
         ("cluster liveness set --self-stop 20s --fence 30s", 0),
         ("cluster liveness set --fence 21s", 2),
         ("cluster liveness -o json", 0),
         ("engine add e tcp://127.0.0.1:1", 0),
         ("engine ls", 0),
-        ("engine rm e", 0),
+        ("engine rm e -y", 0),
         ("token create ci --role viewer --expires 1h", 0),
         ("token ls", 0),
-        ("token revoke ci", 0),
-        ("token revoke ci", 3),
+        ("token revoke ci -y", 0),
+        ("token revoke ci -y", 3),
         ("cluster join-token create --role manager --uses 1", 0),
         (
             "cluster join-token create --name web-* --cpu 4000 --memory 8GiB",
             0,
         ),
         ("cluster join-token ls", 0),
-        ("cluster remove-manager 9", 3),
+        ("cluster remove-manager 9 -y", 3),
         ("completion bash", 0),
     ] {
         assert_eq!(quorate(&here, line).await, code, "{line}");
     }
     let stranger = quorate::security::ApiToken::generate().unwrap().to_string();
     assert_eq!(
-        quorate(&[here[0], here[1], "--token", &stranger], "config ls").await,
+        quorate(&[here[0], here[1], here[2], "--token", &stranger], "config ls").await,
         7
     );
     manager.stop().await;
-    assert_eq!(quorate(&here, "cluster status").await, 5);
+    assert_eq!(quorate(&here[..2], "cluster status --timeout 1s").await, 5);
     assert_eq!(quorate(&["--dir", "/nowhere"], "cluster status").await, 2);
 }

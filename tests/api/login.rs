@@ -13,7 +13,11 @@ use crate::manager::{Manager, PATIENCE};
 
 fn quorate(home: &Path, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.args(args).current_dir(home).env_clear();
+    command
+        .arg("--timeout=30s")
+        .args(args)
+        .current_dir(home)
+        .env_clear();
     command.env("XDG_CONFIG_HOME", home).output().unwrap()
 }
 

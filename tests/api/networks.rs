@@ -55,7 +55,7 @@ async fn containers_are_connected_to_networks_through_any_manager() {
         .await
         .unwrap_err();
     assert_eq!(twice.code(), Some("already_exists"), "{twice}");
-    let listed = client.networks("here").await.unwrap();
+    let listed = client.networks("here", &Default::default()).await.unwrap();
     let one = listed.items.iter().find(|one| one.name == network).unwrap();
     assert_eq!((one.internal, one.labels.get("a")), (true, Some("b")));
     assert_eq!(one.containers, std::slice::from_ref(&seen.name));

@@ -52,6 +52,10 @@ async fn agents_are_deployed_stopped_and_deleted() {
     client.stop_agent("web", Condition::Any).await.unwrap();
     let stopped = client.agent("web").await.unwrap();
     assert_eq!(stopped.state, AgentState::Stopped);
+    assert_eq!(
+        stopped.reason,
+        "stopped by an operator; `quorate agent start web` starts it"
+    );
     let late = client
         .start_agent("web", Condition::Version(agent.version))
         .await
@@ -297,6 +301,17 @@ async fn labels_of_operators_are_replaced_and_selected_by() {
             "{role}"
         );
     }
+    // A token is bounded unless null says otherwise.
+    for (more, uses) in [("", Some(1)), (r#","uses":null,"expires_in_seconds":null"#, None)] {
+        let body = format!(r#"{{"role":"runner"{more}}}"#);
+        let id = http.send("POST", path, &json, body).await.json()["id"].clone();
+        let all = client.join_tokens(&Default::default()).await.unwrap().items;
+        let made = all.iter().find(|token| id == token.id.to_string()).unwrap();
+        assert_eq!(
+            (made.uses_left, made.expires_at.is_some()),
+            (uses, uses.is_some())
+        );
+    }
     manager.stop().await;
 }
 
@@ -335,6 +350,7 @@ async fn the_cluster_tells_its_status_and_keeps_its_quorum() {
     let http = manager.http();
     let free = [("authorization", "")];
     for (path, words) in [
+        ("/", "href=\"/docs\""),
         ("/livez", "alive\n"),
         ("/readyz", "ready\n"),
         ("/metrics", "\nquorate_is_leader 1\n"),

@@ -15,10 +15,11 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use quorate::dev::docker;
+use quorate::{client::Client, dev::docker, security::install_crypto};
 use tempfile::TempDir;
+use tokio::runtime::Runtime;
 
-use crate::support::ports::Ports;
+use crate::{adoption::yard, support::ports::Ports};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -78,6 +79,7 @@ impl Dev {
 
     fn try_ask(&self, args: &[&str]) -> Result<String, Output> {
         let mut command = Command::new(QUORATE);
+        command.arg("--timeout=10s");
         let output = command.arg("--dir").arg(&self.dir).args(args).output().unwrap();
         if output.status.success() {
             Ok(String::from_utf8(output.stdout).unwrap())
@@ -89,8 +91,9 @@ impl Dev {
 
 fn dev(dir: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(QUORATE);
+    // Other tests have containers on the same engine.
     command
-        .args(["dev", "--runners", "1", "--data"])
+        .args(["dev", "--no-adopt", "--runners", "1", "--data"])
         .arg(dir)
         .args(args);
     command
@@ -195,6 +198,38 @@ fn a_cluster_serves_goes_on_and_ends_whole() {
     });
 }
 
+/// It ended as a removed manager does, and was started again for ever. The next `quorate dev` waited for it for ever.
+#[test]
+fn a_removed_manager_stays_down() {
+    let dir = TempDir::new().unwrap();
+    let (place, said) = (dir.path().join("dev"), dir.path().join("said"));
+    let ports = free_ports();
+    let mut command = dev(&place, &["--port", &ports.first.to_string()]);
+    command.stderr(fs::File::create(&said).unwrap());
+    let dev = Dev::run(&place, command);
+    let client = Client::builder()
+        .endpoints([format!("https://127.0.0.1:{}", ports.first)])
+        .token(fs::read_to_string(place.join("admin.token")).unwrap())
+        .ca_pem(fs::read_to_string(place.join("ca.pem")).unwrap());
+    install_crypto();
+    let (client, runtime) = (client.build().unwrap(), Runtime::new().unwrap());
+    // It is refused while another manager is not heard, and its outcome may be unknown.
+    until("manager 3 to be removed", || {
+        let _ = runtime.block_on(client.remove_manager(3));
+        let status = runtime.block_on(client.cluster_status());
+        status.is_ok_and(|status| status.managers.len() == 2)
+    });
+    until("it to stay down", || {
+        let said = fs::read_to_string(&said).unwrap();
+        said.contains("manager-3 was removed from the cluster; it stays down")
+    });
+    assert_eq!((dev.pid("manager-3"), dev.stop()), (None, Some(0)));
+
+    let dev = Dev::start(&place, &[]);
+    assert_eq!(dev.ready.matches("https://").count(), 2, "{}", dev.ready);
+    assert_eq!(dev.pid("manager-3"), None);
+}
+
 /// The pause grew to 5 s whenever it was killed sooner than 10 s after its start, however well it served.
 #[test]
 fn a_manager_that_served_is_soon_started_again() {
@@ -218,6 +253,22 @@ fn a_manager_that_served_is_soon_started_again() {
     assert!(!said.contains("it starts again in 3.2s"), "{said}");
 }
 
+/// Whoever collects JSON lost the one line that said why a manager did not start.
+#[test]
+fn a_start_that_fails_says_so_in_the_format_of_the_log() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listen = format!("api.listen={}", taken.local_addr().unwrap());
+    for (wrong, words) in [(listen.as_str(), "can't listen"), ("nam=x", "is not a known key")] {
+        let mut manager = Command::new(QUORATE);
+        manager.args(["manager", "--set", "logs.format=json", "--set", wrong]);
+        let said = String::from_utf8(manager.output().unwrap().stderr).unwrap();
+        let json = |line| serde_json::from_str::<serde_json::Value>(line).expect(line);
+        let last = said.lines().map(json).collect::<Vec<_>>().pop().unwrap();
+        assert_eq!(last["level"], "ERROR");
+        assert!(last["message"].as_str().unwrap().contains(words), "{said}");
+    }
+}
+
 #[test]
 fn a_taken_port_is_named() {
     let dir = TempDir::new().unwrap();
@@ -234,6 +285,89 @@ fn a_taken_port_is_named() {
     assert!(!dir.path().join("dev.toml").exists());
 }
 
+/// The commands of a section of the README.
+fn commands_of(heading: &str) -> Vec<&'static str> {
+    let (_, section) = include_str!("../../README.md").split_once(heading).unwrap();
+    let lines = section.lines().take_while(|line| !line.starts_with("## "));
+    lines.filter_map(|line| line.strip_prefix("$ ")).collect()
+}
+
+/// Removes a container and its image, which have one name.
+struct Made(String);
+
+impl Drop for Made {
+    fn drop(&mut self) {
+        let _ = docker::docker(&["rm", "--force", "--volumes", &self.0]);
+        let _ = docker::docker(&["rmi", "--force", &self.0]);
+    }
+}
+
+/// What stands for an image with Python, which would need a registry: an empty one, with this machine's programs.
+fn python_image(name: &str, work: &Path) -> String {
+    let archive = work.join("empty.tar");
+    fs::write(&archive, [0; 1024]).unwrap();
+    docker::docker(&["import", archive.to_str().unwrap(), name]).unwrap();
+    let shared = ["/usr", "/bin", "/lib", "/lib64"].into_iter();
+    let shared = shared.filter(|dir| Path::new(dir).exists());
+    let mounts: Vec<_> = shared.map(|dir| format!("--volume {dir}:{dir}:ro")).collect();
+    format!("{} {name}", mounts.join(" "))
+}
+
+/// Containers stayed candidates for ever, and nothing said why.
+#[test]
+fn the_readme_leads_to_an_agent_in_a_container_of_ones_own() {
+    let Some(program) = yard::program() else { return };
+    let dir = TempDir::new().unwrap();
+    let (place, said) = (dir.path().join("quorate-dev"), dir.path().join("said"));
+    let made = Made(format!("quorate-readme-{:08x}", rand::random::<u32>()));
+    // Other tests have containers on the same engine.
+    let label = format!("quorate.test={}", made.0);
+    let image = format!("--label {label} {}", python_image(&made.0, dir.path()));
+    let ports = free_ports();
+    let mut command = Command::new(&program);
+    command.args([
+        "dev",
+        "--adopt",
+        &label,
+        "--port",
+        &ports.first.to_string(),
+        "--data",
+    ]);
+    command.arg(&place).stderr(fs::File::create(&said).unwrap());
+    let _dev = Dev::run(&place, command);
+
+    let path = format!(
+        "{}:{}",
+        program.parent().unwrap().display(),
+        std::env::var("PATH").unwrap()
+    );
+    let run = |line: &str| {
+        let line = line.replace("mybox", &made.0);
+        let line = line.replace("quorate agent ", "quorate --timeout=30s agent ");
+        // One of the commands waits for as long as it takes.
+        let mut shell = Command::new("timeout");
+        shell.args(["180", "sh", "-c", &line.replace("python:3-slim", &image)]);
+        // In that home nobody is logged in to another cluster.
+        shell.env("HOME", dir.path()).env_remove("XDG_CONFIG_HOME");
+        let output = shell.current_dir(dir.path()).env("PATH", &path).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let mut greetings = ["hello", "bonjour"].into_iter();
+    for line in commands_of("## In a container of your own") {
+        if line.starts_with("quorate agent logs") {
+            let greeting = greetings.next().unwrap();
+            until(greeting, || run(line).contains(greeting));
+            assert!(run("quorate agent get boxed").contains(&made.0));
+        } else {
+            run(line);
+        }
+    }
+    assert_eq!(greetings.next(), None);
+    let said = fs::read_to_string(said).unwrap();
+    assert!(said.contains("to give it a container: `docker run"), "{said}");
+}
+
 /// What a demonstration said, and its process id.
 fn demo(args: &[&str]) -> (String, u32) {
     let ports = free_ports();
@@ -247,6 +381,8 @@ fn demo(args: &[&str]) -> (String, u32) {
     let mut words = String::new();
     child.stdout.take().unwrap().read_to_string(&mut words).unwrap();
     assert!(child.wait().unwrap().success(), "{words}");
+    let said = |word: &str| words.lines().filter(|line| line.ends_with(word)).count();
+    assert_eq!((said(": hello"), said(": bonjour")), (4, 2), "{words}");
     (words, child.id())
 }
 

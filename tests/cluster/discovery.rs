@@ -111,6 +111,7 @@ fn quorate(cluster: &Cluster, at: usize, words: &[&str]) -> Output {
     let bundle = cluster.bundle();
     Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(words)
+        .arg("--timeout=30s")
         .args([
             "--endpoint",
             &format!("https://127.0.0.1:{}", cluster.api_port(at)),

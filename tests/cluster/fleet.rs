@@ -110,7 +110,9 @@ async fn nobody_is_misjudged_and_no_agent_restarted_when_the_leader_of_two_hundr
         let log = cluster.log(at).split_off(from);
         let judged: Vec<_> = log
             .lines()
-            .filter(|line| line.contains("a container is judged"))
+            .filter(|line| {
+                line.contains("a container is judged") || line.contains("a verdict was not confirmed")
+            })
             .collect();
         assert!(judged.is_empty(), "manager {at}: {judged:?}");
     }

@@ -17,6 +17,7 @@ mod large;
 #[cfg(all(feature = "failpoints", feature = "planted"))]
 mod planted;
 mod stats;
+mod status;
 mod streams;
 #[path = "../support/mod.rs"]
 mod support;

@@ -93,7 +93,7 @@ async fn a_late_manager_shows_nothing_old(bug: &str) -> Result<(), String> {
     let leader = cluster.leader().await;
     let late = (leader + 1) % 3;
     restart_with(&mut cluster, late, "apply=sleep(300)").await;
-    let (writer, reader) = (cluster.client(leader), cluster.client(late));
+    let (writer, reader) = (cluster.patient_client(leader), cluster.client(late));
     for n in 0..3 {
         let name = format!("n{n}");
         put(&writer, &name).await?;
@@ -124,6 +124,20 @@ async fn a_wiped_manager_stays_out(bug: &str) -> Result<(), String> {
 /// A write without a key whose leader dies before it answers is not made again: whoever sent it learns that
 /// its outcome is unknown.
 async fn a_write_without_a_key_is_made_once(bug: &str) -> Result<(), String> {
+    for _ in 0..8 {
+        let (status, body) = write_through_a_leader_that_dies(bug).await;
+        match status {
+            504 if body.contains("\"unknown\"") && body.contains("lost on the way") => return Ok(()),
+            // Another proposal came to the failpoint first, or nobody led in time. That shows nothing.
+            201 | 503 | 504 => eprintln!("the leader did not die with this write: {status} {body}"),
+            _ => return Err(format!("{status}: {body}")),
+        }
+    }
+    panic!("no leader died with the write");
+}
+
+/// Creates a config without a key, and gives the answer. The leader dies before it answers what is forwarded to it.
+async fn write_through_a_leader_that_dies(bug: &str) -> (u16, String) {
     let mut cluster = start(bug).await;
     let leader = cluster.leader().await;
     let (dies, asked) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -141,23 +155,10 @@ async fn a_write_without_a_key_is_made_once(bug: &str) -> Result<(), String> {
         cluster.api_port(asked)
     );
     let answer = raw.put(url).header("if-none-match", "*").body("v").send().await;
-    let answer = answer.map_err(|error| error.to_string())?;
+    let answer = answer.unwrap();
     let status = answer.status().as_u16();
     let body = answer.text().await.unwrap_or_default();
-    let deadline = Instant::now() + WITHIN;
-    while cluster.ended(dies).is_none() {
-        assert!(
-            Instant::now() < deadline,
-            "it did not come to the failpoint: {status} {body}"
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    match status {
-        // Taken after its leader died, by the next one: then it was not made before.
-        201 => Ok(()),
-        504 if body.contains("\"unknown\"") => Ok(()),
-        _ => Err(format!("{status}: {body}")),
-    }
+    (status, body)
 }
 
 /// Sends what it is told to, without a key.

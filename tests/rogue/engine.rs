@@ -320,14 +320,17 @@ async fn many_answers_at_once_take_no_more_memory_than_the_longest() {
     assert!(took < BOUND, "inspections: {} MiB", took >> 20);
 
     let before = peak(cluster.pid(0));
-    let mut people = JoinSet::new();
-    for _ in 0..32 {
-        let client = cluster.client_of_all();
-        people.spawn(async move { client.networks("long").await });
-    }
-    let answers = people.join_all().await;
-    let full = answers.iter().flatten().filter(|list| list.items.len() == 4_096);
-    assert!(full.count() > 0, "{:?}", answers.first());
+    // On a busy machine all of them may be refused, or time out.
+    let one_is_answered = async || {
+        let mut people = JoinSet::new();
+        for _ in 0..32 {
+            let client = cluster.client_of_all();
+            people.spawn(async move { client.networks("long", &Default::default()).await });
+        }
+        let answers = people.join_all().await;
+        answers.iter().flatten().any(|list| list.items.len() == 4_096)
+    };
+    cluster.eventually("one gets the list", one_is_answered).await;
     let took = peak(cluster.pid(0)).saturating_sub(before);
     eprintln!("networks: {} KiB", took >> 10);
     assert!(took < BOUND, "networks: {} MiB", took >> 20);
@@ -501,7 +504,11 @@ async fn an_engine_s_address_tells_nothing_of_what_else_is_there() {
         inside.add(&client, name).await;
         let told = engine(&cluster, name, "no engine", unreachable).await;
         assert!(!told.reason.contains(SECRET), "{told:?}");
-        let asked = client.networks(name).await.unwrap_err().to_string();
+        let asked = client
+            .networks(name, &Default::default())
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(!asked.contains(SECRET), "{asked}");
     }
     let mut words = Vec::new();

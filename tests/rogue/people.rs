@@ -228,6 +228,7 @@ async fn what_runners_and_engines_say_reaches_no_terminal_that_would_act_on_it()
     let quorate = |args: &[&str]| -> Output {
         Command::new(env!("CARGO_BIN_EXE_quorate"))
             .args(args)
+            .arg("--timeout=30s")
             .args(["--endpoint", &format!("127.0.0.1:{}", cluster.api_port(0))])
             .arg("--ca")
             .arg(cluster.bundle().join("ca.pem"))

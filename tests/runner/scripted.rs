@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use nix::sys::socket::{setsockopt, sockopt};
 use quorate::{
     config::{Address, Hidden, RunnerConfig},
     model::{
@@ -167,6 +168,13 @@ impl Manager {
         timeout(WAIT, self.visitor()).await.expect("no runner came")
     }
 
+    /// Lets later connections hold little. To fill a usual one takes a busy machine longer than a runner waits for its bytes to
+    /// be taken.
+    pub fn narrow(&self) {
+        setsockopt(&self.listener, sockopt::TcpMaxSeg, &536).unwrap();
+        setsockopt(&self.listener, sockopt::RcvBuf, &8_192).unwrap();
+    }
+
     /// The next one that comes, however long that takes.
     pub async fn visitor(&self) -> Peer {
         let (stream, _) = self.listener.accept().await.unwrap();
@@ -243,19 +251,20 @@ impl Peer {
         }
     }
 
-    /// Asks for more echoes than a connection holds, and takes none. Heartbeats that it can't have seen are
-    /// acknowledged.
-    pub async fn flood(&mut self) {
+    /// Asks for more echoes than a [narrow](Manager::narrow) connection holds, and takes none; gives how many. Heartbeats that
+    /// it can't have seen are acknowledged.
+    pub async fn flood(&mut self) -> usize {
         let number = u64::MAX;
         let flood = async {
-            for _ in 0..40 {
-                for _ in 0..10_000 {
+            for _ in 0..60 {
+                for _ in 0..1_000 {
                     self.writer.push(&FromManager::Echo { number }).unwrap();
                 }
                 self.send(FromManager::HeartbeatAck { seq: number }).await;
             }
         };
         timeout(WAIT, flood).await.expect("the runner does not listen");
+        60 * 1_000
     }
 
     /// Acknowledges heartbeats while something else is waited for.

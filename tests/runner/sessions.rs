@@ -277,7 +277,7 @@ async fn without_acknowledgements_exclusive_agents_stop_and_others_go_on() {
     peer.applied(10).await;
     assert!(!home(1).join("pid").exists());
     peer.desire(20, &agents).await;
-    assert_eq!(peer.report(AgentId(1), AgentState::Running).await.restarts, 1);
+    assert_eq!(peer.report(AgentId(1), AgentState::Running).await.restarts, 0);
     assert!(lives(other));
     runner.stop(peer).await;
     assert!(!lives(other));
@@ -325,8 +325,11 @@ async fn a_manager_that_takes_nothing_is_heard_all_the_same() {
     let Scene {
         dir, manager, runner, ..
     } = Scene::start().await;
+    let usual = manager.session(NEVER).await;
+    manager.narrow();
+    drop(usual);
     let (mut peer, _) = manager.session(NEVER).await;
-    peer.flood().await;
+    let asked = peer.flood().await;
     let agent = shell(1, 5, "echo $$ > pid; sleep 1000");
     peer.desire(10, std::slice::from_ref(&agent)).await;
     let acknowledge = async {
@@ -340,6 +343,11 @@ async fn a_manager_that_takes_nothing_is_heard_all_the_same() {
         pid = pid_in(&path) => assert!(lives(pid)),
         () = acknowledge => {}
     }
+    let mut answered = 0;
+    while !matches!(peer.next().await, FromRunner::Report(_)) {
+        answered += 1;
+    }
+    assert!(answered < asked, "the connection was never full");
     drop(peer);
     runner.shutdown.cancel();
     runner.end().await.unwrap();

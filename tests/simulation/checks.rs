@@ -14,6 +14,7 @@ use quorate::{
 };
 
 use crate::{
+    agents::Agents,
     oracle::{NAMES, value_of},
     truth::{print, print_of},
     world::World,
@@ -171,7 +172,9 @@ fn compare_log(
             Some(known) if known == print_of(entry) => {}
             Some(_) => return Err(format!("it committed another entry at {index}: {entry}")),
             None => {
-                world.truth.take(entry, &mut world.oracle)?;
+                world
+                    .truth
+                    .take(entry, &mut world.oracle, world.agents.as_mut())?;
                 world.note(format!("m{id} commits {} {:016x}", entry.log_id, print_of(entry)));
             }
         }
@@ -230,5 +233,6 @@ pub fn all_equal(world: &mut World) -> Result<(), String> {
         }
     }
     world.oracle.judge()?;
+    world.agents.as_ref().map_or(Ok(()), Agents::finish)?;
     world.oracle.finish()
 }

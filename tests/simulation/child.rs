@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use nix::sys::resource::{Resource, setrlimit};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -20,8 +21,11 @@ use crate::{
 /// How the process is told what to run.
 const ORDER: &str = "QUORATE_SIMULATED_RUN";
 
-/// A run takes about a second; what takes so long never waits for anything.
-const HUNG: Duration = Duration::from_secs(120);
+/// Seconds of a processor after which a run is ended: it needs about one. On a busy machine that may take minutes.
+const SPINS: u64 = 120;
+
+/// A run that takes so long waits for what never comes.
+const HUNG: Duration = Duration::from_secs(1_800);
 
 #[derive(Serialize, Deserialize)]
 struct SeedRun {
@@ -35,6 +39,11 @@ struct SeedRun {
 
 /// Runs a seed in a process of its own: `ticks` milliseconds of trouble, then the heal.
 pub fn run(seed: u64, ticks: u64, plant: Plant) -> Report {
+    run_with(seed, ticks, plant, "")
+}
+
+/// The same with one of the product's planted bugs, by its name.
+pub fn run_with(seed: u64, ticks: u64, plant: Plant, bug: &str) -> Report {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
     let order = SeedRun {
@@ -47,6 +56,7 @@ pub fn run(seed: u64, ticks: u64, plant: Plant) -> Report {
     let mut child = Command::new(env::current_exe().unwrap())
         .args(["--exact", "child::process", "--ignored", "--nocapture"])
         .env(ORDER, serde_json::to_string(&order).unwrap())
+        .env(quorate::planted::VARIABLE, bug)
         .env("RUST_BACKTRACE", "0")
         .stdout(Stdio::null())
         .stderr(fs::File::create(path("errors")).unwrap())
@@ -80,6 +90,7 @@ pub fn run(seed: u64, ticks: u64, plant: Plant) -> Report {
 #[ignore = "runs what another test orders"]
 fn process() {
     let Ok(order) = env::var(ORDER) else { return };
+    setrlimit(Resource::RLIMIT_CPU, SPINS, SPINS).unwrap();
     // To look into a run by hand: what the managers and raft say of it, with RUST_LOG.
     if env::var("RUST_LOG").is_ok() {
         let filter = tracing_subscriber::EnvFilter::from_default_env();

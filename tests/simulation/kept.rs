@@ -66,3 +66,23 @@ fn a_dead_voter_counted_when_another_was_removed() {
 fn a_run_without_trouble_is_given_some() {
     all_good(&[2302]);
 }
+
+/// Two voters that had started again asked the others about each other. Three learners without a log knew nobody, which was
+/// taken for proof of a removal: the voters refused each other, and nobody was ever elected.
+#[test]
+fn learners_that_knew_nothing_yet_kept_the_voters_apart() {
+    all_good(&[303]);
+}
+
+/// Chance kept the cluster down for nearly all of the first round.
+#[test]
+fn a_run_with_too_few_answers_is_given_another_round() {
+    all_good(&[2768, 2883]);
+}
+
+/// Log time had followed most managers' clocks ahead. Then one of them went, most clocks were earlier ones, and log time stood
+/// still for minutes, and a roll-out with it.
+#[test]
+fn log_time_stood_still_after_the_clocks_had_changed_their_minds() {
+    all_good(&[2616]);
+}

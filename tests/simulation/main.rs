@@ -17,7 +17,17 @@
 //! a client: it is what a model makes of the log, reads and writes are linearizable, a failed write never
 //! takes effect, a write is applied once, a key has one effect and one answer. `run`, after the heal:
 //! within 10 s of simulated time every member serves reads and writes, and all are level. A run in
-//! which nothing happened fails.
+//! which too little happened gets two more rounds of trouble, and fails if that is still so.
+//!
+//! # Agents
+//!
+//! Every sixth seed has agents, too. The leader runs the product's loops that place, roll out and judge containers
+//! (`leader`). Operators deploy, update, scale and delete, and put a secret (`agents`). Played runners start and stop what
+//! they are given; they are cut off, are killed, and die with their containers (`runners`).
+//!
+//! After each entry the state's invariants hold, epochs have only grown, each agent has the replicas that were last asked
+//! for, and no roll-out has stopped too many. No exclusive replica ever has two processes. What was acknowledged stands in
+//! the log. Within 30 s of the cluster's recovery all that is wanted runs at its newest generation, and nothing else does.
 //!
 //! # How to run it
 //!
@@ -27,7 +37,7 @@
 //! ```
 //!
 //! It needs `--cfg tokio_unstable` (a seeded scheduler) and the feature `simulation` (a seeded raft, no
-//! threads), which the Makefile sets; the program is never built so.
+//! threads, planted bugs), which the Makefile sets; the program is never built so.
 //!
 //! What is found goes into `kept`: the seed, as a test named after what went wrong. A seed stands
 //! for its run only as long as nothing in the harness draws another number; what must stay found is
@@ -35,11 +45,13 @@
 //!
 //! # What it leaves out
 //!
-//! The API, TLS, sled itself, threads, real time: `jepsen/` has those.
+//! The API, TLS, sled itself, threads, real time, real runners and sessions, and the sealing of secrets: `jepsen/` has those.
 
+mod agents;
 mod checks;
 mod child;
 mod kept;
+mod leader;
 mod manager;
 mod nemesis;
 mod net;
@@ -49,7 +61,11 @@ mod plant;
 mod planted;
 mod replay;
 mod run;
+mod runners;
 mod seeds;
 mod storage;
 mod truth;
 mod world;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

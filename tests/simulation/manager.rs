@@ -16,14 +16,21 @@ use quorate::{
     model::{JoinRole, JoinToken, JoinTokenId, ManagerId, Millis, Role, Token, TokenId},
     peers::{Me, Peers},
 };
-use rand::{Rng, rngs::StdRng};
-use tokio::{sync::mpsc, task::spawn_local, time::sleep};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+use tokio::{
+    sync::mpsc,
+    task::spawn_local,
+    time::{Instant, sleep},
+};
 use turmoil::net::TcpListener;
 
 use crate::{
+    agents,
+    leader::Manager,
     net::{self, SimDial},
     oracle::SendResult,
     plant::Plant,
+    runners,
     storage::Storage,
     world::{Live, ManagerRequest, Pace, Shared, World},
 };
@@ -141,7 +148,7 @@ pub async fn run(world: Shared, id: ManagerId) -> turmoil::Result {
             fatal,
         }
     };
-    let mut rng = start.rng;
+    let (mut rng, wall) = (start.rng, (start.wall, Instant::now()));
     // It runs for as long as it is held.
     let (consensus, _running) = match Runtime::scope(start.seed, Consensus::start(options)).await {
         Ok(started) => started,
@@ -150,7 +157,9 @@ pub async fn run(world: Shared, id: ManagerId) -> turmoil::Result {
             return Ok(());
         }
     };
-    open(&world, id, &consensus, log);
+    let has_agents = world.borrow().agents.is_some();
+    let manager = has_agents.then(|| Manager::start(consensus.clone(), peers.clone(), wall));
+    open(&world, id, &consensus, log, manager);
     let listener = TcpListener::bind(("0.0.0.0", net::PORT)).await?;
     loop {
         let (stream, from) = listener.accept().await?;
@@ -170,12 +179,22 @@ fn keep_first(reason: &Arc<Mutex<Option<String>>>) -> impl Fn(String) + Send + S
 }
 
 /// Lets the harness and the clients in.
-fn open(world: &Shared, id: ManagerId, consensus: &Consensus, log: LogStore<TypeConfig>) {
+fn open(
+    world: &Shared,
+    id: ManagerId,
+    consensus: &Consensus,
+    log: LogStore<TypeConfig>,
+    manager: Option<Arc<Manager>>,
+) {
     let (orders, inbox) = mpsc::unbounded_channel();
     let mut here = world.borrow_mut();
     for _ in 0..here.plan.clients {
         let rng = here.fork();
         spawn_local(client(world.clone(), id, consensus.clone(), rng));
+    }
+    if let Some(agents) = &mut here.agents {
+        let rng = StdRng::from_rng(&mut agents.rng);
+        spawn_local(agents::operate(world.clone(), consensus.clone(), rng));
     }
     here.node(id).live = Some(Live {
         consensus: consensus.clone(),
@@ -183,7 +202,7 @@ fn open(world: &Shared, id: ManagerId, consensus: &Consensus, log: LogStore<Type
         applied: consensus.watch_applied(),
         orders,
     });
-    spawn_local(obey(world.clone(), id, consensus.clone(), inbox));
+    spawn_local(obey(world.clone(), id, consensus.clone(), manager, inbox));
 }
 
 /// Runs the log's writer; each turn takes the disk a while.
@@ -286,10 +305,11 @@ async fn obey(
     world: Shared,
     id: ManagerId,
     consensus: Consensus,
+    manager: Option<Arc<Manager>>,
     mut inbox: mpsc::UnboundedReceiver<ManagerRequest>,
 ) {
     while let Some(order) = inbox.recv().await {
-        let (world, consensus) = (world.clone(), consensus.clone());
+        let (world, consensus, manager) = (world.clone(), consensus.clone(), manager.clone());
         spawn_local(async move {
             let said = match &order {
                 ManagerRequest::Transfer => {
@@ -300,6 +320,10 @@ async fn obey(
                 }
                 ManagerRequest::Remove(who) => consensus.remove_manager(*who).map(|r| format!("{r:?}")).await,
                 ManagerRequest::Allocate { incarnation } => allocate(&world, &consensus, *incarnation).await,
+                ManagerRequest::Serve(session) => {
+                    runners::serve(&world, &manager.expect("a run with agents"), *session).await;
+                    "over".to_owned()
+                }
             };
             world.borrow_mut().note(format!("m{id} {order:?} -> {said}"));
         });

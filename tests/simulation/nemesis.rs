@@ -111,7 +111,7 @@ impl Nemesis {
             Trouble::SlowDisk => self.slow_disk(one, world),
             Trouble::Transfer => {
                 world.borrow_mut().happened.transfers += 1;
-                order(world, one, ManagerRequest::Transfer);
+                world.borrow_mut().ask(one, ManagerRequest::Transfer);
             }
             Trouble::Membership => self.change_members(one, world),
             Trouble::Wipe => self.wipe(one, sim, world),
@@ -209,12 +209,14 @@ impl Nemesis {
             if let Some(who) = members.choose(&mut self.rng) {
                 world.borrow_mut().happened.removals += 1;
                 self.leaving.insert(*who);
-                order(world, one, ManagerRequest::Remove(*who));
+                world.borrow_mut().ask(one, ManagerRequest::Remove(*who));
             }
         } else if world.borrow().nodes.len() < 9 {
             self.directories += 1;
             let incarnation = self.directories;
-            order(world, one, ManagerRequest::Allocate { incarnation });
+            world
+                .borrow_mut()
+                .ask(one, ManagerRequest::Allocate { incarnation });
         }
     }
 
@@ -290,16 +292,6 @@ impl Nemesis {
 
 fn pairs(a: &[String], b: &[String], each: impl Fn(&str, &str)) {
     a.iter().for_each(|a| b.iter().for_each(|b| each(a, b)));
-}
-
-/// Hands an order to a running manager.
-pub fn order(world: &Shared, to: ManagerId, order: ManagerRequest) {
-    let mut here = world.borrow_mut();
-    here.note(format!("m{to} is asked: {order:?}"));
-    if let Some(live) = &here.node(to).live {
-        // It may have ended: then nobody obeys.
-        let _ = live.orders.send(order);
-    }
 }
 
 /// Puts a manager's machine into the network.

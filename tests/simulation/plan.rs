@@ -59,6 +59,11 @@ pub struct Plan {
     pub drops: bool,
 }
 
+/// Whether a seed has agents. None of those in `kept` has: it would no longer be the run that found something.
+pub fn has_agents(seed: u64) -> bool {
+    seed.is_multiple_of(6)
+}
+
 impl Plan {
     pub fn of(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);

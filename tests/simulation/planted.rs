@@ -1,6 +1,10 @@
 //! Planted bugs are caught: what this simulation is worth.
 
-use crate::{child::run, plant::Plant};
+use crate::{
+    child::{run, run_with},
+    plan::has_agents,
+    plant::Plant,
+};
 
 /// Seeds that are tried for each bug.
 const TRIES: u64 = 40;
@@ -14,6 +18,17 @@ fn caught(plant: Plant) -> String {
         }
     }
     panic!("{plant:?} was not caught by {TRIES} seeds");
+}
+
+/// The same for a bug of the product, and seeds with agents.
+fn caught_by_agents(bug: &str) -> String {
+    for seed in (1..).filter(|seed| has_agents(*seed)).take(TRIES as usize) {
+        if let Err(why) = run_with(seed, 10_000, Plant::None, bug).verdict {
+            println!("{bug} was caught by seed {seed}: {why}");
+            return why;
+        }
+    }
+    panic!("{bug} was not caught by {TRIES} seeds");
 }
 
 #[test]
@@ -54,4 +69,28 @@ fn an_unknown_outcome_called_a_failure_is_caught() {
 fn a_manager_left_alone_is_caught() {
     let why = caught(Plant::NeverHealed);
     assert!(why.contains("not recovered"), "{why}");
+}
+
+#[test]
+fn a_replica_that_is_replaced_before_it_has_stopped_is_caught() {
+    let why = caught_by_agents("replaced-before-stopped");
+    assert!(why.contains("two copies"), "{why}");
+}
+
+#[test]
+fn a_fence_that_is_not_awaited_is_caught() {
+    let why = caught_by_agents("fence-not-awaited");
+    assert!(why.contains("two copies"), "{why}");
+}
+
+#[test]
+fn a_rollout_that_ignores_health_is_caught() {
+    let why = caught_by_agents("rollout-ignores-health");
+    assert!(why.contains("in service"), "{why}");
+}
+
+#[test]
+fn a_rollout_that_waits_for_the_wall_clock_is_caught() {
+    let why = caught_by_agents("steps-wait-for-wall-clock");
+    assert!(why.contains("not at rest"), "{why}");
 }

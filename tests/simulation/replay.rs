@@ -4,7 +4,8 @@ use crate::{child::run, plant::Plant};
 
 #[test]
 fn a_seed_replays_byte_for_byte() {
-    for seed in [3, 5, 8] {
+    // The last two have agents.
+    for seed in [3, 5, 8, 6, 12] {
         let first = run(seed, 10_000, Plant::None);
         let second = run(seed, 10_000, Plant::None);
         let told = first.trace.lines().count();

@@ -12,12 +12,14 @@ use serde::{Deserialize, Serialize};
 use turmoil::{Builder, Sim};
 
 use crate::{
+    agents::AgentCounts,
     checks::{self, Leaders},
     nemesis::{self, Nemesis},
     net,
     oracle::Counts,
     plan::{Plan, Trouble},
     plant::Plant,
+    runners,
     storage::CrashKind,
     world::{Happened, Shared, Standing, World},
 };
@@ -26,8 +28,14 @@ use crate::{
 /// and to settle.
 const WITHIN: u64 = 10_000;
 
+/// How long agents may take after that: a container is fenced, a roll-out fails and is reverted, another one follows.
+const AGENTS_WITHIN: u64 = 30_000;
+
 /// So long before the heal, in milliseconds, one manager is killed if chance has broken nothing by then.
 const LATE: u64 = 1_000;
+
+/// Rounds of trouble in one run, at most. Chance may keep a cluster down for most of one.
+const ROUNDS: u32 = 3;
 
 /// What a run showed.
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,6 +47,7 @@ pub struct Report {
     pub trace: String,
     pub counts: Counts,
     pub happened: Happened,
+    pub agents: AgentCounts,
     /// From the heal until every member served and was settled, in milliseconds.
     pub recovered: u64,
 }
@@ -53,6 +62,7 @@ impl Report {
             trace: String::new(),
             counts: Counts::default(),
             happened: Happened::default(),
+            agents: AgentCounts::default(),
             recovered: 0,
         }
     }
@@ -89,6 +99,7 @@ pub fn run_here(seed: u64, ticks: u64, plant: Plant) -> Report {
         trace: std::mem::take(&mut here.trace),
         counts: here.oracle.counts,
         happened: here.happened,
+        agents: here.agents.as_ref().map(|it| it.counts).unwrap_or_default(),
         recovered,
     }
 }
@@ -114,58 +125,119 @@ fn build(seed: u64, world: &Shared) -> Sim<'static> {
     sim
 }
 
+/// Trouble and recovery, and both again while the cluster has got too little done to prove anything. Gives the slowest recovery.
 fn drive(seed: u64, ticks: u64, sim: &mut Sim, world: &Shared) -> Result<u64, String> {
-    let mut nemesis = Nemesis::new(seed);
-    let mut rng = StdRng::seed_from_u64(seed ^ 0xd1e);
-    let mut leaders = Leaders::default();
-    let mut tick = |sim: &mut Sim| -> Result<(), String> {
+    let mut driver = Driver {
+        nemesis: Nemesis::new(seed),
+        rng: StdRng::seed_from_u64(seed ^ 0xd1e),
+        leaders: Leaders::default(),
+    };
+    let mut slowest = driver.round(ticks, sim, world)?;
+    let first_round = world.borrow().now;
+    for _ in 1..ROUNDS {
+        if proves_something(&world.borrow(), first_round).is_ok() {
+            break;
+        }
+        world.borrow_mut().quiet = false;
+        slowest = slowest.max(driver.round(ticks, sim, world)?);
+    }
+    proves_something(&world.borrow(), first_round).map(|()| slowest)
+}
+
+/// What moves a run on.
+struct Driver {
+    nemesis: Nemesis,
+    rng: StdRng,
+    leaders: Leaders,
+}
+
+impl Driver {
+    /// So many milliseconds of trouble, then the heal. Gives how long the recovery took.
+    fn round(&mut self, ticks: u64, sim: &mut Sim, world: &Shared) -> Result<u64, String> {
+        let end = world.borrow().now + ticks;
+        while world.borrow().now < end {
+            self.nemesis.step(sim, world);
+            runners::trouble(&mut world.borrow_mut());
+            let now = world.borrow().now;
+            if now + LATE == end && world.borrow().happened.broke() == 0 {
+                self.nemesis.make(Trouble::Kill, sim, world);
+            }
+            self.tick(sim, world)?;
+        }
+        let recovered = self.recover(sim, world)?;
+        if world.borrow().agents.is_some() {
+            self.let_agents_rest(sim, world)?;
+        }
+        Ok(recovered)
+    }
+
+    /// Goes on until all that is wanted runs, and all managers know it.
+    fn let_agents_rest(&mut self, sim: &mut Sim, world: &Shared) -> Result<(), String> {
+        let began = world.borrow().now;
+        loop {
+            for _ in 0..50 {
+                self.nemesis.after(sim, world);
+                self.tick(sim, world)?;
+            }
+            let mut here = world.borrow_mut();
+            let state = here.truth.newest().cloned().unwrap_or_default();
+            let level = settled(&here).then_some(()).ok_or_else(|| standing(&here));
+            match here.agents().at_rest(&state).and(level) {
+                Ok(()) => {
+                    here.note("the agents are at rest");
+                    return checks::all_equal(&mut here);
+                }
+                Err(why) if here.now > began + AGENTS_WITHIN => {
+                    return Err(format!("agents are not at rest after {AGENTS_WITHIN} ms: {why}"));
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn recover(&mut self, sim: &mut Sim, world: &Shared) -> Result<u64, String> {
+        world.borrow_mut().note("heals");
+        let healed = world.borrow().now;
+        if world.borrow().plant == Plant::NeverHealed {
+            sim.partition("m1", "m2");
+            sim.partition("m1", "m3");
+        }
+        self.nemesis.heal(sim, world);
+        loop {
+            self.nemesis.after(sim, world);
+            self.tick(sim, world)?;
+            let mut here = world.borrow_mut();
+            here.quiet = here.quiet || all_serve(&here, healed);
+            if here.quiet && settled(&here) {
+                checks::all_equal(&mut here)?;
+                let recovered = here.now - healed;
+                here.note(format!("settled after {recovered} ms"));
+                return Ok(recovered);
+            }
+            if here.now > healed + WITHIN {
+                return Err(format!(
+                    "not recovered {WITHIN} ms after the heal: {}",
+                    standing(&here)
+                ));
+            }
+        }
+    }
+
+    fn tick(&mut self, sim: &mut Sim, world: &Shared) -> Result<(), String> {
         sim.step().map_err(|error| format!("the simulation: {error}"))?;
         let mut here = world.borrow_mut();
         here.now += 1;
+        runners::step(&mut here);
         let dialled = net::dialled();
         if dialled.len() > net::TOO_OFTEN {
             here.hold(Err(format!("{} dials within a tick", dialled.len())));
         }
         dialled.into_iter().for_each(|line| here.note(line));
-        let verdict = checks::step(&mut here, &mut leaders);
+        let verdict = checks::step(&mut here, &mut self.leaders);
         here.hold(verdict);
         drop(here);
-        see_ends(&mut rng, sim, world);
+        see_ends(&mut self.rng, sim, world);
         world.borrow().broken.clone().map_or(Ok(()), Err)
-    };
-    while world.borrow().now < ticks {
-        nemesis.step(sim, world);
-        let now = world.borrow().now;
-        if now + LATE == ticks && world.borrow().happened.broke() == 0 {
-            nemesis.make(Trouble::Kill, sim, world);
-        }
-        tick(sim)?;
-    }
-    world.borrow_mut().note("heals");
-    let healed = world.borrow().now;
-    if world.borrow().plant == Plant::NeverHealed {
-        sim.partition("m1", "m2");
-        sim.partition("m1", "m3");
-    }
-    nemesis.heal(sim, world);
-    loop {
-        nemesis.after(sim, world);
-        tick(sim)?;
-        let mut here = world.borrow_mut();
-        here.quiet = here.quiet || all_serve(&here, healed);
-        if here.quiet && settled(&here) {
-            checks::all_equal(&mut here)?;
-            let recovered = here.now - healed;
-            here.note(format!("settled after {recovered} ms"));
-            proves_something(&here)?;
-            return Ok(recovered);
-        }
-        if here.now > healed + WITHIN {
-            return Err(format!(
-                "not recovered {WITHIN} ms after the heal: {}",
-                standing(&here)
-            ));
-        }
     }
 }
 
@@ -240,14 +312,17 @@ fn see_ends(rng: &mut StdRng, sim: &mut Sim, world: &Shared) {
     }
 }
 
-/// A run in which nothing happened must not count as a good one.
-fn proves_something(world: &World) -> Result<(), String> {
+/// A run in which nothing happened must not count as a good one. The demand is that of a round of `length` milliseconds.
+fn proves_something(world: &World, length: u64) -> Result<(), String> {
     let (counts, happened) = (world.oracle.counts, world.happened);
-    if counts.written < world.now / 1_000 || counts.read < world.now / 2_500 {
+    if counts.written < length / 1_000 || counts.read < length / 2_500 {
         return Err(format!("this proves nothing: {counts:?} in {} ms", world.now));
     }
     if happened.broke() == 0 || happened.leaders == 0 || happened.full_checks == 0 {
         return Err(format!("this proves nothing: {happened:?}"));
+    }
+    if let Some(agents) = world.agents.as_ref().filter(|it| it.counts.placed == 0) {
+        return Err(format!("this proves nothing: {:?}", agents.counts));
     }
     Ok(())
 }

@@ -124,6 +124,15 @@ fn sum_up(reports: &[Report], began: Instant) {
         all(|r| r.happened.wipes),
         all(|r| r.happened.full_checks)
     );
+    println!(
+        "agents: {} changes acknowledged, {} placements, {} roll-outs done, {} reverted, {} faults of runners, {} containers fenced",
+        all(|r| r.agents.acknowledged),
+        all(|r| r.agents.placed),
+        all(|r| r.agents.rolled_out),
+        all(|r| r.agents.reverted),
+        all(|r| r.agents.runner_faults),
+        all(|r| r.agents.fenced)
+    );
     let slowest = reports.iter().max_by_key(|r| r.recovered);
     if let Some(slowest) = slowest {
         println!(
@@ -137,7 +146,7 @@ type Count = fn(&Report) -> u64;
 
 /// Over many seeds each kind of trouble must have come, and have had an effect.
 fn everything_happened(reports: &[Report]) {
-    let counted: [(&str, Count); 14] = [
+    let counted: [(&str, Count); 17] = [
         ("kills", |r| r.happened.kills),
         ("power cuts", |r| r.happened.power_cuts),
         ("storage deaths", |r| r.happened.storage_deaths),
@@ -152,6 +161,9 @@ fn everything_happened(reports: &[Report]) {
         ("unknown outcomes", |r| r.counts.unknown),
         ("repeated answers", |r| r.counts.replayed),
         ("second leaders", |r| r.happened.leaders.saturating_sub(1)),
+        ("roll-outs", |r| r.agents.rolled_out),
+        ("reverts", |r| r.agents.reverted),
+        ("fenced containers", |r| r.agents.fenced),
     ];
     for (what, of) in counted {
         assert!(

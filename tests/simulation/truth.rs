@@ -13,7 +13,7 @@ use quorate::{
     state::State,
 };
 
-use crate::oracle::Oracle;
+use crate::{agents::Agents, oracle::Oracle};
 
 pub type Entry = <TypeConfig as RaftTypeConfig>::Entry;
 
@@ -59,6 +59,11 @@ impl Truth {
         self.states.get(usize::try_from(revision).ok()?)
     }
 
+    /// The replayed state after all that is committed.
+    pub fn newest(&self) -> Option<&State> {
+        self.states.last()
+    }
+
     /// Every manager in the newest committed membership.
     pub fn members(&self) -> BTreeSet<ManagerId> {
         self.members.keys().copied().collect()
@@ -91,7 +96,12 @@ impl Truth {
     }
 
     /// Takes the next entry.
-    pub fn take(&mut self, entry: &Entry, oracle: &mut Oracle) -> Result<(), String> {
+    pub fn take(
+        &mut self,
+        entry: &Entry,
+        oracle: &mut Oracle,
+        agents: Option<&mut Agents>,
+    ) -> Result<(), String> {
         let (index, term) = (entry.log_id.index, entry.log_id.committed_leader_id().term);
         if index != self.end() {
             return Err(format!(
@@ -111,6 +121,10 @@ impl Truth {
             EntryPayload::Normal(proposal) => {
                 let reply = state.apply(index, term, proposal);
                 oracle.take(index, Some(proposal), &reply)?;
+                if let Some((agents, before)) = agents.zip(self.newest()) {
+                    let verdict = agents.take(&proposal.command, &reply, before, &state);
+                    verdict.map_err(|why| format!("at {index} {why}"))?;
+                }
             }
             EntryPayload::Blank => state.advance(index, term),
             EntryPayload::Membership(membership) => {

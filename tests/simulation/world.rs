@@ -21,7 +21,15 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
 use crate::{
-    checks::ManagerRecord, net, oracle::Oracle, plan::Plan, plant::Plant, storage::Storage, truth::Truth,
+    agents::Agents,
+    checks::ManagerRecord,
+    net,
+    oracle::Oracle,
+    plan::{Plan, has_agents},
+    plant::Plant,
+    runners::Session,
+    storage::Storage,
+    truth::Truth,
 };
 
 /// Shared by all that runs on the simulation's thread.
@@ -33,6 +41,7 @@ pub enum ManagerRequest {
     Transfer,
     Allocate { incarnation: u64 },
     Remove(ManagerId),
+    Serve(Session),
 }
 
 /// How a manager stands.
@@ -106,6 +115,7 @@ pub struct World {
     pub nodes: BTreeMap<ManagerId, Node>,
     pub oracle: Oracle,
     pub truth: Truth,
+    pub agents: Option<Agents>,
     pub trace: String,
     /// No client begins anything any more.
     pub quiet: bool,
@@ -125,6 +135,7 @@ impl World {
             nodes: BTreeMap::new(),
             oracle: Oracle::default(),
             truth: Truth::default(),
+            agents: has_agents(seed).then(|| Agents::new(seed)),
             trace: String::new(),
             quiet: false,
             broken: None,
@@ -158,6 +169,19 @@ impl World {
 
     pub fn node(&mut self, id: ManagerId) -> &mut Node {
         self.nodes.get_mut(&id).expect("a manager that was added")
+    }
+
+    pub fn agents(&mut self) -> &mut Agents {
+        self.agents.as_mut().expect("a run with agents")
+    }
+
+    /// Hands an order to a running manager.
+    pub fn ask(&mut self, to: ManagerId, order: ManagerRequest) {
+        self.note(format!("m{to} is asked: {order:?}"));
+        if let Some(live) = &self.node(to).live {
+            // It may have ended: then nobody obeys.
+            let _ = live.orders.send(order);
+        }
     }
 
     /// Adds a line to the trace.

@@ -20,7 +20,10 @@ use std::{
 };
 
 use nix::{sys::signal::Signal, unistd::Pid};
-use quorate::{client::Client, model::ContainerState};
+use quorate::{
+    client::{Client, Page},
+    model::ContainerState,
+};
 use tempfile::TempDir;
 
 use self::{ports::Ports, setup::Setup};
@@ -353,7 +356,11 @@ pub async fn whole_again(cluster: &Cluster, within: Duration) -> Result<Duration
                 let told = |error| format!("manager {at}: {error}");
                 let leader = client.cluster_status().await.map_err(told)?.leader;
                 leaders.push(leader.ok_or(format!("manager {at} knows no leader"))?);
-                load::configs(&client).await.map_err(told)?;
+                let one = Page {
+                    limit: Some(1),
+                    ..Page::default()
+                };
+                client.configs(&one).await.map_err(told)?;
             }
             match leaders.iter().all(|leader| *leader == leaders[0]) {
                 true => Ok(began.elapsed()),

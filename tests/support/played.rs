@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub use quorate::runner::pace::PATIENCE;
 use quorate::{
     client::Page,
     model::{
@@ -14,6 +15,7 @@ use quorate::{
         ReplicaId, Resources, Start,
         session::{Assignment, FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL, PlacementReport},
     },
+    runner::pace::{ANSWER, DIAL, next_heartbeat},
     security::{self, JoinToken, KeyRequest, Leaf, Trust},
     wire::{FramedReader, FramedWriter},
 };
@@ -26,10 +28,6 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::sync::CancellationToken;
 
 use super::Cluster;
-
-/// As a runner has them (DESIGN section 7): between heartbeats, and until another manager is tried.
-const HEARTBEAT: Duration = Duration::from_secs(1);
-pub const PATIENCE: Duration = Duration::from_secs(3);
 
 /// As a runner has it: until it asks for the certificate that a manager wants it to have.
 const RENEW: Duration = Duration::from_secs(20);
@@ -203,7 +201,7 @@ impl Runner {
 
     pub async fn live(mut self, end: CancellationToken) -> RunnerReport {
         while !end.is_cancelled() {
-            let opened = timeout(PATIENCE, self.open()).await.ok().flatten();
+            let opened = timeout(DIAL + ANSWER, self.open()).await.ok().flatten();
             if let Some((reader, writer)) = opened {
                 self.told.sessions += 1;
                 self.serve(reader, writer, &end).await;
@@ -260,7 +258,7 @@ impl Runner {
                 () = end.cancelled() => return,
                 () = sleep_until(patient_until.into()) => return,
                 () = sleep_until(beat_at.into()) => {
-                    beat_at = Instant::now() + HEARTBEAT.mul_f64(rand::random_range(0.9..1.1));
+                    beat_at = Instant::now() + next_heartbeat();
                     self.seq += 1;
                     waiting.push_back((self.seq, Instant::now()));
                     writer.send(&FromRunner::Heartbeat { seq: self.seq, applied: 0 }).await

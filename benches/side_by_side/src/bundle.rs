@@ -18,6 +18,11 @@ pub struct Addresses {
     pub session: SocketAddr,
 }
 
+/// Where manager `manager` (from 0) keeps its data.
+pub fn data_dir(dir: &Path, manager: usize) -> PathBuf {
+    dir.join(format!("manager-{}", manager + 1))
+}
+
 /// The configuration file of manager `manager` (from 0): all that this program knows of its form.
 ///
 /// # Errors
@@ -61,7 +66,7 @@ pub fn configuration(
     }
     let own = addresses[manager];
     let file = File {
-        data_dir: dir.join(format!("manager-{}", manager + 1)),
+        data_dir: data_dir(dir, manager),
         api: Api {
             listen: own.api,
             plain: transport == Transport::Plain,

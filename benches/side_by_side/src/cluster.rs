@@ -88,16 +88,18 @@ impl<T: Target> Cluster<T> {
             dir,
         };
         for member in 0..MEMBERS {
-            let process = cluster.spawn(member)?;
+            let process = cluster.spawn(member, &[])?;
             cluster.processes.push(process);
         }
         cluster.settled().await?;
         Ok(cluster)
     }
 
-    fn spawn(&self, member: usize) -> Result<Process> {
+    fn spawn(&self, member: usize, arguments: &[&str]) -> Result<Process> {
         let log = self.dir.path().join(format!("member-{}.log", member + 1));
-        Process::spawn(self.target.command(member), log)
+        let mut command = self.target.command(member);
+        command.args(arguments);
+        Process::spawn(command, log)
     }
 
     /// The member that all members take for the leader.
@@ -126,16 +128,7 @@ impl<T: Target> Cluster<T> {
     pub async fn settled(&mut self) -> Result<()> {
         let deadline = Instant::now() + SETTLE;
         loop {
-            for (member, process) in self.processes.iter_mut().enumerate() {
-                if let Some(status) = process.ended() {
-                    let said = process.last_words();
-                    bail!(
-                        "{} member {} ended by itself ({status}):\n{said}",
-                        T::SYSTEM,
-                        member + 1
-                    );
-                }
-            }
+            self.all_alive()?;
             match self.serves().await {
                 Ok(()) => return Ok(()),
                 Err(reason) if Instant::now() > deadline => {
@@ -154,6 +147,24 @@ impl<T: Target> Cluster<T> {
                 Err(_) => sleep(LOOK).await,
             }
         }
+    }
+
+    /// That no member has ended.
+    ///
+    /// # Errors
+    /// One has; the error has its last words.
+    pub fn all_alive(&mut self) -> Result<()> {
+        for (member, process) in self.processes.iter_mut().enumerate() {
+            if let Some(status) = process.ended() {
+                let said = process.last_words();
+                bail!(
+                    "{} member {} ended by itself ({status}):\n{said}",
+                    T::SYSTEM,
+                    member + 1
+                );
+            }
+        }
+        Ok(())
     }
 
     async fn serves(&self) -> Result<()> {
@@ -185,8 +196,17 @@ impl<T: Target> Cluster<T> {
     /// # Errors
     /// It does not start, or they do not settle.
     pub async fn restart(&mut self, member: usize) -> Result<()> {
-        self.processes[member] = self.spawn(member)?;
+        self.start_again(member, &[])?;
         self.settled().await
+    }
+
+    /// Starts member `member` again with these arguments more, and waits for nothing.
+    ///
+    /// # Errors
+    /// It does not start.
+    pub fn start_again(&mut self, member: usize, arguments: &[&str]) -> Result<()> {
+        self.processes[member] = self.spawn(member, arguments)?;
+        Ok(())
     }
 
     /// Member `member` as a process.

@@ -37,6 +37,8 @@ struct Manager {
     endpoint: Endpoint,
     host: HeaderValue,
     authorization: HeaderValue,
+    /// What stands before a request's path.
+    base: String,
     status: Uri,
     /// The configs that are written and read, by key.
     configs: Vec<Uri>,
@@ -87,6 +89,11 @@ impl Quorate {
         &self.addresses
     }
 
+    /// Where manager `member` keeps its snapshots.
+    pub fn snapshots(&self, member: usize) -> PathBuf {
+        bundle::data_dir(&self.dir, member).join("snapshots")
+    }
+
     /// A file of the cluster's bundle.
     ///
     /// # Errors
@@ -122,6 +129,7 @@ impl Manager {
         Ok(Self {
             host: HeaderValue::try_from(endpoint.address.to_string()).context("no host for a header")?,
             authorization,
+            base: base.to_owned(),
             status: uri("cluster/status")?,
             configs: (0..KEYS)
                 .map(|key| uri(&format!("configs/{}", key_name(key))))
@@ -213,12 +221,24 @@ pub struct QuorateClient {
 }
 
 impl QuorateClient {
+    /// Makes any call of the API. The path is what follows `/api/v1/`, and the body of a POST is JSON.
+    ///
+    /// # Errors
+    /// There is no whole answer.
+    pub async fn ask(&mut self, method: Method, path: &str, body: Bytes) -> Result<(StatusCode, Bytes)> {
+        let uri = Uri::try_from(format!("{}/api/v1/{path}", self.manager.base));
+        self.call(method, uri.with_context(|| format!("{path} is no path"))?, body)
+            .await
+    }
+
     async fn call(&mut self, method: Method, uri: Uri, body: Bytes) -> Result<(StatusCode, Bytes)> {
         let mut request = Request::new(Full::new(body));
         let headers = request.headers_mut();
         headers.insert(AUTHORIZATION, self.manager.authorization.clone());
         if method == Method::PUT {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+        } else if method == Method::POST {
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         }
         *request.method_mut() = method;
         *request.uri_mut() = uri;
@@ -279,6 +299,6 @@ impl Client for QuorateClient {
 }
 
 /// The beginning of an answer, for an error message.
-fn excerpt(body: &[u8]) -> String {
+pub fn excerpt(body: &[u8]) -> String {
     String::from_utf8_lossy(&body[..body.len().min(200)]).into_owned()
 }

@@ -9,9 +9,10 @@ use serde_json::json;
 use super::{Findings, Verdict};
 use crate::beat::Life;
 use crate::history::{Call, HARM, History, Window, calls, windows};
+use crate::nemesis::RESPAWN;
 
-/// Faults that leave most managers and all runners in peace: nothing of an agent may end because of them. What some of them
-/// do to single containers is told apart ([`HARM`]).
+/// Faults that leave most managers in peace, and take no runner away for long: nothing of an agent may end because of them.
+/// What some of them do to single containers is told apart ([`HARM`]).
 const HARMLESS: &[&str] = &[
     "kill-one",
     "kill-leader",
@@ -25,6 +26,7 @@ const HARMLESS: &[&str] = &[
     "clock-all",
     "clock-strobe",
     "runner-copy",
+    RESPAWN,
     "engine-replace",
     "engine-others",
     "container-recreate",
@@ -36,20 +38,20 @@ const HARMLESS: &[&str] = &[
 const AFTERMATH: u64 = 20_000_000_000;
 
 /// A life may have ended so long after it last acted, in nanoseconds: a beat, and the time that processors gave to others.
-const BEAT: u64 = 500_000_000;
+pub(super) const BEAT: u64 = 500_000_000;
 
 /// A life that acted so shortly before it was looked at goes on, in nanoseconds.
-const FRESH: u64 = 5_000_000_000;
+pub(super) const FRESH: u64 = 5_000_000_000;
 
 /// What was read of the agents' own words.
 #[derive(Debug, Deserialize)]
-struct ReportedLives {
-    now: u64,
-    lives: BTreeMap<String, Vec<Life>>,
+pub(super) struct ReportedLives {
+    pub now: u64,
+    pub lives: BTreeMap<String, Vec<Life>>,
 }
 
 /// The last look at all lives, and the call that gave it.
-fn told<'a>(calls: &[Call<'a>]) -> Option<(ReportedLives, Call<'a>)> {
+pub(super) fn told<'a>(calls: &[Call<'a>]) -> Option<(ReportedLives, Call<'a>)> {
     let last = calls
         .iter()
         .rev()
@@ -107,18 +109,23 @@ fn overlap(agent: &str, before: &Life, life: &Life) -> String {
 const HOST: usize = 12;
 
 /// Why something may end.
-struct Causes(Vec<Window>);
+pub(super) struct Causes(Vec<Window>);
 
 impl Causes {
-    fn of(history: &History) -> Self {
+    pub fn of(history: &History) -> Self {
         let harmless = |fault: &str| HARMLESS.contains(&fault) || fault == "violation";
         let mut causes = windows(history);
         causes.retain(|window| !harmless(&window.fault));
         Self(causes)
     }
 
+    /// Whether there is any in the whole run.
+    pub fn any(&self) -> bool {
+        !self.0.is_empty()
+    }
+
     /// Whether there is one for an end between two moments in this container: its engine's id, or a beginning of that.
-    fn explain(&self, from: u64, to: u64, container: &str) -> bool {
+    pub fn explain(&self, from: u64, to: u64, container: &str) -> bool {
         self.0.iter().any(|cause| {
             if cause.fault == HARM {
                 let harmed = cause.value["container"].as_str().unwrap_or_default();

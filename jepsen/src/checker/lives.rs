@@ -17,6 +17,7 @@ const GENTLE: &[&str] = &[
     "runner-minority",
     "runner-pause",
     "runner-kill",
+    "respawn",
     "container",
     "adoption",
     "harm",

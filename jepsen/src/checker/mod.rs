@@ -15,6 +15,7 @@ pub mod linear;
 mod lives;
 pub mod members;
 pub mod once;
+pub mod rollouts;
 pub mod set;
 pub mod versions;
 
@@ -122,7 +123,7 @@ impl Findings {
 /// Judges a history by every workload that is in it. One that names none is taken for registers, as others write them.
 pub fn judge(history: &History) -> Vec<Verdict> {
     let names = |name: &str| history.ops.iter().any(|op| op.workload.as_deref() == Some(name));
-    let verdicts: Vec<_> = workload::all()
+    let verdicts: Vec<_> = workload::known()
         .iter()
         .filter(|workload| names(workload.name()))
         .flat_map(|workload| workload.check(history))

@@ -10,6 +10,7 @@ mod clock;
 mod engine;
 pub mod ledger;
 mod node;
+mod places;
 mod process;
 mod runner;
 mod settle;

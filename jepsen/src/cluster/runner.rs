@@ -46,6 +46,11 @@ impl Runner {
         })
     }
 
+    /// Where its data and its log are.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     pub fn log(&self) -> PathBuf {
         self.dir.join("runner.log")
     }

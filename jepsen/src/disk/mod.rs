@@ -9,6 +9,7 @@ mod image_tests;
 mod inode;
 mod mount;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -52,10 +53,20 @@ struct Faults {
     counts: DiskCounts,
 }
 
+/// One opening of a file.
+#[derive(Debug)]
+struct Opening {
+    file: u64,
+    /// Whether a sync of the file has failed that this opening was not told of.
+    owed_error: bool,
+}
+
 #[derive(Debug)]
 struct Inner {
     image: Image,
     faults: Faults,
+    /// By their handles, which begin with 1.
+    openings: BTreeMap<u64, Opening>,
 }
 
 /// What the handle and the mount share.
@@ -106,11 +117,34 @@ impl Shared {
         }
     }
 
-    fn finish_sync(&self, number: u64, fails: bool) -> std::result::Result<(), Errno> {
+    /// The handle of a new opening of a file.
+    fn opened(&self, file: u64) -> u64 {
+        let openings = &mut self.lock().openings;
+        let handle = openings.last_key_value().map_or(1, |(last, _)| last + 1);
+        let owed_error = false;
+        openings.insert(handle, Opening { file, owed_error });
+        handle
+    }
+
+    fn released(&self, file: u64, handle: u64) {
+        self.lock().openings.remove(&handle);
+        self.always(|image| image.release(file));
+    }
+
+    /// As on Linux since 4.13, each opening of a file is told once of a failure, whichever of them has met it. Sled's own thread
+    /// syncs the log's file, too, and goes on after an error: the log finds out by its own opening.
+    fn finish_sync(&self, number: u64, handle: u64, fails: bool) -> std::result::Result<(), Errno> {
+        let mut inner = self.lock();
         if fails {
-            self.always(|image| image.fail_sync(number));
+            inner.image.fail_sync(number);
+            let all = inner.openings.values_mut().filter(|one| one.file == number);
+            all.for_each(|one| one.owed_error = true);
+        }
+        let opening = inner.openings.get_mut(&handle);
+        if opening.is_some_and(|one| std::mem::take(&mut one.owed_error)) || fails {
             return Err(Errno::EIO);
         }
+        drop(inner);
         self.with(|image| image.sync(number))
     }
 }
@@ -133,6 +167,7 @@ impl Disk {
             .canonicalize()
             .with_context(|| format!("{} is not there", at.display()))?;
         let shared = Arc::new(Shared(Mutex::new(Inner {
+            openings: BTreeMap::new(),
             image: Image::new(AMPLE),
             faults: Faults::default(),
         })));
@@ -298,8 +333,11 @@ mod tests {
         disk.mend();
         disk.fail_syncs(1);
         file.write_all(b"x").unwrap();
-        assert!(file.sync_data().is_err());
-        file.sync_data().unwrap();
+        let other = File::open(&path).unwrap();
+        for opening in [&file, &other] {
+            assert!(opening.sync_data().is_err());
+            opening.sync_data().unwrap();
+        }
         let counts = disk.counts();
         assert_eq!((counts.slow_syncs, counts.failed_syncs), (1, 1));
         assert!(counts.refused_writes > 0);

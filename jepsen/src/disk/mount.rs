@@ -164,7 +164,7 @@ impl Filesystem for Mounted {
 
     fn open(&self, _: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         let opened = self.0.with(|image| image.open(number.0));
-        answer!(reply, opened, () => reply.opened(FileHandle(number.0), FopenFlags::FOPEN_DIRECT_IO));
+        answer!(reply, opened, () => reply.opened(FileHandle(self.0.opened(number.0)), FopenFlags::FOPEN_DIRECT_IO));
     }
 
     fn create(
@@ -183,7 +183,7 @@ impl Filesystem for Mounted {
             image.attributes(at)
         });
         answer!(reply, made, attributes => {
-            let handle = FileHandle(attributes.number);
+            let handle = FileHandle(self.0.opened(attributes.number));
             reply.created(&TTL, &shown(attributes), GENERATION, handle, FopenFlags::FOPEN_DIRECT_IO);
         });
     }
@@ -230,22 +230,22 @@ impl Filesystem for Mounted {
         &self,
         _: &Request,
         number: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         _: OpenFlags,
         _: Option<LockOwner>,
         _: bool,
         reply: ReplyEmpty,
     ) {
-        self.0.always(|image| image.release(number.0));
+        self.0.released(number.0, handle.0);
         reply.ok();
     }
 
-    fn fsync(&self, _: &Request, number: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        sync(&self.0, number.0, reply);
+    fn fsync(&self, _: &Request, number: INodeNo, handle: FileHandle, _: bool, reply: ReplyEmpty) {
+        sync(&self.0, number.0, handle.0, reply);
     }
 
-    fn fsyncdir(&self, _: &Request, number: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        sync(&self.0, number.0, reply);
+    fn fsyncdir(&self, _: &Request, number: INodeNo, handle: FileHandle, _: bool, reply: ReplyEmpty) {
+        sync(&self.0, number.0, handle.0, reply);
     }
 
     fn readdir(&self, _: &Request, number: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {
@@ -281,11 +281,11 @@ impl Filesystem for Mounted {
 }
 
 /// Syncs, now or when the disk has taken its time; others go on meanwhile.
-fn sync(shared: &Arc<Shared>, number: u64, reply: ReplyEmpty) {
+fn sync(shared: &Arc<Shared>, number: u64, handle: u64, reply: ReplyEmpty) {
     let fate = shared.fate();
     let finish = {
         let shared = Arc::clone(shared);
-        move |fails: bool| match shared.finish_sync(number, fails) {
+        move |fails: bool| match shared.finish_sync(number, handle, fails) {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error),
         }

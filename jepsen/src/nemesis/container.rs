@@ -1,6 +1,7 @@
 //! Containers that are not what they were: made again with other labels, renamed, or paused while a manager brings a
 //! runner in.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -20,6 +21,9 @@ const ACTS_WITHIN: Duration = Duration::from_secs(30);
 /// rarer.
 const BEGUN_WITHIN: Duration = Duration::from_secs(30);
 const ADOPTED_WITHIN: Duration = Duration::from_secs(45);
+
+/// Containers that are made for one pause, at most.
+const CANDIDATES: u32 = 5;
 
 /// Where managers put what they bring in.
 const BROUGHT: &str = ".quorate";
@@ -120,15 +124,22 @@ async fn rename(ctx: &NemesisContext, engine: &Engine) -> Result<Effect> {
     })
 }
 
+/// Runs a container without a runner; gives its id, and where managers will put what they bring in. On a busy machine they may
+/// have begun before that is known, and a pause would come too late: then another container is made.
+async fn untouched(engine: &Engine) -> Result<(String, PathBuf)> {
+    for _ in 0..CANDIDATES {
+        let id = engine.run_candidate("docked-candidate").await?;
+        let brought = engine.root_of(&id).await?.join(BROUGHT);
+        if !brought.exists() {
+            return Ok((id, brought));
+        }
+        engine.put_in_order().await?;
+    }
+    anyhow::bail!("managers were in each of {CANDIDATES} containers before it could be paused")
+}
+
 async fn pause(ctx: &NemesisContext, engine: &Engine) -> Result<Effect> {
-    let name = "docked-candidate";
-    engine.run_candidate(name).await?;
-    let all = engine.containers().await?;
-    let candidate = all.iter().find(|one| one.name == name);
-    let id = &candidate
-        .context("a container that was just made is not there")?
-        .id;
-    let brought = engine.root_of(id).await?.join(BROUGHT);
+    let (id, brought) = &untouched(engine).await?;
     let deadline = Instant::now() + BEGUN_WITHIN;
     // While it is still copied: Docker never gets over a pause that hits the start of a program.
     while !brought.exists() {

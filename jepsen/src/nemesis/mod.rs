@@ -33,6 +33,7 @@ use serde_json::Value;
 
 pub use self::drive::{Lane, RECOVERS_WITHIN, Strike, drive};
 pub use self::plan::{FAMILIES, LeftOut, Plan, families};
+pub use self::runner::RESPAWN;
 use crate::cluster::{Cluster, Engine};
 
 /// What a fault needs of the cluster it strikes.

@@ -25,7 +25,7 @@ use super::{Fault, Tools};
 use crate::cluster::Guise;
 
 /// The families, each with what it is.
-pub const FAMILIES: [(&str, &str); 17] = [
+pub const FAMILIES: [(&str, &str); 18] = [
     ("kill", "managers that are killed"),
     ("pause", "managers that stand still"),
     ("partition", "links that are cut"),
@@ -42,6 +42,7 @@ pub const FAMILIES: [(&str, &str); 17] = [
         "runner",
         "runners that are cut off, stand still, are killed while agents go on, or are copied",
     ),
+    ("respawn", "runners that are killed and started again at once"),
     (
         "engine",
         "engines that are replaced, or come back with other containers",
@@ -262,6 +263,7 @@ fn all() -> Vec<Arc<dyn Fault>> {
                 RunnerFailure::Minority,
                 RunnerFailure::Pause,
                 RunnerFailure::Kill,
+                RunnerFailure::Respawn,
                 RunnerFailure::Copy,
             ]
             .map(RunnerFault),

@@ -1,7 +1,7 @@
 //! Runners that no manager hears, that stand still, that are gone while their agents may go on, or that exist twice.
 //!
 //! One runner is struck or two: more would be a mass silence, of which nothing is to follow. Most of the time it takes
-//! long enough for agents to be replaced, and sometimes just not.
+//! long enough for agents to be replaced, and sometimes just not. A runner that is respawned is back at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +20,9 @@ use crate::net::LinkEnd;
 /// How long it stays, in seconds: from before the end of a lease to well after agents are replaced.
 const STAYS: (f64, f64) = (7.5, 14.0);
 
+/// The fault that kills runners and starts them again at once. It is a family of its own, as no agent may end because of it.
+pub const RESPAWN: &str = "respawn-runner";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RunnerFailure {
     /// No manager hears it, or it hears none, or both.
@@ -30,6 +33,8 @@ pub enum RunnerFailure {
     Pause,
     /// It is killed, and comes back.
     Kill,
+    /// It is killed and started again at once, within the lease of its agents.
+    Respawn,
     /// Another runner comes with a copy of its directory, and so with its key.
     Copy,
 }
@@ -132,6 +137,26 @@ async fn kill(ctx: &NemesisContext, victims: &[Arc<Runner>]) -> Result<Effect> {
     ))
 }
 
+/// The signal goes to the runner's process alone. Keepers and agents live on, and the next runner has to take them up.
+async fn respawn(ctx: &NemesisContext, victims: &[Arc<Runner>]) -> Result<Effect> {
+    let mut dead = Vec::new();
+    for runner in victims {
+        dead.extend(runner.kill().await?);
+        runner.start().await?;
+    }
+    ctx.stay().await;
+    let mut violation = None;
+    for runner in victims {
+        if !runner.runs().await {
+            violation = Some(format!("{} ended after it was started again", runner.name));
+        }
+    }
+    Ok(Effect {
+        violation,
+        ..effect(dead.len() == victims.len(), victims, json!({"dead": dead}))
+    })
+}
+
 /// The first one lives, so its copy has to go, and nothing else may happen, whoever leads.
 async fn copy(ctx: &NemesisContext, victims: &[Arc<Runner>]) -> Result<Effect> {
     let mut copies = Vec::new();
@@ -194,6 +219,7 @@ impl Fault for RunnerFault {
             RunnerFailure::Minority => "runner-minority",
             RunnerFailure::Pause => "runner-pause",
             RunnerFailure::Kill => "runner-kill",
+            RunnerFailure::Respawn => RESPAWN,
             RunnerFailure::Copy => "runner-copy",
         }
     }
@@ -204,6 +230,7 @@ impl Fault for RunnerFault {
             RunnerFailure::Minority => "runners are left with one manager, which is cut off from the others",
             RunnerFailure::Pause => "SIGSTOP to runners, not to their agents",
             RunnerFailure::Kill => "SIGKILL to runners, started again later",
+            RunnerFailure::Respawn => "SIGKILL to runners, not to their agents; started again at once",
             RunnerFailure::Copy => "other runners come with copies of their directories",
         }
     }
@@ -224,6 +251,7 @@ impl Fault for RunnerFault {
             RunnerFailure::Minority => minority(ctx, &victims).await,
             RunnerFailure::Pause => pause(ctx, &victims).await,
             RunnerFailure::Kill => kill(ctx, &victims).await,
+            RunnerFailure::Respawn => respawn(ctx, &victims).await,
             RunnerFailure::Copy => copy(ctx, &victims).await,
         }
     }

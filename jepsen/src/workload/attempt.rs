@@ -79,6 +79,14 @@ impl Outcome {
         Self::not_ok(OpKind::Fail, error)
     }
 
+    /// A read at the end that has to be made again, and why.
+    pub fn not_yet(why: String) -> Self {
+        Self {
+            error: Some(why),
+            ..Self::of_read(&ClientError::Answer(String::new()))
+        }
+    }
+
     fn not_ok(kind: OpKind, error: &ClientError) -> Self {
         let error = match error.code() {
             Some(code) => code.to_owned(),

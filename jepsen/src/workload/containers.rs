@@ -95,17 +95,13 @@ async fn deploy(client: &mut WorkloadClient, name: &str, agent_files: &AgentFile
 /// what the managers know is as old as the last word of its runner, which may be about to come back.
 async fn look(client: &mut WorkloadClient, name: &str, lives: Option<&Path>) -> Outcome {
     let api = client.manager().api.clone();
-    let not_yet = |why: String| Outcome {
-        error: Some(why),
-        ..Outcome::of_read(&ClientError::Answer(String::new()))
-    };
     let answer = async {
         match api.agent(name).await {
             Ok(agent) if lives.is_some() && agent.state != AgentState::Running => {
-                not_yet(format!("{:?}: {}", agent.state, agent.reason))
+                Outcome::not_yet(format!("{:?}: {}", agent.state, agent.reason))
             }
             Ok(_) if lives.is_some_and(|dir| !beat::acts(dir, name)) => {
-                not_yet("it is said to run, and does not act".to_owned())
+                Outcome::not_yet("it is said to run, and does not act".to_owned())
             }
             Ok(agent) => Outcome::ok(
                 Some(json!({"state": agent.state, "epoch": agent.epoch, "container": agent.container_name})),
@@ -180,7 +176,8 @@ impl LastRead for Runs<'_> {
     }
 }
 
-struct Lives<'a>(&'a Path);
+/// Reads what the agents have written into this directory.
+pub struct Lives<'a>(pub &'a Path);
 
 #[async_trait]
 impl LastRead for Lives<'_> {

@@ -16,6 +16,7 @@ mod once;
 mod pace;
 mod pages;
 mod register;
+mod rollouts;
 mod set;
 
 use std::path::PathBuf;
@@ -28,6 +29,8 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::containers::NAME as CONTAINERS;
 pub use self::pace::Pace;
+pub use self::rollouts::NAME as ROLLOUTS;
+use crate::canary::Place;
 use crate::checker::Verdict;
 use crate::history::{History, Recorder};
 
@@ -81,6 +84,8 @@ pub struct WorkloadContext {
     pub seed: u64,
     /// Files that agents use.
     pub agent_files: AgentFiles,
+    /// Where managers and runners keep files, for workloads that search them.
+    pub places: Vec<Place>,
 }
 
 /// Something clients do, and how to judge it.
@@ -99,7 +104,14 @@ pub trait Workload: Send + Sync {
     fn check(&self, history: &History) -> Vec<Verdict>;
 }
 
-/// All workloads, by name. What each has done is remembered in it, for its reads at the end.
+/// Every workload: those of [`all`], and those that run only when they are named.
+pub fn known() -> Vec<Arc<dyn Workload>> {
+    let mut known = all();
+    known.push(Arc::new(rollouts::Rollouts::default()));
+    known
+}
+
+/// The workloads of `--workload all`. What each has done is remembered in it, for its reads at the end.
 pub fn all() -> Vec<Arc<dyn Workload>> {
     vec![
         Arc::new(register::Register::default()),

@@ -5,6 +5,7 @@ mod containers;
 mod lists;
 mod planted;
 mod registry;
+mod rollouts;
 mod script;
 mod simulated;
 mod times;

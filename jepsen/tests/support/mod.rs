@@ -54,6 +54,8 @@ pub fn start(dir: &Path) -> Dev {
     let mut child = Command::new(binary())
         .args([
             "dev",
+            // Other tests have containers on the same engine.
+            "--no-adopt",
             "--managers",
             "3",
             "--runners",

@@ -29,7 +29,8 @@ pub struct AgentView {
     pub version: Revision,
     /// The state of the replica that needs attention most: it is `running` only if none waits, starts or has failed.
     pub state: AgentState,
-    /// Why it is in this state.
+    /// Why it is in this state, and what to do. Why it waits is found out when it is read, and may change without a new
+    /// version.
     pub reason: String,
     /// What the operator wants: `running`, `paused`, `stopped` or `removed`.
     pub desired: Desired,
@@ -67,11 +68,8 @@ impl AgentView {
             .collect();
         // An agent has at least one; without, it would be one that waits.
         let first = replicas.first();
-        let telling = replicas.iter().min_by_key(|replica| urgency(replica.state));
-        let reason = telling.map(|replica| match replicas.len() {
-            1 => replica.reason.clone(),
-            _ => format!("replica {}: {}", replica.ordinal, replica.reason),
-        });
+        let telling = ReplicaView::telling(&replicas);
+        let reason = telling.map(|replica| replica.as_reason_of(replicas.len()));
         Self {
             id: agent.id,
             name: agent.spec.name.clone(),
@@ -134,6 +132,19 @@ pub struct ReplicaView {
 }
 
 impl ReplicaView {
+    /// The first of those that need attention most.
+    pub(in crate::api) fn telling(replicas: &[Self]) -> Option<&Self> {
+        replicas.iter().min_by_key(|replica| urgency(replica.state))
+    }
+
+    /// Its reason as that of an agent with so many replicas.
+    pub(in crate::api) fn as_reason_of(&self, replicas: usize) -> String {
+        match replicas {
+            1 => self.reason.clone(),
+            _ => format!("replica {}: {}", self.ordinal, self.reason),
+        }
+    }
+
     fn new(status: ReplicaStatus, state: &State) -> Self {
         let container = status.container();
         let active = status.active.as_ref();

@@ -145,18 +145,48 @@ pub struct ManagerView {
     pub session: String,
     /// Whether it votes; a learner only copies the log.
     pub voter: bool,
-    /// Whether the leader heard from it lately. A follower only knows this of itself and the leader.
+    /// Whether it leads, as far as the answering manager knows.
+    #[serde(default)]
+    pub leader: bool,
+    /// Whether it answers now and knows a leader. Where its answer is late: whether the leader heard from it lately.
     pub healthy: bool,
-    /// The log index it is known to hold.
+    /// Why it is not healthy; null where it is.
+    #[serde(default)]
+    pub reason: Option<String>,
+    /// Whether it has answered for this status. Otherwise `release`, `certificate_ends_at` and `disk` are null.
+    #[serde(default)]
+    pub answered: bool,
+    /// The revision that it has applied. Where it has not answered: the last one that it was known to hold.
     #[schema(value_type = Option<u64>)]
     pub applied: Option<Revision>,
     /// The last cluster version that its program speaks; null until the answering manager has heard it.
     #[serde(default)]
     pub version: Option<u16>,
+    /// The release of its program, such as `1.2.0`.
+    #[serde(default)]
+    pub release: Option<String>,
+    /// When the certificate that it shows ends. It is renewed months before.
+    #[serde(default)]
+    pub certificate_ends_at: Option<Millis>,
+    /// The disk of its log and its snapshots.
+    #[serde(default)]
+    pub disk: Option<DiskView>,
+    /// What it has left of its disk or its memory, where that is too little to take more; null otherwise.
+    #[serde(default)]
+    pub no_room: Option<String>,
     /// How many milliseconds its wall clock is ahead of most managers', negative where it is behind; null until the
     /// answering manager has heard of most of them.
     #[serde(default)]
     pub clock_ahead: Option<i64>,
+}
+
+/// A manager's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DiskView {
+    /// What the manager may still fill.
+    pub free_bytes: u64,
+    /// All of it.
+    pub size_bytes: u64,
 }
 
 /// What became of finalizing.
@@ -183,7 +213,7 @@ pub struct Health {
 /// One check.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Check {
-    /// What is checked.
+    /// What is checked. A check that finds several things wrong stands once for each.
     pub name: String,
     /// Whether it is well.
     pub healthy: bool,

@@ -3,7 +3,13 @@
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{
+    ToSchema,
+    openapi::{
+        ArrayBuilder, ObjectBuilder,
+        schema::{SchemaType, Type},
+    },
+};
 
 use crate::model::{
     Cidr, ContainerId, Finding, FindingKind, Millis, Name, Revision, Scan, ScanId, ScanState,
@@ -18,8 +24,18 @@ pub struct ScanRequest {
     pub cidrs: Vec<Cidr>,
     /// Ports of each address, at most 16; 7997 and 2375 when absent.
     #[serde(default)]
-    #[schema(min_items = 1, max_items = 16)]
+    #[schema(schema_with = ports_schema)]
     pub ports: Option<Vec<u16>>,
+}
+
+fn ports_schema() -> ArrayBuilder {
+    let port = ObjectBuilder::new().schema_type(Type::Integer);
+    ArrayBuilder::new()
+        .schema_type(SchemaType::from_iter([Type::Array, Type::Null]))
+        .items(port.minimum(Some(1)).maximum(Some(u16::MAX)))
+        .min_items(Some(1))
+        .max_items(Some(16))
+        .description(Some("Ports of each address; 7997 and 2375 when absent."))
 }
 
 /// A scan.

@@ -76,12 +76,12 @@ impl std::fmt::Debug for NewToken {
 pub struct JoinTokenRequest {
     /// What may join with it: `runner` or `manager`.
     pub role: JoinRole,
-    /// Seconds until it is refused; never when absent.
-    #[serde(default)]
+    /// Seconds until it is refused. It is a day when absent, and null is never.
+    #[serde(default = "a_day")]
     #[schema(minimum = 1, maximum = 316_224_000)]
     pub expires_in_seconds: Option<u64>,
-    /// How often it may be used; without limit when absent.
-    #[serde(default)]
+    /// How often it may be used. It is once when absent, and null is without limit.
+    #[serde(default = "once")]
     #[schema(value_type = Option<u64>, minimum = 1, maximum = 4_294_967_295_u64)]
     pub uses: Option<u32>,
     /// Labels of the containers whose runners join with it, which those can't change. Only for the role `runner`.
@@ -95,6 +95,14 @@ pub struct JoinTokenRequest {
     /// `runner`.
     #[serde(default)]
     pub capacity: Resources,
+}
+
+fn a_day() -> Option<u64> {
+    Some(24 * 3600)
+}
+
+fn once() -> Option<u32> {
+    Some(1)
 }
 
 /// A join token, without its secret.

@@ -1,5 +1,7 @@
 //! `quorate agent run`: a job from its deployment to its exit code. The job does not depend on this process.
 
+use std::time::Duration;
+
 use clap::Args;
 use serde_json::json;
 use tokio::{signal::ctrl_c, time::sleep};
@@ -10,7 +12,11 @@ use super::{
     wait::{LOOK, RoomWatch},
 };
 use crate::{
-    cli::{Context, Failure, token::lifetime},
+    cli::{
+        Context, Failure,
+        patience::{self, patiently},
+        token::lifetime,
+    },
     client::{AgentAction, Client, Condition},
     model::{AgentKind, AgentSpec, AgentState, Desired, Name, text::escaped},
 };
@@ -30,6 +36,10 @@ pub struct Run {
     /// Stop it when it has run for so long, such as 10m; the exit code is 124 then
     #[arg(long, value_name = "SPAN", value_parser = lifetime)]
     timeout: Option<u64>,
+    /// How long the managers are asked for one answer, as --timeout is for other verbs
+    // It has the id of that option, and so takes its place and gives it its value.
+    #[arg(id = "request_timeout", long = "request-timeout", value_name = "TIME", value_parser = patience::timeout)]
+    _request_timeout: Option<Duration>,
     #[command(flatten)]
     spec: SpecArgs,
 }
@@ -87,7 +97,7 @@ async fn attend(context: &Context, name: &str) -> Result<(), Failure> {
     logs::run(context, logs::Asked::all_of(name)).await?;
     loop {
         // The log may have ended only because nobody reads this process's output any more.
-        let agent = client.agent(name).await?;
+        let agent = patiently(async || client.agent(name).await).await?;
         if agent.desired == Desired::Running && !agent.replicas.iter().all(|replica| replica.state.is_over())
         {
             sleep(LOOK).await;
@@ -105,7 +115,7 @@ async fn attend(context: &Context, name: &str) -> Result<(), Failure> {
 async fn until_started(client: &Client, name: &str) -> Result<(), Failure> {
     let (mut room, mut told) = (RoomWatch::default(), String::new());
     loop {
-        let agent = client.agent(name).await?;
+        let agent = patiently(async || client.agent(name).await).await?;
         let waits = |state: AgentState| state < AgentState::Running || state == AgentState::Unschedulable;
         if agent.restarts > 0 || !agent.replicas.iter().all(|replica| waits(replica.state)) {
             return Ok(());

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::{
     cli::{
         Context, Failure,
-        output::{ago, print_json_on, print_on},
+        output::{ago, moment, print_on},
         token::lifetime,
     },
     client::{LogFilter, types::LogLine},
@@ -26,7 +26,7 @@ const FOLLOWED: usize = 32;
 #[derive(Debug, Default, Args)]
 pub struct Asked {
     /// The agent's name or id
-    name: String,
+    pub(super) name: String,
     /// Go on over restarts and moves, until the agent has ended
     #[arg(short, long)]
     follow: bool,
@@ -95,15 +95,13 @@ async fn show(context: &Context, asked: &Asked, ordinal: u32, prefix: String) ->
     };
     let mut logs = context.client.agent_logs(&asked.name, filter).await?;
     while let Some(line) = logs.next().await? {
-        let read_on = if context.output.is_table() {
-            let time = i64::try_from(line.at.0).ok().filter(|_| asked.timestamps);
-            let time = time.and_then(chrono::DateTime::from_timestamp_millis);
-            let time = time.map(|time| time.format("%FT%T%.3fZ ").to_string());
+        let read_on = if context.output.is_table() || context.output.is_names() {
+            let time = asked.timestamps.then(|| format!("{} ", moment(line.at)));
             print(line, format!("{prefix}{}", time.unwrap_or_default()))?
         } else {
             let mut data = json!(line);
             data["replica"] = ordinal.into();
-            print_json_on(&data.to_string())?
+            context.output.line(&data)?
         };
         if !read_on {
             break;

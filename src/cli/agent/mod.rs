@@ -1,5 +1,6 @@
 //! `quorate agent`.
 
+pub(super) mod apply;
 mod job;
 mod logs;
 mod rows;
@@ -11,9 +12,12 @@ use clap::{Args, Subcommand};
 use self::spec::SpecArgs;
 use super::{
     Context, Failure,
-    container::{Selection, condition},
+    confirm::Sure,
+    container::condition,
     exec::ExecArgs,
-    output::all_pages,
+    listing::{Labelled, Listing},
+    names::{Begun, Kind, Names},
+    removal,
     token::lifetime,
 };
 use crate::{
@@ -28,9 +32,6 @@ const ATTEMPTS: usize = 20;
 #[derive(Debug, Subcommand)]
 pub enum Verb {
     /// Deploys an agent from a file or from options, or replaces the spec of the one with that name
-    #[command(
-        after_help = "Examples:\n  quorate agent deploy -f agent.toml --wait\n  quorate agent deploy --name web --replicas 3 --spread zone -- python3 app.py"
-    )]
     Deploy {
         /// Its name
         #[arg(long, required_unless_present = "file", conflicts_with = "file")]
@@ -41,14 +42,8 @@ pub enum Verb {
         spec: Box<SpecArgs>,
     },
     /// Runs a job, shows its output, and ends with its exit code
-    #[command(
-        after_help = "Examples:\n  quorate agent run --rm -- python3 -V\n  quorate agent run --name backup --timeout 10m -- ./backup.sh"
-    )]
     Run(Box<job::Run>),
     /// Changes some fields of an agent's spec, and keeps the others
-    #[command(
-        after_help = "Examples:\n  quorate agent update web --env MODE=fast --wait\n  quorate agent update web --set update.max_parallel=2 -- python3 new.py"
-    )]
     Update {
         #[command(flatten)]
         change: Change,
@@ -56,23 +51,18 @@ pub enum Verb {
         spec: Box<SpecArgs>,
     },
     /// Lists agents
-    #[command(visible_alias = "list")]
-    Ls(Selection),
-    /// Shows one agent, with its replicas and its roll-out
-    Get(Which),
+    #[command(visible_aliases = ["list", "ps"])]
+    Ls(Listing),
+    /// Shows agents, with their replicas and their roll-outs
+    #[command(visible_aliases = ["inspect", "describe", "show"])]
+    Get(Names),
     /// Says of each container why it has the agent, could take it, or not
     Explain(Which),
     /// Lists an agent's generations, and what each of them changed
     History(Which),
     /// Shows what an agent has printed
-    #[command(
-        after_help = "Examples:\n  quorate agent logs web -f --tail 20\n  quorate agent logs web --replica 2 --previous"
-    )]
     Logs(logs::Asked),
     /// Runs a command beside an agent, as its user and in its environment
-    #[command(
-        after_help = "Examples:\n  quorate agent exec web -- env\n  quorate agent exec -it web --replica 2 -- sh"
-    )]
     Exec {
         /// Which replica
         #[arg(long, default_value_t = 1)]
@@ -97,18 +87,23 @@ pub enum Verb {
         to: Option<Generation>,
     },
     /// Replaces an agent's replicas, a few at a time, and starts those that have ended
-    Restart(Change),
+    Restart(Changes),
     /// Starts a stopped agent, or those of its replicas that have ended
-    Start(Change),
+    Start(Changes),
     /// Stops an agent; it stays known
-    Stop(Change),
+    Stop(Changes),
     /// Stops an agent for now; replicas that have finished stay finished
-    Pause(Change),
+    Pause(Changes),
     /// Lets a paused agent go on, or its paused roll-out
-    Resume(Change),
+    Resume(Changes),
     /// Stops an agent and forgets it
-    #[command(visible_alias = "remove")]
-    Rm(Change),
+    #[command(visible_aliases = ["remove", "delete"])]
+    Rm {
+        #[command(flatten)]
+        changes: Changes,
+        #[command(flatten)]
+        sure: Sure,
+    },
 }
 
 /// Which agent.
@@ -127,6 +122,15 @@ pub struct Change {
     how: How,
 }
 
+/// Which agents to change, and how.
+#[derive(Debug, Args)]
+pub struct Changes {
+    #[command(flatten)]
+    names: Names,
+    #[command(flatten)]
+    how: How,
+}
+
 /// Options of every change.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct How {
@@ -141,39 +145,104 @@ pub struct How {
     wait: Option<u64>,
 }
 
-pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure> {
     let (client, output) = (&context.client, &context.output);
-    let (change, action, sentence) = match verb {
-        Verb::Deploy { name, how, spec } => return deploy(context, name, how, &spec).await,
-        Verb::Update { change, spec } => return update(context, change, &spec).await,
-        Verb::Run(asked) => return job::run(context, *asked).await,
-        Verb::Ls(selection) => {
-            let fetch = async |page: &Page| client.agents(page).await;
-            return output.list(&all_pages(selection.page(), fetch).await?);
+    if let Some((name, begun)) = verb.one() {
+        *name = Kind::Agent.whole(client, name, begun).await?;
+    }
+    match verb {
+        Verb::Deploy { name, how, spec } => deploy(context, name, how, &spec).await,
+        Verb::Update { change, spec } => update(context, change, &spec).await,
+        Verb::Run(asked) => job::run(context, *asked).await,
+        Verb::Ls(listing) => {
+            listing
+                .show(output, Labelled::ByApi, async |page: &Page| {
+                    client.agents(page).await
+                })
+                .await
         }
-        Verb::Get(Which { name }) => return rows::agent(output, &client.agent(&name).await?),
+        Verb::Get(names) => {
+            let act = async |name: &str| rows::agent(output, &client.agent(name).await?);
+            Kind::Agent.each(client, &names.all, Begun::Tell, act).await
+        }
         Verb::Explain(Which { name }) => {
             let page = Page {
                 limit: Some(1000),
                 ..Page::default()
             };
-            return output.list(&client.explain_agent(&name, &page).await?);
+            output.list(&client.explain_agent(&name, &page).await?)
         }
-        Verb::History(Which { name }) => return rows::history(output, &client.agent_history(&name).await?),
-        Verb::Logs(asked) => return logs::run(context, asked).await,
-        Verb::Exec { replica, exec } => {
-            return exec.run(client, ExecTarget::Replica(&exec.name, replica)).await;
+        Verb::History(Which { name }) => rows::history(output, &client.agent_history(&name).await?),
+        Verb::Logs(asked) => logs::run(context, asked).await,
+        Verb::Exec { replica, exec } => exec.run(client, ExecTarget::Replica(&exec.name, replica)).await,
+        Verb::Scale { change, replicas } => {
+            change
+                .make(context, AgentAction::Scale(replicas), "scaled")
+                .await?
         }
-        Verb::Scale { change, replicas } => (change, AgentAction::Scale(replicas), "scaled"),
-        Verb::Rollback { change, to } => (change, AgentAction::Rollback(to), "rolled back"),
-        Verb::Restart(change) => (change, AgentAction::Restart, "restarted"),
-        Verb::Start(change) => (change, AgentAction::Start, "started"),
-        Verb::Stop(change) => (change, AgentAction::Stop, "stopped"),
-        Verb::Pause(change) => (change, AgentAction::Pause, "paused"),
-        Verb::Resume(change) => (change, AgentAction::Resume, "resumed"),
-        Verb::Rm(change) => (change, AgentAction::Delete, "stopped and forgotten"),
-    };
-    change.make(context, action, sentence).await?
+        Verb::Rollback { change, to } => {
+            change
+                .make(context, AgentAction::Rollback(to), "rolled back")
+                .await?
+        }
+        Verb::Restart(changes) => {
+            changes
+                .make(context, AgentAction::Restart, "restarted", None)
+                .await
+        }
+        Verb::Start(changes) => changes.make(context, AgentAction::Start, "started", None).await,
+        Verb::Stop(changes) => changes.make(context, AgentAction::Stop, "stopped", None).await,
+        Verb::Pause(changes) => changes.make(context, AgentAction::Pause, "paused", None).await,
+        Verb::Resume(changes) => changes.make(context, AgentAction::Resume, "resumed", None).await,
+        Verb::Rm { changes, sure } => {
+            let sure = Some(sure).filter(|_| !changes.how.dry_run);
+            changes
+                .make(context, AgentAction::Delete, "stopped and forgotten", sure)
+                .await
+        }
+    }
+}
+
+impl Verb {
+    /// The name of a verb that is for one agent that is there.
+    fn one(&mut self) -> Option<(&mut String, Begun)> {
+        match self {
+            Self::Explain(which) | Self::History(which) => Some((&mut which.name, Begun::Tell)),
+            Self::Logs(asked) => Some((&mut asked.name, Begun::Tell)),
+            Self::Exec { exec, .. } => Some((&mut exec.name, Begun::Ask)),
+            Self::Update { change, .. } | Self::Scale { change, .. } | Self::Rollback { change, .. } => {
+                Some((&mut change.name, Begun::Ask))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Changes {
+    /// Changes one agent after the other. With `sure` it is a removal, which asks first.
+    async fn make(
+        &self,
+        context: &Context,
+        action: AgentAction<'_>,
+        sentence: &str,
+        sure: Option<Sure>,
+    ) -> Result<(), Failure> {
+        let client = &context.client;
+        let act = async |name: &str| {
+            if let Some(sure) = sure {
+                sure.ask(async || Ok(removal::of_agent(&client.agent(name).await?)))
+                    .await?;
+            }
+            let change = Change {
+                name: name.to_owned(),
+                how: self.how,
+            };
+            change.make(context, action, sentence).await?
+        };
+        Kind::Agent
+            .each(client, &self.names.all, sure.map_or(Begun::Ask, Begun::from), act)
+            .await
+    }
 }
 
 impl Change {

@@ -3,10 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{Failure, container::pair, echo::size, input},
+    cli::{
+        Failure,
+        container::pair,
+        input,
+        units::{self, cpu, seconds, size},
+    },
     model::{AgentSpec, Constraints, Name, unknown_field, unknown_variant},
 };
 
@@ -53,8 +59,8 @@ pub struct SpecArgs {
     /// What its container must be, such as `zone in (a,b),interpreter/python3>=3.11`
     #[arg(long, value_name = "SELECTOR")]
     constraints: Option<Constraints>,
-    /// What it needs, in thousandths of a core
-    #[arg(long, value_name = "MILLIS", allow_negative_numbers = true)]
+    /// The CPU that it needs, such as 500m or 2cores, or in thousandths of a core; a runner with a control group limits it to that
+    #[arg(long, value_name = "CPU", allow_negative_numbers = true, value_parser = cpu)]
     cpu: Option<u64>,
     /// The memory that it needs and is limited to, such as 256MiB
     #[arg(long, value_name = "SIZE", value_parser = size)]
@@ -74,8 +80,8 @@ pub struct SpecArgs {
     /// Two copies may overlap when its container can't be reached
     #[arg(long)]
     at_least_once: bool,
-    /// Seconds between the stop signal and the kill
-    #[arg(long, value_name = "SECONDS")]
+    /// The time between the stop signal and the kill, such as 30s
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
     stop_grace: Option<u64>,
     /// Any other field, with a value in YAML, such as `health={kind: tcp, port: 80}`; `env.OLD=null` takes one away
     #[arg(long, value_name = "FIELD=VALUE", value_parser = pair)]
@@ -99,7 +105,11 @@ impl SpecArgs {
         let mut patches = Vec::new();
         if let Some(path) = &self.file {
             let text = input::text(path, "an agent's spec")?;
-            patches.push(parse(path, &text).map_err(|why| not_a_spec(&source, &why))?);
+            patches = documents(path, &text).map_err(|why| not_a_spec(&source, &why))?;
+            if patches.len() > 1 || patches.iter().any(is_collection) {
+                let what = format!("{source} holds several objects");
+                return Err(Failure::usage(what, "give it to `quorate apply -f`"));
+            }
         }
         let given = self.options().into_iter().filter(|(_, value)| !value.is_null());
         patches.extend(given.map(|(field, value)| nested(field, value)));
@@ -108,7 +118,7 @@ impl SpecArgs {
                 .map_err(|why| not_a_spec(&format!("`--set {field}`"), &why.to_string()))?;
             patches.push(nested(field, value));
         }
-        Ok(Fields { patches, source })
+        Fields::of(patches, source)
     }
 
     /// Null for those that were left out.
@@ -159,6 +169,15 @@ impl SpecArgs {
 }
 
 impl Fields {
+    /// Fields as people write them, with units.
+    pub fn of(mut patches: Vec<Value>, source: String) -> Result<Self, Failure> {
+        patches
+            .iter_mut()
+            .try_for_each(units::in_spec)
+            .map_err(|why| not_a_spec(&source, &why))?;
+        Ok(Self { patches, source })
+    }
+
     /// The spec of these fields alone. It gets the name if they have none.
     pub fn named(&self, name: Option<Name>) -> Result<AgentSpec, Failure> {
         self.spec(name.map_or_else(|| json!({}), |name| json!({"name": name})))
@@ -179,24 +198,42 @@ impl Fields {
     }
 }
 
-/// Reads by the file's ending, or else by how its first field is written.
-fn parse(path: &Path, text: &str) -> Result<Value, String> {
+/// The documents of a file, read by its ending, or else by how its first field is written. A list is several documents.
+pub(super) fn documents(path: &Path, text: &str) -> Result<Vec<Value>, String> {
     let said = text.lines().filter(|line| !line.trim_start().starts_with('#'));
     let sign = said.flat_map(str::chars).find(|sign| "{=:".contains(*sign));
     let known = path
         .extension()
         .and_then(|ending| ending.to_str())
         .filter(|ending| ["toml", "json", "yaml", "yml"].contains(ending));
-    let value: Value = match (known, sign) {
-        (Some("json"), _) | (None, Some('{')) => serde_json::from_str(text).map_err(|why| why.to_string())?,
-        (Some("yaml" | "yml"), _) | (None, Some(':')) => {
-            serde_yaml_ng::from_str(text).map_err(|why| why.to_string())?
+    let all: Result<Vec<Value>, String> = match (known, sign) {
+        (Some("json"), _) | (None, Some('{')) => {
+            let each = serde_json::Deserializer::from_str(text).into_iter();
+            each.map(|one| one.map_err(|why| why.to_string())).collect()
         }
-        _ => toml::from_str(text).map_err(|why| why.to_string())?,
+        (Some("yaml" | "yml"), _) | (None, Some(':')) => {
+            let each = serde_yaml_ng::Deserializer::from_str(text);
+            each.map(|one| Value::deserialize(one).map_err(|why| why.to_string()))
+                .collect()
+        }
+        _ => toml::from_str(text)
+            .map(|one| vec![one])
+            .map_err(|why| why.to_string()),
     };
-    Some(value)
-        .filter(Value::is_object)
+    let all = all?.into_iter().flat_map(|one| match one {
+        Value::Array(several) => several,
+        Value::Null => Vec::new(),
+        one => vec![one],
+    });
+    Some(all.collect::<Vec<_>>())
+        .filter(|all| !all.is_empty() && all.iter().all(Value::is_object))
         .ok_or_else(|| "it has no fields".into())
+}
+
+/// Whether a document lists `agents`, or `configs` with their values, in place of being an agent's spec.
+pub(super) fn is_collection(document: &Value) -> bool {
+    let has_value = document.pointer("/configs/0/value").is_some();
+    document.get("name").is_none() && (document.get("agents").is_some() || has_value)
 }
 
 /// `a.b` and a value as `{a: {b: value}}`. The key of a label may have dots of its own.

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::find;
 use crate::{
-    cli::{Failure, output::word},
+    cli::{Failure, output::word, patience::patiently},
     client::{
         Client, Page,
         types::{AgentView, ReplicaView},
@@ -22,6 +22,21 @@ const HOPELESS: Duration = Duration::from_secs(3);
 /// How long replicas without a health check must stay running: one that crashes at once is running for a moment, too.
 const STEADY: Duration = Duration::from_secs(1);
 
+/// How long a look may take when the time to wait is over.
+const LAST_LOOK: Duration = Duration::from_secs(5);
+
+/// Looks at the agent, and outlasts a loss of the quorum until the time is over.
+async fn look(client: &Client, name: &str, left: Duration) -> Result<Option<AgentView>, Failure> {
+    let found = timeout(left.max(LAST_LOOK), patiently(async || find(client, name).await)).await;
+    let late = |_| {
+        Failure::local(
+            "the change was made, and no manager has said in time how far it is",
+            format!("see `quorate cluster status`, and then `quorate agent get {name}`"),
+        )
+    };
+    Ok(found.map_err(late)??)
+}
+
 /// Waits for the change that was made at a revision, for so many seconds; without any not at all.
 pub(super) async fn until_done(
     client: &Client,
@@ -32,7 +47,8 @@ pub(super) async fn until_done(
     let Some(seconds) = seconds else { return Ok(()) };
     let (began, mut shown, mut room) = (Instant::now(), BTreeMap::new(), RoomWatch::default());
     let mut changed = began;
-    while let Some(agent) = find(client, name).await? {
+    let left = || Duration::from_secs(seconds).saturating_sub(began.elapsed());
+    while let Some(agent) = look(client, name, left()).await? {
         for replica in &agent.replicas {
             let line = format!(
                 "{}/{} {}: {}",
@@ -120,7 +136,10 @@ impl RoomWatch {
                 ..Page::default()
             },
         );
-        let verdicts = client.explain_agent(name, &page).await?.items;
+        let verdicts = match client.explain_agent(name, &page).await {
+            Err(error) if error.is_passing() => return Ok(()),
+            explained => explained?.items,
+        };
         self.hopeless_since = verdicts.iter().all(|one| !one.fits).then_some(since);
         if self.hopeless_since.is_none_or(|since| since.elapsed() < HOPELESS) {
             return Ok(());

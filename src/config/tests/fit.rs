@@ -112,10 +112,6 @@ fn values_that_do_not_fit_together_are_refused() {
             "`bootstrap.join_token_file` means something with",
         ),
         (
-            &["bootstrap.join=a:1", dir, "bootstrap.join_token_file=x"],
-            "`bootstrap.join` excludes",
-        ),
-        (
             &["bootstrap.join=a:0", "bootstrap.join_token_file=x"],
             "`bootstrap.join` has a:0",
         ),
@@ -202,4 +198,34 @@ fn what_is_advertised_can_be_dialled() {
     ];
     expected.sort();
     assert_eq!(config.hosts(), expected);
+}
+
+#[test]
+fn a_managers_addresses_are_written_once() {
+    let peers = r#"bootstrap.peers=[{ id = 2, api = "m:7400", peer = "m:7401", session = "m:7402" }]"#;
+    let load = |more: &[&str]| -> ManagerConfig {
+        let founder = Sources::default().set([peers, "bootstrap.id=2", "bootstrap.dir=x"]);
+        founder.set(more.iter().copied()).load().unwrap()
+    };
+    let told = |config: &ManagerConfig| config.ports().map(|port| port.told().unwrap().to_string());
+    let doubts = |config: &ManagerConfig| config.ports().map(|port| port.doubt().is_some());
+
+    let plain = load(&[]);
+    assert_eq!(told(&plain), ["m:7400", "m:7401", "m:7402"]);
+    assert_eq!(doubts(&plain), [false; 3]);
+    assert!(plain.name.ends_with("-2"), "{}", plain.name);
+    assert_eq!(load(&["name=mine"]).name, "mine");
+
+    let odd = load(&[
+        "api.advertise=other:7400",
+        "peers.listen=127.0.0.1:7401",
+        "sessions.listen=0.0.0.0:9",
+    ]);
+    assert_eq!(told(&odd), ["other:7400", "m:7401", "m:7402"]);
+    assert_eq!(doubts(&odd), [true; 3]);
+    let forwarded = load(&["sessions.listen=0.0.0.0:9", "sessions.advertise=m:7402"]);
+    assert_eq!(doubts(&forwarded), [false; 3]);
+
+    let replacement = load(&["bootstrap.join=a:1", "bootstrap.join_token_file=x"]);
+    assert_eq!(told(&replacement), told(&plain));
 }

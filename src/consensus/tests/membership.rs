@@ -20,13 +20,12 @@ async fn join(net: &Net, at: &Manager, id: ManagerId, known: &[ManagerId]) -> Ma
     let deadline = Instant::now() + Duration::from_secs(20);
     let reply = loop {
         let by = crate::command::Principal::Manager;
-        let _ = at.consensus.propose(by, None, token.clone()).await;
-        let command = Command::Cluster(allocate.clone());
-        match at
-            .consensus
-            .propose(crate::command::Principal::Manager, Some(key.clone()), command)
-            .await
-        {
+        let asked = async {
+            at.consensus.propose(by.clone(), None, token.clone()).await?;
+            let command = Command::Cluster(allocate.clone());
+            at.consensus.propose(by.clone(), Some(key.clone()), command).await
+        };
+        match asked.await {
             Ok(reply) => break reply,
             Err(error) => assert!(Instant::now() < deadline, "{error}"),
         }

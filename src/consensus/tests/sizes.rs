@@ -89,7 +89,18 @@ async fn many_large_specs_through_a_follower_are_replicated() {
         })
         .await;
     }
-    follower.put("after", "all").await.unwrap();
+    // What was told to be unknown may still be on its way to the disks, and the leader takes nothing meanwhile.
+    let goes_on = async {
+        while let Err(error) = follower.put("after", "all").await {
+            assert!(
+                matches!(error, ProposeError::NotTaken(_) | ProposeError::Unknown(_)),
+                "{error}"
+            );
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), goes_on)
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! `quorate demo`: a cluster outlives its leader and the container of its agent.
+//! `quorate demo`: a cluster updates an agent, and outlives its leader and the container of another agent.
 //!
 //! It starts a `quorate dev` and does with it what anybody could: it deploys through a follower,
 //! kills processes by their pid files and containers by `docker kill`, and judges each step by what
@@ -7,6 +7,7 @@
 //! directory with the logs stays.
 
 mod hosts;
+mod replicas;
 mod stage;
 mod steps;
 
@@ -90,7 +91,7 @@ impl Scene {
             Some(why) => println!("No Docker Engine is used ({why}): runners are processes."),
         }
         let with_docker = missing.is_none();
-        println!("\n[1/5] Start three managers");
+        println!("\n[1/6] Start three managers");
         let stage = self
             .stage
             .insert(Stage::start(&self.dir, args.port, !with_docker).await?);

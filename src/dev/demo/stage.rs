@@ -53,6 +53,8 @@ impl Stage {
         command.args(["--die-with", &std::process::id().to_string()]);
         // What is killed stays down: there would be nothing to show otherwise.
         command.arg("--no-restart");
+        // Its containers have runners of their own, and other people's are to be left alone.
+        command.arg("--no-adopt");
         command.args(["--runners", if runners { "2" } else { "0" }]);
         let log = fs::File::create(work.join("dev.log"))?;
         let begin = Instant::now();

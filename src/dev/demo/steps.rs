@@ -4,7 +4,7 @@ use std::{future::Future, io, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use super::{hosts::Hosts, stage::Stage};
+use super::{hosts::Hosts, replicas, stage::Stage};
 use crate::{
     client::{Client, ClientError, Condition, Page, types::AgentView},
     model::{AgentSpec, AgentState, ContainerState},
@@ -27,12 +27,15 @@ const UNMOVED: Duration = Duration::from_secs(5);
 const TRY: Duration = Duration::from_secs(1);
 
 pub(super) async fn show(stage: &Stage, hosts: &mut Hosts) -> io::Result<()> {
-    println!("\n[2/5] Wait for two containers");
+    println!("\n[2/6] Wait for two containers");
     let all = stage.client(stage.ids(), TRY)?;
     let names = hosts.start(stage)?;
     ready(&all, &names).await?;
 
-    println!("\n[3/5] Deploy an agent through a follower");
+    println!("\n[3/6] Deploy two replicas, read their output, update them and roll back");
+    replicas::show(&stage.client(stage.ids(), STEP)?, &hosts.program()?).await?;
+
+    println!("\n[4/6] Deploy another agent through a follower");
     let leader = leader(&all).await?;
     let follower = others(stage, leader)
         .next()
@@ -40,12 +43,12 @@ pub(super) async fn show(stage: &Stage, hosts: &mut Hosts) -> io::Result<()> {
     println!("      manager {leader} leads; manager {follower} is asked");
     let before = deploy(&stage.client([follower], STEP)?, hosts).await?;
 
-    println!("\n[4/5] Kill the leader, manager {leader} (kill -9)");
+    println!("\n[5/6] Kill the leader, manager {leader} (kill -9)");
     write(&all, "before").await.map_err(io::Error::other)?;
     kill_leader(stage, leader, &before).await?;
 
     let home = container(&before)?;
-    println!("\n[5/5] Kill the agent's container, {home} ({})", hosts.way());
+    println!("\n[6/6] Kill the agent's container, {home} ({})", hosts.way());
     let all = stage.client(others(stage, leader), TRY)?;
     let begin = Instant::now();
     hosts.kill(&home, stage)?;
@@ -184,12 +187,12 @@ fn wrong(what: &str) -> io::Error {
     io::Error::other(what.to_owned())
 }
 
-fn check(fine: bool, what: &str) -> io::Result<()> {
+pub(super) fn check(fine: bool, what: &str) -> io::Result<()> {
     if fine { Ok(()) } else { Err(wrong(what)) }
 }
 
 /// Looks until there is something to see. While managers come and go, a look may fail.
-async fn until<T, F>(what: &str, mut look: impl FnMut() -> F) -> io::Result<T>
+pub(super) async fn until<T, F>(what: &str, mut look: impl FnMut() -> F) -> io::Result<T>
 where
     F: Future<Output = Result<Option<T>, ClientError>>,
 {

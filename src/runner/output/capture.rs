@@ -92,6 +92,8 @@ fn copy(log: &mut LogWriter, policy: OutputPolicy, mut pipes: Vec<Pipe>) {
             read != Some(0)
         });
     }
+    // A program that has closed its output may live on for long.
+    log.flush();
 }
 
 /// Waits until a pipe has something, or what one holds back is due; tells of each whether it can be read.
@@ -160,10 +162,7 @@ impl Pipe {
     /// Writes what was held back.
     fn settle(&mut self, log: &mut LogWriter) {
         if self.dropped > 0 {
-            log.note(&format!(
-                "{} bytes of output were dropped: they came too fast",
-                self.dropped
-            ));
+            log.note_dropped(self.dropped);
         }
         if !self.begun.is_empty() {
             log.push(self.source, true, &std::mem::take(&mut self.begun));

@@ -11,6 +11,7 @@
 
 mod archive;
 mod capture;
+mod dropped;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use bytes::Bytes;
 pub(super) use self::{
     archive::Archive,
     capture::Capture,
+    dropped::Dropped,
     read::{LogReader, last_words, last_written},
 };
 use crate::model::{Millis, OutputLine, OutputSource};

@@ -7,7 +7,7 @@ use std::{
     time::SystemTime,
 };
 
-use super::{CURRENT, ROTATED, SOURCES, read::last_lines};
+use super::{CURRENT, ROTATED, SOURCES, dropped, read::last_lines};
 use crate::model::{Millis, OutputSource};
 
 /// A log that one keeper appends to. Blocks.
@@ -51,6 +51,15 @@ impl LogWriter {
 
     pub(super) fn note(&mut self, text: &str) {
         self.push(OutputSource::Note, false, text.as_bytes());
+    }
+
+    /// Notes that so many bytes were dropped, and counts them.
+    pub(super) fn note_dropped(&mut self, bytes: usize) {
+        self.note(&format!(
+            "{bytes} bytes of output were dropped: they came too fast"
+        ));
+        // The note tells of them all the same.
+        let _ = dropped::count(&self.dir, bytes as u64);
     }
 
     /// Writes what was added, and gives how many bytes that was.

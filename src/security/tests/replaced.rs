@@ -90,6 +90,35 @@ async fn clients_with_openssl_find_the_managers_too() {
     }
 }
 
+/// Each removal of a manager replaces the CA, and the seventh shut out all clients with the `ca.pem` of the first day.
+#[tokio::test]
+async fn the_first_ca_leads_to_the_managers_after_any_number_of_replacements() {
+    let first = ca();
+    let mut keyring = Keyring::create(tempfile::tempdir().unwrap().path(), &first).unwrap();
+    let (mut earlier, mut lengths) = (Vec::new(), Vec::new());
+    for _ in 0..16 {
+        // Each is made by a manager that has joined just before.
+        let dir = tempfile::tempdir().unwrap();
+        let shared = keyring.share(keyring.ca().fingerprint()).unwrap();
+        keyring = Keyring::receive(dir.path(), &shared).unwrap();
+        earlier.push(keyring.ca());
+        replace(&keyring, &[]);
+        let leaf = keyring.ca().issue_manager(1, &[]).unwrap();
+        lengths.push(leaf.chain().len());
+        for ca in earlier.iter().rev().take(6).chain(earlier.first()) {
+            assert!(openssl_finds(&leaf.chain(), ca.trust()), "{}", earlier.len());
+            for client in [session_client(ca.trust(), None), pinned_client(ca.fingerprint())] {
+                let (_, by_client) = shake(api_server(&leaf), client.unwrap(), manager_name()).await;
+                by_client.unwrap();
+            }
+        }
+    }
+    assert_eq!(lengths[13], lengths[15], "the chain stops growing");
+    let shared = keyring.share(keyring.ca().fingerprint()).unwrap();
+    let token_key = first.keys_pem().lines().rev().nth(1).unwrap().to_owned();
+    assert!(!shared.contains(&token_key), "only the signing key is handed on");
+}
+
 #[test]
 fn a_manager_that_joins_is_given_all_that_it_needs() {
     let (dir, first) = (tempfile::tempdir().unwrap(), ca());

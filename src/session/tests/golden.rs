@@ -73,6 +73,7 @@ fn of_runner(frame: &FromRunner) -> &'static str {
         FromRunner::Echo { .. } => "echo",
         FromRunner::Streams { .. } => "streams",
         FromRunner::Renewed => "renewed",
+        FromRunner::Dropped { .. } => "dropped",
     }
 }
 
@@ -127,6 +128,7 @@ fn frames_of_runners_stay_as_they_were_written() {
             ticket: StreamTicket([7; 16]),
         },
         FromRunner::Renewed,
+        FromRunner::Dropped { bytes: 300 },
     ];
     let named = frames.into_iter().map(|frame| (of_runner(&frame), frame));
     stays("session/tests/golden/from_runner.txt", named);

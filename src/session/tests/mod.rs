@@ -152,7 +152,7 @@ impl Bench {
             connections: 1_000,
         };
         let shutdown = CancellationToken::new();
-        let server = SessionServer::start(listener, deps, shutdown.clone());
+        let server = SessionServer::start(vec![listener], deps, shutdown.clone());
         Self {
             consensus,
             running,

@@ -233,9 +233,9 @@ fn exclusive_agents_moved_safely(before: &State, after: &State, command: &Comman
 fn epochs_only_grow(before: &State, after: &State) {
     for agent in after.agents(None) {
         let old = before.agent(agent.id);
-        for (at, replica) in agent.replicas.iter().enumerate() {
+        for (ordinal, replica) in (1..).zip(agent.replicas.iter()) {
             let then = old
-                .and_then(|old| old.replicas.get(at))
+                .and_then(|old| old.replica(ordinal))
                 .map_or(0, |old| old.epoch);
             assert!(replica.epoch >= then, "{agent:?} was {old:?}");
         }

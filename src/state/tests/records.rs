@@ -377,3 +377,31 @@ fn what_an_engine_told_of_one_container_is_not_said_of_the_next() {
     );
     assert_eq!((&moved.image, &moved.engine_name), (&None, &None));
 }
+
+/// The runner of a container that was made again joined before the engine had told of that container. It kept another name and
+/// never got the engine's labels, and the old record waited for it for ever.
+#[test]
+fn a_runner_that_is_quicker_than_its_engine_gets_the_record_of_the_container_made_again() {
+    let mut bench = with_engine();
+    bench.tell(runs("aa", "web", "turn=1"));
+    let old = bench.named("web").id.0;
+    bench.says(old, 1, Some("aa"), "");
+    bench.label(old, "zone=a").unwrap();
+    bench.tell(ended("aa", "web", false));
+
+    let enroll = ContainerCommand::Enroll {
+        id: ContainerId(2),
+        token: TOKEN,
+        name: "its-host-name".parse().unwrap(),
+        engine_container: None,
+    };
+    bench.container_command(enroll).unwrap();
+    bench.label(2, "rack=7").unwrap();
+    bench.tell(runs("bb", "web", "turn=2"));
+    bench.says(2, 1, Some("bb"), "");
+
+    let web = bench.named("web");
+    assert_eq!((web.id, web.state), (ContainerId(2), ContainerState::Ready));
+    assert_eq!(shown(&bench, "web"), "rack=7,turn=2,zone=a");
+    assert_eq!(bench.state.containers(None).count(), 1);
+}

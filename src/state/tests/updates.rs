@@ -115,6 +115,24 @@ impl World {
         fewest
     }
 
+    /// Has the replicas of the first generation wait for their lease, and the leader see that.
+    fn interrupt(&mut self) {
+        let state = self.bench.state.clone();
+        for one in state.placements_of(ID).filter(|one| one.generation == 1) {
+            let report = PlacementReport {
+                placement: one.id,
+                replica: one.replica,
+                epoch: one.epoch,
+                generation: one.generation,
+                ..self.bench.seen(1, AgentState::Starting)
+            };
+            self.bench.say(1, 1, report).unwrap();
+        }
+        self.bench
+            .apply(Command::Agent(AgentCommand::Advance(vec![ID])))
+            .unwrap();
+    }
+
     fn runner(&mut self) {
         let state = self.bench.state.clone();
         for one in state.placements_of(ID).filter(|one| !one.is_over()) {
@@ -218,6 +236,31 @@ fn a_paused_rollout_stays_until_an_operator_acts() {
         (world.rollout(), world.well(), world.kept(&before)),
         (RolloutState::Done, 3, 2)
     );
+}
+
+#[test]
+fn replicas_that_lost_their_lease_are_not_all_given_to_a_broken_spec() {
+    for update in [json!({}), json!({"max_parallel": 10, "min_healthy": 9})] {
+        let mut world = World::of(json!({"replicas": 10}));
+        let before = world.epochs();
+        world.update(json!({"command": "hang", "update": update}));
+        world.run(5);
+        world.interrupt();
+        world.run(10);
+        assert_eq!((world.rollout(), world.kept(&before)), (RolloutState::Rolling, 9));
+    }
+}
+
+#[test]
+fn replicas_that_never_come_back_are_replaced_in_turn() {
+    let mut world = World::of(json!({"replicas": 3}));
+    let before = world.epochs();
+    world.update(json!({"command": "new"}));
+    for _ in 0..40 {
+        world.interrupt();
+        world.run(1);
+    }
+    assert_eq!((world.rollout(), world.kept(&before)), (RolloutState::Done, 0));
 }
 
 #[test]

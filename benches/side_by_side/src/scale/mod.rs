@@ -3,21 +3,28 @@
 //! The managers are processes as anybody runs them. The runners are all of this one process, and nothing but their
 //! sessions: each has joined by token, has a key and a certificate of its own, and speaks the real protocol over
 //! mutual TLS, with the frames, the certificates and the pace of [`quorate`]'s own runner, from its library. What a
-//! runner does besides, that is agents, files and looking at its container, costs managers nothing and is left out.
+//! runner does besides, that is processes, files and looking at its container, costs managers nothing and is left out:
+//! it takes its list of placements, and reports each as running or stopped at once.
 //!
 //! | file | does |
 //! |---|---|
 //! | `options`, `limits` | flags; open files and ports, before anything is started |
 //! | `stage`, `watch` | the managers; what their API, metrics, logs and `/proc` tell |
 //! | `fleet`, `runner`, `session`, `meter` | the runners, one of them, its connection, the bytes of all connections |
-//! | `steady`, `kill`, `silence` | the measures |
+//! | `container`, `placements`, `ledger` | what a runner says of its container; its list; who was given what, and when |
+//! | `steady`, `kill`, `silence` | the measures of sessions |
+//! | `agents` | the measures of agents |
 //! | `times`, `report`, `rows` | how long it took how many; the tables and the JSON file |
 
+mod agents;
+mod container;
 mod fleet;
 mod kill;
+mod ledger;
 mod limits;
 mod meter;
 mod options;
+mod placements;
 mod report;
 mod rows;
 mod runner;
@@ -31,7 +38,13 @@ mod watch;
 use anyhow::Result;
 
 pub use self::options::Options;
-use self::{kill::Victim, options::Measure, report::Report, stage::Stage};
+use self::{
+    agents::{deploy, million, recovery},
+    kill::Victim,
+    options::Measure,
+    report::Report,
+    stage::Stage,
+};
 use crate::progress::Progress;
 
 /// Measures everything that was chosen and prints the tables; where something fails, of what came before.
@@ -40,11 +53,14 @@ use crate::progress::Progress;
 /// A limit of the machine does not allow so many sessions, or the managers or the runners do not get to where they
 /// have to be.
 pub async fn run(options: &Options) -> Result<()> {
-    limits::make_room(options.sessions)?;
-    // A join and an attachment always; two steps for each kill.
+    options.check()?;
+    if options.needs_runners() {
+        limits::make_room(options.sessions)?;
+    }
+    // A join and an attachment where there are runners; two steps for each kill.
     let kills = [Measure::Follower, Measure::Leader];
     let kills = kills.iter().filter(|kill| options.has(**kill));
-    let steps = 2 + options.measures().count() + kills.count();
+    let steps = 2 * usize::from(options.needs_runners()) + options.measures().count() + kills.count();
     let progress = Progress::new(steps as u64);
     progress.doing("three managers start".to_owned());
     let mut stage = Stage::start(options).await?;
@@ -68,8 +84,10 @@ async fn measure(
     if options.has(Measure::Idle) {
         report.baseline = Some(steady::without_sessions(stage, options).await?);
     }
-    report.joined = Some(stage.join(options, progress).await?);
-    report.attached = Some(stage.attach(options, progress).await?);
+    if options.needs_runners() {
+        report.joined = Some(stage.join(options, progress).await?);
+        report.attached = Some(stage.attach(options, progress).await?);
+    }
     for measure in options.measures() {
         match measure {
             Measure::Idle => report.idle = Some(steady::with_sessions(stage, options, progress).await?),
@@ -86,6 +104,9 @@ async fn measure(
                 let silence = silence::run(stage, measure, options, progress).await?;
                 report.silences.push(silence);
             }
+            Measure::Deploy => report.deploy = Some(deploy::run(stage, &options.agents, progress).await?),
+            Measure::Recovery => report.recovery = Some(recovery::run(stage, options, progress).await?),
+            Measure::Million => report.million = Some(million::run(stage, &options.agents, progress).await?),
         }
     }
     Ok(())

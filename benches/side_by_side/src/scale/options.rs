@@ -2,9 +2,12 @@
 
 use std::path::PathBuf;
 
+use anyhow::ensure;
 use clap::{Args, ValueEnum};
+use quorate::config::ManagerConfig;
 use serde::Serialize;
 
+use super::agents::AgentOptions;
 use crate::options::{machine_cores, positive_count, positive_seconds};
 
 /// Sessions that one manager takes at most; when the other two are dead it holds all of them.
@@ -13,15 +16,18 @@ const MOST: i64 = 20_000;
 /// Of so many containers one is silenced unless told otherwise: below the fifth at which the breaker opens.
 const SHARE: usize = 10;
 
-/// Three managers with thousands of runner sessions: what they cost, and how long changes take
+/// Containers that die at once unless told otherwise, where that is no more than this share.
+const DYING: usize = 50;
+
+/// Three managers with thousands of runner sessions and their agents: what they cost, and how long changes take
 ///
 /// Starts three managers (the release binary, with its defaults) on loopback, and in this
 /// process so many runners, each with a session over mutual TLS to one of them. All figures
 /// are of this machine, which runs both sides.
 ///
 /// Measured, in this order:
-///   join      every runner asks for a certificate by a join token (always)
-///   attach    every runner opens its session (always)
+///   join      every runner asks for a certificate by a join token
+///   attach    every runner opens its session
 ///   idle      processor, memory, heartbeats and digests while nothing else goes on, and
 ///             before that without sessions
 ///   follower  a manager that does not lead is killed (SIGKILL) → its sessions are open
@@ -29,6 +35,14 @@ const SHARE: usize = 10;
 ///   leader    the same with the leader; after each, all sessions are closed at once → open
 ///   silence   some containers say nothing more → suspect, lost and fenced at a follower's API
 ///   closed    some containers close their connections and stay away → the same
+///   deploy    many replicas are deployed → assigned to runners → running at a follower's
+///             API; then single replicas, one after the other
+///   recovery  some containers die → their replicas run elsewhere; the API meanwhile
+///   million   very many agents are deployed: memory, a snapshot, and the restart of a
+///             follower. It is measured only where --only names it
+///
+/// Join and attach are always measured, with one exception. `--only million` without
+/// --placed starts no runners, and so it can measure an older binary too.
 ///
 /// Needs an open file for each session, here and in each manager, and a port: both are
 /// looked at first. Ctrl-C ends everything and removes what was written.
@@ -48,7 +62,7 @@ pub struct Options {
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = positive_count)]
     pub ramp: usize,
     /// Only these measures, by comma
-    #[arg(long, value_name = "MEASURE", value_enum, value_delimiter = ',', default_values_t = Measure::ALL)]
+    #[arg(long, value_name = "MEASURE", value_enum, value_delimiter = ',', default_values_t = Measure::USUAL)]
     only: Vec<Measure>,
     /// The quorate binary [default: beside this program]
     #[arg(long, value_name = "BIN")]
@@ -65,6 +79,8 @@ pub struct Options {
     /// Threads of all runners together [default: one a core]
     #[arg(long, default_value_t = machine_cores(), hide_default_value = true, value_parser = positive_count)]
     pub workers: usize,
+    #[command(flatten)]
+    pub agents: AgentOptions,
 }
 
 const EXAMPLES: &str = "\
@@ -72,6 +88,8 @@ Examples:
   quorate-bench scale
   quorate-bench scale --sessions 1000 --idle 30 --only idle
   quorate-bench scale --silenced 1500 --only silence      over a fifth: the breaker opens and nobody is lost
+  quorate-bench scale --only deploy,recovery --crowded
+  quorate-bench scale --only million --agents 200000 --quorate OLD_BINARY
   quorate-bench scale --json scale.json --keep";
 
 /// What is measured once all sessions are open.
@@ -83,15 +101,21 @@ pub enum Measure {
     Leader,
     Silence,
     Closed,
+    Deploy,
+    Recovery,
+    Million,
 }
 
 impl Measure {
-    const ALL: [Self; 5] = [
+    /// All but `million`, in their order.
+    const USUAL: [Self; 7] = [
         Self::Idle,
         Self::Follower,
         Self::Leader,
         Self::Silence,
         Self::Closed,
+        Self::Deploy,
+        Self::Recovery,
     ];
 }
 
@@ -103,7 +127,37 @@ impl Options {
 
     /// The measures that were chosen, each once.
     pub fn measures(&self) -> impl Iterator<Item = Measure> {
-        Measure::ALL.into_iter().filter(|measure| self.has(*measure))
+        let all = Measure::value_variants().iter().copied();
+        all.filter(|measure| self.has(*measure))
+    }
+
+    /// Whether any measure that was chosen needs runners.
+    pub fn needs_runners(&self) -> bool {
+        self.agents.placed || self.measures().any(|measure| measure != Measure::Million)
+    }
+
+    /// How many containers die in `recovery`.
+    pub fn dying(&self) -> usize {
+        self.agents
+            .dying
+            .unwrap_or((self.sessions / SHARE).clamp(1, DYING))
+    }
+
+    /// That the flags go together.
+    ///
+    /// # Errors
+    /// So many containers are to die that their replicas would never run again.
+    pub fn check(&self) -> anyhow::Result<()> {
+        let (dying, sessions) = (self.dying(), self.sessions);
+        let liveness = ManagerConfig::default().liveness;
+        let (share, least) = (liveness.breaker_share as usize, liveness.breaker_least as usize);
+        let recovers = dying < sessions && (dying < least || dying * 100 < sessions * share);
+        ensure!(
+            recovers || !self.has(Measure::Recovery),
+            "if {dying} of {sessions} containers die, their replicas do not run again: \
+             keep --dying below {share} % of --sessions"
+        );
+        Ok(())
     }
 
     /// Whether runner `number` is one of those that are silenced: the last of each so many.
@@ -145,10 +199,10 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_measured_with_a_tenth_silenced_unless_told_otherwise() {
+    fn all_but_the_million_is_measured_with_a_tenth_silenced_unless_told_otherwise() {
         let options = parse(&[]);
         assert_eq!((options.sessions, options.silenced()), (5000, 500));
-        assert_eq!(options.measures().collect::<Vec<_>>(), Measure::ALL);
+        assert_eq!(options.measures().collect::<Vec<_>>(), Measure::USUAL);
         assert_eq!(parse(&["--sessions", "5"]).silenced(), 1);
     }
 
@@ -166,6 +220,25 @@ mod tests {
         let options = parse(&["--only", "closed,idle,idle"]);
         let chosen: Vec<_> = options.measures().collect();
         assert_eq!(chosen, [Measure::Idle, Measure::Closed]);
+    }
+
+    #[test]
+    fn only_agents_that_stay_pending_need_no_runners() {
+        assert!(!parse(&["--only", "million"]).needs_runners());
+        assert!(parse(&["--only", "million", "--placed"]).needs_runners());
+        assert!(parse(&["--only", "million,idle"]).needs_runners());
+    }
+
+    #[test]
+    fn deaths_that_would_open_the_breaker_are_refused() {
+        assert_eq!(
+            (parse(&[]).dying(), parse(&["--sessions", "20"]).dying()),
+            (50, 2)
+        );
+        parse(&["--dying", "999"]).check().unwrap();
+        parse(&["--dying", "1000"]).check().unwrap_err();
+        parse(&["--sessions", "1"]).check().unwrap_err();
+        parse(&["--sessions", "1", "--only", "idle"]).check().unwrap();
     }
 
     #[test]

@@ -7,9 +7,10 @@ use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
 
 use super::{
+    agents::{self, deploy::Deploy, million::Million, recovery::Recovery},
     kill::Kill,
     options::Options,
-    rows::{attached, heartbeats, joined, kill, reopened, silent},
+    rows::{attached, heartbeats, joined, kill, mebibytes, reopened, silent},
     silence::{LOOK, Silence},
     stage::{Stage, Step},
     steady::{Baseline, Idle},
@@ -22,7 +23,6 @@ use crate::{
 };
 
 const NONE: &str = "–";
-const MEBIBYTE: f64 = (1 << 20) as f64;
 
 /// Every figure measured.
 #[derive(Debug, Serialize)]
@@ -39,6 +39,9 @@ pub struct Report {
     pub kills: Vec<Kill>,
     pub reopened: Vec<Step>,
     pub silences: Vec<Silence>,
+    pub deploy: Option<Deploy>,
+    pub recovery: Option<Recovery>,
+    pub million: Option<Million>,
 }
 
 impl Report {
@@ -48,7 +51,10 @@ impl Report {
     /// The disk cannot be written.
     pub fn new(options: &Options, stage: &Stage) -> Result<Self> {
         let machine = Machine::look(&options.dir)?;
-        let counts = [options.sessions, options.silenced(), options.ramp];
+        let counts = match options.needs_runners() {
+            true => [options.sessions, options.silenced(), options.ramp],
+            false => [0; 3],
+        };
         Ok(Self::of(machine, stage.version.clone(), counts))
     }
 
@@ -66,6 +72,9 @@ impl Report {
             kills: Vec::new(),
             reopened: Vec::new(),
             silences: Vec::new(),
+            deploy: None,
+            recovery: None,
+            million: None,
         }
     }
 
@@ -94,6 +103,10 @@ impl Report {
                 LOOK.as_millis()
             );
         }
+        if self.deploy.is_some() || self.recovery.is_some() {
+            text += "\nAssigned: a runner has the placement in its list, so it is committed. Running: a follower's API \
+                     showed the runner's report. That time includes the reading of each agent.\n";
+        }
         text
     }
 
@@ -112,7 +125,6 @@ impl Report {
             table.add_row(std::iter::once(what).chain(cells));
         };
         let percent = |used: &Use| format!("{} %", short(used.processor_percent));
-        let memory = |bytes: u64| format!("{} MiB", short(bytes as f64 / MEBIBYTE));
         row("sessions held".to_owned(), &|member| {
             grouped(idle.sessions[member] as f64)
         });
@@ -127,14 +139,14 @@ impl Report {
             );
         }
         row("memory, resident".to_owned(), &|member| {
-            memory(idle.uses[member].memory.resident)
+            mebibytes(idle.uses[member].memory.resident)
         });
         row("the most so far".to_owned(), &|member| {
-            memory(idle.uses[member].memory.peak)
+            mebibytes(idle.uses[member].memory.peak)
         });
         if let Some(baseline) = &self.baseline {
             row("memory without sessions".to_owned(), &|member| {
-                memory(baseline.uses[member].memory.resident)
+                mebibytes(baseline.uses[member].memory.resident)
             });
         }
         row("digests to the leader".to_owned(), &|member| {
@@ -173,6 +185,13 @@ impl Report {
                 .iter()
                 .flat_map(|silence| silent(silence, self.sessions)),
         );
+        rows.extend(self.deploy.iter().flat_map(agents::rows::deploy));
+        rows.extend(
+            self.recovery
+                .iter()
+                .flat_map(|recovery| agents::rows::recovery(recovery, self.sessions)),
+        );
+        rows.extend(self.million.iter().flat_map(agents::rows::million));
         for (what, figure) in rows {
             table.add_row([what, figure]);
         }

@@ -5,7 +5,8 @@ use super::{
 };
 use crate::spread::{grouped, short};
 
-const NONE: &str = "–";
+pub const NONE: &str = "–";
+const MEBIBYTE: f64 = (1 << 20) as f64;
 
 /// A measure, and what came out.
 pub type Row = (String, String);
@@ -76,11 +77,15 @@ fn processor(step: &Step) -> String {
     format!("managers together {managers} ms, runner {runners} ms")
 }
 
-fn took(times: Option<Times>) -> String {
+pub fn mebibytes(bytes: u64) -> String {
+    format!("{} MiB", short(bytes as f64 / MEBIBYTE))
+}
+
+pub fn took(times: Option<Times>) -> String {
     times.map_or_else(|| NONE.to_owned(), |times| times.text())
 }
 
-fn failed(failures: &Failures) -> String {
+pub fn failed(failures: &Failures) -> String {
     let kinds: Vec<String> = failures
         .kinds
         .iter()

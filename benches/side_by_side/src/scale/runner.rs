@@ -1,14 +1,11 @@
 //! One runner: joins once, and then holds a session for as long as it is told to, as a real one does.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use quorate::{
     model::{
-        Assessment, Capabilities, ContainerId, Labels, Resources, Revision, Sample, Start,
-        session::{FromManager, FromRunner, Hello, PROTOCOL},
+        ContainerId, Revision, Start,
+        session::{FromManager, FromRunner, Hello, LIST_PART, PROTOCOL},
     },
     runner::pace::{PATIENCE, SAMPLE, Tour, next_heartbeat},
     security::{self, JoinToken, KeyRequest, Leaf, Trust},
@@ -19,13 +16,13 @@ use tokio::{
 };
 
 use super::{
+    container::{hello, name_of, sample},
     fleet::{Board, Slot},
+    ledger::Ledger,
     meter::Meter,
+    placements::Placements,
     session::{Failure, Link},
 };
-
-/// The label of containers that are silenced, and its value: what they are found by at the API.
-pub const CHOSEN: (&str, &str) = ("scale", "chosen");
 
 /// Heartbeats that wait for their acknowledgement; more than come within any patience.
 const MAX_WAITING: usize = 64;
@@ -49,11 +46,13 @@ pub struct ManagerAccess {
     pub token: JoinToken,
     pub trust: Trust,
     pub meter: Arc<Meter>,
+    pub ledger: Ledger,
 }
 
 /// A runner that has joined.
 pub struct Runner {
     access: Arc<ManagerAccess>,
+    number: usize,
     name: String,
     /// Whether its container is one of those that are silenced.
     chosen: bool,
@@ -66,6 +65,7 @@ pub struct Runner {
     start: Start,
     seq: u64,
     applied: Revision,
+    placements: Placements,
     /// The next sample; runners that started together do not measure together.
     sample_at: Instant,
 }
@@ -95,7 +95,7 @@ impl Runner {
         chosen: bool,
         tries: u32,
     ) -> Result<Self, Failure> {
-        let name = format!("box-{number:05}");
+        let name = name_of(number);
         let mut tour = Tour::new(access.managers.clone());
         let mut tried = 0;
         let (container, leaf) = loop {
@@ -113,6 +113,7 @@ impl Runner {
         Ok(Self {
             tour: Tour::new(access.managers.clone()),
             access,
+            number,
             name,
             chosen,
             container,
@@ -124,6 +125,7 @@ impl Runner {
             },
             seq: 0,
             applied: 0,
+            placements: Placements::default(),
             sample_at: Instant::now() + SAMPLE.mul_f64(rand::random_range(0.0..1.0)),
         })
     }
@@ -164,6 +166,7 @@ impl Runner {
             if order == RunnerMode::Gone {
                 self.boot = rand::random_range(1..=u64::MAX);
                 self.start.session = 0;
+                self.placements = Placements::default();
             }
         }
     }
@@ -210,8 +213,11 @@ impl Runner {
         let tls = security::session_client(&self.access.trust, Some(&self.leaf))?;
         let mut link = Link::open(self.tour.current(), tls, &self.access.meter).await?;
         self.start.session += 1;
+        let mut reports = self.placements.begin_session();
+        let others = reports.split_off(reports.len().min(LIST_PART));
         let hello = Hello {
             start: self.start,
+            placements: reports,
             ..hello(&self.name, self.boot, self.chosen)?
         };
         link.send(&FromRunner::Hello {
@@ -231,6 +237,7 @@ impl Runner {
             }
             other => return Err(Failure::Unexpected(format!("{other:?} in place of a welcome"))),
         }
+        link.report(others).await?;
         let here = self.tour.current();
         slot.opened(self.access.managers.iter().position(|manager| manager == here));
         Ok(link)
@@ -265,20 +272,7 @@ impl Runner {
                         }
                         Ok(())
                     }
-                    Ok(FromManager::Echo { number }) => link.send(&FromRunner::Echo { number }).await,
-                    Ok(
-                        FromManager::Spec { .. }
-                        | FromManager::Desired { last: false, .. }
-                        | FromManager::Lease { .. }
-                        | FromManager::RenewCertificate,
-                    ) => {
-                        Ok(())
-                    }
-                    Ok(FromManager::Desired { revision, .. }) => {
-                        self.applied = revision;
-                        Ok(())
-                    }
-                    Ok(other) => Err(Failure::Unexpected(format!("{other:?}"))),
+                    Ok(frame) => self.take(frame, link).await,
                     Err(failure) => Err(failure),
                 },
                 () = sleep_until(counted + PATIENCE) => Err(Failure::Slow("slow to count a heartbeat")),
@@ -286,6 +280,33 @@ impl Runner {
             if let Err(failure) = sent {
                 return failure.into();
             }
+        }
+    }
+
+    /// Takes a frame that is no acknowledgement, and answers it.
+    async fn take(&mut self, frame: FromManager, link: &mut Link) -> Result<(), Failure> {
+        match frame {
+            FromManager::Echo { number } => link.send(&FromRunner::Echo { number }).await,
+            FromManager::Spec {
+                agent, generation, ..
+            } => {
+                self.placements.spec(agent, generation);
+                Ok(())
+            }
+            FromManager::Desired {
+                revision,
+                placements,
+                last,
+            } => {
+                let Some(news) = self.placements.part(revision, placements, last)? else {
+                    return Ok(());
+                };
+                self.applied = revision;
+                self.access.ledger.note(self.number, &news);
+                link.report(news).await
+            }
+            FromManager::Lease { .. } | FromManager::RenewCertificate => Ok(()),
+            other => Err(Failure::Unexpected(format!("{other:?}"))),
         }
     }
 
@@ -330,59 +351,6 @@ async fn enroll(access: &ManagerAccess, address: &str, name: &str) -> Result<(Co
     }
 }
 
-/// What a runner in a usual container says of itself, as long as a real one's.
-fn hello(name: &str, boot: u64, chosen: bool) -> Result<Hello, Failure> {
-    let unusable = |error: &dyn std::fmt::Display| Failure::Unexpected(error.to_string());
-    let label = chosen.then(|| (CHOSEN.0.to_owned(), CHOSEN.1.to_owned()));
-    let words = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
-        pairs
-            .iter()
-            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
-            .collect()
-    };
-    Ok(Hello {
-        name: name.parse().map_err(|error| unusable(&error))?,
-        boot,
-        start: Start::default(),
-        engine_container: None,
-        engine_proof: None,
-        labels: Labels::new(label.into_iter().collect()).map_err(|error| unusable(&error))?,
-        capabilities: Capabilities {
-            platform: "linux/x86_64".to_owned(),
-            runner: env!("CARGO_PKG_VERSION").to_owned(),
-        },
-        resources: Resources {
-            cpu_millis: 2000,
-            memory_bytes: 4 << 30,
-            gpus: 0,
-        },
-        assessment: Some(Assessment {
-            number: 1,
-            kernel: "6.1.0-18-amd64".to_owned(),
-            cpus: 2,
-            memory_bytes: 4 << 30,
-            disk_bytes: 64 << 30,
-            disk_free_bytes: 32 << 30,
-            interpreters: words(&[("bash", "5.2.15"), ("perl", "5.36.0"), ("python3", "3.11.2")]),
-            ..Assessment::default()
-        }),
-        placements: Vec::new(),
-    })
-}
-
-/// A sample of a container that does a little.
-fn sample() -> Sample {
-    Sample {
-        cpu_millis: rand::random_range(5..50),
-        memory_bytes: rand::random_range(200 << 20..220 << 20),
-        disk_used_bytes: 32 << 30,
-        disk_read_rate: 0,
-        disk_write_rate: rand::random_range(0..100_000),
-        receive_rate: rand::random_range(0..10_000),
-        send_rate: rand::random_range(0..10_000),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -399,12 +367,5 @@ mod tests {
         );
         assert_eq!(acknowledged(&mut waiting, 3, &meter), None);
         assert_eq!((waiting.len(), meter.read().acknowledged), (1, 3));
-    }
-
-    #[test]
-    fn what_a_runner_says_is_within_the_managers_bounds() {
-        let hello = hello("box-00001", 7, true).unwrap();
-        assert!(hello.assessment.unwrap().bounded().1.is_empty());
-        assert!(hello.labels.get(CHOSEN.0).is_some());
     }
 }

@@ -3,7 +3,7 @@
 use std::{fmt, io, sync::Arc};
 
 use quorate::{
-    model::session::{FromManager, FromRunner, MAX_FRAME_BYTES},
+    model::session::{FromManager, FromRunner, MAX_FRAME_BYTES, PlacementReport},
     runner::pace::{ANSWER, DIAL, WRITE},
     security,
     wire::{FramedReader, FramedWriter, WireError},
@@ -112,6 +112,21 @@ impl Link {
     /// [`Failure`].
     pub async fn send(&mut self, frame: &FromRunner) -> Result<(), Failure> {
         let sent = timeout(WRITE, self.writer.send(frame)).await;
+        Ok(sent.map_err(|_| Failure::Slow("slow to take a frame"))??)
+    }
+
+    /// Sends reports, all in one write.
+    ///
+    /// # Errors
+    /// [`Failure`].
+    pub async fn report(&mut self, reports: Vec<PlacementReport>) -> Result<(), Failure> {
+        if reports.is_empty() {
+            return Ok(());
+        }
+        for report in reports {
+            self.writer.push(&FromRunner::Report(report))?;
+        }
+        let sent = timeout(WRITE, self.writer.flush()).await;
         Ok(sent.map_err(|_| Failure::Slow("slow to take a frame"))??)
     }
 

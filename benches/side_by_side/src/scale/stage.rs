@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::{
     fleet::{Failures, Fleet, RunnerRecord},
+    ledger::Ledger,
     meter::Meter,
     options::Options,
     runner::{ManagerAccess, Runner},
@@ -37,7 +38,9 @@ pub struct Stage {
     pub clients: [Client; MEMBERS],
     /// What the managers' program says its version is.
     pub version: String,
-    access: Arc<ManagerAccess>,
+    /// Where the runners note the replicas that they are given.
+    pub ledger: Ledger,
+    meter: Arc<Meter>,
     /// Runners that have joined, until they attach.
     waiting: Vec<Runner>,
 }
@@ -85,26 +88,13 @@ impl Stage {
             client.retry_for(Duration::ZERO).build().context("no client")
         };
         let clients = [client(0)?, client(1)?, client(2)?];
-        let access = Arc::new(ManagerAccess {
-            managers: target
-                .addresses()
-                .iter()
-                .map(|at| at.session.to_string())
-                .collect(),
-            token: target
-                .bundled("join.token")?
-                .trim()
-                .parse()
-                .context("the join token is none")?,
-            trust: Trust::from_pem(&ca).context("the cluster's CA is not usable")?,
-            meter: Arc::new(Meter::default()),
-        });
         Ok(Self {
             fleet: None,
             cluster: Cluster::start(target, dir).await?,
             clients,
             version,
-            access,
+            ledger: Ledger::default(),
+            meter: Arc::default(),
             waiting: Vec::new(),
         })
     }
@@ -134,10 +124,24 @@ impl Stage {
         progress.doing(format!("{count} runners join"));
         let clock = Clock::start(&self.cluster);
         let chosen = |number| options.is_chosen(number);
-        self.waiting = Fleet::join(&self.access, count, options.ramp, chosen, progress).await?;
+        self.waiting = Fleet::join(&self.access()?, count, options.ramp, chosen, progress).await?;
         let step = clock.stop(&self.cluster, count);
         progress.done(&format!("{count} runners joined in {:.1} s", step.seconds));
         Ok(step)
+    }
+
+    /// Only runners need it: managers of another version, whose join token is another one, can be measured without.
+    fn access(&self) -> Result<Arc<ManagerAccess>> {
+        let target = &self.cluster.target;
+        let managers = target.addresses().iter().map(|at| at.session.to_string());
+        let (token, ca) = (target.bundled("join.token")?, target.bundled("ca.pem")?);
+        Ok(Arc::new(ManagerAccess {
+            managers: managers.collect(),
+            token: token.trim().parse().context("the join token is none")?,
+            trust: Trust::from_pem(&ca).context("the cluster's CA is not usable")?,
+            meter: self.meter.clone(),
+            ledger: self.ledger.clone(),
+        }))
     }
 
     /// All runners that have joined open their sessions.
@@ -151,7 +155,7 @@ impl Stage {
         let clock = Clock::start(&self.cluster);
         let fleet = self
             .fleet
-            .insert(Fleet::start(runners, options.ramp, self.access.meter.clone()));
+            .insert(Fleet::start(runners, options.ramp, self.meter.clone()));
         let is_open = |all: &[RunnerRecord]| all.iter().filter(|seen| seen.confirmed.is_some()).count();
         fleet
             .until("sessions", count, is_open, PATIENCE, progress)

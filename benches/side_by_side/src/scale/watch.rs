@@ -10,7 +10,7 @@ use quorate::{
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::runner::CHOSEN;
+use super::container::CHOSEN;
 use crate::{
     cluster::{Cluster, MEMBERS},
     machine::Memory,
@@ -87,7 +87,20 @@ impl Reading {
     }
 }
 
-/// The figure of a metric without labels; zero when there is none.
+/// How many replicas run, by a manager's metrics. They are up to 5 s old.
+///
+/// # Errors
+/// It does not answer.
+pub async fn running(client: &Client) -> Result<usize> {
+    let shown = client
+        .get("/metrics")
+        .await
+        .context("a manager shows no metrics")?;
+    let name = format!("{}{{state=\"running\"}}", telemetry::AGENTS);
+    Ok(figure(&String::from_utf8_lossy(&shown.body), &name) as usize)
+}
+
+/// The figure of a metric, whose labels are part of its name here; zero when there is none.
 fn figure(metrics: &str, name: &str) -> f64 {
     let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok();
     metrics.lines().find_map(value).unwrap_or(0.0)

@@ -95,14 +95,13 @@ impl Engine {
         self.run_container(Guise::Itself, name, &command).await.map(drop)
     }
 
-    /// Runs a container that has no runner, for managers to bring one in.
+    /// Runs a container that has no runner, for managers to bring one in; gives its id.
     ///
     /// # Errors
     /// The engine does not.
-    pub async fn run_candidate(&self, name: &str) -> Result<()> {
+    pub async fn run_candidate(&self, name: &str) -> Result<String> {
         self.run_container(Guise::Itself, name, &["/bin/sleep", "infinity"])
             .await
-            .map(drop)
     }
 
     /// Has the engine without its containers run another one, without a runner, under a name that one of them has; gives

@@ -1,0 +1,94 @@
+# promtool test rules alerts_test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: a cluster that is well is quiet, also close to the bounds
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="m1"}', values: 1+0x30}
+      - {series: 'quorate_has_quorum{job="quorate",instance="m1"}', values: 1+0x30}
+      - {series: 'quorate_managers{job="quorate",instance="m1",role="voter"}', values: 3+0x30}
+      - {series: 'quorate_managers_healthy{job="quorate",instance="m1",role="voter"}', values: 3+0x30}
+      - {series: 'quorate_term{job="quorate",instance="m1"}', values: 1+0x30}
+      - {series: 'quorate_has_room{job="quorate",instance="m1"}', values: 1+0x30}
+      - {series: 'quorate_disk_size_bytes{job="quorate",instance="m1"}', values: 1000+0x30}
+      - {series: 'quorate_disk_free_bytes{job="quorate",instance="m1"}', values: 110+0x30}
+      - {series: 'quorate_log_sync_seconds_bucket{job="quorate",instance="m1",le="0.25"}', values: 0+100x30}
+      - {series: 'quorate_log_sync_seconds_bucket{job="quorate",instance="m1",le="1"}', values: 0+100x30}
+      - {series: 'quorate_log_sync_seconds_bucket{job="quorate",instance="m1",le="+Inf"}', values: 0+100x30}
+      - {series: 'quorate_queue_length{job="quorate",instance="m1",queue="reads"}', values: 40+0x30}
+      - {series: 'quorate_http_requests_total{job="quorate",instance="m1",kind="read",status="2xx"}', values: 0+100x30}
+      - {series: 'quorate_http_requests_total{job="quorate",instance="m1",kind="write",status="5xx"}', values: 0+1x30}
+      - {series: 'process_max_fds{job="quorate",instance="m1"}', values: 1000+0x30}
+      - {series: 'process_open_fds{job="quorate",instance="m1"}', values: 700+0x30}
+      - {series: 'quorate_certificate_end_seconds{job="quorate",instance="m1",certificate="ca"}', values: 2700000+0x30}
+      - {series: 'quorate_breaker_open{job="quorate",instance="m1"}', values: 0+0x30}
+      - {series: 'quorate_containers{job="quorate",instance="m1",state="lost"}', values: 0+0x30}
+      - {series: 'quorate_agents{job="quorate",instance="m1",state="unschedulable"}', values: 0+0x30}
+      - {series: 'quorate_agents{job="quorate",instance="m1",state="crash_loop"}', values: 0+0x30}
+      - {series: 'quorate_cache_connected{job="quorate",instance="m1"}', values: 1+0x30}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 25m, exp_samples: []}
+
+  - name: each rule fires
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="m1"}', values: 0+0x30}
+      - {series: 'quorate_has_quorum{job="quorate",instance="m1"}', values: 0+0x30}
+      - {series: 'quorate_managers{job="quorate",instance="m1",role="voter"}', values: 3+0x30}
+      - {series: 'quorate_managers_healthy{job="quorate",instance="m1",role="voter"}', values: 2+0x30}
+      - {series: 'quorate_term{job="quorate",instance="m1"}', values: 1+1x30}
+      - {series: 'quorate_has_room{job="quorate",instance="m1"}', values: 0+0x30}
+      - {series: 'quorate_disk_size_bytes{job="quorate",instance="m1"}', values: 1000+0x30}
+      - {series: 'quorate_disk_free_bytes{job="quorate",instance="m1"}', values: 90+0x30}
+      - {series: 'quorate_log_sync_seconds_bucket{job="quorate",instance="m1",le="0.25"}', values: 0+50x30}
+      - {series: 'quorate_log_sync_seconds_bucket{job="quorate",instance="m1",le="1"}', values: 0+100x30}
+      - {series: 'quorate_log_sync_seconds_bucket{job="quorate",instance="m1",le="+Inf"}', values: 0+100x30}
+      - {series: 'quorate_queue_length{job="quorate",instance="m1",queue="reads"}', values: 6000+0x30}
+      - {series: 'quorate_http_requests_total{job="quorate",instance="m1",kind="read",status="2xx"}', values: 0+100x30}
+      - {series: 'quorate_http_requests_total{job="quorate",instance="m1",kind="write",status="5xx"}', values: 0+10x30}
+      - {series: 'process_max_fds{job="quorate",instance="m1"}', values: 1000+0x30}
+      - {series: 'process_open_fds{job="quorate",instance="m1"}', values: 900+0x30}
+      - {series: 'quorate_certificate_end_seconds{job="quorate",instance="m1",certificate="ca"}', values: 2500000+0x30}
+      - {series: 'quorate_breaker_open{job="quorate",instance="m1"}', values: 1+0x30}
+      - {series: 'quorate_containers{job="quorate",instance="m1",state="lost"}', values: 1+0x30}
+      - {series: 'quorate_agents{job="quorate",instance="m1",state="unschedulable"}', values: 1+0x30}
+      - {series: 'quorate_agents{job="quorate",instance="m1",state="crash_loop"}', values: 2+0x30}
+      - {series: 'quorate_cache_connected{job="quorate",instance="m1"}', values: 0+0x30}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="QuorateManagerDown",instance="m1"}', value: 1}
+          - {labels: '{alertname="QuorateNoQuorum"}', value: 1}
+          - {labels: '{alertname="QuorateManagerUnhealthy"}', value: 1}
+          - {labels: '{alertname="QuorateManyElections"}', value: 1}
+          - {labels: '{alertname="QuorateNoRoom",instance="m1"}', value: 1}
+          - {labels: '{alertname="QuorateDiskFilling",instance="m1"}', value: 1}
+          - {labels: '{alertname="QuorateSlowDisk",instance="m1"}', value: 1}
+          - {labels: '{alertname="QuorateQueueLong",instance="m1"}', value: 1}
+          - {labels: '{alertname="QuorateApiErrors",instance="m1"}', value: 1}
+          - {labels: '{alertname="QuorateFilesRunningOut",instance="m1"}', value: 1}
+          - {labels: '{alertname="QuorateCertificateEnds",instance="m1"}', value: 1}
+          - {labels: '{alertname="QuorateBreakerOpen"}', value: 1}
+          - {labels: '{alertname="QuorateContainersLost"}', value: 1}
+          - {labels: '{alertname="QuorateAgentsUnschedulable"}', value: 1}
+          - {labels: '{alertname="QuorateAgentsCrashing"}', value: 1}
+          - {labels: '{alertname="QuorateRedisAway",instance="m1"}', value: 1}
+
+  - name: one manager that is cut off is no lost quorum, and all managers down are one
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="m1"}', values: 1+0x5 0+0x5}
+      - {series: 'up{job="quorate",instance="m2"}', values: 1+0x5 0+0x5}
+      - {series: 'quorate_has_quorum{job="quorate",instance="m1"}', values: 0+0x5 stale}
+      - {series: 'quorate_has_quorum{job="quorate",instance="m2"}', values: 1+0x5 stale}
+    alert_rule_test:
+      - {alertname: QuorateNoQuorum, eval_time: 5m, exp_alerts: []}
+      - alertname: QuorateNoQuorum
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {job: quorate, severity: critical}
+            exp_annotations:
+              summary: The cluster has no quorum and takes no writes.
+              description: Start the managers that are down. `quorate cluster health` names them.

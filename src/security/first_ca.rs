@@ -1,0 +1,62 @@
+//! The first CA of a cluster, which goes on vouching for those that replace it.
+//!
+//! Its certificate is the `ca.pem` that most clients were given, and they keep it for years. The way from it through all later
+//! CAs grows with each replacement, and TLS libraries follow only a few steps. So each CA hands the first one's signing key on
+//! to the next, and the way stays short.
+//!
+//! A manager gains nothing by this key. Whoever trusts the first CA trusts the manager's own CA as well, and managers stop
+//! trusting the first one when it is dropped. The first CA's keys for tokens and secrets are not handed on.
+
+use rcgen::{Issuer, KeyPair};
+use rustls::pki_types::CertificateDer;
+use zeroize::Zeroizing;
+
+use super::SecurityError;
+use super::ca::vouch;
+use super::trust::{pem_block, read_block};
+
+/// What its parts are called in PEM form.
+const CERTIFICATE: &str = "QUORATE FIRST CA";
+const KEY: &str = "QUORATE FIRST CA KEY";
+
+/// The first CA's certificate and signing key.
+pub(super) struct FirstCa {
+    certificate: CertificateDer<'static>,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl FirstCa {
+    /// Joins a certificate with its key in PKCS #8 form.
+    pub fn new(certificate: CertificateDer<'static>, key: &[u8]) -> Result<Self, SecurityError> {
+        let unusable = |error: rcgen::Error| SecurityError::pem("the first CA of a cluster", error);
+        let key = KeyPair::try_from(key).map_err(unusable)?;
+        Ok(FirstCa {
+            issuer: Issuer::from_ca_cert_der(&certificate, key).map_err(unusable)?,
+            certificate,
+        })
+    }
+
+    /// Finds what [`pem`](Self::pem) has written in a longer text; `None` when it is not there.
+    pub fn read(pem: &str) -> Result<Option<Self>, SecurityError> {
+        let parts = read_block(CERTIFICATE, pem).zip(read_block(KEY, pem).map(Zeroizing::new));
+        parts
+            .map(|(certificate, key)| Self::new(certificate.into(), &key))
+            .transpose()
+    }
+
+    /// The certificate and the key in PEM form.
+    pub fn pem(&self) -> Zeroizing<String> {
+        let key = Zeroizing::new(pem_block(KEY, self.issuer.key().serialized_der()));
+        Zeroizing::new(pem_block(CERTIFICATE, &self.certificate) + &key)
+    }
+
+    /// The certificate that clients have.
+    pub fn certificate(&self) -> &CertificateDer<'static> {
+        &self.certificate
+    }
+
+    /// The certificate of a later CA as this one signs it.
+    pub fn vouch(&self, later: &CertificateDer<'_>) -> Result<CertificateDer<'static>, SecurityError> {
+        vouch(&self.issuer, later)
+    }
+}

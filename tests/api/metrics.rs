@@ -1,0 +1,75 @@
+//! The metrics and their alert rules, as Prometheus takes them.
+
+use std::{
+    fs::{self, File},
+    path::Path,
+    process::{Command, Stdio},
+};
+
+use crate::support::{Cluster, runner::Runner};
+
+const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/config/prometheus");
+
+/// Has promtool judge something, where `.ci/prepare` has installed it.
+fn promtool(args: &[&str], input: impl Into<Stdio>) {
+    let judge = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/promtool/bin/promtool");
+    if !judge.exists() {
+        let missing = format!("{} is not there, `.ci/prepare test` installs it", judge.display());
+        assert!(std::env::var_os("CI").is_none(), "{missing}");
+        return eprintln!("skipped: {missing}");
+    }
+    let judged = Command::new(judge)
+        .args(args)
+        .current_dir(RULES)
+        .stdin(input)
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&judged.stdout) + String::from_utf8_lossy(&judged.stderr);
+    assert!(judged.status.success(), "{said}");
+}
+
+#[test]
+fn the_alert_rules_fire_when_they_should() {
+    promtool(&["check", "rules", "alerts.yml"], Stdio::null());
+    promtool(&["test", "rules", "alerts_test.yml"], Stdio::null());
+}
+
+/// A rule about a metric that is not there never fires. promtool refuses names with other units than the base ones.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_manager_shows_what_the_rules_ask_for_under_the_usual_names() {
+    let cluster = Cluster::start(1).await;
+    let _runner = Runner::start(&cluster, "box");
+    let (client, mut shown) = (cluster.patient_client(0), String::new());
+    let expected = [
+        "\nquorate_has_quorum 1\n",
+        "\nquorate_managers_healthy{role=\"voter\"} 1\n",
+        "\nquorate_queue_length{queue=\"reads\"} 0\n",
+        "\nquorate_queue_length{queue=\"proposals\"} 0\n",
+        "\nquorate_build_info{",
+        "\nquorate_disk_size_bytes ",
+        "\nquorate_certificate_end_seconds{",
+        "\nquorate_container_cpu_cores{",
+        "\nprocess_cpu_seconds_total ",
+    ];
+    cluster
+        .eventually("all is measured", async || {
+            shown = String::from_utf8_lossy(&client.get("/metrics").await.unwrap().body).into_owned();
+            expected.iter().all(|line| shown.contains(line))
+        })
+        .await;
+    let rules = fs::read_to_string(Path::new(RULES).join("alerts.yml")).unwrap();
+    let words = rules.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    for name in words.filter(|word| word.starts_with("quorate_") || word.starts_with("process_")) {
+        let is_shown = [' ', '{']
+            .iter()
+            .any(|next| shown.contains(&format!("\n{name}{next}")));
+        // This manager has no Redis.
+        assert!(
+            is_shown || name == quorate::telemetry::CACHE_CONNECTED,
+            "{name}: {shown}"
+        );
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, shown).unwrap();
+    promtool(&["check", "metrics"], File::open(&file).unwrap());
+}
