@@ -26,6 +26,7 @@ use tracing_subscriber::fmt::{
     format::{Writer, debug_fn},
 };
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 pub use self::repeats::Repeats;
 use crate::config::{LogFormat, LogsConfig};
@@ -151,7 +152,7 @@ const ENTRIES: [f64; 11] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 
 const UPKEEP: Duration = Duration::from_secs(1);
 
 /// Libraries, and the most they may say unasked.
-const QUIET: [(&str, LevelFilter); 6] = [
+const QUIET: [(&str, LevelFilter); 8] = [
     // It warns of each message that does not arrive. `consensus` and `node` tell what that means.
     ("openraft", LevelFilter::ERROR),
     ("sled", LevelFilter::WARN),
@@ -159,6 +160,9 @@ const QUIET: [(&str, LevelFilter); 6] = [
     ("h2", LevelFilter::INFO),
     ("rustls", LevelFilter::WARN),
     ("bollard", LevelFilter::INFO),
+    ("reqwest", LevelFilter::INFO),
+    // It would write what is typed into a terminal.
+    ("tungstenite", LevelFilter::INFO),
 ];
 
 /// Why logs or metrics could not be set up.
@@ -169,7 +173,7 @@ pub enum TelemetryError {
     Level(#[source] tracing_subscriber::filter::ParseError),
     /// Someone else has set up logs in this process.
     #[error("logs are set up already, by another part of this process")]
-    Logs(#[source] tracing::subscriber::SetGlobalDefaultError),
+    Logs(#[source] TryInitError),
     /// Someone else has set up metrics in this process.
     #[error("cannot set up metrics")]
     Metrics(#[from] BuildError),
@@ -206,7 +210,8 @@ pub fn init_logs(config: &LogsConfig) -> Result<(), TelemetryError> {
             std::io::stderr().is_terminal(),
             repeats().clone(),
         )?;
-        tracing::subscriber::set_global_default(subscriber).map_err(TelemetryError::Logs)?;
+        // That takes in the lines of libraries that write through `log`, too: sled is one.
+        subscriber.try_init().map_err(TelemetryError::Logs)?;
         *done = true;
     }
     Ok(())

@@ -335,8 +335,8 @@ impl Given<'_> {
         if !self.here.is_dir() {
             return Err(Failure::usage(
                 "no manager's address is known",
-                "log in with `quorate login`, give an address with --endpoint https://host:port or QUORATE_ENDPOINT, or \
-                 start a cluster here with `quorate dev`",
+                "log in with `quorate login`, give an address with --endpoint https://host:port or QUORATE_ENDPOINT, name \
+                 the directory of a `quorate dev` with --dir, or start a cluster here with `quorate dev`",
             ));
         }
         let mut files = [ENDPOINTS, CA, TOKEN]

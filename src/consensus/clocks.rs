@@ -157,23 +157,17 @@ impl Clocks {
         seen.most_are_near = near * 2 > voters.len();
     }
 
-    /// Log time for the leader of `term`; `reached` says how far it has come by what is applied here.
-    fn log_time(&self, term: u64, reached: impl FnOnce() -> Millis) -> Millis {
+    /// Log time for the leader of `term`; `reached` is how far it has come by what is applied here.
+    fn log_time(&self, term: u64, reached: Millis) -> Millis {
         let mut seen = self.seen();
-        let agreed = seen.agreed.map(Carried::now);
-        let carried = match seen.led {
-            Some((led, since)) if led == term => since,
-            _ => {
-                // A new cluster has no time yet.
-                let reached = Some(reached()).filter(|time| *time > Millis::default());
-                Carried::from(reached.or(agreed).unwrap_or_else(|| self.own.now()))
-            }
-        };
-        // It goes on from wherever it was moved to: most clocks may be earlier ones at the next comparison.
-        let carried = seen
-            .agreed
-            .filter(|agreed| agreed.now() > carried.now())
-            .unwrap_or(carried);
+        let led = seen.led.filter(|(led, _)| *led == term).map(|(_, since)| since);
+        // A new leader may still apply entries of the one before, and with them a later time. A new cluster has no time yet.
+        let reached = (reached > Millis::default()).then(|| Carried::from(reached));
+        // It goes on from wherever it was moved to: most clocks may be earlier ones at the next comparison. Of equal times
+        // the last one is taken, or each entry would drop the part of a millisecond that has passed.
+        let times = [seen.agreed, reached, led].into_iter().flatten();
+        let latest = times.max_by_key(|time| time.now());
+        let carried = latest.unwrap_or_else(|| Carried::from(self.own.now()));
         seen.led = Some((term, carried));
         carried.now()
     }
@@ -196,7 +190,7 @@ impl Core {
             self.compare_clocks().await;
         }
         let term = self.raft.metrics().borrow_watched().current_term;
-        self.clocks.log_time(term, || self.shared.state().now())
+        self.clocks.log_time(term, self.shared.state().now())
     }
 
     /// Asks the other managers what time it is.
@@ -262,40 +256,54 @@ mod tests {
         let clocks = clocks(&[(1, 0), (2, -YEAR), (3, 40 - YEAR)]);
         let true_time = Millis(NOW.0 - YEAR.unsigned_abs());
         let reached = Millis(true_time.0 - 1_000);
-        assert_eq!(clocks.log_time(7, || reached).0, true_time.0 + 40);
+        assert_eq!(clocks.log_time(7, reached).0, true_time.0 + 40);
         assert!(clocks.is_far_off(1) && !clocks.is_far_off(2));
         // However many entries there are, it goes as fast as the monotonic clock.
         for _ in 0..200 {
-            clocks.log_time(7, || unreachable!("it leads already"));
+            clocks.log_time(7, reached);
         }
         tokio::time::advance(Duration::from_secs(3)).await;
-        assert_eq!(clocks.log_time(7, || unreachable!()).0, true_time.0 + 3_040);
+        assert_eq!(clocks.log_time(7, reached).0, true_time.0 + 3_040);
     }
 
     #[tokio::test(start_paused = true)]
     async fn log_time_catches_up_after_all_managers_were_off_and_never_stands_still() {
         let clocks = clocks(&[(1, 0), (2, 10), (3, -10)]);
         let days_ago = Millis(NOW.0 - 3 * 24 * 3_600_000);
-        assert_eq!(clocks.log_time(1, || days_ago), NOW);
+        assert_eq!(clocks.log_time(1, days_ago), NOW);
         let ahead = Millis(NOW.0 + 60_000);
-        assert_eq!(clocks.log_time(2, || ahead), ahead);
+        assert_eq!(clocks.log_time(2, ahead), ahead);
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(clocks.log_time(2, || ahead).0, ahead.0 + 1_000);
+        assert_eq!(clocks.log_time(2, ahead).0, ahead.0 + 1_000);
     }
 
     #[tokio::test(start_paused = true)]
     async fn log_time_goes_on_when_most_clocks_are_earlier_ones_than_before() {
         let clocks = clocks(&[(1, 0), (2, 60_000), (3, 60_000)]);
-        assert_eq!(clocks.log_time(1, || NOW).0, NOW.0 + 60_000);
+        assert_eq!(clocks.log_time(1, NOW).0, NOW.0 + 60_000);
         clocks.learn([(1, 0), (2, 60_000)].into(), &[1, 2, 3].into());
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(clocks.log_time(1, || NOW).0, NOW.0 + 61_000);
+        assert_eq!(clocks.log_time(1, NOW).0, NOW.0 + 61_000);
+    }
+
+    /// It stood still for as long as the leader before had been ahead, and no roll-out ended meanwhile.
+    #[tokio::test(start_paused = true)]
+    async fn log_time_goes_on_from_entries_that_a_new_leader_applies_late() {
+        let clocks = clocks(&[(1, 0), (2, 0), (3, 0)]);
+        assert_eq!(clocks.log_time(2, NOW), NOW);
+        let late = Millis(NOW.0 + 560_000);
+        let mut reached = late;
+        for _ in 0..=2_000 {
+            reached = reached.max(clocks.log_time(2, reached));
+            tokio::time::advance(Duration::from_micros(500)).await;
+        }
+        assert_eq!(reached.since(late), Duration::from_secs(1));
     }
 
     #[tokio::test(start_paused = true)]
     async fn of_two_clocks_that_disagree_the_earlier_one_counts_and_nobody_is_blamed() {
         let clocks = clocks(&[(1, 0), (2, YEAR)]);
-        assert_eq!(clocks.log_time(1, || Millis(1)), NOW);
+        assert_eq!(clocks.log_time(1, Millis(1)), NOW);
         assert_eq!(clocks.ahead(2), Some(YEAR));
         assert!(!clocks.is_far_off(1) && !clocks.is_far_off(2));
     }
@@ -304,7 +312,7 @@ mod tests {
     async fn a_new_cluster_begins_with_the_time_of_most() {
         let clocks = clocks(&[(1, 0), (2, -YEAR), (3, -YEAR)]);
         let most = Millis(NOW.0 - YEAR.unsigned_abs());
-        assert_eq!(clocks.log_time(1, Millis::default), most);
+        assert_eq!(clocks.log_time(1, Millis::default()), most);
     }
 
     #[tokio::test(start_paused = true)]
@@ -312,6 +320,6 @@ mod tests {
         let clocks = clocks(&[(1, 0)]);
         assert!(!clocks.is_known());
         let reached = Millis(5);
-        assert_eq!(clocks.log_time(1, || reached), reached);
+        assert_eq!(clocks.log_time(1, reached), reached);
     }
 }

@@ -67,11 +67,11 @@ impl Remains {
         })
     }
 
-    /// Makes a new cluster whose only manager is `id`, and gives its state. The stores are closed afterwards.
+    /// Makes a new cluster whose only manager is `id`. The stores are closed afterwards.
     ///
     /// # Errors
     /// When the disk takes no more.
-    pub async fn recover(mut self, id: ManagerId, cluster_id: String) -> io::Result<State> {
+    pub async fn recover(mut self, id: ManagerId, cluster_id: String) -> io::Result<()> {
         let (state, members) = (&mut self.state, &mut self.members);
         state.recover(cluster_id, id, members.keys().copied().collect());
         members.retain(|member, _| *member == id);
@@ -83,8 +83,8 @@ impl Remains {
             last_membership: StoredMembership::new(last, alone),
         };
         self.files.log.save_vote(&Vote::new(state.term() + 1, id)).await?;
-        self.files.write(&meta, state.clone()).await?;
+        self.files.write(&meta, self.state).await?;
         self.files.log.close().await;
-        Ok(self.state)
+        Ok(())
     }
 }

@@ -9,7 +9,11 @@ use std::{fs, path::PathBuf, time::Duration};
 
 use crate::backoff::Backoff;
 
-/// How long an engine is left alone after this manager ended while it looked at it.
+/// How long an engine is left alone after this manager ended once while it looked at it. Anybody may have killed it just then,
+/// and while it waits no container's death is proven.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
+
+/// The same when it has happened again.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
 
 /// Where the looks at one engine are noted.
@@ -39,7 +43,8 @@ impl Looks {
     pub(super) fn pause(&self) -> Option<Duration> {
         let mut pauses = PAUSES;
         // The longest is reached before.
-        (0..self.ended.min(10)).fold(None, |_, _| Some(pauses.whole()))
+        let again = (1..self.ended.min(10)).fold(FIRST_PAUSE, |_, _| pauses.whole());
+        (self.ended > 0).then_some(again)
     }
 
     /// Begins a look, which lasts until the result is dropped.
@@ -105,20 +110,20 @@ mod tests {
             Looks::noted_in(Some(Note { file, process }))
         };
         let mut waited = Vec::new();
-        for process in 0..9 {
+        for process in 0..10 {
             let looks = looks(process);
             waited.push(looks.pause().map_or(0, |pause| pause.as_secs()));
             // The process ends: nothing is dropped.
             std::mem::forget(looks.begin());
         }
-        assert_eq!(waited, [0, 60, 120, 240, 480, 960, 1920, 3600, 3600]);
+        assert_eq!(waited, [0, 5, 60, 120, 240, 480, 960, 1920, 3600, 3600]);
         // One that still lives has only begun to watch anew, and what it began before takes nothing away.
-        let anew = looks(8);
+        let anew = looks(9);
         assert!(anew.pause().is_none());
         let (before, _now) = (anew.begin(), anew.begin());
         drop(before);
         assert!(file.exists());
-        let mut last = looks(9);
+        let mut last = looks(10);
         let look = last.begin();
         last.went_well();
         drop(look);

@@ -17,6 +17,9 @@ use crate::{
 const BEATS: &str =
     "while usleep 200000; do api heartbeat --post-data= >/dev/null && cut -d ' ' -f 1 /proc/uptime; done";
 
+/// So many are needed for a p99.
+const MEASURED_BEATS: usize = 300;
+
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_specs_are_refused_and_bad_agents_hurt_only_themselves() {
     let Some(mut stage) = Stage::with(&[]).await else {
@@ -159,5 +162,8 @@ async fn fork_bomb(stage: &Stage) {
         "max 0",
         "the container had no process to give"
     );
+    while measuring() && stage.ok("agent logs neighbour").await.lines().count() < MEASURED_BEATS {
+        tokio::time::sleep(Duration::from_secs(5)).await;
+    }
     stage.ok("agent rm bomb --wait").await;
 }

@@ -1,6 +1,6 @@
 //! Two of three managers are lost for good, and the third one, which is behind, goes on.
 
-use std::fs;
+use std::{fs, net::TcpListener};
 
 use quorate::{
     client::{Condition, EventFilter, Page, types::AgentView},
@@ -56,7 +56,11 @@ async fn one_manager_that_is_behind_becomes_a_cluster_and_epochs_only_grow() {
     let lost = stage.until("one", |one| is_running_after(one, first.epoch)).await;
     (1..3).for_each(|at| stage.cluster.kill(at));
 
-    stage.ok(&recover).await;
+    // Another program has taken the port of a lost manager.
+    let other = TcpListener::bind(&old.managers[1].peer).unwrap();
+    stage.fails(&recover, 1, "give --force").await;
+    stage.ok(&format!("{recover} --force")).await;
+    drop(other);
     stage.fails(&recover, 1, "nothing to recover").await;
     stage.cluster.restart(SURVIVOR);
     let one = stage.until("one", |one| is_running_after(one, lost.epoch)).await;

@@ -35,6 +35,9 @@ struct Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
+        if thread::panicking() {
+            self.show_how_it_is();
+        }
         // Its children end with it.
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -42,6 +45,15 @@ impl Drop for Dev {
 }
 
 impl Dev {
+    /// The directory is gone when somebody reads of the failure.
+    fn show_how_it_is(&self) {
+        eprintln!("{:?}", self.try_ask(&["cluster", "health"]));
+        for name in ["manager-1", "manager-2", "manager-3", "runner-1"] {
+            let log = fs::read_to_string(self.dir.join(format!("{name}.log"))).unwrap_or_default();
+            eprintln!("--- {name}\n{log}");
+        }
+    }
+
     fn start(dir: &Path, args: &[&str]) -> Self {
         Self::run(dir, dev(dir, args))
     }

@@ -352,13 +352,20 @@ async fn a_manager_that_died_while_it_looked_at_an_engine_does_not_look_again_at
             .filter(|asked| asked.starts_with(LIST))
             .count()
     };
-    cluster.eventually("it looks", async || looks() > 0).await;
-    cluster.kill(0);
-    let before = rogue.asked().len();
-    cluster.restart(0);
-    let left = |engine: &EngineView| engine.reason.contains("ended while it looked at it");
-    engine(&cluster, "deadly", "left alone", left).await;
-    assert_eq!(rogue.asked().len(), before);
+    let mut before = 0;
+    // Once it may be chance. That cost a minute, too, in which the cluster was not healthy.
+    for pause in ["5s", "60s"] {
+        cluster.eventually("it looks", async || looks() > before).await;
+        cluster.kill(0);
+        before = looks();
+        cluster.restart(0);
+        let words = format!("ended while it looked at it, and leaves it alone for {pause}");
+        engine(&cluster, "deadly", "left alone", |engine| {
+            engine.reason.contains(&words)
+        })
+        .await;
+    }
+    assert_eq!(looks(), before);
     // Of the others it knows nothing bad.
     let harmless = RogueEngine::start(|_| None).await;
     harmless.add(&client, "harmless").await;

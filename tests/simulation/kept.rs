@@ -86,3 +86,9 @@ fn a_run_with_too_few_answers_is_given_another_round() {
 fn log_time_stood_still_after_the_clocks_had_changed_their_minds() {
     all_good(&[2616]);
 }
+
+/// A new leader took log time from its state before it had applied the last entries, which were minutes ahead.
+#[test]
+fn log_time_stood_still_under_a_leader_that_had_not_applied_all() {
+    all_good(&[2952]);
+}

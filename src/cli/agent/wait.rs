@@ -50,13 +50,7 @@ pub(super) async fn until_done(
     let left = || Duration::from_secs(seconds).saturating_sub(began.elapsed());
     while let Some(agent) = look(client, name, left()).await? {
         for replica in &agent.replicas {
-            let line = format!(
-                "{}/{} {}: {}",
-                agent.name,
-                replica.ordinal,
-                word(&replica.state),
-                replica.reason
-            );
+            let line = progress(&agent, replica);
             if shown.get(&replica.ordinal) != Some(&line) {
                 eprintln!("{}", escaped(&line));
                 shown.insert(replica.ordinal, line);
@@ -64,6 +58,7 @@ pub(super) async fn until_done(
             }
         }
         if is_done(&agent, change)? && (agent.counts.running == 0 || changed.elapsed() >= STEADY) {
+            eprintln!("done after {:.1} s", began.elapsed().as_secs_f64());
             break;
         }
         room.check(client, &agent).await?;
@@ -80,6 +75,14 @@ pub(super) async fn until_done(
         sleep(LOOK).await;
     }
     Ok(())
+}
+
+/// How a replica is. The first generation is not named: there is no other one to tell it from.
+fn progress(agent: &AgentView, replica: &ReplicaView) -> String {
+    let runs = replica.generation.filter(|_| agent.generation > 1);
+    let runs = runs.map_or_else(String::new, |generation| format!(" (generation {generation})"));
+    let (name, ordinal, state) = (&agent.name, replica.ordinal, word(&replica.state));
+    format!("{name}/{ordinal} {state}{runs}: {}", replica.reason)
 }
 
 fn is_done(agent: &AgentView, change: Revision) -> Result<bool, Failure> {
