@@ -192,7 +192,7 @@ impl Consensus {
             info,
             stores,
             clock,
-            raft,
+            raft: settings,
             first,
             bootstrap,
             peers,
@@ -209,8 +209,7 @@ impl Consensus {
             log: log.clone(),
         };
         let machine = blocking(move || StateMachine::open(publish, files, ends)).await??;
-        let (config, snapshot_every) = (Arc::new(raft_config(&raft).validate()?), raft.snapshot_every);
-        let patience = raft.election_min;
+        let config = Arc::new(raft_config(&settings).validate()?);
         let vote = log.clone().read_vote().await?;
         let terms = Arc::new(Terms::new(vote.as_ref()));
         let network = Network {
@@ -265,8 +264,8 @@ impl Consensus {
             tokio::spawn(show_objects(handle.clone())),
             tokio::spawn(clocks::run(core.clone())),
             tokio::spawn(step_down::run(core.clone())),
-            tokio::spawn(ticks::run(core.clone(), patience)),
-            tokio::spawn(trim::run(core.clone(), snapshot_every)),
+            tokio::spawn(trim::run(core.clone(), settings.snapshot_every)),
+            tokio::spawn(ticks::run(core.clone(), settings)),
         ];
         Ok((handle, Running { core, tasks }))
     }
