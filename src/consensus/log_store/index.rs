@@ -16,7 +16,7 @@ pub(super) struct Chunk {
 ///
 /// It also finds runs of small neighbours (a lone client makes a row an entry) that fit into one row
 /// together; the writer merges them when it has nothing better to do. Without that, a quiet cluster
-/// would keep a row an entry: 17 times slower to purge and to scan.
+/// would keep a row an entry: 17 times slower to purge and to scan. The rows of a [busy](super::traffic) log stay as they are.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     chunks: BTreeMap<u64, Chunk>,
@@ -120,6 +120,11 @@ impl Index {
     /// How many runs wait to be merged.
     pub fn mergeable(&self) -> usize {
         self.mergeable.len()
+    }
+
+    /// Leaves the runs that wait as they are.
+    pub fn forget_runs(&mut self) {
+        self.mergeable.clear();
     }
 
     /// Takes the oldest run that waits.

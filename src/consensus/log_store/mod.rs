@@ -36,6 +36,7 @@ mod sled_disk;
 mod tail;
 #[cfg(test)]
 pub(super) mod tests;
+mod traffic;
 mod watermark;
 mod writer;
 

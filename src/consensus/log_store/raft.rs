@@ -133,7 +133,7 @@ where
 
     async fn save_committed(&mut self, committed: Option<LogIdOf<C>>) -> Result<(), io::Error> {
         self.shared.view().committed.clone_from(&committed);
-        self.submit(Work::Committed(committed), Done::Nobody)
+        committed.map_or(Ok(()), |id| self.submit(Work::Committed(id), Done::Nobody))
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogIdOf<C>>, io::Error> {

@@ -15,6 +15,7 @@
 //!   leader sends the truncation's cause again. Rows gone (one atomic batch): done.
 //! - purge marker written, rows still there: reads clamp by the marker, and the rows are found below
 //!   it at the next open and dropped then. The marker is put before the first row goes.
+//! - committed id not put yet: an earlier one is found, and the leader tells the rest.
 //! - merge: one atomic batch that keeps the entries and the chain.
 
 use super::disk::LogDisk;
@@ -22,6 +23,7 @@ use super::load::Loaded;
 use super::pack::Packer;
 use super::row;
 use super::shared::{Shared, Stop};
+use super::traffic::Traffic;
 use super::watermark::Watermark;
 use super::{LogIdOf, VoteOf, log_index};
 use crate::telemetry::{LOG_BATCH_ENTRIES, LOG_SYNC_SECONDS};
@@ -52,7 +54,7 @@ pub(super) enum Work<C: RaftTypeConfig> {
         bytes: usize,
     },
     Vote(VoteOf<C>),
-    Committed(Option<LogIdOf<C>>),
+    Committed(LogIdOf<C>),
     /// Keep entries up to this one.
     Truncate(Option<LogIdOf<C>>),
     /// Drop entries up to this one.
@@ -72,8 +74,6 @@ pub(super) enum Done<C: RaftTypeConfig> {
     Caller(oneshot::Sender<io::Result<()>>),
 }
 
-/// A busy writer does one background step a turn once so many runs wait to be merged.
-const MERGE_BACKLOG: usize = 16;
 /// Operations a turn takes at most, so that a flood cannot delay the first callback for ever.
 const MAX_TURN: usize = 4096;
 
@@ -91,6 +91,9 @@ pub struct Writer<C: RaftTypeConfig> {
     marked: Watermark<LogIdOf<C>>,
     /// Chunks wholly at or below it wait to be dropped.
     pub(super) drop_to: Option<u64>,
+    traffic: Traffic,
+    /// The last committed id, until it is put.
+    committed: Option<LogIdOf<C>>,
     closing: bool,
     closers: Vec<Done<C>>,
     failed: bool,
@@ -124,6 +127,8 @@ impl<C: RaftTypeConfig> Writer<C> {
         queue: UnboundedReceiver<Op<C>>,
         from: Loaded<C>,
     ) -> Self {
+        // They may be of a busy time.
+        shared.view().index.forget_runs();
         Self {
             shared,
             disk,
@@ -133,6 +138,8 @@ impl<C: RaftTypeConfig> Writer<C> {
             written: from.written,
             marked: from.watermark,
             drop_to: from.purged,
+            traffic: Traffic::default(),
+            committed: None,
             closing: false,
             closers: Vec::new(),
             failed: false,
@@ -180,7 +187,10 @@ impl<C: RaftTypeConfig> Writer<C> {
         }
         self.run(rest);
         if !self.failed
-            && let Err(e) = self.sync().and_then(|()| self.mark())
+            && let Err(e) = self
+                .put_committed()
+                .and_then(|()| self.sync())
+                .and_then(|()| self.mark())
         {
             self.fail("closing the log", &e);
         }
@@ -213,7 +223,11 @@ impl<C: RaftTypeConfig> Writer<C> {
             ops.push(op);
         }
         self.run(ops);
-        if self.drop_to.is_some() || self.shared.view().index.mergeable() > MERGE_BACKLOG {
+        if self.traffic.is_busy() {
+            // A busy log soon purges its rows.
+            self.shared.view().index.forget_runs();
+        }
+        if self.drop_to.is_some() {
             self.tidy_or_fail();
         }
         !self.closing
@@ -257,6 +271,7 @@ impl<C: RaftTypeConfig> Writer<C> {
                 bytes,
             } => {
                 turn.sync = true;
+                self.traffic.appended();
                 self.append(first, &entries)?;
                 failpoint!("rows");
                 turn.entries += entries.len();
@@ -276,20 +291,25 @@ impl<C: RaftTypeConfig> Writer<C> {
                 Ok(())
             }
             Work::Committed(id) => {
-                // Behind the entries it covers, or a crash could show it without them.
-                self.flush_rows()?;
-                self.put_value(row::COMMITTED, &id)
+                self.committed = Some(id);
+                if self.traffic.is_committed_due() {
+                    self.put_committed()?;
+                }
+                Ok(())
             }
             Work::Truncate(last) => self.truncate(last),
             Work::Purge(id) => {
                 failpoint!("purge");
                 turn.sync = true;
+                self.put_committed()?;
                 self.purge(id)?;
                 failpoint!("purge-marked");
                 Ok(())
             }
             Work::Mark => {
                 planted!(VoteLogReordered => self.write_late_vote()?;);
+                self.traffic.marked();
+                self.put_committed()?;
                 self.mark()
             }
             Work::Sync => {
@@ -302,6 +322,16 @@ impl<C: RaftTypeConfig> Writer<C> {
                 Ok(())
             }
         }
+    }
+
+    fn put_committed(&mut self) -> io::Result<()> {
+        let Some(id) = self.committed.take() else {
+            return Ok(());
+        };
+        self.traffic.put_committed();
+        // Behind the entries it covers, or a crash could show it without them.
+        self.flush_rows()?;
+        self.put_value(row::COMMITTED, &Some(id))
     }
 
     /// Syncs what the turn wrote and shows it.

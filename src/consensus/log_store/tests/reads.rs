@@ -151,10 +151,8 @@ async fn small_rows_are_merged_while_nothing_else_is_to_do() {
     let disk = Arc::new(super::memory::MemoryDisk::default());
     let (mut store, mut writer) = TestStore::on_disk(disk.clone(), tail_of(1), no_fatal()).unwrap();
     for index in 0..600 {
-        store
-            .append([entry(1, index, 50)], openraft::storage::IOFlushed::noop())
-            .await
-            .unwrap();
+        append_without_waiting(&mut store, index).await;
+        store.refresh_watermark();
         writer.run_waiting(false);
     }
     assert_eq!(disk.rows().len(), 600);
@@ -173,6 +171,39 @@ async fn small_rows_are_merged_while_nothing_else_is_to_do() {
     writer.run_waiting(true);
     let expected = [entries(1, 0..301, 50), entries(2, 301..400, 50)].concat();
     assert_eq!(read(&mut store, 0..600).await, expected);
+}
+
+/// It wrote thirty times the bytes of its entries.
+#[tokio::test]
+async fn a_busy_log_merges_nothing_and_puts_its_committed_id_now_and_then() {
+    let disk = Arc::new(super::memory::MemoryDisk::default());
+    let (mut store, mut writer) = TestStore::on_disk(disk.clone(), tail_of(1), no_fatal()).unwrap();
+    let committed_on_disk = async || {
+        let (mut store, _) =
+            TestStore::on_disk(disk.with_rows(&disk.rows()), tail_of(1), no_fatal()).unwrap();
+        store.read_committed().await.unwrap().unwrap().index
+    };
+    for index in 0..600 {
+        append_without_waiting(&mut store, index).await;
+        store.save_committed(Some(id(1, index))).await.unwrap();
+        writer.run_waiting(true);
+        if index == 9 {
+            assert_eq!(committed_on_disk().await, 9);
+        }
+    }
+    assert_eq!((disk.rows().len(), committed_on_disk().await), (601, 575));
+    store.refresh_watermark();
+    writer.run_waiting(true);
+    assert_eq!((disk.rows().len(), committed_on_disk().await), (601, 599));
+    append_without_waiting(&mut store, 600).await;
+    store.save_committed(Some(id(1, 600))).await.unwrap();
+    writer.finish();
+    assert_eq!(committed_on_disk().await, 600);
+}
+
+async fn append_without_waiting(store: &mut TestStore, index: u64) {
+    let appended = store.append([entry(1, index, 50)], openraft::storage::IOFlushed::noop());
+    appended.await.unwrap();
 }
 
 #[tokio::test]
@@ -204,6 +235,10 @@ async fn readers_see_a_whole_log_while_it_is_appended_merged_and_purged() {
     });
     for index in 0..3000 {
         append(&mut store, vec![entry(1, index, 20)]).await;
+        if index % 16 == 0 {
+            // So the log is calm, and merges.
+            store.refresh_watermark();
+        }
         if index % 700 == 699 {
             store.purge(id(1, index - 500)).await.unwrap();
         }
