@@ -8,7 +8,10 @@ PREFIX ?= $(HOME)/.local
 # which can't be static, are left as they are.
 TARGET := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
 
-.PHONY: demo test static short planted faults simulation jepsen soak measure bench scale build release install fmt image
+# Packed relocations save each process a megabyte. A C library before 2.36 would not apply them.
+PACKED = $(shell { echo glibc 2.36; getconf GNU_LIBC_VERSION || echo; } | sort -VC && echo -C link-arg=-Wl,-z,pack-relative-relocs)
+
+.PHONY: demo test real simulated static short planted faults simulation jepsen soak measure bench scale build release install fmt image
 
 ## A cluster that outlives its leader and a container; ARGS=--once to end by itself.
 demo: release
@@ -20,6 +23,11 @@ test:
 	$(CARGO) fmt --all --check
 	.ci/deny
 	$(MAKE) static
+	@# The simulation has a clock of its own, and takes what the others leave of the processors.
+	$(MAKE) --jobs 2 --keep-going real simulated
+
+# What runs in real time. The tests that catch planted bugs have just passed without them.
+real:
 	@# Tests wait a lot: there are more of them than processors.
 	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
 		echo "$(CARGO) nextest run"; \
@@ -29,8 +37,11 @@ test:
 		echo "$(CARGO) test (cargo-nextest, which is not installed, gives tests that measure the machine for themselves)"; \
 		.ci/cargo test --no-fail-fast $(ARGS); \
 	fi
-	@# Runs with faults mostly wait. The simulation has a clock of its own, and takes what they leave of the processors.
-	$(MAKE) --jobs 2 --output-sync=target planted simulation
+	$(MAKE) planted CATCHERS_PASS=yes
+
+# The simulation, with its output in one piece. Its compilers are not held to the two jobs of `make test`.
+simulated:
+	@MAKEFLAGS= $(MAKE) simulation >target/simulation.log 2>&1; status=$$?; cat target/simulation.log; exit $$status
 
 ## The programs as the tests have them, and the one that tests bring into containers.
 static:
@@ -98,7 +109,9 @@ fmt:
 
 ## dist/quorate: static, so that it runs in any container, and stripped. The one with symbols stays below target/.
 release:
-	RUSTFLAGS="-C target-feature=+crt-static" $(CARGO) build --release --locked --bin quorate --target $(TARGET)
+	RUSTFLAGS="-C target-feature=+crt-static -C symbol-mangling-version=v0" \
+		$(CARGO) rustc --release --locked --bin quorate --target $(TARGET) -- \
+		-C link-arg=-Wl,-T,$(CURDIR)/config/release.ld $(PACKED)
 	mkdir -p dist
 	install -s -m 755 target/$(TARGET)/release/quorate dist/
 

@@ -21,6 +21,9 @@ const WITHIN: Duration = Duration::from_secs(10);
 /// A quorum's disks need this long, so an answer before it was given without them.
 const SLOW: Duration = Duration::from_millis(1_200);
 
+/// Rounds in which a bug is looked for. An answer that is too early comes late enough when an election holds it up.
+const ROUNDS: usize = 4;
+
 async fn start(bug: &str) -> Cluster {
     Cluster::of(3).env(VARIABLE, bug).start().await
 }
@@ -180,11 +183,20 @@ async fn catches(bugs: &[&str], check: impl AsyncFn(&str) -> Result<(), String>)
     for bug in bugs {
         assert!(BUGS.iter().any(|known| known.name == *bug), "there is no {bug}");
         let began = Instant::now();
-        match check(bug).await {
-            Err(why) => eprintln!("{bug}: caught in {:?}: {why}", began.elapsed()),
-            Ok(()) => panic!("{bug} was not caught"),
+        let why = search(bug, &check).await;
+        let why = why.unwrap_or_else(|| panic!("{bug} was not caught in {ROUNDS} rounds"));
+        eprintln!("{bug}: caught in {:?}: {why}", began.elapsed());
+    }
+}
+
+/// What the first round that sees the bug says of it.
+async fn search(bug: &str, check: impl AsyncFn(&str) -> Result<(), String>) -> Option<String> {
+    for _ in 0..ROUNDS {
+        if let Err(why) = check(bug).await {
+            return Some(why);
         }
     }
+    None
 }
 
 #[tokio::test(flavor = "multi_thread")]
