@@ -11,6 +11,11 @@ TARGET := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
 # Packed relocations save each process a megabyte. A C library before 2.36 would not apply them.
 PACKED = $(shell { echo glibc 2.36; getconf GNU_LIBC_VERSION || echo; } | sort -VC && echo -C link-arg=-Wl,-z,pack-relative-relocs)
 
+SIMULATE = RUSTFLAGS="--cfg tokio_unstable" RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/lint \
+	SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) \
+	nice -n 19 $(CARGO) test --profile simulation --package quorate --no-default-features --features simulation \
+	--test simulation --locked -- --nocapture $(ARGS)
+
 .PHONY: demo test real simulated static short planted faults simulation jepsen soak measure bench scale build release install fmt image
 
 ## A cluster that outlives its leader and a container; ARGS=--once to end by itself.
@@ -37,11 +42,11 @@ real:
 		echo "$(CARGO) test (cargo-nextest, which is not installed, gives tests that measure the machine for themselves)"; \
 		.ci/cargo test --no-fail-fast $(ARGS); \
 	fi
-	$(MAKE) planted CATCHERS_PASS=yes
+	$(MAKE) planted CATCHERS_PASS=$(if $(ARGS),,yes)
 
 # The simulation, with its output in one piece. Its compilers are not held to the two jobs of `make test`.
 simulated:
-	@MAKEFLAGS= $(MAKE) simulation >target/simulation.log 2>&1; status=$$?; cat target/simulation.log; exit $$status
+	@MAKEFLAGS= $(SIMULATE) >target/simulation.log 2>&1; status=$$?; cat target/simulation.log; exit $$status
 
 ## The programs as the tests have them, and the one that tests bring into containers.
 static:
@@ -67,10 +72,7 @@ faults:
 ## The whole cluster on a simulated clock, network and disk; SEEDS=3000 for more, SEED=17 for one. It is built with every
 ## optimisation, and so without what it does not run.
 simulation:
-	RUSTFLAGS="--cfg tokio_unstable" RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/lint \
-		SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) \
-		nice -n 19 $(CARGO) test --profile simulation --package quorate --no-default-features --features simulation \
-		--test simulation --locked -- --nocapture $(ARGS)
+	$(SIMULATE)
 
 ## What depends on the machine: how soon things are noticed, what streams cost. Leave it alone meanwhile; ROUNDS=5 for more.
 measure:

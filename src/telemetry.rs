@@ -19,6 +19,7 @@ use metrics::{Unit, describe_counter, describe_gauge, describe_histogram};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 use tracing::Subscriber;
 use tracing::{field::Field, level_filters::LevelFilter};
+use tracing_log::{LogTracer, log};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::fmt::{
@@ -26,7 +27,6 @@ use tracing_subscriber::fmt::{
     format::{Writer, debug_fn},
 };
 use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 pub use self::repeats::Repeats;
 use crate::config::{LogFormat, LogsConfig};
@@ -152,7 +152,7 @@ const ENTRIES: [f64; 11] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 
 const UPKEEP: Duration = Duration::from_secs(1);
 
 /// Libraries, and the most they may say unasked.
-const QUIET: [(&str, LevelFilter); 8] = [
+const QUIET: [(&str, LevelFilter); 6] = [
     // It warns of each message that does not arrive. `consensus` and `node` tell what that means.
     ("openraft", LevelFilter::ERROR),
     ("sled", LevelFilter::WARN),
@@ -160,9 +160,6 @@ const QUIET: [(&str, LevelFilter); 8] = [
     ("h2", LevelFilter::INFO),
     ("rustls", LevelFilter::WARN),
     ("bollard", LevelFilter::INFO),
-    ("reqwest", LevelFilter::INFO),
-    // It would write what is typed into a terminal.
-    ("tungstenite", LevelFilter::INFO),
 ];
 
 /// Why logs or metrics could not be set up.
@@ -173,7 +170,7 @@ pub enum TelemetryError {
     Level(#[source] tracing_subscriber::filter::ParseError),
     /// Someone else has set up logs in this process.
     #[error("logs are set up already, by another part of this process")]
-    Logs(#[source] TryInitError),
+    Logs(#[source] tracing::subscriber::SetGlobalDefaultError),
     /// Someone else has set up metrics in this process.
     #[error("cannot set up metrics")]
     Metrics(#[from] BuildError),
@@ -210,8 +207,10 @@ pub fn init_logs(config: &LogsConfig) -> Result<(), TelemetryError> {
             std::io::stderr().is_terminal(),
             repeats().clone(),
         )?;
-        // That takes in the lines of libraries that write through `log`, too: sled is one.
-        subscriber.try_init().map_err(TelemetryError::Logs)?;
+        tracing::subscriber::set_global_default(subscriber).map_err(TelemetryError::Logs)?;
+        // Sled and other libraries write through `log`. Below warnings they show whole requests, with their secrets.
+        // It fails only where another part of this process takes those lines already.
+        let _ = LogTracer::init_with_filter(log::LevelFilter::Warn);
         *done = true;
     }
     Ok(())
@@ -258,6 +257,10 @@ where
 
 /// Writes the message as it is, and any other field behind its name; each on one line.
 fn write_field(to: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
+    if field.name().starts_with("log.") {
+        // Where in a library's sources the line is.
+        return Ok(());
+    }
     if field.name() != "message" {
         write!(to, "{}=", field.name())?;
     }

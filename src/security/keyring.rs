@@ -215,7 +215,9 @@ impl Keyring {
         if next == kept.cas {
             return Ok(false);
         }
-        let mut coming = kept.coming.clone();
+        // A manager that starts again may be at an earlier state than it was, and so may all others. Later CAs are to come again.
+        let later = kept.cas.iter().skip_while(|ca| next.last() != Some(*ca));
+        let mut coming: Vec<Entry> = kept.coming.iter().chain(later).cloned().collect();
         coming.retain(|coming| !next.contains(coming));
         let next = Kept { cas: next, coming };
         let cas = ready(&next.cas)?;

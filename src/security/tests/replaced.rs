@@ -158,3 +158,19 @@ fn a_token_s_secret_takes_the_holder_and_the_key_of_its_time() {
     keyring.follow(&[next]).unwrap();
     assert!(maker(&holder).earlier_api_token(7, &api.hash()).is_none());
 }
+
+/// When all managers died before they had noted that the entry with the new CA was committed, its keys were gone for good.
+#[test]
+fn an_earlier_state_takes_no_later_ca_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let keyring = Keyring::create(dir.path(), &Ca::generate("one").unwrap()).unwrap();
+    let (first, (next, keys)) = (keyring.ca().fingerprint(), keyring.successor().unwrap());
+    keyring.keep(&keys).unwrap();
+    keyring.follow(&[first, next]).unwrap();
+    keyring.follow(&[first]).unwrap();
+
+    let keyring = Keyring::load(dir.path()).unwrap().unwrap();
+    assert_eq!(keyring.ca().fingerprint(), first);
+    keyring.follow(&[next]).unwrap();
+    assert_eq!((keyring.ca().fingerprint(), keyring.share(first)), (next, None));
+}
