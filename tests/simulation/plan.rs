@@ -59,7 +59,7 @@ pub struct Plan {
     pub drops: bool,
 }
 
-/// Whether a seed has agents. None of those in `kept` has: it would no longer be the run that found something.
+/// Whether a seed has agents. That must stay so for those in `kept`, or they are no longer the runs that found something.
 pub fn has_agents(seed: u64) -> bool {
     seed.is_multiple_of(6)
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     child::{run, run_with},
-    plan::has_agents,
+    plan::{Plan, has_agents},
     plant::Plant,
 };
 
@@ -22,7 +22,13 @@ fn caught(plant: Plant) -> String {
 
 /// The same for a bug of the product, and seeds with agents.
 fn caught_by_agents(bug: &str) -> String {
-    for seed in (1..).filter(|seed| has_agents(*seed)).take(TRIES as usize) {
+    caught_where(bug, |_| true)
+}
+
+/// The same where only some plans can show it.
+fn caught_where(bug: &str, fits: impl Fn(&Plan) -> bool) -> String {
+    let seeds = (1..).filter(|seed| has_agents(*seed) && fits(&Plan::of(*seed)));
+    for seed in seeds.take(TRIES as usize) {
         if let Err(why) = run_with(seed, 10_000, Plant::None, bug).verdict {
             println!("{bug} was caught by seed {seed}: {why}");
             return why;
@@ -91,6 +97,6 @@ fn a_rollout_that_ignores_health_is_caught() {
 
 #[test]
 fn a_rollout_that_waits_for_the_wall_clock_is_caught() {
-    let why = caught_by_agents("steps-wait-for-wall-clock");
+    let why = caught_where("steps-wait-for-wall-clock", |plan| plan.skew > 60_000);
     assert!(why.contains("not at rest"), "{why}");
 }
