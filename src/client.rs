@@ -10,11 +10,13 @@
 
 mod agents;
 mod attempts;
+mod checkpoints;
 mod containers;
 mod discovery;
 mod error;
 mod exec;
 mod liveness;
+mod moving;
 mod networks;
 mod request_options;
 mod resources;
@@ -27,7 +29,9 @@ use std::sync::{Arc, atomic::AtomicUsize};
 use bytes::Bytes;
 use reqwest::header::HeaderMap;
 
-pub use self::{agents::*, error::*, exec::*, request_options::*, resources::*, setup::*, watch::*};
+pub use self::{
+    agents::*, checkpoints::Download, error::*, exec::*, request_options::*, resources::*, setup::*, watch::*,
+};
 pub use crate::api::types;
 use crate::model::Revision;
 

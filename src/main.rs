@@ -84,10 +84,13 @@ fn main() -> ExitCode {
         What::Manager(args) => process::manager(&args),
         What::Runner(args) => process::runner(&args),
         What::ExampleAgent(args) => example_agent::run(&args),
-        What::Noun(noun) => match noun.recover() {
-            Some(asked) => process::recover(&asked.data_dir, asked.force, asked.wait(), |what| {
-                asked.sure.agrees_to(what)
-            }),
+        What::Noun(noun) => match noun.on_data() {
+            Some(cli::OnData::Recover(asked)) => {
+                process::recover(&asked.data_dir, asked.force, asked.wait(), |what| {
+                    asked.sure.agrees_to(what)
+                })
+            }
+            Some(cli::OnData::Restore(asked)) => restore(asked),
             None => {
                 security::install_crypto();
                 let builder = tokio::runtime::Builder::new_current_thread();
@@ -95,6 +98,23 @@ fn main() -> ExitCode {
             }
         },
     })
+}
+
+fn restore(asked: &cli::Restore) -> u8 {
+    let restoring = asked.sealed.key_or_code().map(|key| process::Restoring {
+        file: &asked.sealed.file,
+        key,
+        config: asked.config.as_deref(),
+        set: &asked.set,
+        data_dir: asked.data_dir.as_deref(),
+        cluster: asked.cluster.as_deref(),
+        force: asked.force,
+        wait: asked.wait(),
+    });
+    restoring.map_or_else(
+        |code| code,
+        |restoring| process::restore(restoring, |what| asked.sure.agrees_to(what)),
+    )
 }
 
 /// Runs a manager or a runner without building the whole command line, whose megabytes they would keep for their life. Gives

@@ -71,6 +71,18 @@ bugs! {
     VoteLogReordered "vote-log-reordered":
         "a vote is written up to a second after it was given, behind entries of its term",
         shown by "any, by the invariant on terms" under "kill all right after leadership was transferred";
+    BlobNotSynced "blob-not-synced":
+        "a blob counts as stored while its bytes are in the system's buffers only: a power cut damages it",
+        shown by "checkpoints" under "power cut of all";
+    StaleCheckpointAccepted "stale-checkpoint-accepted":
+        "a process that is not the replica any more writes its checkpoint",
+        shown by "moves" under "partition of a runner";
+    CutoverBeforeEnd "cutover-before-end":
+        "the target of a migration gets its epoch while the source's process is still stopping",
+        shown by "moves" under "none";
+    BudgetIgnored "budget-ignored":
+        "replicas are interrupted on purpose although too few others are healthy",
+        shown by "two drains at once" under "none";
     PurgeTooEarly "purge-too-early":
         "the log is purged up to the last committed entry, which no snapshot holds yet",
         shown by "any, with a small raft.snapshot_every" under "kill all";

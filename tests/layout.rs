@@ -8,7 +8,8 @@ use std::{
 };
 
 /// Libraries with one user each.
-const OWNED: [(&str, &[&str]); 6] = [
+const OWNED: [(&str, &[&str]); 7] = [
+    ("age", &["backup"]),
     ("openraft", &["consensus"]),
     ("sled", &["consensus"]),
     ("bollard", &["engine"]),

@@ -7,7 +7,7 @@ use crate::machine::Machine;
 use crate::nemesis::{Plan, RESPAWN};
 use crate::options::{MatrixOptions, RunOptions};
 use crate::run::{Outcome, run};
-use crate::workload::ROLLOUTS;
+use crate::workload::{CHECKPOINTS, MOVES, ROLLOUTS};
 
 /// The fault sets: a name, its faults, and whether it belongs to the quick matrix.
 const SETS: [(&str, &[&str], bool); 36] = [
@@ -85,10 +85,22 @@ const ROLLOUT_SETS: [(&str, &[&str], bool); 3] = [
     ),
 ];
 
+/// The same of `checkpoints`.
+const CHECKPOINT_SETS: [(&str, &[&str], bool); 1] =
+    [("checkpoints, power all", &["power-all", "power-all-torn"], false)];
+
+/// The same of `moves`.
+const MOVE_SETS: [(&str, &[&str], bool); 2] = [
+    ("moves, kills", &["kill-leader", "runner-kill", RESPAWN], false),
+    ("moves, runners cut off", &["runner-partition"], false),
+];
+
 /// Every fault set, after the workload that runs under it.
 fn sets() -> impl Iterator<Item = (&'static str, (&'static str, &'static [&'static str], bool))> {
     let all = SETS.into_iter().map(|set| ("all", set));
     all.chain(ROLLOUT_SETS.map(|set| (ROLLOUTS, set)))
+        .chain(CHECKPOINT_SETS.map(|set| (CHECKPOINTS, set)))
+        .chain(MOVE_SETS.map(|set| (MOVES, set)))
 }
 
 /// Seconds of a run, unless told otherwise.

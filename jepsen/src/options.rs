@@ -68,8 +68,8 @@ pub struct RunOptions {
     /// Strikes with each fault so often, however long that takes, in place of `--time`
     #[arg(long, conflicts_with = "time", value_parser = clap::value_parser!(u64).range(1..))]
     pub strikes: Option<u64>,
-    /// End after the first fault, of those that strike one at a time, that managers did not get over; `--time` is then
-    /// the most it takes
+    /// End after the first fault, of those that strike one at a time, that managers did not get over, or when a
+    /// checkpoint is lost; `--time` is then the most it takes
     #[arg(long)]
     pub until_wrong: bool,
     /// Operations a second, over all workloads

@@ -105,10 +105,13 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         settings.push("raft.snapshot_every=100".to_owned());
     }
     settings.extend(options.set.iter().cloned());
+    let agents_run = [workload::CONTAINERS, workload::ROLLOUTS, workload::MOVES]
+        .into_iter()
+        .any(runs);
     let needs = Needs {
         managers: options.nodes,
         spare: plan.tools.spare,
-        runners: if plan.tools.runners || runs(workload::CONTAINERS) || runs(workload::ROLLOUTS) {
+        runners: if plan.tools.runners || agents_run {
             RUNNERS
         } else {
             0
@@ -126,6 +129,8 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         recorder,
         workloads,
         agent_files,
+        binary,
+        alarm: CancellationToken::new(),
         seed,
         options,
         network: machine.network(),
@@ -218,6 +223,8 @@ struct Test<'a> {
     recorder: Arc<Recorder>,
     workloads: Vec<Arc<dyn Workload>>,
     agent_files: AgentFiles,
+    binary: PathBuf,
+    alarm: CancellationToken,
     seed: u64,
     options: &'a RunOptions,
     network: String,
@@ -279,8 +286,10 @@ impl Test<'_> {
             recorder: Arc::clone(&self.recorder),
             pace: Arc::new(Pace::new(rate)),
             stop,
+            alarm: self.alarm.clone(),
             seed: self.seed.wrapping_add(index),
             agent_files: self.agent_files.clone(),
+            product: self.binary.clone(),
             places: self.cluster.places(),
         }
     }
@@ -297,7 +306,11 @@ impl Test<'_> {
     /// Lets faults strike as long as the run lasts, or as often as they shall.
     async fn strike(&self, plan: Plan) -> Result<Vec<Strike>> {
         let time = Duration::from_secs(self.options.time);
-        let stop = CancellationToken::new();
+        let stop = if self.options.until_wrong {
+            self.alarm.child_token()
+        } else {
+            CancellationToken::new()
+        };
         let alone = plan.lanes.len() == 1;
         let mut lanes = JoinSet::new();
         for (index, faults) in (1000..).zip(plan.lanes) {

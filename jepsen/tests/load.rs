@@ -32,8 +32,10 @@ fn context(
         recorder: Arc::clone(recorder),
         pace: Arc::new(Pace::new(rate)),
         stop: stop.clone(),
+        alarm: CancellationToken::new(),
         seed: 7,
         agent_files: agent_files.clone(),
+        product: "quorate".into(),
         places: Vec::new(),
     }
 }

@@ -15,7 +15,7 @@ use super::{
     health::health_of,
     parameters::Local,
     types::{
-        CacheView, Changed, ClusterStatus, Finalized, Health, List, ManagerView, MassSilenceView,
+        BlobUsage, CacheView, Changed, ClusterStatus, Finalized, Health, List, ManagerView, MassSilenceView,
         TransferRequest,
     },
 };
@@ -58,6 +58,10 @@ pub(super) async fn status(State(app): State<App>, request: Request) -> Result<R
         revision: state.revision(),
         version: state.cluster_version(),
         managers,
+        blobs: BlobUsage {
+            bytes: state.blob_bytes(),
+            quota: app.blobs().quota(),
+        },
         breaker: state.breaker().open.as_ref().map(MassSilenceView::from),
         ca: Some(app.ca_view()),
         cache: app.cache().map(cache_view),

@@ -1,6 +1,7 @@
 //! What the rest of the program refuses, as problems: HTTP statuses are not known anywhere else.
 
 use crate::{
+    blobs::BlobError,
     command::Rejection,
     consensus::{MembershipError, ProposeError, ReadError},
     http::{Code, Problem},
@@ -79,6 +80,18 @@ impl From<OpenError> for Problem {
         let code = match &error {
             OpenError::NoSession => Code::NoSession,
             _ => Code::StreamFailed,
+        };
+        Self::new(code, with_causes(&error))
+    }
+}
+
+impl From<BlobError> for Problem {
+    fn from(error: BlobError) -> Self {
+        let code = match &error {
+            BlobError::Mismatch => Code::InvalidRequest,
+            BlobError::NoRoom | BlobError::Io(_) => Code::NoRoom,
+            BlobError::NoQuorum(_) => Code::NoQuorum,
+            BlobError::Missing(_) => Code::BlobMissing,
         };
         Self::new(code, with_causes(&error))
     }

@@ -19,8 +19,13 @@ fn example(id: &str) -> Option<Value> {
     Some(match id {
         "agents.deploy" => web("hello"),
         "agents.update" => web("bonjour"),
+        "agents.migrate" => json!({"replica": 1, "to": "box"}),
         "agents.scale" => json!({"replicas": 3}),
         "agents.rollback" => json!({"generation": 1}),
+        "cluster.drain" => json!({"containers": {"selector": "zone=a"}, "drain": {"deadline_seconds": 600}}),
+        "cluster.undrain" => json!({"selector": "zone=a"}),
+        "cluster.rebalance" => json!({"max_moves": 5}),
+        "containers.drain" => json!({"deadline_seconds": 600, "on_deadline": "force"}),
         "cluster.transfer" => json!({"to": 2}),
         "containers.approve" => json!({"fingerprint": "3f".repeat(32)}),
         "containers.cordon" => json!({"reason": "its disk is failing"}),
@@ -43,6 +48,14 @@ fn example(id: &str) -> Option<Value> {
         "networks.connect" => json!({"container": "box", "aliases": ["db"]}),
         "networks.create" => json!({"name": "backend", "internal": true}),
         "networks.disconnect" => json!({"container": "box"}),
+        "pools.create" | "pools.update" => json!({
+            "name": "web",
+            "engines": ["local"],
+            "image": "python:3.13",
+            "command": ["sleep", "infinity"],
+            "max": 10,
+            "resources": {"cpu_millis": 1000, "memory_bytes": 1 << 30},
+        }),
         "tokens.create" => json!({"name": "dashboard", "role": "viewer", "expires_in_seconds": 86_400}),
         _ => return None,
     })

@@ -19,13 +19,16 @@ mod approve;
 mod audit;
 mod auth;
 mod authority;
+mod backup;
 mod breaker;
 mod cached;
 mod call;
+mod checkpoints;
 mod cluster;
 mod configs;
 mod containers;
 mod discovery;
+mod drains;
 mod echo;
 mod engines;
 mod errors;
@@ -41,6 +44,7 @@ mod join_tokens;
 mod liveness;
 mod logs;
 mod metrics;
+mod migrations;
 mod names;
 mod networks;
 mod new_tokens;
@@ -48,8 +52,10 @@ mod openapi;
 mod ops;
 mod parameters;
 mod peer_queries;
+mod pools;
 mod quotas;
 mod reasons;
+mod rebalance;
 mod refusals;
 mod resource;
 mod roll_call;
@@ -75,6 +81,7 @@ use self::{auth::Confirm, metrics::ReadMetrics, quotas::Quotas, roll_call::RollC
 pub use self::{peer_queries::PeerQueries, serving::serve, shapes::ApiShapes};
 pub use crate::http::{Hosts, Limits, Transport};
 use crate::{
+    blobs::Blobs,
     cache::Reader,
     consensus::Consensus,
     engine::EngineAccess,
@@ -112,6 +119,8 @@ pub struct Deps {
     pub peers: Peers,
     /// The way into containers.
     pub streams: Arc<Streams>,
+    /// The bytes of checkpoints.
+    pub blobs: Arc<Blobs>,
     /// Redis, if there is one.
     pub cache: Option<Reader>,
 }
@@ -146,6 +155,7 @@ struct Shared {
     peer_queries: Arc<dyn PeerQueries>,
     roll_call: Arc<RollCall>,
     streams: Arc<Streams>,
+    blobs: Arc<Blobs>,
     openapi: Bytes,
     limits: Limits,
     quotas: Quotas,
@@ -163,7 +173,7 @@ impl fmt::Debug for App {
 impl App {
     fn new(deps: Deps, limits: Limits, openapi: Bytes, stopping: CancellationToken) -> Self {
         Self(Arc::new(Shared {
-            roll_call: RollCall::start(deps.consensus.clone(), deps.credentials.clone(), &deps.peers),
+            roll_call: RollCall::start(deps.clone()),
             consensus: deps.consensus,
             cache: deps.cache,
             confirm: Confirm::default(),
@@ -178,6 +188,7 @@ impl App {
             metrics: deps.metrics,
             peer_queries: deps.peer_queries,
             streams: deps.streams,
+            blobs: deps.blobs,
             openapi,
             limits,
             quotas: Quotas::new(&limits),
@@ -253,6 +264,10 @@ impl App {
         &self.0.streams
     }
 
+    fn blobs(&self) -> &Arc<Blobs> {
+        &self.0.blobs
+    }
+
     fn openapi(&self) -> Bytes {
         self.0.openapi.clone()
     }
@@ -281,6 +296,12 @@ fn routes() -> Routes {
     let routes = discovery::routes(routes);
     let routes = agents::routes(routes);
     let routes = agent_changes::routes(routes);
+    let routes = checkpoints::routes(routes);
+    let routes = migrations::routes(routes);
+    let routes = drains::routes(routes);
+    let routes = rebalance::routes(routes);
+    let routes = pools::routes(routes);
+    let routes = backup::routes(routes);
     let routes = logs::routes(routes);
     let routes = exec::routes(routes);
     let routes = secrets::routes(routes);

@@ -58,6 +58,16 @@ parameters! {
     Tried = [query("dry_run", "only tell what it would lead to, with 200", bool::schema())];
     /// Of what is about one replica.
     OfReplica = [query("replica", "which replica; the first when left out", revision())];
+    /// Of the bytes of a checkpoint that are read from somewhere on.
+    FromOffset = [query("offset", "how many bytes to leave out; 400 beyond the end", revision())];
+    /// Of the bytes of a checkpoint that are sent in parts.
+    InParts = [
+        query("sha256", "of all parts together; with `size`", text().pattern(Some("^[0-9a-f]{64}$")).into()),
+        query("size", "bytes of all parts together; with `sha256`", revision()),
+        query("offset", "where this part begins; 0 when left out", revision())
+    ];
+    /// Of a plan of a rebalance.
+    MaxMoves = [query("max_moves", "how many moves at most; 10 when left out", limit())];
     /// Of a read of one object.
     UnlessKnown = [header("If-None-Match", "304 when the version is among these: `*`, or ETags", tags())];
     /// Of a change of an object that is there.

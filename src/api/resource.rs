@@ -17,7 +17,7 @@ use super::{
     App,
     auth::Caller,
     call::{Call, Origin},
-    freshness::LIST,
+    freshness::{LIST, READ},
     names::{absent, fresh_id},
     types::{Changed, Created},
     view::View,
@@ -148,6 +148,19 @@ pub(super) fn named<'a, R: Named>(view: &'a View, name: &Name) -> Result<&'a Arc
     found.ok_or_else(|| absent(R::KIND, name))
 }
 
+/// Answers with the object that the path names.
+///
+/// # Errors
+/// Whatever is wrong with the request, or keeps it from being answered.
+pub(super) async fn get<R: Named>(app: &App, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, R::READ).await?;
+    let (name, params): (Name, _) = (call.name_in(R::AT)?, call.params(READ)?);
+    let (unless, view) = (precondition::for_read(call.headers())?, app.view(&params).await?);
+    let object = named::<R>(&view, &name)?;
+    let shown = shown_to::<R>(&call.caller, object.whole_view(&view.state));
+    Ok(view.object(&unless, object.version(), &shown))
+}
+
 /// Makes an object under a fresh id, of what the body asks for. `command` also gives what the answer needs
 /// of that. A repeat gives the first request's id, not the one just made.
 ///
@@ -237,7 +250,7 @@ pub(super) async fn replace<R: Named, T: DeserializeOwned>(
 }
 
 /// The object that a change is about, and what it demands of it.
-fn to_change<R: Named>(call: &Call) -> Result<(Name, Condition), Problem> {
+pub(super) fn to_change<R: Named>(call: &Call) -> Result<(Name, Condition), Problem> {
     let name = call.name_in(R::AT)?;
     call.params(&[])?;
     Ok((name, R::condition(call.headers())?))

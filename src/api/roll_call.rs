@@ -9,8 +9,12 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::Instant};
 
-use super::types::{DiskView, ManagerView};
+use super::{
+    Deps,
+    types::{DiskView, ManagerView},
+};
 use crate::{
+    blobs::{BlobCounts, Blobs},
     consensus::{Consensus, ManagerStatus, Status},
     model::{ManagerId, Millis, Revision, named::named},
     peers::{AskError, Lane, Peers, Question, QuestionId},
@@ -44,6 +48,7 @@ struct Report {
     /// Free bytes, and all.
     disk: Option<(u64, u64)>,
     short: Option<String>,
+    blobs: Option<BlobCounts>,
 }
 
 named!(Report, omit & []);
@@ -71,16 +76,26 @@ struct Round {
 pub(super) struct RollCall {
     consensus: Consensus,
     credentials: Arc<Credentials>,
+    blobs: Arc<Blobs>,
     peers: Peers,
     last: Mutex<Round>,
 }
 
 impl RollCall {
     /// From here on other managers are answered.
-    pub(super) fn start(consensus: Consensus, credentials: Arc<Credentials>, peers: &Peers) -> Arc<Self> {
+    pub(super) fn start(
+        Deps {
+            consensus,
+            credentials,
+            blobs,
+            peers,
+            ..
+        }: Deps,
+    ) -> Arc<Self> {
         let roll = Arc::new(Self {
             consensus,
             credentials,
+            blobs,
             peers: peers.clone(),
             last: Mutex::default(),
         });
@@ -112,6 +127,7 @@ impl RollCall {
             certificate_ends_at: self.credentials.with_leaf(Leaf::not_after).into(),
             disk: vitals.disk.map(|disk| (disk.free, disk.size)),
             short: vitals.short,
+            blobs: Some(self.blobs.counts()),
         }
     }
 
@@ -188,6 +204,7 @@ fn view(known: &ManagerStatus, leader: Option<ManagerId>, heard: Heard) -> Manag
             free_bytes,
             size_bytes,
         }),
+        blobs: report.and_then(|report| report.blobs),
         no_room: report.and_then(|report| report.short.clone()),
         clock_ahead: known.clock_ahead,
     }
@@ -208,6 +225,7 @@ mod tests {
                 certificate_ends_at: Millis::default(),
                 disk: None,
                 short: None,
+                blobs: None,
             })
         };
         for (by_raft, heard, expected) in [

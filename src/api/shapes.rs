@@ -1,12 +1,14 @@
 //! What the cache keeps, in the shapes of the API.
 
+use std::sync::Arc;
+
 use serde::Serialize;
 
 use super::{health::health_of, resource::Resource, roll_call, types::PlacementView};
 use crate::{
     cache::Shapes,
     consensus::Status,
-    model::{Agent, Container, Engine},
+    model::{Agent, Container, Engine, Placement, PlacementRole},
     state::State,
 };
 
@@ -36,10 +38,10 @@ impl Shapes for ApiShapes {
     }
 
     fn placement(&self, state: &State, agent: &Agent) -> Option<Vec<u8>> {
-        let placement = state.placements_of(agent.id).next()?;
-        let all = state
-            .placements_of(agent.id)
-            .map(|one| (one.replica.ordinal, (one.container, one.epoch)));
+        let acts = |one: &&Arc<Placement>| one.role == PlacementRole::Active;
+        let mut active = state.placements_of(agent.id).filter(acts).peekable();
+        let placement = *active.peek()?;
+        let all = active.map(|one| (one.replica.ordinal, (one.container, one.epoch)));
         let container = placement.container;
         Some(json(&PlacementView {
             agent: agent.id,

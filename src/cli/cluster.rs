@@ -12,11 +12,11 @@ use super::{
     Context, Failure, audit, authority,
     confirm::Sure,
     container::condition,
-    join_token,
+    drain, join_token,
     listing::{Labelled, Listing},
     liveness, managers,
     output::{Output, Row, age, or_dash},
-    removal,
+    removal, snapshot,
     token::lifetime,
     topology,
 };
@@ -58,6 +58,11 @@ pub enum Verb {
     },
     /// Makes a new cluster of one manager, when the quorum is lost for good; run it beside that manager, which is stopped
     Recover(Recover),
+    /// Saves the cluster in one file, and makes a cluster of such a file
+    #[command(subcommand)]
+    Snapshot(snapshot::Verb),
+    /// Moves replicas from full containers to empty ones, and shows the score before and after
+    Rebalance(drain::Rebalance),
     /// Whether silence means anything just now, or too many containers are silent at once
     Breaker {
         /// Only with it the breaker is changed
@@ -199,6 +204,8 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 .show(output, Labelled::Not, async |_: &_| client.managers().await)
                 .await
         }
+        Verb::Rebalance(asked) => drain::rebalance(context, asked).await,
+        Verb::Snapshot(snapshot::Verb::Save(asked)) => snapshot::save(context, &asked).await,
         Verb::Topology => topology::show(&client.topology().await?, output),
         Verb::Transfer { to } => {
             let changed = client.transfer_leadership(to).await?;
@@ -231,8 +238,8 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         Verb::Audit(asked) => audit::run(context, asked).await,
         Verb::Ca { verb } => authority::run(context, verb).await,
         Verb::Init(asked) => init(&asked, output),
-        // It is done on a manager's data, before a client is made: see `Noun::recover`.
-        Verb::Recover(_) => Ok(()),
+        // These are taken care of before a client is made.
+        Verb::Recover(_) | Verb::Snapshot(_) => Ok(()),
     }
 }
 

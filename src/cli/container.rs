@@ -8,6 +8,7 @@ use super::{
     Context, Failure,
     confirm::{agreed, can_ask},
     container_details::show,
+    drain,
     echo::echoed,
     listing::{Labelled, Listing},
     names::{Begun, Kind, Names},
@@ -22,7 +23,7 @@ use crate::{
         Condition, ExecTarget, Page,
         types::{ApproveRequest, ContainerRequest, ContainerView, CordonRequest, LabelRequest},
     },
-    model::{HealthStatus, Labels, Name, Resources, Revision},
+    model::{DrainState, HealthStatus, Labels, Name, Resources, Revision},
 };
 
 /// What can be done with containers.
@@ -93,6 +94,10 @@ pub enum Verb {
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
     },
+    /// Moves all replicas out of containers, within their budgets, and keeps new ones out
+    Drain(drain::Drain),
+    /// Ends a drain, and lets new agents in again; nothing moves back by that
+    Undrain(drain::Which),
     /// Gives a container labels, in place of all that operators gave it before; without any it has none of theirs
     Label {
         /// Its name or id
@@ -189,7 +194,8 @@ fn why(container: &ContainerView) -> String {
     let cordoned = cordoned.map(|why| format!("cordoned: {why}"));
     let reason = Some(container.reason.clone());
     let cut_off = container.cut_off.as_ref().map(|why| format!("cut off: {why}"));
-    let all: Vec<_> = [reason, cordoned, cut_off, container.cloned.clone()]
+    let obstacle = container.drain.as_ref().and_then(|drain| drain.obstacle.clone());
+    let all: Vec<_> = [reason, cordoned, obstacle, cut_off, container.cloned.clone()]
         .into_iter()
         .flatten()
         .collect();
@@ -212,6 +218,11 @@ fn standing(container: &ContainerView) -> String {
     if container.cordoned.is_some() {
         standing += ", cordoned";
     }
+    standing += container.drain.as_ref().map_or("", |drain| match drain.state {
+        DrainState::Draining => ", draining",
+        DrainState::Paused => ", drain paused",
+        DrainState::Drained => ", drained",
+    });
     if container.health == HealthStatus::Unhealthy {
         standing += ", unhealthy";
     }
@@ -362,6 +373,8 @@ pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure
             };
             Kind::Container.each(client, &names.all, Begun::Ask, act).await
         }
+        Verb::Drain(asked) => drain::drain(context, asked).await,
+        Verb::Undrain(which) => drain::undrain(context, which).await,
         Verb::Label {
             name,
             label,

@@ -63,6 +63,18 @@ fn seconds(ahead: i64) -> String {
     format!("{sign}{}.{} s", tenths / 10, tenths % 10)
 }
 
+/// What checkpoints take, and which manager lacks some. Nothing where there are none.
+fn of_blobs(status: &ClusterStatus) -> String {
+    let (taken, quota) = (bytes(status.blobs.bytes), bytes(status.blobs.quota));
+    let all = (status.blobs.bytes > 0).then(|| format!("checkpoints take {taken} of {quota}\n"));
+    let each = status.managers.iter().filter_map(|manager| {
+        let (id, has) = (manager.id, manager.blobs.filter(|has| has.missing + has.damaged > 0)?);
+        let (missing, damaged) = (has.missing, has.damaged);
+        Some(format!("manager {id} has {} of them, is missing {missing}, and has found {damaged} damaged since it started\n", bytes(has.bytes)))
+    });
+    all.into_iter().chain(each).collect()
+}
+
 /// Lines on what the table alone would leave to be guessed: too few voters, and who is behind.
 pub(super) fn remarks(status: &ClusterStatus) -> String {
     let voters = || status.managers.iter().filter(|manager| manager.voter);
@@ -90,6 +102,7 @@ pub(super) fn remarks(status: &ClusterStatus) -> String {
             );
         }
     }
+    lines += &of_blobs(status);
     if !lines.is_empty() {
         lines.push('\n');
     }

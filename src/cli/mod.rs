@@ -16,6 +16,7 @@ mod container;
 mod container_details;
 mod contexts;
 mod discovery;
+mod drain;
 mod echo;
 mod engine;
 mod events;
@@ -29,12 +30,16 @@ mod listing;
 mod liveness;
 mod login;
 mod managers;
+mod migration;
 mod names;
 mod network;
 mod output;
 mod patience;
+mod pool;
+mod progress;
 mod removal;
 mod secret;
+mod snapshot;
 mod stats;
 mod token;
 mod topology;
@@ -45,7 +50,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-pub use self::{connect::Connect, help::with_examples};
+pub use self::{connect::Connect, help::with_examples, snapshot::Restore};
 use self::{
     failure::Failure,
     output::{Format, Output},
@@ -124,6 +129,12 @@ pub enum Noun {
     /// Agents: deploy, run, update, scale, read their output
     #[command(subcommand, visible_alias = "agents")]
     Agent(agent::Verb),
+    /// Migrations: replicas that are moved to another container, or were
+    #[command(subcommand, visible_alias = "migrations")]
+    Migration(migration::Verb),
+    /// Pools: containers that are made from an image when agents need them
+    #[command(subcommand, visible_alias = "pools")]
+    Pool(pool::Verb),
     /// Creates or updates the agents and configs of files
     Apply(agent::apply::Apply),
     /// Shows what `apply` would change, field by field; exits with 1 if anything differs
@@ -155,11 +166,23 @@ pub enum Noun {
     Version(version::Asked),
 }
 
+/// The verbs that work on a manager's data, and so are not for [`run`].
+#[derive(Debug)]
+pub enum OnData<'a> {
+    /// `cluster recover`.
+    Recover(&'a cluster::Recover),
+    /// `cluster snapshot restore`.
+    Restore(&'a Restore),
+}
+
 impl Noun {
-    /// The arguments of `cluster recover`. That verb works on a manager's data, so it is not for [`run`].
-    pub fn recover(&self) -> Option<&cluster::Recover> {
+    /// The arguments of a verb that works on a manager's data.
+    pub fn on_data(&self) -> Option<OnData<'_>> {
         match self {
-            Self::Cluster(cluster::Verb::Recover(asked)) => Some(asked),
+            Self::Cluster(cluster::Verb::Recover(asked)) => Some(OnData::Recover(asked)),
+            Self::Cluster(cluster::Verb::Snapshot(snapshot::Verb::Restore(asked))) => {
+                Some(OnData::Restore(asked))
+            }
             _ => None,
         }
     }
@@ -172,7 +195,10 @@ impl Noun {
             Self::Config(_) => "config ls",
             Self::Container(_) => "container ls",
             Self::Discovery(_) => "discovery status",
+            Self::Agent(agent::Verb::Checkpoint(_)) => "agent checkpoint ls AGENT",
             Self::Agent(_) => "agent ls",
+            Self::Migration(_) => "migration ls",
+            Self::Pool(_) => "pool ls",
             Self::Secret(_) => "secret ls",
             Self::Engine(engine::Verb::Network(_)) => "engine network ls ENGINE",
             Self::Engine(_) => "engine ls",
@@ -211,6 +237,9 @@ async fn dispatch(global: Global, noun: Noun, command: &mut clap::Command) -> Re
     let noun = match noun {
         Noun::Completion(asked) => return completion::run(&asked, command).await,
         Noun::Cluster(cluster::Verb::Init(asked)) => return cluster::init(&asked, &output),
+        Noun::Cluster(cluster::Verb::Snapshot(snapshot::Verb::Inspect(asked))) => {
+            return snapshot::inspect(&asked, &output);
+        }
         Noun::AgentApi => return output::print(include_bytes!("../../docs/local-api.md")),
         Noun::Login(asked) => return login::login(&global, asked, &output).await,
         Noun::Context(verb) => return login::run(verb, &output).await,
@@ -236,6 +265,8 @@ async fn ask(context: &Context, noun: Noun) -> Result<(), Failure> {
         Noun::Container(verb) => container::run(context, verb).await,
         Noun::Discovery(verb) => discovery::run(context, verb).await,
         Noun::Agent(verb) => agent::run(context, verb).await,
+        Noun::Migration(verb) => migration::run(context, verb).await,
+        Noun::Pool(verb) => pool::run(context, verb).await,
         Noun::Apply(asked) => agent::apply::apply(context, asked).await,
         Noun::Diff(files) => agent::apply::diff(context, files).await,
         Noun::Secret(verb) => secret::run(context, verb).await,

@@ -33,6 +33,7 @@ pub(super) enum Kind {
     Container,
     Engine,
     JoinToken,
+    Pool,
     Secret,
     Token,
 }
@@ -67,6 +68,7 @@ impl Kind {
             Self::Container => ("container", Some("c-")),
             Self::Engine => ("engine", Some("e-")),
             Self::JoinToken => ("join token", Some("j-")),
+            Self::Pool => ("pool", Some("o-")),
             Self::Secret => ("secret", None),
             Self::Token => ("token", Some("t-")),
         }
@@ -92,6 +94,7 @@ impl Kind {
             Self::Container => known!(containers, name, id),
             Self::Engine => known!(engines, name, id),
             Self::JoinToken => known!(join_tokens, id, id),
+            Self::Pool => known!(pools, name, id),
             Self::Secret => known!(secrets, name, name),
             Self::Token => known!(tokens, name, id),
         })

@@ -53,7 +53,7 @@ impl Removal {
 
 pub(super) fn of_agent(agent: &AgentView) -> String {
     format!(
-        "Agent {} will be stopped, and its spec and its history will be forgotten. Replicas that run: {} of {}.",
+        "Agent {} will be stopped, and its spec, its history and its checkpoints will be forgotten. Replicas that run: {} of {}.",
         agent.name, agent.counts.running, agent.spec.replicas
     )
 }

@@ -48,7 +48,7 @@ type Field = (
     fn(&str) -> Result<u64, String>,
 );
 
-const FIELDS: [Field; 10] = [
+const FIELDS: [Field; 12] = [
     ("/resources", "cpu", "cpu_millis", cpu),
     ("/resources", "memory", "memory_bytes", size),
     ("", "stop_grace", "stop_grace_seconds", seconds),
@@ -59,6 +59,8 @@ const FIELDS: [Field; 10] = [
     ("/health", "grace", "grace_seconds", seconds),
     ("/update", "settle", "settle_seconds", seconds),
     ("/update", "deadline", "deadline_seconds", seconds),
+    ("/checkpoint", "every", "every_seconds", seconds),
+    ("/checkpoint", "keep_for", "keep_seconds", seconds),
 ];
 
 /// Turns `memory = "256MiB"` and the like in a part of a spec into what the API takes.

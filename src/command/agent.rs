@@ -49,7 +49,8 @@ pub enum AgentCommand {
         /// What must hold before.
         condition: Condition,
     },
-    /// Takes the steps that are due for these agents: of their roll-outs, and moves of replicas that crash.
+    /// Takes the steps that are due for these agents: of their roll-outs, and moves of replicas that crash. Like any
+    /// entry it lets log time pass for migrations and drains.
     Advance(Vec<AgentId>),
     /// Places a replica in the room of less important ones. All of it happens, or nothing.
     Preempt(Preemption),

@@ -9,14 +9,8 @@ impl Condition {
     /// # Errors
     /// [`Rejection::Condition`] with that version.
     pub fn check(&self, current: Option<Revision>) -> Result<(), Rejection> {
-        let holds = match self {
-            Self::Any => true,
-            Self::Exists => current.is_some(),
-            Self::Version(_) if planted!(StaleEtagAccepted) => current.is_some(),
-            Self::Version(versions) => current.is_some_and(|v| versions.contains(&v)),
-            Self::Absent => current.is_none(),
-        };
-        if holds {
+        planted!(StaleEtagAccepted => if matches!(self, Self::Version(_)) && current.is_some() { return Ok(()) });
+        if self.holds(current) {
             Ok(())
         } else {
             Err(Rejection::Condition { current })

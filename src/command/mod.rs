@@ -6,31 +6,38 @@
 //! on every manager.
 
 mod agent;
+mod checkpoint;
 mod cluster;
 mod condition;
 mod config;
 mod container;
 mod discovery;
 mod engine;
+mod migration;
 mod operation;
+mod pool;
 mod principal;
 mod secret;
 
 use serde::{Deserialize, Serialize};
 
 pub use agent::*;
+pub use checkpoint::*;
 pub use cluster::*;
 pub use config::*;
 pub use container::*;
 pub use discovery::*;
 pub use engine::*;
+pub use migration::*;
 pub use operation::Operation;
+pub use pool::*;
 pub use principal::*;
 pub use secret::*;
 
 pub use crate::model::Condition;
 use crate::model::{
-    AgentId, ContainerId, EngineId, JoinTokenId, ManagerId, Millis, ObjectKind, Revision, ScanId, TokenId,
+    AgentId, Checkpoint, ContainerId, EngineId, JoinTokenId, ManagerId, MigrationId, Millis, ObjectKind,
+    PoolId, Revision, ScanId, TokenId,
 };
 
 /// One change, as it stands in the log.
@@ -89,6 +96,12 @@ pub enum Command {
     Discovery(DiscoveryCommand),
     /// Secrets.
     Secret(SecretCommand),
+    /// Checkpoints.
+    Checkpoint(CheckpointCommand),
+    /// Migrations, drains and rebalances.
+    Migration(MigrationCommand),
+    /// Pools.
+    Pool(PoolCommand),
 }
 
 impl Command {
@@ -102,6 +115,9 @@ impl Command {
             Self::Engine(_) => ObjectKind::Engine,
             Self::Discovery(_) => ObjectKind::Scan,
             Self::Secret(_) => ObjectKind::Secret,
+            Self::Checkpoint(_) => ObjectKind::Checkpoint,
+            Self::Migration(_) => ObjectKind::Migration,
+            Self::Pool(_) => ObjectKind::Pool,
         }
     }
 
@@ -124,6 +140,7 @@ impl Command {
                             ..
                         }
                 )
+                | Self::Pool(PoolCommand::Create { .. })
                 | Self::Engine(EngineCommand::Add { .. } | EngineCommand::AddSocket { .. })
                 | Self::Container(ContainerCommand::Register { .. } | ContainerCommand::Label { .. })
         )
@@ -196,6 +213,14 @@ pub enum Outcome {
         /// Whether it may be admitted later.
         retry: bool,
     },
+    /// This is the latest checkpoint of its replica.
+    CheckpointSaved(Checkpoint),
+    /// A migration has begun.
+    MigrationBegun(MigrationId),
+    /// These containers were drained, or undrained.
+    Selected(Vec<ContainerId>),
+    /// A pool was accepted.
+    PoolCreated(PoolId),
 }
 
 /// Why a command had no effect.

@@ -3,8 +3,8 @@
 use std::fmt::Display;
 
 use super::{
-    AgentCommand, AgentEdit, ClusterCommand, Command, ConfigCommand, ContainerCommand, DiscoveryCommand,
-    EngineCommand, SecretCommand,
+    AgentCommand, AgentEdit, CheckpointCommand, ClusterCommand, Command, ConfigCommand, ContainerCommand,
+    DiscoveryCommand, EngineCommand, MigrationCommand, PoolCommand, SecretCommand, Selection,
 };
 use crate::model::{Desired, Name};
 
@@ -52,7 +52,49 @@ impl Command {
             Self::Discovery(DiscoveryCommand::Scan { id, .. }) => Some(about("discovery.scan", id, None)),
             Self::Discovery(DiscoveryCommand::Cancel { id }) => Some(about("discovery.cancel", id, None)),
             Self::Discovery(DiscoveryCommand::Progress { .. } | DiscoveryCommand::End { .. }) => None,
+            Self::Checkpoint(of) => of.operation(),
+            Self::Migration(of) => of.operation(),
+            Self::Pool(of) => of.operation(),
         }
+    }
+}
+
+impl CheckpointCommand {
+    fn operation(&self) -> Option<Operation<'_>> {
+        Some(match self {
+            Self::Put { replica, .. } => about("checkpoints.put", replica.agent, None),
+            Self::Remove { replica, .. } => about("checkpoints.delete", replica.agent, None),
+            Self::Collect { .. } => return None,
+        })
+    }
+}
+
+impl MigrationCommand {
+    fn operation(&self) -> Option<Operation<'_>> {
+        Some(match self {
+            Self::Begin(wanted) => about("agents.migrate", wanted.replica.agent, None),
+            Self::Cancel(id) => about("migrations.cancel", id, None),
+            Self::Drain {
+                containers: Selection::One(id, _),
+                ..
+            } => about("containers.drain", id, None),
+            Self::Drain { .. } => whole("cluster.drain", None),
+            Self::Undrain(Selection::One(id, _)) => about("containers.undrain", id, None),
+            Self::Undrain(_) => whole("cluster.undrain", None),
+            Self::Rebalance { .. } => whole("cluster.rebalance", None),
+            Self::DrainOwn { .. } | Self::NoteObstacle { .. } => return None,
+        })
+    }
+}
+
+impl PoolCommand {
+    fn operation(&self) -> Option<Operation<'_>> {
+        Some(match self {
+            Self::Create { id, spec } => about("pools.create", id, Some(&spec.name)),
+            Self::Update { id, .. } => about("pools.update", id, None),
+            Self::Delete { id, .. } => about("pools.delete", id, None),
+            Self::Step { .. } => return None,
+        })
     }
 }
 

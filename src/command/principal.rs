@@ -66,6 +66,10 @@ pub enum Loop {
     Authority,
     /// Replaces replicas that are outdated or crash.
     Rollout,
+    /// Moves replicas for drains and rebalances.
+    Migrate,
+    /// Grows and shrinks pools.
+    Pool,
 }
 
 impl fmt::Display for Principal {
@@ -95,6 +99,8 @@ impl fmt::Display for Loop {
             Self::Forget => "forget",
             Self::Authority => "authority",
             Self::Rollout => "rollout",
+            Self::Migrate => "migrate",
+            Self::Pool => "pool",
         })
     }
 }

@@ -27,6 +27,8 @@ pub struct ManagerConfig {
     pub engines: EnginesConfig,
     pub destinations: DestinationsConfig,
     pub adoption: AdoptionConfig,
+    pub blobs: BlobsConfig,
+    pub rebalance: RebalanceConfig,
     pub redis: RedisConfig,
     pub logs: LogsConfig,
 }
@@ -240,6 +242,23 @@ pub struct AdoptionConfig {
     pub at_once: u32,
 }
 
+/// `[blobs]`: the bytes of checkpoints.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlobsConfig {
+    /// What all of them may take together. Each manager keeps all.
+    pub quota: Size,
+}
+
+/// `[rebalance]`: whether the leader evens the load out by itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RebalanceConfig {
+    /// How often it looks; zero for never.
+    #[serde(with = "duration")]
+    pub every: Duration,
+    /// How many replicas it moves each time, at most.
+    pub max_moves: u32,
+}
+
 impl Default for ManagerConfig {
     fn default() -> Self {
         let port = |port| PortConfig {
@@ -288,6 +307,13 @@ impl Default for ManagerConfig {
                 selector: Selector::default(),
                 grace: Duration::from_secs(3),
                 at_once: 4,
+            },
+            blobs: BlobsConfig {
+                quota: Size(64 << 30),
+            },
+            rebalance: RebalanceConfig {
+                every: Duration::ZERO,
+                max_moves: 10,
             },
             redis: RedisConfig::default(),
             logs: LogsConfig::default(),

@@ -37,6 +37,9 @@ pub struct RunnerConfig {
     /// How often the runner looks at what its container has.
     #[serde(with = "duration")]
     pub assess_every: Duration,
+    /// How long it lets its replicas move away when it is told to end; zero to stop them at once.
+    #[serde(with = "duration")]
+    pub drain_on_stop: Duration,
     /// The engine's id of the container that a manager has brought this runner into. Set by that manager.
     pub adopted: Option<String>,
     /// What else the container is: shown, selected by and used in constraints.
@@ -143,6 +146,7 @@ impl Default for RunnerConfig {
             join_token_file: None,
             capabilities: Vec::new(),
             assess_every: Duration::from_secs(60),
+            drain_on_stop: Duration::ZERO,
             adopted: None,
             labels: BTreeMap::new(),
             capacity: CapacityConfig::default(),

@@ -235,6 +235,7 @@ impl Core {
         }
         if voters.contains(&id) {
             let left = self.check_quorum_without(id, &voters).await?;
+            self.check_fetched(&left).await?;
             if id == self.me.id {
                 return self.hand_over(&left).await;
             }
@@ -405,8 +406,8 @@ impl Core {
                 .is_some_and(|f| f.healthy && f.matched.is_some_and(|at| at + CAUGHT_UP >= last))
         });
         match caught_up {
-            Some(id) => self.promote(id).await,
-            None => Ok(()),
+            Some(id) if self.has_fetched(&state, id).await => self.promote(id).await,
+            _ => Ok(()),
         }
     }
 

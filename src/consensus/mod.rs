@@ -15,6 +15,7 @@ mod clocks;
 mod core;
 mod durable;
 mod error;
+mod fetching;
 mod finalize;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -55,6 +56,7 @@ pub use self::{
     clocks::Clock,
     error::{MembershipError, ProposeError, ReadError},
     handle::{Consensus, DEADLINE, Leadership, MAX_PROPOSAL_BYTES, ManagerStatus, Status},
+    questions::AskFetching,
     recovery::Remains,
     room::{Gauge, Level, Levels},
     runtime::Runtime,

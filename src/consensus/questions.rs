@@ -97,6 +97,11 @@ question!(SnapshotTurn, 21, bool);
 pub(super) struct AskStanding(pub ManagerId);
 question!(AskStanding, 23, Standing);
 
+/// Whether a manager is still fetching blobs that the state names. Those who keep the blobs answer it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct AskFetching;
+question!(AskFetching, 72, bool);
+
 /// Why a forwarded proposal has no reply.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum ForwardError {

@@ -72,9 +72,34 @@ impl Remains {
     /// # Errors
     /// When the disk takes no more.
     pub async fn recover(mut self, id: ManagerId, cluster_id: String) -> io::Result<()> {
-        let (state, members) = (&mut self.state, &mut self.members);
-        state.recover(cluster_id, id, members.keys().copied().collect());
-        members.retain(|member, _| *member == id);
+        self.state
+            .recover(cluster_id, id, self.members.keys().copied().collect());
+        self.members.retain(|member, _| *member == id);
+        self.keep(id).await
+    }
+
+    /// Makes empty stores those of the only manager of a cluster, whose state was [restored](State::restore) for it. They are closed
+    /// afterwards.
+    ///
+    /// # Errors
+    /// When the disk takes no more.
+    pub async fn restore(
+        Stores { log, snapshots }: Stores,
+        state: State,
+        (id, member): (ManagerId, Member),
+    ) -> io::Result<()> {
+        let (members, files) = ([(id, member)].into(), SnapshotFiles { snapshots, log });
+        Self {
+            state,
+            members,
+            files,
+        }
+        .keep(id)
+        .await
+    }
+
+    async fn keep(mut self, id: ManagerId) -> io::Result<()> {
+        let state = &self.state;
         let alone = Membership::new(vec![[id].into()], self.members).map_err(io::Error::other)?;
         let vote = Vote::new(state.term(), id);
         let last = Some(LogId::new(vote.leader_id.to_committed(), state.revision()));

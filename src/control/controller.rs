@@ -9,10 +9,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    EngineTrips, LivenessTable, Replica, Scanning,
+    EngineTrips, LivenessTable, Rebalancing, Replica, Scanning, Unseal,
     adopt::{self, Adopter},
     adopt_sightings::Sightings,
-    agent_loops, discover, forget, scan,
+    agent_loops, discover, forget, migrate, pool, scan,
 };
 use crate::{consensus::Leadership, engine::EngineAccess};
 
@@ -34,6 +34,10 @@ pub struct Deps {
     pub scanning: Scanning,
     /// Brings runners into containers that have none, where it is there.
     pub adopter: Option<Arc<Adopter>>,
+    /// Whether the leader rebalances by itself.
+    pub rebalancing: Rebalancing,
+    /// Reads the secrets with which pools pull their images.
+    pub unseal: Unseal,
 }
 
 /// Starts and ends the loops as leadership comes and goes.
@@ -74,6 +78,9 @@ async fn follow<R: Replica>(replica: R, deps: Deps) {
                 loops.spawn(one);
             }
             loops.spawn(forget::run(replica.clone(), deps.forget_stopped));
+            loops.spawn(migrate::run(replica.clone(), deps.rebalancing));
+            let (access, adopter) = (deps.engines.clone(), deps.adopter.clone());
+            loops.spawn(pool::run(replica.clone(), access, adopter, deps.unseal.clone()));
             let sightings = Arc::<Sightings>::default();
             loops.spawn(discover::run(
                 replica.clone(),

@@ -155,5 +155,7 @@ pub(super) fn deps(table: Arc<LivenessTable>) -> Deps {
         trips: Arc::default(),
         scanning: scanning(),
         adopter: None,
+        rebalancing: Default::default(),
+        unseal: super::Unseal(Arc::new(|_| None)),
     }
 }

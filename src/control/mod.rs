@@ -1,15 +1,16 @@
-//! What only the leader does: place and replace agents, judge containers and forget those that were stopped, watch engines, adopt
-//! what they find, scan networks.
+//! What only the leader does: place, replace and move agents, judge containers and forget those that were stopped, watch engines, adopt
+//! what they find, keep pools, scan networks.
 //!
 //! Each loop starts with leadership and ends with it. A loop has no input: it looks at the state,
 //! decides, proposes, and looks again, woken by a signal or by its period, whichever comes first.
 //! It may be stopped anywhere and started anywhere; a proposal that fails is not repeated inside,
-//! because the next look decides anew. No loop but [`adopt`] touches a container: what it proposes changes
+//! because the next look decides anew. No loop but [`adopt`] and that of pools touches a container: what it proposes changes
 //! the desired state, and runners converge.
 
 mod breaker;
 mod earlier_fence;
 pub mod liveness;
+mod log_clock;
 mod replica;
 mod rollout;
 mod schedule;
@@ -30,6 +31,12 @@ mod engine_trips;
 #[cfg(feature = "program")]
 mod forget;
 #[cfg(feature = "program")]
+mod migrate;
+#[cfg(feature = "program")]
+mod pool;
+#[cfg(feature = "program")]
+mod pool_work;
+#[cfg(feature = "program")]
 mod scan;
 #[cfg(feature = "program")]
 mod scan_pace;
@@ -43,6 +50,8 @@ use tokio::time::Instant;
 pub use self::{
     controller::{Controller, Deps},
     engine_trips::EngineTrips,
+    migrate::Rebalancing,
+    pool_work::Unseal,
     scan::Scanning,
 };
 pub use self::{liveness::LivenessTable, replica::Replica};

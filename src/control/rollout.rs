@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep},
-};
+use tokio::{task::spawn_blocking, time::sleep};
 
-use super::Replica;
+use super::{Replica, log_clock::LogClock};
 use crate::{
     command::{AgentCommand, Command, Loop},
-    model::{Millis, ObjectKind, Tables},
+    model::{ObjectKind, Tables},
 };
 
 /// Agents in one entry.
@@ -21,7 +18,7 @@ const PERIOD: Duration = Duration::from_millis(100);
 
 pub(super) async fn run<R: Replica>(replica: R) {
     let mut applied = replica.watch(Tables::of(&[ObjectKind::Agent]));
-    let (mut reached, mut seen) = (Millis::default(), Instant::now());
+    let mut clock = LogClock::new();
     loop {
         sleep(PERIOD).await;
         applied.mark_unchanged();
@@ -32,12 +29,7 @@ pub(super) async fn run<R: Replica>(replica: R) {
             let _ = applied.changed().await;
             continue;
         }
-        // Log time stands still between entries, and the wall clock may be far behind it: the monotonic one carries it on.
-        if state.now() != reached || planted!(StepsWaitForWallClock) {
-            (reached, seen) = (state.now(), Instant::now());
-        }
-        // Where the wall clock is ahead, apply finds nothing due yet.
-        let now = reached.after(seen.elapsed()).max(replica.wall());
+        let now = clock.now(&state, replica.wall());
         let Ok(due) = spawn_blocking(move || Vec::from_iter(state.steps_due(now))).await else {
             return;
         };

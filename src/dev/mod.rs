@@ -18,6 +18,7 @@ mod child;
 mod data_dir;
 pub mod demo;
 pub mod docker;
+mod pool;
 mod ready;
 
 use std::{
@@ -72,6 +73,9 @@ pub struct DevArgs {
     /// Brings no runners into Docker containers, and listens on loopback only
     #[arg(long, conflicts_with = "adopt")]
     no_adopt: bool,
+    /// Creates a pool on the Docker Engine, of an image that is made here of this program
+    #[arg(long, conflicts_with_all = ["adopt", "no_adopt"])]
+    pool: bool,
     /// Ends when the process with this id does
     #[arg(long, value_name = "PID", hide = true)]
     die_with: Option<u32>,
@@ -98,14 +102,14 @@ pub fn run(args: &DevArgs) -> u8 {
             Ok(dir) => Arc::new(dir),
             Err(error) => return Ok(end::failed(&error, error.code())),
         };
-        let served = cluster(&dir, !args.no_restart, &shutdown).await;
+        let served = cluster(&dir, args, &shutdown).await;
         dir.forget_processes();
         served.map(|()| end::OK)
     })
 }
 
 /// Starts everything, says when it serves, and ends it in order on `shutdown`.
-async fn cluster(dir: &Arc<DataDir>, restart: bool, shutdown: &CancellationToken) -> io::Result<()> {
+async fn cluster(dir: &Arc<DataDir>, args: &DevArgs, shutdown: &CancellationToken) -> io::Result<()> {
     let (managers_end, runners_end) = (CancellationToken::new(), CancellationToken::new());
     let program = std::env::current_exe()?;
     let child = |kind, number, client, end: &CancellationToken| Child {
@@ -114,7 +118,7 @@ async fn cluster(dir: &Arc<DataDir>, restart: bool, shutdown: &CancellationToken
         kind,
         number,
         files: dir.files(kind, number),
-        restart,
+        restart: !args.no_restart,
         client,
         end: end.clone(),
     };
@@ -128,7 +132,7 @@ async fn cluster(dir: &Arc<DataDir>, restart: bool, shutdown: &CancellationToken
         runners.spawn(child(ProcessKind::Runner, number, None, &runners_end).keep_running());
     }
     let served = tokio::select! {
-        served = serve(dir) => served,
+        served = serve(dir, args.pool) => served,
         // They only end before they are told to if they are not started again.
         Some(_) = managers.join_next() => {
             let logs = dir.root().display();
@@ -148,10 +152,13 @@ async fn cluster(dir: &Arc<DataDir>, restart: bool, shutdown: &CancellationToken
     served
 }
 
-async fn serve(dir: &DataDir) -> io::Result<()> {
+async fn serve(dir: &DataDir, with_pool: bool) -> io::Result<()> {
     ready::wait(dir).await?;
     let urls = dir.endpoints();
     ready::add_local_engine(dir).await?;
+    if with_pool {
+        pool::create(dir).await?;
+    }
     // Who started this may not want to hear it; the cluster runs all the same.
     let _ = writeln!(io::stdout(), "ready {}", urls.join(" ")).and_then(|()| io::stdout().flush());
     say!(

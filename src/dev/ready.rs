@@ -11,7 +11,7 @@ use super::{adoption::DOCKER, data_dir::DataDir};
 use crate::client::{Client, ClientError, types::EngineRequest};
 
 /// What this machine's Docker Engine is called.
-const ENGINE: &str = "local";
+pub(super) const ENGINE: &str = "local";
 
 /// Between two looks at a manager.
 const LOOK: Duration = Duration::from_millis(20);

@@ -221,6 +221,9 @@ pub(super) struct Network {
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Image {
     pub architecture: Option<String>,
+    pub id: Option<String>,
+    #[serde(deserialize_with = "few")]
+    pub repo_digests: Option<Vec<String>>,
 }
 
 /// Something happened.

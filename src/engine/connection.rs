@@ -40,6 +40,9 @@ const LABELS: usize = 16 * MOST;
 /// The longest answer, in bytes, to who an engine is and what it speaks.
 const ABOUT: u64 = 256 << 10;
 
+/// The most that an engine may say, in bytes, while it pulls an image.
+const PROGRESS: u64 = 16 << 20;
+
 /// An engine's own id is not longer.
 const MAX_OWN_ID: usize = 128;
 
@@ -89,7 +92,14 @@ impl Connection {
 
     async fn by(way: Way, own_id: Option<&String>) -> Result<Self, CallError> {
         let through = way.clone();
-        let send = move |request: BollardRequest| through.clone().send(Meter::new(ANSWER), request);
+        let send = move |request: BollardRequest| {
+            let most = if request.uri().path().ends_with("/images/create") {
+                PROGRESS
+            } else {
+                ANSWER
+            };
+            through.clone().send(Meter::new(most), request)
+        };
         // The address only makes addresses whole; `Way` knows where requests go.
         let docker = Docker::connect_with_custom_transport(
             send,
@@ -179,7 +189,7 @@ impl Connection {
         Ok(list)
     }
 
-    async fn list_with(
+    pub(super) async fn list_with(
         &self,
         filters: serde_json::Value,
         take: impl FnMut(Summary) -> Result<(), Excess>,

@@ -1,4 +1,4 @@
-//! Docker Engines: watching their containers. The only user of bollard.
+//! Docker Engines: watching their containers, and making those of pools. The only user of bollard.
 //!
 //! An engine may lie, and so may what answers in its place. Each answer has a bound on its bytes, on its elements and on what
 //! is made of them ([`ask`], [`answers`]); its words go no further than the log ([`fault`]); and what a runner says of its
@@ -30,6 +30,7 @@ mod install_dir;
 mod looks;
 mod networks;
 mod pieces;
+mod pools;
 mod program;
 mod proof;
 mod resident;
@@ -43,6 +44,7 @@ use tokio::time::Instant;
 pub use self::{
     access::{Endpoint, EngineAccess, Relay},
     networks::{EngineCallError, EngineNetwork, NewNetwork},
+    pools::{PoolEngine, PoolError, RegistryLogin},
     program::{Program, ProgramError},
     proof::ProofError,
     transport::Stream,

@@ -1,15 +1,17 @@
-//! Request bodies: bounded in size and time, and JSON with errors that point at the place.
+//! Bodies. Those of requests are bounded in size and time, and errors in their JSON point at the place.
 
 use std::time::Duration;
 
 use axum::{
     body::{Body, BodyDataStream},
-    http::{HeaderMap, header},
+    http::{HeaderMap, HeaderValue, header},
+    response::{IntoResponse, Response},
 };
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+use tokio::{fs::File, io::AsyncReadExt, time::timeout};
+use tokio_util::io::ReaderStream;
 
 use super::{Code, Problem, quota::Share};
 use crate::model::{unknown_field, unknown_variant};
@@ -72,6 +74,22 @@ async fn collect(mut chunks: BodyDataStream, limit: usize, room: &mut Share) -> 
         }
     }
     Ok(if all.is_empty() { first } else { all.freeze() })
+}
+
+/// An answer with the next `bytes` of a file, which are read as they are taken.
+pub fn of_file(file: File, bytes: u64) -> Response {
+    let headers = [
+        (
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("application/octet-stream"),
+        ),
+        (header::CONTENT_LENGTH, bytes.into()),
+    ];
+    (
+        headers,
+        Body::from_stream(ReaderStream::with_capacity(file.take(bytes), 64 << 10)),
+    )
+        .into_response()
 }
 
 /// Whether the body is said to be JSON.

@@ -24,6 +24,7 @@ pub mod websocket;
 
 pub use axum::{
     Json,
+    body::Body,
     extract::Request,
     http::{StatusCode, header},
     response::{IntoResponse, Response},

@@ -74,6 +74,8 @@ codes! {
     AlreadyExists = CONFLICT, "already_exists", "The object exists already";
     /// The object is in the way of the request.
     Busy = CONFLICT, "busy", "The object is not in a state for this";
+    /// A process acts that is not the replica, yet or any more.
+    Fenced = CONFLICT, "fenced", "The process is not the active one of its replica";
     /// A bound of the cluster.
     QuotaExceeded = CONFLICT, "quota_exceeded", "The cluster holds as many as it may";
     /// The change would cost the quorum.
@@ -122,6 +124,8 @@ codes! {
     NoSession = SERVICE_UNAVAILABLE, "no_session", "The container has no open session";
     /// There is no stream to the container, or it broke.
     StreamFailed = SERVICE_UNAVAILABLE, "stream_failed", "The stream to the container failed";
+    /// No manager that answers has the bytes.
+    BlobMissing = SERVICE_UNAVAILABLE, "blob_missing", "The bytes of the checkpoint can't be had";
     /// Handed on, and what became of it is not known.
     OutcomeUnknown = GATEWAY_TIMEOUT, "outcome_unknown", "The outcome of the request is unknown";
 }

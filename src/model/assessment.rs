@@ -121,6 +121,11 @@ impl Assessment {
         (found || self.declared.iter().any(|declared| declared == name)).then_some("")
     }
 
+    /// Whether a term of constraints is about something that runners find.
+    pub fn decides(term: &str) -> bool {
+        term.starts_with(INTERPRETER) || term.starts_with(CAPABILITY)
+    }
+
     /// The same within all bounds, and the fields that were outside them.
     #[must_use]
     pub fn bounded(mut self) -> (Self, Vec<&'static str>) {

@@ -17,3 +17,15 @@ pub enum Condition {
     /// It does not exist (`If-None-Match: *`).
     Absent,
 }
+
+impl Condition {
+    /// Whether it holds of an object at this version, or of none.
+    pub fn holds(&self, current: Option<Revision>) -> bool {
+        match self {
+            Self::Any => true,
+            Self::Exists => current.is_some(),
+            Self::Version(versions) => current.is_some_and(|current| versions.contains(&current)),
+            Self::Absent => current.is_none(),
+        }
+    }
+}

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    Adoption, Assessment, CapacityBounds, ContainerLabels, EngineId, JoinTokenId, Labels, ManagerId, Millis,
-    Name, Networks, Revision, Starts, id::typed_id, named::named,
+    Adoption, Assessment, CapacityBounds, ContainerLabels, Drain, EngineId, JoinTokenId, Labels, ManagerId,
+    Millis, Name, Networks, Revision, Starts, id::typed_id, named::named,
 };
 
 typed_id!(
@@ -182,6 +182,8 @@ pub struct Container {
     pub fenced: bool,
     /// Why an operator wants no new agents in it; those that run there stay. Outlives sessions and states.
     pub cordoned: Option<String>,
+    /// Its drain. It outlives sessions and states, too.
+    pub drain: Option<Arc<Drain>>,
     /// The revision at which it last stopped being ready; zero while it is ready or has no runner.
     #[serde(default)]
     pub silent_since: Revision,
@@ -263,6 +265,7 @@ named!(
         "reason",
         "fenced",
         "cordoned",
+        "drain",
         "silent_since",
         "engine",
         "engine_container",

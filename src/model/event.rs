@@ -5,7 +5,9 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use utoipa::ToSchema;
 
-use super::{AgentId, ContainerId, EngineId, Millis, Name, ObjectKind, Revision, schema::text_schema};
+use super::{
+    AgentId, ContainerId, EngineId, Millis, Name, ObjectKind, PoolId, Revision, schema::text_schema,
+};
 
 /// Where an event stands: the revision of its entry, and its place among that entry's events.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -103,15 +105,18 @@ pub enum Subject {
     Engine(EngineId),
     /// The breaker.
     Breaker,
+    /// A pool.
+    Pool(PoolId),
 }
 
 impl Subject {
     /// The kinds of objects that events are about.
-    pub const KINDS: [ObjectKind; 4] = [
+    pub const KINDS: [ObjectKind; 5] = [
         ObjectKind::Container,
         ObjectKind::Agent,
         ObjectKind::Engine,
         ObjectKind::Breaker,
+        ObjectKind::Pool,
     ];
 
     /// What kind of object it is.
@@ -121,6 +126,7 @@ impl Subject {
             Self::Agent(_) => ObjectKind::Agent,
             Self::Engine(_) => ObjectKind::Engine,
             Self::Breaker => ObjectKind::Breaker,
+            Self::Pool(_) => ObjectKind::Pool,
         }
     }
 
@@ -130,6 +136,7 @@ impl Subject {
             Self::Container(id) => Some(id.to_string()),
             Self::Agent(id) => Some(id.to_string()),
             Self::Engine(id) => Some(id.to_string()),
+            Self::Pool(id) => Some(id.to_string()),
             Self::Breaker => None,
         }
     }
@@ -179,9 +186,9 @@ pub enum EventType {
     Stopping,
     /// An agent's process ended as wanted, or a container in order.
     Stopped,
-    /// An agent's process ended and is not started again.
+    /// An agent's process ended and is not started again, or a pool's container did not get ready.
     Failed,
-    /// An engine was added.
+    /// An engine or a pool was added.
     Added,
     /// An engine is watched.
     Connected,
@@ -207,7 +214,7 @@ pub enum EventType {
     CrashLoop,
     /// A replica has waited for a container for long.
     Unschedulable,
-    /// An agent has another spec.
+    /// An agent or a pool has another spec.
     Updated,
     /// An agent's replicas are being replaced.
     RolloutStarted,
@@ -219,6 +226,26 @@ pub enum EventType {
     RolloutReverting,
     /// The spec from before a failed roll-out is back.
     RolloutReverted,
+    /// A replica is to move to another container.
+    MigrationStarted,
+    /// A replica has moved.
+    MigrationDone,
+    /// A migration was given up before its cutover.
+    MigrationUndone,
+    /// A replica did not get to run after its cutover.
+    MigrationFailed,
+    /// A container's replicas are moved away.
+    Draining,
+    /// A drain was not done at its deadline, and waits for an operator.
+    DrainPaused,
+    /// A container that is drained has no replica left.
+    Drained,
+    /// A container that was drained takes agents again.
+    Undrained,
+    /// A pool makes containers.
+    Grown,
+    /// A pool gives containers up.
+    Shrunk,
 }
 
 /// A fact about one object.

@@ -8,9 +8,11 @@ mod adoption;
 mod agent;
 mod assessment;
 mod authority;
+mod blob;
 mod breaker;
 mod capacity;
 mod causes;
+mod checkpoint;
 mod cidr;
 mod condition;
 mod config;
@@ -28,6 +30,7 @@ mod id;
 mod input;
 mod label;
 mod manager;
+mod migration;
 mod name;
 mod name_pattern;
 pub mod named;
@@ -41,6 +44,7 @@ mod output;
 mod pin;
 mod placement;
 mod policy;
+mod pool;
 mod replicas;
 mod report;
 mod rollout;
@@ -66,9 +70,11 @@ pub use adoption::*;
 pub use agent::*;
 pub use assessment::*;
 pub use authority::*;
+pub use blob::*;
 pub use breaker::*;
 pub use capacity::*;
 pub use causes::*;
+pub use checkpoint::*;
 pub use cidr::*;
 pub use condition::*;
 pub use config::*;
@@ -84,6 +90,7 @@ pub use id::*;
 pub use input::*;
 pub use label::*;
 pub use manager::*;
+pub use migration::*;
 pub use name::*;
 pub use name_pattern::*;
 pub use nearest::*;
@@ -94,6 +101,7 @@ pub use output::*;
 pub use pin::*;
 pub use placement::*;
 pub use policy::*;
+pub use pool::*;
 pub use replicas::*;
 pub use rollout::*;
 pub use sample::*;
@@ -137,11 +145,17 @@ pub enum ObjectKind {
     Placement,
     /// A secret.
     Secret,
+    /// A saved state of a replica.
+    Checkpoint,
+    /// The move of a replica.
+    Migration,
+    /// A pool of containers.
+    Pool,
 }
 
 impl ObjectKind {
     /// All of them, in their order.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 14] = [
         Self::Config,
         Self::Container,
         Self::Agent,
@@ -153,6 +167,9 @@ impl ObjectKind {
         Self::Breaker,
         Self::Placement,
         Self::Secret,
+        Self::Checkpoint,
+        Self::Migration,
+        Self::Pool,
     ];
 
     /// The word for one of them.
@@ -178,6 +195,9 @@ impl ObjectKind {
             Self::Breaker => ("breaker", "breakers"),
             Self::Placement => ("placement", "placements"),
             Self::Secret => ("secret", "secrets"),
+            Self::Checkpoint => ("checkpoint", "checkpoints"),
+            Self::Migration => ("migration", "migrations"),
+            Self::Pool => ("pool", "pools"),
         }
     }
 }

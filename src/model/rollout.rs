@@ -18,7 +18,8 @@ pub enum FailurePolicy {
     Pause,
 }
 
-/// How replicas are replaced. Each one is stopped before its successor starts.
+/// How replicas are replaced. Each one is stopped before its successor starts. The same bounds hold for migrations, and
+/// `min_healthy` for all that interrupts replicas on purpose, together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields)]
 pub struct UpdatePolicy {

@@ -13,14 +13,14 @@ use serde::{Deserialize, Serialize};
 
 pub use super::report::PlacementReport;
 use super::{
-    AgentId, AgentSpec, Assessment, Capabilities, ContainerId, Generation, InputKey, InputValue, KeyPrint,
-    Labels, ManagerId, Name, PeerInfo, PlacementId, PlacementRole, ReplicaId, Resources, Revision, Sample,
-    Start, StreamTicket, Versions, named::named,
+    AgentId, AgentSpec, Assessment, Capabilities, Checkpoint, ContainerId, Generation, InputKey, InputValue,
+    KeyPrint, Labels, ManagerId, Name, PeerInfo, PlacementId, PlacementRole, ReplicaId, Resources, Revision,
+    Sample, Start, StreamTicket, Versions, named::named,
 };
 
 /// The versions of these types that are spoken here. What came with a later one is only sent in a session whose
 /// welcome names that one or a later one.
-pub const PROTOCOL: Versions = Versions::only(9);
+pub const PROTOCOL: Versions = Versions::only(10);
 
 /// The versions that a process offers and takes: [`PROTOCOL`], and where it plays the next version one more.
 pub fn spoken() -> Versions {
@@ -114,6 +114,10 @@ pub enum FromRunner {
         /// How much.
         bytes: u64,
     },
+    /// The runner has a call to make, and wants to be asked for its second connection.
+    WantStreams,
+    /// The runner is to end, and wants its replicas moved away before.
+    Drain,
 }
 
 /// Who a runner is, said at the start of each session.
@@ -274,6 +278,19 @@ pub enum FromManager {
         key: InputKey,
         /// Its value; `None` when there is none any more.
         value: Option<InputValue>,
+    },
+    /// The latest checkpoint of a placement of the next list. It comes when it is another one than before, and takes effect
+    /// with that list. A placement of which none is told has none.
+    Checkpoint {
+        /// Whose.
+        placement: PlacementId,
+        /// Which one.
+        checkpoint: Checkpoint,
+    },
+    /// This manager holds more than its share of sessions. The runner is to go to another one, if it reaches that.
+    Prefer {
+        /// The session address of that manager.
+        manager: String,
     },
 }
 

@@ -9,8 +9,9 @@ use utoipa::{
 };
 
 use super::{
-    Affinity, AgentKind, Constraints, DisconnectPolicy, HealthCheck, Injection, InputKey, Labels, LocalApi,
-    Name, OutputPolicy, ProcessSignal, Resources, RestartPolicy, Strategy, UpdatePolicy, named::named,
+    Affinity, AgentKind, CheckpointPolicy, Constraints, DisconnectPolicy, Handover, HealthCheck, Injection,
+    InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal, Resources, RestartPolicy, Strategy,
+    UpdatePolicy, named::named,
 };
 
 /// What to run, and how.
@@ -120,12 +121,21 @@ pub struct AgentSpec {
     #[serde(default)]
     #[schema(maximum = 65535)]
     pub priority: u16,
-    /// Whether it may be displaced although it is exclusive.
+    /// Whether it may be displaced although it is exclusive and has no checkpoint.
     #[serde(default)]
     pub preemptible: bool,
-    /// How this spec replaces the one before it.
+    /// How this spec replaces the one before it, and how many replicas are moved at a time.
     #[serde(default)]
     pub update: Option<UpdatePolicy>,
+    /// When it is asked for checkpoints, and how many are kept.
+    #[serde(default)]
+    pub checkpoint: Option<CheckpointPolicy>,
+    /// How a replica is handed over when it is moved.
+    #[serde(default)]
+    pub handover: Handover,
+    /// Whether a rebalance may move it. When absent, it may move only an `at_least_once` agent.
+    #[serde(default)]
+    pub rebalance: Option<bool>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "super::next::Motto::is_none")]
@@ -162,7 +172,10 @@ named!(
         "spread",
         "priority",
         "preemptible",
-        "update"
+        "update",
+        "checkpoint",
+        "handover",
+        "rebalance"
     ]
 );
 
@@ -245,6 +258,9 @@ impl AgentSpec {
             stop_signal: self.stop_signal,
             stop_grace_seconds: self.stop_grace_seconds,
             update: self.update,
+            checkpoint: self.checkpoint,
+            handover: self.handover,
+            rebalance: self.rebalance,
             ..other.clone()
         };
         *self == but_for_policies
@@ -259,10 +275,9 @@ impl AgentSpec {
         }
     }
 
-    /// Whether a replica of `other` may take the room of one of this spec.
-    pub fn yields_to(&self, other: &Self) -> bool {
-        self.priority < other.priority
-            && (self.preemptible || self.on_disconnect == DisconnectPolicy::AtLeastOnce)
+    /// Whether two copies of a replica may act at once.
+    pub fn may_overlap(&self) -> bool {
+        self.on_disconnect == DisconnectPolicy::AtLeastOnce
     }
 
     /// The configs and secrets that it names.

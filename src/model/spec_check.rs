@@ -1,9 +1,10 @@
 //! What a spec must keep to, beyond what its types say.
 
-use std::ops::RangeInclusive;
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use super::{
-    AgentSpec, ChangePolicy, CheckKind, HealthCheck, MAX_REPLICAS, label::check_key, text::is_plain,
+    AgentSpec, ChangePolicy, CheckKind, HealthCheck, MAX_POOL_SIZE, MAX_REPLICAS, OWN_PREFIX, PoolSpec,
+    label::check_key, text::is_plain,
 };
 
 const MAX_ARGS: usize = 256;
@@ -70,13 +71,8 @@ impl AgentSpec {
             return Err(SpecError::NoCommand);
         }
         line("command", &self.command)?;
-        bounded("args", self.args.len(), MAX_ARGS)?;
-        self.args.iter().try_for_each(|arg| text("args", arg))?;
-        bounded("env", self.env.len(), MAX_ENV)?;
-        for (key, value) in &self.env {
-            variable(key)?;
-            text("env", value)?;
-        }
+        arguments("args", &self.args)?;
+        environment(&self.env)?;
         self.working_dir
             .as_deref()
             .map_or(Ok(()), |dir| line("working_dir", dir))?;
@@ -89,6 +85,7 @@ impl AgentSpec {
         self.health.as_deref().map_or(Ok(()), health)?;
         self.check_inputs()?;
         self.check_placing()?;
+        self.check_checkpoint()?;
         self.check_update()
     }
 
@@ -134,6 +131,13 @@ impl AgentSpec {
         )
     }
 
+    fn check_checkpoint(&self) -> Result<(), SpecError> {
+        let policy = self.checkpoint.unwrap_or_default();
+        within("checkpoint.keep", policy.keep, 1..=100)?;
+        within("checkpoint.keep_seconds", policy.keep_seconds, 0..=YEAR)?;
+        within("checkpoint.every_seconds", policy.every_seconds, 0..=YEAR)
+    }
+
     fn check_update(&self) -> Result<(), SpecError> {
         let (update, most) = (self.update.unwrap_or_default(), MAX_REPLICAS.into());
         within("update.max_parallel", update.max_parallel, 1..=most)?;
@@ -145,6 +149,47 @@ impl AgentSpec {
             "`update.deadline_seconds` must be longer than `update.settle_seconds`",
         )
     }
+}
+
+impl PoolSpec {
+    /// Checks what the types can't say.
+    ///
+    /// # Errors
+    /// [`SpecError`] names the field and the bound.
+    pub fn check(&self) -> Result<(), SpecError> {
+        within("engines", self.engines.len() as u64, 1..=MAX_LISTED as u64)?;
+        bounded("image", self.image.len(), 256)?;
+        let fits = |c: char| c.is_ascii_alphanumeric() || "._/:@-".contains(c);
+        let begins_well = self.image.starts_with(|c: char| c.is_ascii_alphanumeric());
+        rule(
+            begins_well && self.image.chars().all(fits) && !self.image.contains(".."),
+            "`image` names no image: write it as `python:3.13` or `registry.example/team/app@sha256:…`",
+        )?;
+        arguments("command", &self.command)?;
+        environment(&self.env)?;
+        within("max", self.max, 0..=MAX_POOL_SIZE.into())?;
+        rule(self.min <= self.max, "`min` is greater than `max`")?;
+        within("idle_seconds", self.idle_seconds, 0..=YEAR)?;
+        rule(
+            self.resources == self.resources.bounded() && self.resources.gpus == 0,
+            "`resources` of a pool are CPU in thousandths of a core and memory in bytes, within what machines have; no GPUs",
+        )?;
+        rule(
+            self.labels.iter().all(|(key, _)| !key.starts_with(OWN_PREFIX)),
+            "labels that begin with `quorate.` are set by the pool itself",
+        )
+    }
+}
+
+fn arguments(field: &'static str, all: &[String]) -> Result<(), SpecError> {
+    bounded(field, all.len(), MAX_ARGS)?;
+    all.iter().try_for_each(|one| text(field, one))
+}
+
+fn environment(env: &BTreeMap<String, String>) -> Result<(), SpecError> {
+    bounded("env", env.len(), MAX_ENV)?;
+    env.iter()
+        .try_for_each(|(key, value)| variable(key).and_then(|()| text("env", value)))
 }
 
 fn is_user(user: &str) -> bool {

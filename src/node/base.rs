@@ -12,6 +12,7 @@ use super::{
     peer_port::TlsDial, peer_queries::Local, ports::Ports,
 };
 use crate::{
+    blobs::Blobs,
     config::{ManagerConfig, RaftConfig},
     consensus::{Clock, Consensus, Fatal, Gauge, Level, Levels, Options, RaftSettings, Running, Stores},
     control::LivenessTable,
@@ -23,6 +24,9 @@ use crate::{
     probe::Prober,
     security::{Credentials, KeyPins, files},
 };
+
+/// The directory of blobs, in the data directory.
+pub(super) const BLOBS: &str = "blobs";
 
 /// The base. Its methods in [`start`](super::start) start what stands on it.
 pub(super) struct Base {
@@ -38,6 +42,7 @@ pub(super) struct Base {
     pub consensus: Consensus,
     pub peers: Peers,
     pub local: Arc<Local>,
+    pub blobs: Arc<Blobs>,
     /// Where heartbeats are counted while this manager leads.
     pub liveness: Arc<LivenessTable>,
     pub engines: EngineAccess,
@@ -91,7 +96,10 @@ impl Base {
         let looks = config.data_dir.join("engine-looks");
         files::make_dir(&looks)?;
         let engines = EngineAccess::new(config.engines.certificates.clone(), destinations.clone());
+        let (dir, quota) = (config.data_dir.join(BLOBS), config.blobs.quota.0);
+        let blobs = Blobs::open(&dir, quota, consensus.clone(), peers.clone()).await;
         let base = Self {
+            blobs: blobs.map_err(NodeError::Blobs)?,
             credentials,
             pins,
             hosts: ports.hosts.clone(),

@@ -23,8 +23,8 @@ use crate::{
     config::ManagerConfig,
     consensus::BootstrapMode,
     model::{
-        JoinRole, JoinToken, JoinTokenId, Labels, ManagerId, Millis, Name, PeerInfo, Role, Token, TokenId,
-        Windows,
+        JoinRole, JoinToken, JoinTokenId, Labels, ManagerId, Member, Millis, Name, PeerInfo, Role, Token,
+        TokenId, Windows,
     },
     security::{
         self, Ca, Founding, KeyRequest, Keyring, KnownToken, MANAGER_KEY_FILE, SecurityError, encode_id,
@@ -342,7 +342,19 @@ fn keys(dir: &Path, stored: &Stored) -> Result<Arc<Keyring>, IdentityError> {
     Keyring::load(&tls_dir(dir))?.ok_or_else(|| IdentityError::KeysGone(dir.to_owned()))
 }
 
-fn tls_dir(dir: &Path) -> PathBuf {
+/// Makes a directory that of a manager which is restored. It never forms a cluster, and can't start before it has its keys.
+pub(super) fn restored(dir: &Path, manager: ManagerId, member: &Member) -> Result<(), IdentityError> {
+    let stored = Stored {
+        manager,
+        incarnation: member.incarnation,
+        begun: true,
+        joined: true,
+    };
+    write(dir, &stored)?;
+    join::write_known(dir, &[(manager, member.info.clone())])
+}
+
+pub(super) fn tls_dir(dir: &Path) -> PathBuf {
     dir.join("tls")
 }
 

@@ -20,6 +20,7 @@ mod peer_queries;
 mod ports;
 mod process_metrics;
 mod recovery;
+mod restore;
 mod rotation;
 mod start;
 mod windows;
@@ -46,6 +47,7 @@ pub use self::{
     identity::IdentityError,
     join::JoinError,
     recovery::{Recovery, RecoveryError},
+    restore::{Restore, RestoreError},
 };
 
 /// How long handing over leadership may hold up a stop.
@@ -104,6 +106,9 @@ pub enum NodeError {
         #[source]
         source: control::adopt::ProgramError,
     },
+    /// The files of blobs.
+    #[error("the directory of checkpoints can't be used")]
+    Blobs(#[source] io::Error),
     /// The session server.
     #[error("the session server does not start")]
     Sessions(#[source] io::Error),
@@ -138,6 +143,11 @@ pub async fn run(
     tasks.spawn(base.rotate_authority());
     tasks.spawn(base.compare_windows());
     tasks.spawn(base.tell_outages());
+    tasks.spawn(
+        shutdown
+            .clone()
+            .run_until_cancelled_owned(base.blobs.clone().tend()),
+    );
     let controller = base.start_loops(program);
     let sessions = base.serve_sessions(ports.sessions)?;
     let cache = base.start_cache()?;

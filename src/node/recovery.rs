@@ -15,7 +15,7 @@ use tokio::{
 use super::{IdentityError, identity};
 use crate::{
     consensus::{Fatal, Remains, StartError, Stores},
-    model::{ManagerId, Revision},
+    model::{ManagerId, PeerInfo, Revision},
     security::{Fingerprint, encode_id},
 };
 
@@ -121,13 +121,20 @@ impl Recovery {
     async fn nobody_listens(&self) -> Result<(), RecoveryError> {
         let others = self.remains.members.iter();
         let others = others.filter(|(id, _)| **id != self.id && !self.force);
-        let tried = others.map(async |(&id, member)| {
-            let address = member.info.peer.clone();
-            match timeout(DIAL, TcpStream::connect(&address)).await {
-                Ok(Ok(_)) => Err(RecoveryError::Lives { id, address }),
-                _ => Ok(()),
-            }
-        });
-        join_all(tried).await.into_iter().collect()
+        nobody_listens(others.map(|(id, member)| (*id, &member.info))).await
     }
+}
+
+/// That nothing listens where these managers were.
+pub(super) async fn nobody_listens(
+    managers: impl Iterator<Item = (ManagerId, &PeerInfo)>,
+) -> Result<(), RecoveryError> {
+    let tried = managers.map(async |(id, info)| {
+        let address = info.peer.clone();
+        match timeout(DIAL, TcpStream::connect(&address)).await {
+            Ok(Ok(_)) => Err(RecoveryError::Lives { id, address }),
+            _ => Ok(()),
+        }
+    });
+    join_all(tried).await.into_iter().collect()
 }

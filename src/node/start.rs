@@ -72,8 +72,23 @@ impl Base {
                 discovery.rate,
             ),
             adopter,
+            rebalancing: control::Rebalancing {
+                every: self.config.rebalance.every,
+                max_moves: self.config.rebalance.max_moves,
+            },
+            unseal: self.unseal(),
         };
         Controller::start(self.consensus.clone(), deps, self.shutdown.child_token())
+    }
+
+    fn unseal(&self) -> control::Unseal {
+        let (keyring, consensus) = (self.identity.keyring.clone(), self.consensus.clone());
+        control::Unseal(Arc::new(move |name| {
+            let value = keyring
+                .unseal(name, &consensus.objects().secret(name)?.sealed)
+                .ok()?;
+            Some(str::from_utf8(&value).ok()?.to_owned().into())
+        }))
     }
 
     /// Looks through engines for runners that say where they are.
@@ -109,6 +124,7 @@ impl Base {
             tls: self.credentials.session_server(&self.pins)?,
             samples: self.local.samples.clone(),
             roster: self.local.roster.clone(),
+            blobs: self.blobs.clone(),
             connections: self.bounds.sessions,
         };
         Ok(SessionServer::start(listeners, deps, self.shutdown.child_token()))
@@ -162,6 +178,7 @@ impl Base {
             peer_queries: self.local.clone(),
             peers: self.peers.clone(),
             streams: Streams::start(self.local.roster.clone(), self.peers.clone()),
+            blobs: self.blobs.clone(),
             cache: cache.map(Cache::reader),
         };
         let limits = limits(&self.config.api, self.bounds.api);

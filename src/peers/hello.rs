@@ -42,6 +42,10 @@ impl Lane {
     pub const STREAMS: Self = Self(5);
     /// The Unix sockets of engines.
     pub const ENGINES: Self = Self(6);
+    /// Questions that take long, because the other side fetches a blob before it answers.
+    pub const BLOBS: Self = Self(7);
+    /// The bytes of blobs. Those questions wait for these, so the two must not share their places.
+    pub const BLOB_PARTS: Self = Self(8);
 
     /// Whether it serves a manager that the membership here does not have, where another member knows it: this one may be
     /// behind, and that one the leader that it needs.

@@ -148,6 +148,8 @@ struct Shared {
     forward: Links,
     /// For questions with little time.
     aside: Links,
+    blobs: Links,
+    blob_parts: Links,
     began: Instant,
 }
 
@@ -168,6 +170,8 @@ impl Peers {
                 control: Links::new(dialer.clone(), Lane::CONTROL),
                 forward: Links::new(dialer.clone(), Lane::FORWARD),
                 aside: Links::new(dialer.clone(), Lane::FORWARD),
+                blobs: Links::new(dialer.clone(), Lane::BLOBS),
+                blob_parts: Links::new(dialer.clone(), Lane::BLOB_PARTS),
                 dialer,
                 services: Services::default(),
                 began: Instant::now(),
@@ -254,6 +258,25 @@ impl Peers {
         limit: Duration,
     ) -> Result<Q::Answer, AskError> {
         self.ask_over(&self.shared.aside, target, question, limit).await
+    }
+
+    /// As [`Self::ask`], on [`Lane::BLOBS`] or [`Lane::BLOB_PARTS`].
+    ///
+    /// # Errors
+    /// [`AskError`].
+    pub async fn ask_on<Q: Question>(
+        &self,
+        lane: Lane,
+        target: ManagerId,
+        question: &Q,
+        limit: Duration,
+    ) -> Result<Q::Answer, AskError> {
+        let links = match lane {
+            Lane::BLOBS => &self.shared.blobs,
+            Lane::BLOB_PARTS => &self.shared.blob_parts,
+            _ => &self.shared.forward,
+        };
+        self.ask_over(links, target, question, limit).await
     }
 
     async fn ask_over<Q: Question>(

@@ -89,11 +89,23 @@ impl<'a> Choice<'a> {
         })
     }
 
+    /// Takes this container only where no other one fits.
+    pub(super) fn avoiding(self, crashed_in: Option<ContainerId>) -> Self {
+        Self { crashed_in, ..self }
+    }
+
     /// # Errors
     /// Why no container fits.
     pub(super) fn best(&self) -> Result<ContainerId, Arc<str>> {
+        self.best_of(|_| true)
+    }
+
+    /// # Errors
+    /// Why none of these containers fits.
+    pub(super) fn best_of(&self, which: impl Fn(ContainerId) -> bool) -> Result<ContainerId, Arc<str>> {
         let mut refusals = Refusals::default();
-        let fitting = self.state.containers(None).filter_map(|container| {
+        let containers = self.state.containers(None).filter(|one| which(one.id));
+        let fitting = containers.filter_map(|container| {
             let merit = self.weigh(container).map_err(|why| refusals.add(why));
             Some((merit.ok()?, container.id))
         });

@@ -348,7 +348,7 @@ fn all_that_keep_one_waiting_are_counted_in_the_order_of_the_filters() {
     let agent = bench.state.agent(AgentId(1)).unwrap();
     let told = (1..=6).map(|n| match verdict(&bench, agent, n) {
         Verdict::Refused(Why::NotReady { .. }) => "state",
-        Verdict::Refused(Why::Cordoned { .. }) => "cordon",
+        Verdict::Refused(Why::Cordoned { .. } | Why::Drained) => "cordon",
         Verdict::Refused(Why::Unhealthy) => "health",
         Verdict::Refused(Why::Mismatch { .. }) => "constraints",
         Verdict::Refused(Why::NoRoom { .. }) => "room",

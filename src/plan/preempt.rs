@@ -1,9 +1,11 @@
 //! Whom a replica displaces when it fits nowhere: the least important, and as few as will do.
 
+use std::collections::BTreeMap;
+
 use crate::{
     model::{Agent, Container, ContainerId, PlacementId, Resources},
     state::{
-        State,
+        SETTLED, State,
         fit::{Applicant, Offer, Why},
     },
 };
@@ -43,9 +45,16 @@ fn needed<'a>(
     let yielding = state
         .placements_in(container.id)
         .filter(|one| state.yields(one, &agent.spec));
+    let mut spares = BTreeMap::new();
     let victims = yielding.filter_map(|placement| {
-        Some(Victim {
-            priority: state.agent(placement.replica.agent)?.spec.priority,
+        let theirs = state.agent(placement.replica.agent)?;
+        // That one of an agent may go is known. Its budget says how many more.
+        let spare = spares
+            .entry(theirs.id)
+            .or_insert_with(|| state.spare(theirs, SETTLED).max(1));
+        *spare -= 1;
+        (*spare >= 0).then_some(Victim {
+            priority: theirs.spec.priority,
             id: placement.id,
             resources: state.spec_of(placement)?.resources,
         })

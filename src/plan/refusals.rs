@@ -26,7 +26,10 @@ impl<'a> Refusals<'a> {
     /// Why nothing fits, once all containers are counted.
     pub(super) fn reason(&self) -> String {
         let closed = |(why, _): &(Why<'_>, usize)| {
-            matches!(why, Why::NotReady { .. } | Why::Cordoned { .. } | Why::Unhealthy)
+            matches!(
+                why,
+                Why::NotReady { .. } | Why::Cordoned { .. } | Why::Drained | Why::Unhealthy
+            )
         };
         match self.0.as_slice() {
             [] => "no container has joined yet".into(),

@@ -2,7 +2,7 @@
 //!
 //! Any key can be set by `--set`; the commonest have a flag of their own, which counts after it.
 
-use std::ffi::OsString;
+use std::{ffi::OsString, path::Path};
 
 use clap::{Args, ValueHint};
 
@@ -34,15 +34,20 @@ pub struct Settings {
     pub(super) die_with: Option<u32>,
 }
 
+/// A file, this process's environment, and keys that are set.
+pub(super) fn sources(file: Option<&Path>, set: &[String]) -> Sources {
+    Sources::default()
+        .file(file.filter(|file| !file.as_os_str().is_empty()))
+        .env(std::env::vars_os().filter_map(|(key, value)| {
+            // What is not Unicode is none of ours.
+            Some((key.into_string().ok()?, value.into_string().ok()?))
+        }))
+        .set(set.iter().map(String::as_str))
+}
+
 impl Settings {
     fn sources(&self) -> Sources {
-        Sources::default()
-            .file(self.config.as_ref().filter(|file| !file.is_empty()))
-            .env(std::env::vars_os().filter_map(|(key, value)| {
-                // What is not Unicode is none of ours.
-                Some((key.into_string().ok()?, value.into_string().ok()?))
-            }))
-            .set(self.set.iter().map(String::as_str))
+        sources(self.config.as_ref().map(Path::new), &self.set)
             .flag("--data-dir", "data_dir", text(&self.data_dir))
             .flag("--name", "name", self.name.as_ref())
     }

@@ -6,6 +6,7 @@
 use std::{
     env,
     io::{self, Write},
+    path::PathBuf,
     time::Duration,
 };
 
@@ -15,7 +16,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep_until},
 };
 
-use super::{block_on, end, shutdown};
+use super::{block_on, counter, end, shutdown};
 
 /// `quorate example-agent`.
 #[derive(Debug, Clone, Args)]
@@ -32,6 +33,15 @@ pub struct ExampleAgentArgs {
     /// Ends each line with these words
     #[arg(long, value_name = "WORDS")]
     say: Option<String>,
+    /// Counts, and keeps its count as its checkpoint
+    #[arg(long, conflicts_with_all = ["exit_after", "fail_after", "say"])]
+    count: bool,
+    /// Fills each checkpoint up to so many bytes
+    #[arg(long, value_name = "BYTES", default_value_t = 0, requires = "count")]
+    fill: usize,
+    /// Adds its lines to this file, too
+    #[arg(long, value_name = "FILE", requires = "count")]
+    evidence: Option<PathBuf>,
 }
 
 /// Runs until it is told to stop or its time is over; gives its exit code.
@@ -41,6 +51,12 @@ pub fn run(args: &ExampleAgentArgs) -> u8 {
 
 async fn act(args: ExampleAgentArgs) -> io::Result<u8> {
     let shutdown = shutdown()?;
+    if args.count {
+        let every = Duration::from_millis(args.every);
+        return counter::count(every, args.fill, args.evidence.as_deref(), shutdown)
+            .await
+            .map(|()| end::OK);
+    }
     let told = |name| env::var(name).unwrap_or_else(|_| "-".into());
     let (agent, epoch) = (told("QUORATE_AGENT"), told("QUORATE_EPOCH"));
     let words = args.say.map(|words| format!(": {words}")).unwrap_or_default();

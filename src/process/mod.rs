@@ -6,6 +6,7 @@
 //! [`runner`](crate::runner).
 
 mod args;
+mod counter;
 pub mod end;
 pub mod example_agent;
 pub mod parent;
@@ -19,7 +20,7 @@ use tokio::runtime::{Builder, Runtime};
 
 pub use self::{
     args::{ManagerArgs, RunnerArgs, Settings},
-    recover::recover,
+    recover::{Restoring, recover, restore},
     signals::shutdown,
 };
 use crate::{

@@ -1,11 +1,16 @@
-//! `quorate cluster recover`, from its arguments to its exit code.
+//! `quorate cluster recover` and `quorate cluster snapshot restore`, from their arguments to their exit codes.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
 use tokio::runtime::Builder;
 
-use super::{block_on, end};
-use crate::node::{Recovery, RecoveryError};
+use super::{args, block_on, end};
+use crate::{
+    backup::Key,
+    config::ManagerConfig,
+    node::{Recovery, RecoveryError, Restore, RestoreError},
+    security,
+};
 
 /// Makes a cluster of the manager in `dir` if `agrees` does, which is told what will happen; gives the exit code. It
 /// waits for the fence before, and for `wait` at least.
@@ -42,5 +47,67 @@ async fn ask_and_recover(
         "manager {id} is the only manager of cluster {cluster}, with all changes up to revision {revision}"
     );
     println!("next: delete the data of the other managers ({others}), start this one, and join new ones");
+    Ok(end::OK)
+}
+
+/// What is to be restored, and where.
+pub struct Restoring<'a> {
+    /// The backup.
+    pub file: &'a Path,
+    /// What opens it.
+    pub key: Key,
+    /// The configuration file of the new manager.
+    pub config: Option<&'a Path>,
+    /// More of its keys, as `KEY=VALUE`.
+    pub set: &'a [String],
+    /// Its data directory, in place of the configuration's.
+    pub data_dir: Option<&'a Path>,
+    /// The cluster that the backup has to be of.
+    pub cluster: Option<&'a str>,
+    /// Whether it does not matter who listens where the old managers were.
+    pub force: bool,
+    /// How long to wait for leases to end, at least.
+    pub wait: Duration,
+}
+
+/// Makes a cluster of a backup if `agrees` does, which is told what will happen; gives the exit code.
+pub fn restore(asked: Restoring<'_>, agrees: impl FnOnce(&str) -> bool) -> u8 {
+    let data_dir = asked.data_dir.map(|dir| dir.to_string_lossy());
+    let sources = args::sources(asked.config, asked.set).flag("--data-dir", "data_dir", data_dir);
+    let config = match sources.load::<ManagerConfig>() {
+        Ok(config) => config,
+        Err(error) => return end::failed(&error, end::USAGE),
+    };
+    security::install_crypto();
+    block_on(Builder::new_current_thread(), async {
+        let restored = ask_and_restore(&config, asked, agrees).await;
+        Ok(restored.unwrap_or_else(|error| end::failed(&error, end::FAILED)))
+    })
+}
+
+async fn ask_and_restore(
+    config: &ManagerConfig,
+    asked: Restoring<'_>,
+    agrees: impl FnOnce(&str) -> bool,
+) -> Result<u8, RestoreError> {
+    let restore = Restore::prepare(config, (asked.file, asked.key), asked.cluster, asked.force).await?;
+    let (old, revision) = (&restore.manifest.cluster_id, restore.manifest.revision);
+    if !agrees(&format!(
+        "{} will be the only manager of a new cluster. Changes of cluster {old} after revision {revision} will be lost. \
+         Its managers must never be started again.",
+        config.data_dir.display()
+    )) {
+        end::say("it was not done: answer `y`, or give --yes");
+        return Ok(end::FAILED);
+    }
+    let wait = asked.wait.max(restore.fence());
+    end::say(&format!(
+        "waiting {wait:?}, until the leases of the old cluster have ended"
+    ));
+    let (cluster, id) = restore.carry_out(wait, Arc::new(end::halt)).await?;
+    println!(
+        "manager {id} is the only manager of cluster {cluster}, with all changes up to revision {revision}"
+    );
+    println!("next: start it with the same configuration, and join new ones");
     Ok(end::OK)
 }

@@ -13,6 +13,9 @@
 //! being stopped is looked at once it is gone, and a placement waits for an earlier one of its replica. So two
 //! epochs of a replica never run side by side.
 //!
+//! The target of a migration has no epoch yet. It fetches what it needs, and reports that it runs once it could take over. A
+//! standby process is started then already, and goes on under the epoch of the cutover.
+//!
 //! After three crashes in five minutes it gives up, and the managers try the replica elsewhere.
 
 use std::{sync::Arc, time::Duration};
@@ -24,12 +27,18 @@ use tokio::{
 };
 
 use super::{
-    context::AgentContext, inputs::Inputs, life::ProcessEnd, program::Who, record::Earlier, tether::Ending,
+    checkpoint::{self, CheckpointFile},
+    context::AgentContext,
+    inputs::Inputs,
+    life::ProcessEnd,
+    program::Who,
+    record::Earlier,
+    tether::Ending,
 };
 use crate::{
     backoff::Backoff,
     model::{
-        AgentSpec, AgentState, DisconnectPolicy, Generation, PlacementId, ReplicaId, Revision,
+        AgentSpec, AgentState, Checkpoint, DisconnectPolicy, Generation, PlacementId, ReplicaId, Revision,
         session::PlacementReport,
     },
 };
@@ -50,6 +59,10 @@ const LOOK: Duration = Duration::from_millis(100);
 pub(super) enum Want {
     /// The process runs.
     Run,
+    /// It runs, and waits for the cutover.
+    StandBy,
+    /// It does not yet, and all is ready for it.
+    Prepare,
     /// It does not, and that is reported.
     Stop,
     /// It does not, and nothing of the placement is kept here.
@@ -64,6 +77,8 @@ pub(super) struct Order {
     pub want: Want,
     pub spec: Arc<AgentSpec>,
     pub inputs: Inputs,
+    /// The latest checkpoint that managers have told of.
+    pub checkpoint: Option<Checkpoint>,
 }
 
 impl Order {
@@ -71,6 +86,11 @@ impl Order {
     pub(super) fn continues(&self, earlier: &Self) -> bool {
         (self.epoch, self.want) == (earlier.epoch, earlier.want)
             && (self.generation == earlier.generation || self.spec.runs_as(&earlier.spec))
+    }
+
+    /// Whether this is the cutover for a process that stands by under an earlier order.
+    pub(super) fn promotes(&self, earlier: &Self) -> bool {
+        (earlier.want, self.want) == (Want::StandBy, Want::Run) && self.spec.runs_as(&earlier.spec)
     }
 
     pub(super) fn is_exclusive(&self) -> bool {
@@ -84,6 +104,7 @@ pub(super) struct Actor {
     pub replica: ReplicaId,
     pub orders: watch::Receiver<Order>,
     pub context: AgentContext,
+    pub checkpoint: Arc<CheckpointFile>,
 }
 
 impl Actor {
@@ -95,13 +116,14 @@ impl Actor {
             let _ = before.await;
         }
         while self.orders.has_changed().is_ok() || earlier.is_some() {
-            let order = self.orders.borrow().clone();
-            let past = self.see_out(&order, earlier.take()).await;
+            let mut order = self.orders.borrow().clone();
+            let past = self.see_out(&mut order, earlier.take()).await;
             let finished = matches!(past, Some((ProcessEnd::Itself { code, .. }, _)) if !order.spec.restarts_after(code == 0));
             match order.want {
-                Want::Run => self.keep_running(&order, past).await,
+                Want::Run | Want::StandBy => self.keep_running(&mut order, past).await,
+                Want::Prepare => self.prepare(&order).await,
                 // This only reports how it ended.
-                Want::Stop if finished => self.keep_running(&order, past).await,
+                Want::Stop if finished => self.keep_running(&mut order, past).await,
                 Want::Stop => self.report_stopped(&order),
                 Want::Leave => break,
             }
@@ -114,11 +136,13 @@ impl Actor {
     }
 
     /// Stays with what an earlier start of the runner has left until it has ended; gives how, and its restarts.
-    async fn see_out(&self, order: &Order, earlier: Option<Earlier>) -> Option<(ProcessEnd, u32)> {
+    async fn see_out(&self, order: &mut Order, earlier: Option<Earlier>) -> Option<(ProcessEnd, u32)> {
         let earlier = earlier?;
         let restarts = earlier.record.restarts;
+        // The cutover may have come while no runner was here.
+        let stands_by = earlier.record.epoch == 0 && earlier.process.is_some();
         let end = match earlier {
-            earlier if earlier.record.epoch != order.epoch => {
+            earlier if earlier.record.epoch != order.epoch && !stands_by => {
                 earlier.kill().await;
                 None
             }
@@ -152,7 +176,7 @@ impl Actor {
 
     /// Starts the process again and again as its policy says. Returns when there is another order and
     /// nothing runs, or when the process ended for good.
-    async fn keep_running(&self, order: &Order, past: Option<(ProcessEnd, u32)>) {
+    async fn keep_running(&self, order: &mut Order, past: Option<(ProcessEnd, u32)>) {
         let (mut past, restarts) = past.unzip();
         let (mut restarts, mut backoff, mut crashes) = (restarts.unwrap_or(0), PAUSES, Vec::new());
         loop {
@@ -199,13 +223,39 @@ impl Actor {
         }
     }
 
+    /// Gets all ready that the process will need, and says whether it could be started.
+    async fn prepare(&self, order: &Order) {
+        let Some(latest) = self.provided(order, 0).await else {
+            return;
+        };
+        match self.try_start(&latest).await {
+            Ok(()) => self.report(order, AgentState::Running, "ready to take over".into(), 0),
+            Err(why) => self.report(order, AgentState::Failed, why, 0),
+        }
+    }
+
     /// Waits until the agent has all it needs and may act, and then for the end of its process.
-    async fn one_life(&self, order: &Order, restarts: u32) -> ProcessEnd {
+    async fn one_life(&self, order: &mut Order, restarts: u32) -> ProcessEnd {
+        let Some(latest) = self.provided(order, restarts).await else {
+            return ProcessEnd::Ordered;
+        };
+        *order = latest;
+        let end = self.start(order, restarts).await;
+        self.context.facilities.clone().take_back(self.id).await;
+        end
+    }
+
+    /// Waits for the checkpoint, the inputs and the lease; gives the latest order then, unless that is about another process.
+    async fn provided(&self, order: &Order, restarts: u32) -> Option<Order> {
+        tokio::select! {
+            () = self.checkpoint_provided(restarts) => {}
+            () = self.dismissed(order) => return None,
+        }
         let (mut orders, lease) = (self.orders.clone(), &self.context.lease);
         loop {
             let latest = orders.borrow_and_update().clone();
             if !latest.continues(order) || orders.has_changed().is_err() {
-                return ProcessEnd::Ordered;
+                return None;
             }
             let missing = latest
                 .spec
@@ -219,17 +269,24 @@ impl Actor {
                 None if order.is_exclusive() && !lease.live() => {
                     "exclusive: starts once the managers have confirmed this container".into()
                 }
-                None => {
-                    let end = self.start(&latest, restarts).await;
-                    self.context.facilities.clone().take_back(self.id).await;
-                    return end;
-                }
+                None => return Some(latest),
             };
             self.report(order, AgentState::Starting, words, restarts);
             tokio::select! {
                 () = lease.begun(), if missing.is_none() => {}
                 _ = orders.changed() => {}
             }
+        }
+    }
+
+    /// Waits until the latest checkpoint is here, however long that takes: without it the replica would begin from nothing.
+    pub(super) async fn checkpoint_provided(&self, restarts: u32) {
+        let mut pauses = checkpoint::PAUSES;
+        while let Err(why) = self.checkpoint.provide().await {
+            let order = self.orders.borrow().clone();
+            let words = format!("waits for its checkpoint: {why}");
+            self.report(&order, AgentState::Starting, words, restarts);
+            sleep(pauses.whole()).await;
         }
     }
 

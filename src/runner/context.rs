@@ -22,6 +22,7 @@ use super::{
     separation::Separation,
     start,
     stray::{self, Mark},
+    uplink::Uplink,
 };
 use crate::{
     config::RunnerConfig,
@@ -36,6 +37,7 @@ pub(super) struct Facilities {
     pub inherited: Inherited,
     pub cgroups: Cgroups,
     pub gpus: Gpus,
+    pub uplink: Uplink,
     /// Bytes of output that were dropped, and that no manager was told of yet.
     pub dropped: AtomicU64,
     /// How the agents run that have a process now, for commands that are to run beside them.
@@ -61,6 +63,7 @@ impl Facilities {
             inherited: Inherited::of_runner(by_engine),
             cgroups: Cgroups::new(&config.agents.cgroups, by_engine),
             gpus: Gpus::new(resources.bounded().gpus),
+            uplink: Uplink::default(),
             dropped: AtomicU64::new(0),
             launches: Mutex::default(),
         }))

@@ -1,7 +1,7 @@
 //! Where a runner keeps what belongs to its placements.
 //!
 //! ```text
-//! DATA/agents/PLACEMENT/    work/ (the agent's), run.json, ending      until the placement leaves
+//! DATA/agents/PLACEMENT/    work/, checkpoint, run.json, ending        until the placement leaves
 //! DATA/logs/PLACEMENT/      output.log, output.log.1                   for a while after that
 //! MEMORY/PLACEMENT/         keeper.sock, api.sock, configs/, secrets/  while it has a process
 //! MEMORY/lease

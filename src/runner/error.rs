@@ -73,6 +73,8 @@ pub(super) enum SessionError {
     Lapsed(Duration),
     #[error("most managers have another CA than this one, which was removed or is far behind")]
     Outvoted,
+    #[error("it holds many sessions, and has sent this runner on to {0}")]
+    Preferred(String),
     #[error(transparent)]
     Security(#[from] SecurityError),
 }

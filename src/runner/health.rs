@@ -25,6 +25,9 @@ const EAGER: Duration = Duration::from_millis(500);
 pub(super) struct Signs {
     pub ready: bool,
     pub heartbeats: u64,
+    pub checkpoints: u64,
+    /// Whether it has asked to be told of the cutover.
+    pub stands_by: bool,
     pub busy_until: Option<Instant>,
 }
 

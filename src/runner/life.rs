@@ -1,37 +1,32 @@
 //! One process of a placement, from its start or its taking up to its end.
 
-use std::{
-    future::pending, os::unix::process::ExitStatusExt, pin::pin, process::ExitStatus, sync::atomic::Ordering,
-    time::Duration,
-};
+use std::{future::pending, os::unix::process::ExitStatusExt, pin::pin, process::ExitStatus, time::Duration};
 
 use nix::sys::signal::Signal;
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     agent::{Actor, Order, Want},
-    blocking, exec,
+    blocking,
     health::{Checker, Signs, seconds, stuck},
-    local_api::AgentApi,
+    local_api::{AgentApi, Wanted},
     moment::Moment,
-    output::{Dropped, last_words},
     process::Process,
-    program::{ending, exit_code},
+    program::exit_code,
     record::Record,
     setup::Setup,
-    tether::Ending,
 };
 use crate::{
     http::Listener,
-    model::{AgentState, ChangePolicy, ProcessSignal},
+    model::{AgentState, ChangePolicy, ProcessSignal, Revision},
 };
 
 /// The exit code of a process that ran for too long, as `timeout(1)` has it.
 const TIMED_OUT: u8 = 124;
-
-/// Between two looks at how much output was dropped.
-const COUNT: Duration = Duration::from_secs(1);
 
 /// Why a process is no more.
 pub(super) enum ProcessEnd {
@@ -43,121 +38,49 @@ pub(super) enum ProcessEnd {
     Abandoned,
 }
 
-impl ProcessEnd {
-    fn not_started(words: String) -> Self {
-        Self::Itself {
-            code: exec::CANNOT_RUN as u8,
-            words,
-        }
-    }
+/// What a process is told by its local API.
+struct Cues {
+    /// Zero while it stands by.
+    epoch: watch::Sender<Revision>,
+    wanted: watch::Sender<Option<Wanted>>,
 }
 
-impl Actor {
-    /// Starts a process, and stays with it to its end.
-    pub(super) async fn start(&self, order: &Order, restarts: u32) -> ProcessEnd {
-        let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
-        let (setup, listener, launch, wiring) =
-            match blocking(move || Setup::fresh(&context, who, &asked, restarts)).await {
-                Ok(ready) => ready,
-                Err(words) => return ProcessEnd::not_started(words),
-            };
-        match self.context.facilities.spawner.spawn(launch, wiring).await {
-            Ok(process) => {
-                Life {
-                    actor: self,
-                    order,
-                    setup,
-                    process,
-                    taken_up: false,
-                }
-                .run(listener)
-                .await
-            }
-            Err(error) => ProcessEnd::not_started(format!("cannot start a process: {error}")),
-        }
-    }
-
-    /// Stays with a process of an earlier start of the runner to its end.
-    pub(super) async fn take_up(&self, order: &Order, record: Record, mut process: Process) -> ProcessEnd {
-        let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
-        match blocking(move || Setup::of(&context, who, &asked, record)).await {
-            Ok((setup, listener)) => {
-                Life {
-                    actor: self,
-                    order,
-                    setup,
-                    process,
-                    taken_up: true,
-                }
-                .run(listener)
-                .await
-            }
-            Err(why) => {
-                tracing::warn!(replica = %self.replica, why, "a process can't be taken up, and is ended");
-                // What can go wrong here is only knowing how it ended.
-                let _ = process.kill().await;
-                ProcessEnd::Abandoned
-            }
-        }
-    }
-
-    /// Counts the output that is dropped while a process lives, and once more when it is over.
-    async fn count_dropped(&self, dropped: Option<Dropped>, over: &CancellationToken) {
-        let Some(mut dropped) = dropped else { return };
-        let mut lives = true;
-        while lives {
-            lives = over.run_until_cancelled(sleep(COUNT)).await.is_some();
-            let more;
-            (more, dropped) = blocking(move || (dropped.more(), dropped)).await;
-            self.context.facilities.dropped.fetch_add(more, Ordering::Relaxed);
-        }
-    }
-
-    /// How the last process ended, by its keeper's word, or else by the keeper's own status.
-    pub(super) async fn how_it_ended(&self, keeper: Option<ExitStatus>) -> ProcessEnd {
-        let dirs = &self.context.facilities.dirs;
-        let (home, log) = (dirs.home(self.id), dirs.log(self.id));
-        blocking(move || match Ending::read(&home).or(keeper.map(Ending::Status)) {
-            Some(Ending::Status(status)) => ProcessEnd::Itself {
-                code: exit_code(status),
-                words: ending(status, last_words(&log).as_deref()),
-            },
-            Some(Ending::Failed(words)) => ProcessEnd::not_started(words),
-            Some(Ending::Abandoned) | None => ProcessEnd::Abandoned,
-        })
-        .await
-    }
-}
-
-struct Life<'a> {
-    actor: &'a Actor,
-    /// The order that it began under.
-    order: &'a Order,
-    setup: Setup,
-    process: Process,
-    taken_up: bool,
+pub(super) struct Life<'a> {
+    pub actor: &'a Actor,
+    /// The order that it began under, or that of the cutover if it has stood by.
+    pub order: &'a mut Order,
+    pub setup: Setup,
+    pub process: Process,
+    pub taken_up: bool,
 }
 
 impl Life<'_> {
-    async fn run(mut self, listener: Listener) -> ProcessEnd {
+    pub(super) async fn run(mut self, listener: Listener) -> ProcessEnd {
         let (actor, facilities) = (self.actor, &self.actor.context.facilities);
         let (signs, seen) = watch::channel(Signs {
             ready: self.setup.record.healthy,
             ..Signs::default()
         });
+        let cues = Cues {
+            epoch: watch::Sender::new(self.setup.record.epoch),
+            wanted: watch::Sender::default(),
+        };
         let api = AgentApi {
             who: actor.who(self.order),
+            epoch: cues.epoch.subscribe(),
             token: self.setup.record.token.clone(),
             orders: actor.orders.clone(),
             signs,
             lease: self.order.is_exclusive().then(|| actor.context.lease.clone()),
+            checkpoint: actor.checkpoint.clone(),
+            wanted: cues.wanted.clone(),
         };
         let over = CancellationToken::new();
         let counted = actor.count_dropped(self.setup.dropped.take(), &over);
         let watched = async {
             let _over = over.drop_guard_ref();
             facilities.launches().insert(actor.id, self.setup.launch.clone());
-            let end = self.watch(seen).await;
+            let end = self.watch(seen, &cues).await;
             facilities.launches().remove(&actor.id);
             end
         };
@@ -169,36 +92,34 @@ impl Life<'_> {
         end
     }
 
-    async fn watch(&mut self, signs: watch::Receiver<Signs>) -> ProcessEnd {
+    async fn watch(&mut self, mut signs: watch::Receiver<Signs>, cues: &Cues) -> ProcessEnd {
         let (healthy, mut passed) = watch::channel(self.setup.record.healthy);
-        let mut unwell = pin!(self.unwell(signs, healthy));
+        let mut unwell = pin!(self.unwell(signs.clone(), healthy));
         let mut fenced = pin!(self.fenced());
-        let mut orders = self.actor.orders.clone();
+        let mut provided = pin!(self.actor.checkpoint_provided(self.setup.record.restarts));
+        let (mut orders, mut asked) = (self.actor.orders.clone(), Instant::now());
         loop {
             let latest = orders.borrow_and_update().clone();
-            if latest.want != Want::Run || !latest.continues(self.order) || orders.has_changed().is_err() {
+            if latest.promotes(self.order) {
+                self.order.clone_from(&latest);
+            }
+            let runs = matches!(latest.want, Want::Run | Want::StandBy);
+            if !runs || !latest.continues(self.order) || orders.has_changed().is_err() {
+                cues.wanted.send_replace(Some(Wanted::Last));
                 self.stop("stops as ordered", fenced).await;
                 return ProcessEnd::Ordered;
             }
             self.refresh(&latest).await;
-            self.report_running();
+            let (acts, waits) = (self.setup.record.epoch != 0, signs.borrow_and_update().stands_by);
+            self.report_running(acts, waits);
+            let policy = latest.spec.checkpoint.unwrap_or_default();
             tokio::select! {
                 // The lease first: if it ended with something else at once, nothing may be started again.
                 biased;
-                () = &mut fenced => {
-                    self.report(AgentState::Stopping, "fenced: no manager has counted this runner in time".into());
-                    // What can go wrong here is only knowing how it ended.
-                    let _ = self.process.kill().await;
-                    tracing::warn!(replica = %self.actor.replica, "stopped: no manager has counted this runner in time");
-                    // It may have finished while this runner stood still.
-                    return match self.actor.how_it_ended(None).await {
-                        finished @ ProcessEnd::Itself { code: 0, .. } => finished,
-                        _ => ProcessEnd::Abandoned,
-                    };
-                }
+                () = &mut fenced => return self.end_fenced().await,
                 _ = orders.changed() => {}
                 status = self.process.wait() => return self.ended(status.ok()).await,
-                (code, words) = &mut unwell => {
+                (code, words) = &mut unwell, if acts => {
                     self.stop(&words, fenced).await;
                     return ProcessEnd::Itself { code, words };
                 }
@@ -206,7 +127,36 @@ impl Life<'_> {
                     self.setup.record.healthy = true;
                     self.save().await;
                 }
+                Ok(()) = signs.changed(), if !acts && !waits => {}
+                () = &mut provided, if !acts && latest.want == Want::Run => {
+                    self.setup.record.epoch = latest.epoch;
+                    self.save().await;
+                    cues.epoch.send_replace(latest.epoch);
+                    asked = Instant::now();
+                }
+                () = sleep_until(asked + seconds(policy.every_seconds)), if acts && policy.every_seconds > 0 => {
+                    asked = Instant::now();
+                    cues.wanted.send_replace(Some(Wanted::Periodic));
+                    // One that is still starting may have no handler yet.
+                    let signal = policy.signal.filter(|_| self.setup.record.healthy);
+                    signal.into_iter().for_each(|signal| self.process.signal(signal));
+                }
             }
+        }
+    }
+
+    async fn end_fenced(&mut self) -> ProcessEnd {
+        self.report(
+            AgentState::Stopping,
+            "fenced: no manager has counted this runner in time".into(),
+        );
+        // What can go wrong here is only knowing how it ended.
+        let _ = self.process.kill().await;
+        tracing::warn!(replica = %self.actor.replica, "stopped: no manager has counted this runner in time");
+        // It may have finished while this runner stood still.
+        match self.actor.how_it_ended(None).await {
+            finished @ ProcessEnd::Itself { code: 0, .. } => finished,
+            _ => ProcessEnd::Abandoned,
         }
     }
 
@@ -345,7 +295,19 @@ impl Life<'_> {
         let _ = self.process.kill().await;
     }
 
-    fn report_running(&self) {
+    /// A process that stands by counts as running once it waits for the cutover, and after the cutover once it was told of that.
+    fn report_running(&self, acts: bool, waits: bool) {
+        if !acts {
+            let (state, words) = match self.order.want {
+                Want::StandBy if waits => (AgentState::Running, "stands by"),
+                Want::StandBy => (
+                    AgentState::Starting,
+                    "runs, and has not called `GET /v1/active` yet",
+                ),
+                _ => (AgentState::Starting, "takes over"),
+            };
+            return self.report(state, words.into());
+        }
         let mut words = vec![format!("runs as process {}", self.process.pid())];
         let healthy = self.setup.record.healthy;
         words.extend((!healthy).then(|| "its health check has not passed yet".into()));

@@ -8,19 +8,23 @@ use std::{
 };
 
 use super::{error::SessionError, inputs::Inputs};
-use crate::model::{AgentId, AgentSpec, Generation, InputKey, InputValue, Revision, session::Assignment};
+use crate::model::{
+    AgentId, AgentSpec, Checkpoint, Generation, InputKey, InputValue, PlacementId, Revision,
+    session::Assignment,
+};
 
 /// Placements of one container, and specs besides those that its list names, at most.
 const MAX: usize = 100_000;
 
-/// A placement that shall be here, with what it is to run.
-pub(super) type Listed = (Assignment, Arc<AgentSpec>, Inputs);
+/// A placement that shall be here, with what it is to run and where it begins.
+pub(super) type Listed = (Assignment, Arc<AgentSpec>, Inputs, Option<Checkpoint>);
 
 /// What has arrived in one session.
 #[derive(Debug, Default)]
 pub(super) struct Arriving {
     specs: BTreeMap<(AgentId, Generation), Arc<AgentSpec>>,
     inputs: Inputs,
+    checkpoints: BTreeMap<PlacementId, Checkpoint>,
     revision: Revision,
     parts: Vec<Assignment>,
 }
@@ -55,6 +59,21 @@ impl Arriving {
         (self.inputs.len() <= MAX)
             .then_some(())
             .ok_or(SessionError::Unexpected("too many configs and secrets"))
+    }
+
+    /// Takes the latest checkpoint of a placement.
+    ///
+    /// # Errors
+    /// When there are too many.
+    pub(super) fn checkpoint(
+        &mut self,
+        placement: PlacementId,
+        checkpoint: Checkpoint,
+    ) -> Result<(), SessionError> {
+        self.checkpoints.insert(placement, checkpoint);
+        (self.checkpoints.len() <= 2 * MAX)
+            .then_some(())
+            .ok_or(SessionError::Unexpected("too many checkpoints"))
     }
 
     fn inputs_of(&self, spec: &AgentSpec) -> Inputs {
@@ -94,12 +113,15 @@ impl Arriving {
             .values()
             .flat_map(|spec| self.inputs_of(spec))
             .collect();
+        let told = |one: &Assignment| Some((one.placement, *self.checkpoints.get(&one.placement)?));
+        self.checkpoints = parts.iter().filter_map(told).collect();
         let whole = parts.into_iter().map(|one| {
             let spec = self.specs.get(&named(&one));
             let spec = spec.ok_or(SessionError::Unexpected(
                 "a list that names a spec that did not come",
             ))?;
-            Ok((one, spec.clone(), self.inputs_of(spec)))
+            let checkpoint = self.checkpoints.get(&one.placement).copied();
+            Ok((one, spec.clone(), self.inputs_of(spec), checkpoint))
         });
         whole.collect::<Result<_, _>>().map(Some)
     }

@@ -1,4 +1,4 @@
-//! The local API of one agent: who it is, signs of life, its configs and secrets. `docs/local-api.md` has the calls.
+//! The local API of one agent: who it is, signs of life, its configs, secrets and checkpoint. `docs/local-api.md` has the calls.
 //!
 //! Each process has a listener and a token of its own, so no agent can use up another one's connections. Both end with the
 //! process, and an exclusive agent is refused while its runner holds no lease.
@@ -9,6 +9,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     os::unix::fs::lchown,
     path::Path,
+    sync::Arc,
     time::Duration,
 };
 
@@ -24,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     account::Account,
     agent::Order,
+    checkpoint::CheckpointFile,
     health::{Signs, seconds},
     lease::Lease,
     program::Who,
@@ -31,11 +33,11 @@ use super::{
 };
 use crate::{
     http::{
-        self, Code, Hosts, IntoResponse, Json, Limits, Listener, Problem, Request, Response, Serve,
+        self, Body, Code, Hosts, IntoResponse, Json, Limits, Listener, Problem, Request, Response, Serve,
         StatusCode, Transport, UnixSocket, header,
         params::{Params, refused},
         path::name_in,
-        precondition::etag,
+        precondition::{self, etag},
     },
     model::{InputKey, LocalApi, Revision},
 };
@@ -87,14 +89,28 @@ pub(super) fn listen(
     ))
 }
 
+/// Why a checkpoint is asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    /// It is time for the next one.
+    Periodic,
+    /// The process is being stopped.
+    Last,
+}
+
 /// What answers one process.
 pub(super) struct AgentApi {
     pub who: Who,
+    /// The epoch that it acts under; zero while it stands by.
+    pub epoch: watch::Receiver<Revision>,
     pub token: String,
     pub orders: watch::Receiver<Order>,
     pub signs: watch::Sender<Signs>,
     /// Of an exclusive agent.
     pub lease: Option<Lease>,
+    pub checkpoint: Arc<CheckpointFile>,
+    /// Set until it begins to save the next one.
+    pub wanted: watch::Sender<Option<Wanted>>,
 }
 
 impl Serve for AgentApi {
@@ -105,10 +121,10 @@ impl Serve for AgentApi {
     }
 
     async fn answer(&self, request: Request) -> Response {
-        let mut response = self.route(request.map(drop)).await.into_response();
+        let mut response = self.route(request).await.into_response();
         response
             .headers_mut()
-            .insert("quorate-epoch", self.who.epoch.into());
+            .insert("quorate-epoch", self.epoch().into());
         response
     }
 }
@@ -124,11 +140,17 @@ impl AgentApi {
         http::serve(listener, limits, self, end).await;
     }
 
-    async fn route(&self, request: Request<()>) -> Result<Response, Problem> {
+    async fn route(&self, request: Request) -> Result<Response, Problem> {
+        let (head, body) = request.into_parts();
+        let request = Request::from_parts(head, ());
         self.admit(&request).await?;
         let uri = request.uri();
         match (request.method().as_str(), uri.path()) {
             ("GET", "/v1/self") => return Ok(self.describe()),
+            ("GET", "/v1/active") => return Ok(self.until_active().await),
+            ("GET", "/v1/checkpoint") => return self.read_checkpoint().await,
+            ("GET", "/v1/checkpoint/wanted") => return Ok(self.until_wanted().await),
+            ("PUT", "/v1/checkpoint") => return self.save_checkpoint(&request, body).await,
             ("GET", path) if path.starts_with(CONFIGS) => {
                 return self
                     .input(InputKey::Config(name_in(uri, CONFIGS)?), &request)
@@ -181,6 +203,71 @@ impl AgentApi {
         Ok(())
     }
 
+    fn epoch(&self) -> Revision {
+        *self.epoch.borrow()
+    }
+
+    /// Answers once the process is the replica, and has its latest checkpoint.
+    async fn until_active(&self) -> Response {
+        self.signs
+            .send_if_modified(|signs| !std::mem::replace(&mut signs.stands_by, true));
+        let mut epochs = self.epoch.clone();
+        let acts = timeout(WATCH, epochs.wait_for(|epoch| *epoch != 0)).await;
+        if acts.is_ok_and(|acts| acts.is_ok()) {
+            return self.describe();
+        }
+        StatusCode::NOT_MODIFIED.into_response()
+    }
+
+    async fn until_wanted(&self) -> Response {
+        let mut wanted = self.wanted.subscribe();
+        if timeout(WATCH, wanted.wait_for(Option::is_some)).await.is_err() {
+            return StatusCode::NOT_MODIFIED.into_response();
+        }
+        Json(json!({"last": self.settle(Wanted::Last)})).into_response()
+    }
+
+    /// Takes a wish back, and says whether there was that one. A periodic one is met by a write. The last one is met by being
+    /// told: a write that was under way before has not got the last state.
+    fn settle(&self, wish: Wanted) -> bool {
+        self.wanted
+            .send_if_modified(|wanted| wanted.take_if(|wanted| *wanted == wish).is_some())
+    }
+
+    async fn read_checkpoint(&self) -> Result<Response, Problem> {
+        let provided = self.checkpoint.provide().await;
+        let provided =
+            provided.map_err(|why| Problem::new(Code::NoSession, format!("it can't be had now: {why}")))?;
+        let (latest, file) =
+            provided.ok_or_else(|| Problem::new(Code::NotFound, "this replica has no checkpoint"))?;
+        Ok((
+            [(header::ETAG, etag(latest.version))],
+            http::body::of_file(file, latest.blob.bytes),
+        )
+            .into_response())
+    }
+
+    async fn save_checkpoint(&self, request: &Request<()>, body: Body) -> Result<Response, Problem> {
+        let (epoch, condition) = (self.epoch(), precondition::for_write(request.headers())?);
+        if epoch == 0 {
+            return Err(Problem::new(
+                Code::Fenced,
+                "this process stands by: wait in `GET /v1/active` first",
+            ));
+        }
+        self.settle(Wanted::Periodic);
+        let saved = self
+            .checkpoint
+            .save(epoch, &condition, body.into_data_stream())
+            .await?;
+        self.signs.send_modify(|signs| signs.checkpoints += 1);
+        Ok((
+            [(header::ETAG, etag(saved.version))],
+            Json(json!({"version": saved.version})),
+        )
+            .into_response())
+    }
+
     fn describe(&self) -> Response {
         let (who, order) = (self.who, self.orders.borrow());
         let about = json!({
@@ -190,7 +277,7 @@ impl AgentApi {
             "replicas": order.spec.replicas,
             "placement": who.placement,
             "container": who.container,
-            "epoch": who.epoch,
+            "epoch": self.epoch(),
             "generation": order.generation,
         });
         Json(about).into_response()

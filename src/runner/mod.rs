@@ -18,6 +18,7 @@
 mod account;
 mod agent;
 mod assess;
+mod checkpoint;
 mod command;
 mod confinement;
 mod context;
@@ -35,7 +36,9 @@ mod interpreters;
 mod join_listener;
 mod keeper;
 mod last_words;
+mod launch;
 mod lease;
+mod leaving;
 mod life;
 mod limits;
 mod link;
@@ -64,7 +67,9 @@ mod supervisor;
 mod terminal;
 mod tether;
 mod token;
+mod transfer;
 mod unrunnable;
+mod uplink;
 
 use std::{
     fs::File,
@@ -74,7 +79,7 @@ use std::{
 };
 
 use tokio::{
-    task::{JoinError, JoinHandle, spawn_blocking},
+    task::{JoinError, spawn_blocking},
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
@@ -88,6 +93,7 @@ use self::{
     join_listener::JoinListener,
     last_words::LastWords,
     lease::Lease,
+    leaving::Leaving,
     link::{Asking, Pinned},
     look::{Looking, Looks},
     reports::Reports,
@@ -110,9 +116,6 @@ use crate::{
 /// The longest grace of an agent when the runner is to end. Docker kills a container 10 s after it told
 /// it to stop, and by then the managers must have been told that nothing runs.
 const GRACE: Duration = Duration::from_secs(8);
-
-/// Between looks for orphans, when this is the first process of its container.
-const REAP: Duration = Duration::from_secs(1);
 
 /// Runs until `shutdown`, then stops the agents, each with its grace, and says goodbye.
 ///
@@ -139,8 +142,10 @@ pub async fn run_with_shim(
     let adopted = config.adopted.is_some().then_some(&*dir);
     let last_words = LastWords::new(adopted);
     let mut runner = Runner::new(&config, shim, &held).inspect_err(|error| last_words.say(error))?;
-    let reaper = runner.reap_orphans();
-    let end = runner.run(&mut config, &shutdown).await;
+    let _reaper = runner.facilities.spawner.reaper();
+    let leaving = Leaving::after(shutdown, config.drain_on_stop, &runner.reports);
+    runner.drains = leaving.drains.clone();
+    let end = runner.run(&mut config, &leaving.stops).await;
     if let Err(error) = &end {
         last_words.say(error);
     }
@@ -148,9 +153,6 @@ pub async fn run_with_shim(
         supervisor.stop_all_within(GRACE).await;
     }
     runner.facilities.dirs.release();
-    if let Some(reaper) = reaper {
-        reaper.abort();
-    }
     end
 }
 
@@ -191,6 +193,8 @@ struct Runner {
     refusals: usize,
     /// The last heartbeat. Goes on over sessions, so that no number ever stands for two heartbeats.
     seq: u64,
+    /// Cancelled once it is to have its container drained.
+    drains: CancellationToken,
 }
 
 impl Runner {
@@ -251,6 +255,7 @@ impl Runner {
             anew: false,
             refusals: 0,
             seq: 0,
+            drains: CancellationToken::new(),
         })
     }
 
@@ -276,6 +281,10 @@ impl Runner {
             let before = Instant::now();
             let error = match self.attempt(config, &mut join_listener, shutdown).await? {
                 Ok(()) => return Ok(()),
+                Err(SessionError::Preferred(manager)) => {
+                    self.managers.turn_to(&manager);
+                    continue;
+                }
                 Err(error) => error,
             };
             error.complain(self.managers.current());
@@ -427,18 +436,5 @@ impl Runner {
         let next = identity.renew_in();
         self.identity = Some(identity);
         Ok(next)
-    }
-
-    /// The first process of a container inherits the orphans of all others and must reap them.
-    fn reap_orphans(&self) -> Option<JoinHandle<()>> {
-        let spawner = self.facilities.spawner.clone();
-        (std::process::id() == 1).then(|| {
-            tokio::spawn(async move {
-                loop {
-                    sleep(REAP).await;
-                    spawner.reap_orphans();
-                }
-            })
-        })
     }
 }

@@ -34,8 +34,9 @@ use tokio::{
     process::{Child, ChildStderr, ChildStdin, ChildStdout, Command},
     sync::oneshot,
     task::spawn_blocking,
-    time::timeout,
+    time::{sleep, timeout},
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     exec::{self, Options},
@@ -49,6 +50,9 @@ use crate::model::ProcessSignal;
 /// How long a keeper may take to end what it was told to kill; then it is killed too, and the runner
 /// looks for what is left.
 const KEEPER: Duration = Duration::from_secs(2);
+
+/// Between looks for orphans, when this is the first process of its container.
+const REAP: Duration = Duration::from_secs(1);
 
 /// What to start. Its environment may hold secrets.
 #[derive(Clone)]
@@ -133,6 +137,18 @@ impl Spawner {
             let _ = timeout(KEEPER, tether.read_i32()).await;
         }
         Ok(process)
+    }
+
+    /// The first process of a container inherits the orphans of all others and must reap them. This does, until it is dropped.
+    pub(super) fn reaper(&self) -> Option<AbortOnDropHandle<()>> {
+        let spawner = self.clone();
+        let reaping = async move {
+            loop {
+                sleep(REAP).await;
+                spawner.reap_orphans();
+            }
+        };
+        (std::process::id() == 1).then(|| AbortOnDropHandle::new(tokio::spawn(reaping)))
     }
 
     /// Reaps children that nobody waits for: orphans that were handed to this process because it is the

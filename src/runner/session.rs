@@ -13,7 +13,7 @@ use std::{
 use rustls::ClientConfig;
 use tokio::{
     sync::watch,
-    task::JoinHandle,
+    task::{JoinHandle, JoinSet},
     time::{Instant, sleep_until},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -22,7 +22,7 @@ use super::{
     GRACE, Runner,
     error::SessionError,
     identity::Identity,
-    link::{AHEAD, Link},
+    link::{AHEAD, Link, dial},
     list::Arriving,
     look::Found,
     moment::Moment,
@@ -68,6 +68,8 @@ pub(super) struct Session<'a> {
     tls: Arc<ClientConfig>,
     /// The second connection, if the manager has asked for one; the last one counts.
     streams: Option<AbortOnDropHandle<()>>,
+    /// Tries a manager that is to be preferred, and gives its address if it is reached.
+    preferred: JoinSet<Option<String>>,
     /// Set once the runner is to end: stops the agents.
     stopping: Option<JoinHandle<()>>,
 }
@@ -135,6 +137,7 @@ impl<'a> Session<'a> {
             address,
             tls,
             streams: None,
+            preferred: JoinSet::new(),
             stopping: None,
             runner,
         })
@@ -157,7 +160,8 @@ impl<'a> Session<'a> {
     async fn serve_until_over(&mut self, shutdown: &CancellationToken) -> Result<(), SessionError> {
         // The first heartbeat goes at once: exclusive agents wait for its acknowledgement.
         let mut beat_at = Instant::now();
-        let lease = self.runner.lease.clone();
+        let (lease, facilities) = (self.runner.lease.clone(), self.runner.facilities.clone());
+        let (drains, mut asked_for_drain) = (self.runner.drains.clone(), false);
         loop {
             // Only a lease that began can lapse.
             let held = lease.live();
@@ -188,6 +192,14 @@ impl<'a> Session<'a> {
                     return Err(SessionError::Silent { what: "get a heartbeat counted", after: PATIENCE });
                 }
                 due = self.renewal.due() => self.attend(due)?,
+                () = facilities.uplink.wanted() => self.link.push(&FromRunner::WantStreams)?,
+                Some(Ok(Some(manager))) = self.preferred.join_next(), if self.stopping.is_none() => {
+                    return Err(SessionError::Preferred(manager));
+                }
+                () = drains.cancelled(), if !asked_for_drain => {
+                    asked_for_drain = true;
+                    self.link.push(&FromRunner::Drain)?;
+                }
                 () = shutdown.cancelled(), if self.stopping.is_none() => self.begin_to_stop(),
                 () = stopped(&mut self.stopping) => return Ok(()),
             }
@@ -278,6 +290,14 @@ impl<'a> Session<'a> {
                 spec,
             } => self.arriving.spec(agent, generation, spec),
             FromManager::Input { key, value } => self.arriving.input(key, value),
+            FromManager::Checkpoint {
+                placement,
+                checkpoint,
+            } => self.arriving.checkpoint(placement, checkpoint),
+            FromManager::Prefer { manager } => {
+                self.try_manager(manager);
+                Ok(())
+            }
             FromManager::Desired {
                 revision,
                 placements,
@@ -318,6 +338,15 @@ impl<'a> Session<'a> {
             FromManager::Echo { .. } => Ok(()),
             FromManager::Welcome { .. } => Err(SessionError::Unexpected("a second welcome")),
             FromManager::Admitted { .. } => Err(SessionError::Unexpected("an answer to a manager")),
+        }
+    }
+
+    /// Looks whether another manager is reached from here. The session goes on meanwhile.
+    fn try_manager(&mut self, manager: String) {
+        if self.preferred.is_empty() && self.runner.managers.all().contains(&manager) {
+            let tls = self.tls.clone();
+            self.preferred
+                .spawn(async move { dial(&manager, tls).await.ok().map(|_| manager) });
         }
     }
 

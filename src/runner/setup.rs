@@ -6,6 +6,7 @@ use std::{io, sync::Arc};
 
 use super::{
     agent::Order,
+    checkpoint,
     context::AgentContext,
     dirs::passable,
     inputs::InputFiles,
@@ -40,7 +41,25 @@ impl Setup {
         order: &Order,
         restarts: u32,
     ) -> Result<(Self, Listener, Launch, Wiring), String> {
-        let (id, spec, dirs) = (who.placement, &order.spec, &context.facilities.dirs);
+        let (id, dirs) = (who.placement, &context.facilities.dirs);
+        let (setup, listener, launch) = Self::ready(context, who, order, restarts)?;
+        // In this order no record ever stands beside the ending of the process before it.
+        let tether = NewTether::make(&dirs.home(id), &dirs.memory(id)).map_err(failed)?;
+        setup.record.save(&dirs.home(id)).map_err(failed)?;
+        Ok((setup, listener, launch, Wiring::Tether(tether, dirs.log(id))))
+    }
+
+    /// All of [`Self::fresh`] that leaves no record of a process. Blocks.
+    ///
+    /// # Errors
+    /// Why it can't be started, for a person to act on.
+    pub(super) fn ready(
+        context: &AgentContext,
+        who: Who,
+        order: &Order,
+        restarts: u32,
+    ) -> Result<(Self, Listener, Launch), String> {
+        let (id, spec) = (who.placement, &order.spec);
         let gpus = context.facilities.gpus.take(id, spec.resources.gpus);
         let record = Record {
             container: who.container,
@@ -64,10 +83,7 @@ impl Setup {
         setup.record.oom_kills = setup.launch.options.limit.oom_kills();
         setup.files.provide(spec, &order.inputs)?;
         let launch = setup.launch.of_command(&spec.command, &spec.args)?;
-        // In this order no record ever stands beside the ending of the process before it.
-        let tether = NewTether::make(&dirs.home(id), &dirs.memory(id)).map_err(failed)?;
-        setup.record.save(&dirs.home(id)).map_err(failed)?;
-        Ok((setup, listener, launch, Wiring::Tether(tether, dirs.log(id))))
+        Ok((setup, listener, launch))
     }
 
     /// For the process of a record. Blocks.
@@ -95,6 +111,8 @@ impl Setup {
             local_api::listen(spec.local_api, &files.dir, files.owner, &mut record).map_err(failed)?;
         let mut env = files.variables(spec, &order.inputs);
         env.extend(api);
+        let saved = facilities.dirs.home(id).join(checkpoint::FILE);
+        env.push(("QUORATE_CHECKPOINT".into(), saved.into()));
         if !record.gpus.is_empty() {
             env.extend(
                 ["QUORATE_GPU", "CUDA_VISIBLE_DEVICES"]

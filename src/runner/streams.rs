@@ -1,6 +1,6 @@
 //! The second connection to the session's manager: opened when it asks, for bytes that must not hold up a heartbeat.
 //!
-//! Only the manager opens streams. The connection ends with the session, when the manager ends it, or when
+//! The manager opens streams into the container, and the runner some for its own calls. The connection ends with the session, when the manager ends it, or when
 //! nothing was opened for long.
 
 use std::{sync::Arc, time::Duration};
@@ -22,6 +22,7 @@ use super::{
     link::dial,
     output::LogReader,
     pace::{ANSWER, WRITE},
+    uplink::CALLS,
 };
 use crate::{
     model::{
@@ -36,11 +37,11 @@ use crate::{
     },
 };
 
-/// Streams come from the manager, which also ends the connection when it needs none: it would not know of an
-/// end that crosses a stream it opens.
+/// The manager ends the connection when it needs none: it would not know of an end that crosses a stream it opens. A call that
+/// is cut so is made again.
 const LIMITS: Limits = Limits {
     incoming: 64,
-    outgoing: 0,
+    outgoing: 2 * CALLS as u32,
     window: 32 << 10,
     widest: 512 << 10,
     bytes: 4 << 20,
@@ -107,6 +108,8 @@ impl Invited {
 }
 
 async fn serve(mux: Mux, container: ContainerId, facilities: Arc<Facilities>) {
+    let mux = Arc::new(mux);
+    facilities.uplink.offer(&mux);
     // Ends with this task; the connection bounds how many there are.
     let mut serving = JoinSet::new();
     loop {

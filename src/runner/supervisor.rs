@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::pin,
+    sync::Arc,
     time::Duration,
 };
 
@@ -12,12 +13,13 @@ use tokio::{sync::watch, task::JoinHandle, time::sleep};
 use super::{
     agent::{Actor, Order, Want},
     blocking,
+    checkpoint::CheckpointFile,
     context::AgentContext,
     list::Listed,
     process::Process,
     record::{Earlier, Record},
 };
-use crate::model::{ContainerId, PlacementId, PlacementRole, ReplicaId, Revision};
+use crate::model::{ContainerId, Handover, PlacementId, PlacementRole, ReplicaId, Revision};
 
 /// Gives orders to one task a placement.
 pub(super) struct Supervisor {
@@ -131,15 +133,20 @@ impl Supervisor {
         true
     }
 
-    fn order(&mut self, (assignment, spec, inputs): Listed) {
-        // Who is to come or to go does not act.
-        let acts = assignment.run && assignment.role == PlacementRole::Active;
+    fn order(&mut self, (assignment, spec, inputs, checkpoint): Listed) {
+        let want = match (assignment.role, spec.handover) {
+            _ if !assignment.run => Want::Stop,
+            (PlacementRole::Incoming, Handover::Cold) => Want::Prepare,
+            (PlacementRole::Incoming, Handover::Standby) => Want::StandBy,
+            (PlacementRole::Active | PlacementRole::Outgoing, _) => Want::Run,
+        };
         let order = Order {
             epoch: assignment.epoch,
             generation: assignment.generation,
-            want: if acts { Want::Run } else { Want::Stop },
+            want,
             spec,
             inputs,
+            checkpoint,
         };
         let (id, replica) = (assignment.placement, assignment.replica);
         if let Some(held) = self.placements.get(&id) {
@@ -159,6 +166,11 @@ impl Supervisor {
         let actor = Actor {
             id,
             replica,
+            checkpoint: Arc::new(CheckpointFile::new(
+                id,
+                self.context.facilities.clone(),
+                receiver.clone(),
+            )),
             orders: receiver,
             context: self.context.clone(),
         };

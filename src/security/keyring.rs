@@ -128,6 +128,22 @@ impl Keyring {
         })))
     }
 
+    /// All of it, for a backup.
+    pub fn export(&self) -> Zeroizing<String> {
+        // Made of strings only, which always can be written as JSON.
+        Zeroizing::new(serde_json::to_string(&*self.lock()).unwrap_or_default())
+    }
+
+    /// Makes a keyring in `dir` of what was [exported](Self::export).
+    ///
+    /// # Errors
+    /// `Write`; `Content` when that is no keyring.
+    pub fn import(dir: &Path, exported: &str) -> Result<(), SecurityError> {
+        files::make_dir(dir)?;
+        files::write(&dir.join(FILE), exported.as_bytes(), Access::Secret)?;
+        Self::load(dir).map(drop)
+    }
+
     /// The CA that signs.
     pub fn ca(&self) -> Arc<Ca> {
         // There is one always: it begins with one, and is never given an empty list.

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::{Core, admit, allowance::Allowance, outbox::Answer};
 use crate::{
-    command::{AgentCommand, Command, ContainerCommand, Principal, Reply},
+    command::{AgentCommand, Command, ContainerCommand, MigrationCommand, Principal, Reply},
     consensus::Consensus,
     model::{ContainerId, session::PlacementReport},
 };
@@ -19,8 +19,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(super) struct Author {
     consensus: Consensus,
-    container: ContainerId,
-    boot: u64,
+    pub container: ContainerId,
+    pub boot: u64,
     by: Principal,
     /// What the runner may cause.
     pub allowance: Arc<Allowance>,
@@ -91,6 +91,14 @@ impl Author {
     /// That the runner has stopped its agents and leaves.
     pub(super) fn leave(&self) -> Command {
         Command::Container(ContainerCommand::Leave {
+            id: self.container,
+            boot: self.boot,
+        })
+    }
+
+    /// That the runner is to end, and wants its replicas moved before.
+    pub(super) fn drain(&self) -> Command {
+        Command::Migration(MigrationCommand::DrainOwn {
             id: self.container,
             boot: self.boot,
         })

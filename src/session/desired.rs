@@ -1,7 +1,7 @@
 //! What a container shall have, read from the state.
 
 use crate::{
-    model::{Container, ContainerId, ContainerState, Revision, session::Assignment},
+    model::{Container, ContainerId, ContainerState, Placement, Revision, session::Assignment},
     state::State,
 };
 
@@ -17,7 +17,8 @@ pub(super) fn assignments(state: &State, id: ContainerId) -> Vec<Assignment> {
     let placements = state.placements_in(id).filter_map(|placement| {
         let run = state.shall_run(placement);
         // A process that ended for good is not started again, not even by a new start of the runner.
-        let held_back = placement.is_over() || crowded_since.is_some_and(|since| placement.epoch >= since);
+        let held_back =
+            placement.is_over() || crowded_since.is_some_and(|since| came(state, placement) >= since);
         (!(run && held_back)).then(|| Assignment {
             placement: placement.id,
             replica: placement.replica,
@@ -28,6 +29,13 @@ pub(super) fn assignments(state: &State, id: ContainerId) -> Vec<Assignment> {
         })
     });
     placements.collect()
+}
+
+/// The revision at which a placement took its room.
+fn came(state: &State, placement: &Placement) -> Revision {
+    let migration = state.last_migration(placement.replica);
+    let migration = migration.filter(|one| one.target == placement.id);
+    migration.map_or(placement.epoch, |one| one.began)
 }
 
 /// The container, if the state still knows the session that was opened at revision `opened`.

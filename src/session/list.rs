@@ -1,4 +1,4 @@
-//! The list of a container's placements on its way to the runner: specs and inputs first, each once, then the list in
+//! The list of a container's placements on its way to the runner: specs, inputs and checkpoints first, each once, then the list in
 //! parts. A list that has begun is sent whole, so that one gets through however often there is another.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::{
     consensus::MAX_PROPOSAL_BYTES,
     model::{
-        AgentId, ContainerId, Generation, InputKey, InputValue, Revision,
+        AgentId, ContainerId, Generation, InputKey, InputValue, PlacementId, Revision,
         session::{Assignment, FromManager, LIST_PART, MAX_FRAME_BYTES},
     },
     security::{Keyring, SecurityError},
@@ -27,6 +27,8 @@ pub(super) struct Lists {
     specs: BTreeSet<(AgentId, Generation)>,
     /// The same of configs and secrets, with their versions.
     inputs: BTreeMap<InputKey, Revision>,
+    /// The versions of the checkpoints that the runner was told of.
+    checkpoints: BTreeMap<PlacementId, Revision>,
     /// Whether a secret could not be read. The keys of a new CA reach a manager a moment after the state names them.
     pub lacks_key: bool,
     under_way: Option<UnderWay>,
@@ -35,7 +37,7 @@ pub(super) struct Lists {
 /// A list of which not all is sent.
 struct UnderWay {
     revision: Revision,
-    /// Specs and inputs.
+    /// Specs, inputs and checkpoints.
     ahead: VecDeque<FromManager>,
     /// How much of the list is sent.
     sent: usize,
@@ -81,6 +83,7 @@ impl Lists {
                 .into_iter()
                 .filter_map(|key| self.news(state, key, keyring)),
         );
+        ahead.extend(self.new_checkpoints(state, &list));
         if self.told.as_ref() == Some(&list) && ahead.is_empty() {
             return;
         }
@@ -91,6 +94,27 @@ impl Lists {
             ahead,
             sent: 0,
         });
+    }
+
+    /// The frames with those latest checkpoints that the runner was not told of.
+    fn new_checkpoints(&mut self, state: &State, list: &[Assignment]) -> Vec<FromManager> {
+        let (before, mut frames) = (std::mem::take(&mut self.checkpoints), Vec::new());
+        for &Assignment {
+            placement, replica, ..
+        } in list
+        {
+            let Some(checkpoint) = state.checkpoint(replica) else {
+                continue;
+            };
+            self.checkpoints.insert(placement, checkpoint.version);
+            if before.get(&placement) != Some(&checkpoint.version) {
+                frames.push(FromManager::Checkpoint {
+                    placement,
+                    checkpoint,
+                });
+            }
+        }
+        frames
     }
 
     /// The frame with an input, unless the runner has it as it is.

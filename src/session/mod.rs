@@ -9,7 +9,7 @@
 //!    leader <── one digest a manager ────────── heartbeats     ^ woken by roster: one look at the
 //!       └────── counted ──> HeartbeatAck                      │ state for all sessions
 //!
-//!  runner ──TLS──> accept ──a ticket that its session was told──> streams: bytes, with credit
+//!  runner ──TLS──> accept ──a ticket that its session was told──> streams: bytes, with credit; calls: checkpoints
 //! ```
 //!
 //! What holds:
@@ -34,10 +34,12 @@ mod admit;
 mod allowance;
 mod assessed;
 mod author;
+mod calls;
 mod certified;
 mod channel;
 mod desired;
 mod echo;
+mod end;
 mod fan_in;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -53,6 +55,7 @@ mod rival;
 mod roster;
 mod samples;
 mod serve;
+mod spread;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -73,7 +76,8 @@ pub use self::{
 };
 use self::{allowance::Allowances, fan_in::FanIn, heartbeats::Heartbeats};
 use crate::{
-    admission::Complaints, consensus::Consensus, model::session::FromManager, peers::Peers, security::Keyring,
+    admission::Complaints, blobs::Blobs, consensus::Consensus, model::session::FromManager, peers::Peers,
+    security::Keyring,
 };
 
 /// What sessions stand on.
@@ -94,6 +98,8 @@ pub struct Deps {
     pub samples: Arc<Samples>,
     /// Where open sessions are noted.
     pub roster: Arc<Roster>,
+    /// Where the bytes of checkpoints are.
+    pub blobs: Arc<Blobs>,
     /// Connections at a time.
     pub connections: usize,
 }
@@ -108,6 +114,7 @@ struct Core {
     complaints: Complaints,
     allowances: Allowances,
     samples: Arc<Samples>,
+    blobs: Arc<Blobs>,
     /// Connections for streams that there may be more.
     stream_places: Arc<Semaphore>,
     shutdown: CancellationToken,
@@ -132,9 +139,10 @@ impl SessionServer {
             tls,
             samples,
             roster,
+            blobs,
             connections,
         } = deps;
-        let fan_in = FanIn::start(consensus.clone(), peers, count);
+        let fan_in = FanIn::start(consensus.clone(), peers.clone(), count);
         let core = Arc::new(Core {
             consensus,
             find_runner,
@@ -144,6 +152,7 @@ impl SessionServer {
             complaints: Complaints::default(),
             allowances: Allowances::default(),
             samples,
+            blobs,
             stream_places: Arc::new(Semaphore::new(streams::CONNECTIONS)),
             shutdown,
         });
@@ -157,6 +166,8 @@ impl SessionServer {
             tasks.clone(),
         ));
         tasks.spawn(fan_out(core.clone()));
+        let spreading = spread::run(core.clone(), peers);
+        tasks.spawn(core.shutdown.clone().run_until_cancelled_owned(spreading));
         tasks.spawn(count_heartbeats(core, fan_in));
         tasks.close();
         Self { tasks }

@@ -18,6 +18,7 @@ use std::{
 };
 
 use imbl::{OrdMap, OrdSet};
+use rand::seq::IteratorRandom;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
@@ -57,6 +58,8 @@ pub(super) struct Handle {
     /// Whether a later session has its place, or it has ended.
     replaced: AtomicBool,
     seen: Mutex<Option<LastState>>,
+    /// The manager that its runner is to be told of.
+    preferred: Mutex<Option<String>>,
     /// Its second connection.
     pub streams: Slot,
 }
@@ -106,6 +109,7 @@ impl Handle {
             changed: AtomicBool::new(true),
             replaced: AtomicBool::new(false),
             seen: Mutex::new(None),
+            preferred: Mutex::default(),
             streams: Slot::default(),
         }
     }
@@ -159,6 +163,14 @@ impl Handle {
     /// Whether what the state says of the container may have changed since the last call.
     pub(super) fn take_changed(&self) -> bool {
         self.changed.swap(false, Ordering::AcqRel)
+    }
+
+    /// The manager that the runner is to be told of now.
+    pub(super) fn take_preferred(&self) -> Option<String> {
+        self.preferred
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
     }
 
     pub(super) fn is_replaced(&self) -> bool {
@@ -227,6 +239,21 @@ impl Roster {
             .iter()
             .map(|(id, handle)| (*id, handle.round_trip()))
             .collect()
+    }
+
+    /// How many sessions are open here.
+    pub(super) fn count(&self) -> usize {
+        self.with(|sessions| sessions.len())
+    }
+
+    /// Has so many runners told to prefer another manager. They are drawn by lot, as some may not reach it.
+    pub(super) fn send_to(&self, manager: &str, count: usize) {
+        let sessions = self.with(|sessions| sessions.clone());
+        let free = sessions.values().filter(|handle| !handle.streams.is_used());
+        for handle in free.choose_multiple(&mut rand::rng(), count) {
+            *handle.preferred.lock().unwrap_or_else(PoisonError::into_inner) = Some(manager.to_owned());
+            handle.wake.notify_one();
+        }
     }
 
     /// The session of a container, if it is open here.

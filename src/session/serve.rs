@@ -5,7 +5,6 @@
 //! wait for each other.
 
 use std::{
-    fmt,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -22,6 +21,7 @@ use super::{
     channel::Channel,
     desired,
     echo::Echo,
+    end::SessionEnd,
     list::Lists,
     open::Terms,
     outbox::Outbox,
@@ -36,7 +36,6 @@ use crate::{
         whole_millis,
     },
     telemetry::OUTPUT_DROPPED,
-    wire::WireError,
 };
 
 /// Without any frame of the runner, which sends a heartbeat each second.
@@ -53,46 +52,6 @@ const TOGETHER: u64 = 256;
 
 /// Bytes of a list that wait to go out, about: an acknowledgement is never behind more.
 const AHEAD: usize = 256 << 10;
-
-/// How a session ended.
-#[derive(Debug)]
-pub(super) enum SessionEnd {
-    /// The runner closed it.
-    Closed,
-    /// The connection failed, or the runner sent nonsense.
-    Broken(WireError),
-    /// The runner left for good.
-    Left,
-    /// The runner is silent or takes nothing.
-    Stuck(&'static str),
-    /// This side ended it.
-    Refused(Refusal),
-}
-
-impl fmt::Display for SessionEnd {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Closed => f.write_str("the runner closed it"),
-            Self::Broken(WireError::Io(error)) => write!(f, "the connection failed: {error}"),
-            Self::Broken(error) => write!(f, "{error}"),
-            Self::Left => f.write_str("the runner said goodbye"),
-            Self::Stuck(how) => f.write_str(how),
-            Self::Refused(refusal) => f.write_str(&refusal.reason),
-        }
-    }
-}
-
-impl From<WireError> for SessionEnd {
-    fn from(error: WireError) -> Self {
-        Self::Broken(error)
-    }
-}
-
-impl From<Refusal> for SessionEnd {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(refusal)
-    }
-}
 
 pub(super) fn stopping() -> Refusal {
     Refusal::for_now("this manager is stopping")
@@ -302,6 +261,9 @@ impl<'a> Session<'a> {
         if let Some(ticket) = self.handle.streams.due() {
             self.push(&FromManager::OpenStreams { ticket })?;
         }
+        if let Some(manager) = self.handle.take_preferred() {
+            self.push(&FromManager::Prefer { manager })?;
+        }
         // Heartbeats wake this loop often enough. Behind nothing else, or what waits before it would count.
         if self.channel.writer.pending() == 0
             && self.acknowledged > 0
@@ -394,6 +356,11 @@ impl<'a> Session<'a> {
                 self.certified.waiting.keeps();
                 Ok(())
             }
+            FromRunner::WantStreams => {
+                self.handle.streams.ask();
+                Ok(())
+            }
+            FromRunner::Drain => self.drain().await,
             FromRunner::Goodbye => Err(self.leave().await),
             FromRunner::Enroll { .. }
             | FromRunner::JoinManager { .. }
@@ -420,6 +387,13 @@ impl<'a> Session<'a> {
             Some(chain) => self.push(&FromManager::Certificate { container, chain }),
             None => Ok(()),
         }
+    }
+
+    /// The runner is to end. It says so again in its next session.
+    async fn drain(&mut self) -> Result<(), SessionEnd> {
+        let drained = timeout(LEAVING, self.author.insist(&self.author.drain())).await;
+        let late = |_| Refusal::for_now("the managers did not confirm the drain in time").into();
+        drained.map(drop).map_err(late)
     }
 
     /// The runner has stopped its agents; they may start elsewhere at once.

@@ -187,6 +187,7 @@ impl State {
     pub(super) fn drop_agent(&mut self, id: AgentId) {
         if let Some(old) = self.agents.remove(&id) {
             self.index.forget_agent(&old);
+            self.drop_checkpoints(id);
             old.replica_ids().for_each(|id| self.note_replica(id));
         }
     }

@@ -61,7 +61,9 @@ impl Audit {
         let now = record.at;
         let kept = match command {
             // Operators may ask for some of it, and as often as they like.
-            Command::Cluster(_) | Command::Engine(_) if record.role != Some(Role::Operator) => {
+            Command::Cluster(_) | Command::Engine(_) | Command::Pool(_)
+                if record.role != Some(Role::Operator) =>
+            {
                 &mut self.cluster
             }
             Command::Config(_) => &mut self.configs,
@@ -121,7 +123,8 @@ impl State {
     /// The name of what a command is about, which names it by id.
     fn name_of_object(&self, command: &Command) -> Option<Name> {
         use crate::command::{
-            AgentCommand as A, ClusterCommand as U, ContainerCommand as C, EngineCommand as E,
+            AgentCommand as A, CheckpointCommand as K, ClusterCommand as U, ContainerCommand as C,
+            EngineCommand as E, MigrationCommand as M, Move, PoolCommand as P, Selection::One,
         };
         match command {
             Command::Cluster(U::RevokeToken(id)) => self.token(*id).map(|token| token.name.clone()),
@@ -132,9 +135,24 @@ impl State {
                 | C::Label { id, .. }
                 | C::Limit { id, .. }
                 | C::Approve { id, .. },
+            )
+            | Command::Migration(
+                M::Drain {
+                    containers: One(id, _),
+                    ..
+                }
+                | M::Undrain(One(id, _)),
             ) => self.container(*id).map(|container| container.name.clone()),
             Command::Agent(A::SetDesired { id, .. } | A::Change { id, .. }) => {
                 self.agent(*id).map(|agent| agent.spec.name.clone())
+            }
+            Command::Checkpoint(K::Put { replica, .. } | K::Remove { replica, .. })
+            | Command::Migration(M::Begin(Move { replica, .. })) => {
+                self.agent(replica.agent).map(|agent| agent.spec.name.clone())
+            }
+            Command::Migration(M::Cancel(id)) => self.migration(*id).map(|one| one.agent.clone()),
+            Command::Pool(P::Update { id, .. } | P::Delete { id, .. }) => {
+                self.pool(*id).map(|pool| pool.spec.name.clone())
             }
             Command::Engine(E::Remove { id, .. }) => self.engine(*id).map(|engine| engine.name.clone()),
             _ => None,

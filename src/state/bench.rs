@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// The term of all entries.
+/// The term of all entries, until there is an election.
 pub(crate) const TERM: u64 = 5;
 /// The join token that [`StateBench::new`] makes.
 pub(crate) const TOKEN: JoinTokenId = JoinTokenId(1);
@@ -26,6 +26,8 @@ pub(crate) struct StateBench {
     pub revision: Revision,
     /// For measurements: a check walks over the whole state.
     pub unchecked: bool,
+    /// How many terms have followed [`TERM`].
+    pub elections: u64,
 }
 
 pub(crate) type Result<T = Outcome> = std::result::Result<T, Rejection>;
@@ -62,7 +64,7 @@ impl StateBench {
             key,
             command,
         };
-        let reply = self.state.apply(self.revision, TERM, &proposal);
+        let reply = self.state.apply(self.revision, TERM + self.elections, &proposal);
         if !self.unchecked {
             self.state.check().unwrap();
         }
@@ -233,7 +235,7 @@ impl StateBench {
 
     pub(crate) fn judge(&mut self, id: u64, state: ContainerState, fenced: bool) -> Result {
         let version = self.container(id).version;
-        self.judge_as(id, version, TERM, state, fenced)
+        self.judge_as(id, version, TERM + self.elections, state, fenced)
     }
 
     pub(crate) fn judge_as(

@@ -130,6 +130,7 @@ impl State {
             open.started = self.revision;
             open.assessment = None;
             open.cut_off = None;
+            open.drain.take_if(|drain| drain.by_runner);
         }
         open.starts = Starts {
             last: *boot,
@@ -273,7 +274,7 @@ impl State {
         let agents = self.placed(id).map_or(0, |p| p.placements.len());
         if agents > 0 {
             return Err(Rejection::Busy(format!(
-                "container `{}` still has {agents} agents: stop or delete them first",
+                "container `{}` still has {agents} agents: drain it first, or stop or delete them",
                 known.name
             )));
         }
@@ -296,6 +297,7 @@ impl State {
             reason: reason.to_owned(),
             fenced: false,
             cordoned: None,
+            drain: None,
             silent_since: 0,
             engine: None,
             engine_container: None,

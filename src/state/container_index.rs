@@ -1,7 +1,7 @@
 //! Containers as they are found by what is in their records, and counted.
 
 use super::Index;
-use crate::model::Container;
+use crate::model::{Container, DrainState};
 
 impl Index {
     pub(super) fn note_container(&mut self, container: &Container) {
@@ -11,6 +11,13 @@ impl Index {
         }
         if let Some(token) = container.joined_with {
             *self.joined.entry(token).or_default() += 1;
+        }
+        if container
+            .drain
+            .as_ref()
+            .is_some_and(|drain| drain.state != DrainState::Drained)
+        {
+            self.draining.insert(container.id);
         }
         self.note_candidate(container);
         self.container_bytes += container.bytes();
@@ -27,6 +34,7 @@ impl Index {
                 self.joined.insert(token, others);
             }
         }
+        self.draining.remove(&container.id);
         self.forget_candidate(container);
         self.container_bytes -= container.bytes();
     }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{
     State,
+    moving_events::{of_drain, of_migration, of_pool},
     replica::ReplicaStatus,
     touched::{AgentChange, Changed},
 };
@@ -86,7 +87,7 @@ impl Events {
 }
 
 /// What happened to one object, and why.
-type TypeAndReason = (EventType, String);
+pub(super) type TypeAndReason = (EventType, String);
 
 impl State {
     /// Tells what a command has changed.
@@ -113,6 +114,15 @@ impl State {
             let all = both.into_iter().flat_map(|(old, new)| of_update(old, new));
             let all = all.chain(of_agent(change));
             told.extend(all.map(|what| (Subject::Agent(*id), Some(name.clone()), what)));
+        }
+        for (_, old, new) in &changed.migrations {
+            let Some(new) = new else { continue };
+            let what = of_migration(self, old.as_deref(), new);
+            told.extend(what.map(|what| (Subject::Agent(new.replica.agent), Some(new.agent.clone()), what)));
+        }
+        for (id, old, new) in &changed.pools {
+            let name = new.as_ref().or(old.as_ref()).map(|pool| pool.spec.name.clone());
+            told.extend(of_pool(old.as_deref(), new.as_deref()).map(|what| (Subject::Pool(*id), name, what)));
         }
         // Who takes the name of another one over comes after it.
         let frees_a_name = |what| matches!(what, EventType::Removed | EventType::Renamed);
@@ -239,6 +249,7 @@ fn of_container(old: Option<&Container>, new: Option<&Container>, command: &Comm
         Some(why) => told.push((EventType::Cordoned, why.clone())),
         None => told.push((EventType::Uncordoned, "by an operator".into())),
     }
+    told.extend(of_drain(old, new));
     let health = old.map_or(HealthStatus::Unchecked, |old| old.health);
     match new.health {
         same if same == health => {}
@@ -291,6 +302,7 @@ fn why_removed(command: &Command) -> &'static str {
         Command::Container(C::Enroll { .. }) => "another runner has taken its place",
         Command::Container(C::Locate { .. }) => "its runner has a record of its own",
         Command::Container(C::Forget { .. }) => "it was stopped long ago and has not come back",
+        Command::Pool(_) => "its pool has given it up",
         Command::Discovery(_) => "no scan meets it any more",
         Command::Engine(_) => "its engine was removed",
         _ => "its record is gone",

@@ -60,6 +60,8 @@ pub enum Why<'a> {
         /// Why.
         reason: &'a str,
     },
+    /// It is being emptied, or was.
+    Drained,
     /// Its engine's health check fails.
     Unhealthy,
     /// Its labels, or what its runner found, are not what the agent asks for.
@@ -149,7 +151,7 @@ type Filter = for<'a> fn(Needs<'a>, Offer<'a>) -> Result<(), Why<'a>>;
 type OpenFilter = for<'a> fn(&'a Container) -> Result<(), Why<'a>>;
 
 /// Whether it takes agents at all.
-const OPEN: [OpenFilter; 3] = [state, cordon, health];
+const OPEN: [OpenFilter; 4] = [state, cordon, drain, health];
 
 /// Whether it is what the agent asks for. No placement changes it.
 const SUITED: [Filter; 1] = [constraints];
@@ -208,6 +210,10 @@ fn cordon(container: &Container) -> Result<(), Why<'_>> {
     }
 }
 
+fn drain(container: &Container) -> Result<(), Why<'_>> {
+    container.drain.as_ref().map_or(Ok(()), |_| Err(Why::Drained))
+}
+
 fn health(container: &Container) -> Result<(), Why<'_>> {
     match container.health {
         HealthStatus::Unhealthy => Err(Why::Unhealthy),
@@ -239,6 +245,7 @@ impl fmt::Display for Why<'_> {
             }
             Self::Cordoned { reason: "" } => f.write_str("is cordoned"),
             Self::Cordoned { reason } => write!(f, "is cordoned: {reason}"),
+            Self::Drained => f.write_str("is drained"),
             Self::Unhealthy => f.write_str(
                 "is unhealthy: its engine's health check fails, and `docker inspect` shows what the check says",
             ),
@@ -268,6 +275,7 @@ impl Why<'_> {
         match self {
             Self::NotReady { .. } => "`quorate container ls` says why they are not ready",
             Self::Cordoned { .. } => "open one with `quorate container uncordon`, or add a container",
+            Self::Drained => "open one with `quorate container undrain`, or add a container",
             Self::Unhealthy => "`docker inspect` shows why the health check fails",
             Self::Mismatch { term, .. } if is_found(term) => {
                 "add a container that has it, or change the agent's `constraints`"
@@ -293,6 +301,7 @@ impl Why<'_> {
         match self {
             Self::NotReady { .. } => format!("{n} {is} not ready"),
             Self::Cordoned { .. } => format!("{n} {is} cordoned"),
+            Self::Drained => format!("{n} {is} drained"),
             Self::Unhealthy => format!("{n} {is} unhealthy"),
             Self::Mismatch { term, .. } => format!("{n} {does} not match `{term}`"),
             Self::NoRoom { needs, free } => {

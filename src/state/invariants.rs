@@ -67,6 +67,12 @@ impl State {
         holds(self.events.are_sound(self.revision), &|| {
             "events are out of order or out of their bounds".into()
         })?;
+        holds(
+            self.checkpoints
+                .keys()
+                .all(|id| self.agents.contains_key(&id.agent)),
+            &|| "a checkpoint has outlived its agent".into(),
+        )?;
         self.check_discovery()?;
         self.containers.values().try_for_each(|c| self.check_container(c))
     }
@@ -117,6 +123,15 @@ impl State {
             "is in a container that is absent, fenced or without a runner"
         } else if acting > 1 {
             "is not the only active one of its replica"
+        } else if placement.role != PlacementRole::Active
+            && !placement.leaving
+            && !self.index.moving.contains_key(&id)
+        {
+            "was left behind by a migration"
+        } else if placement.role == PlacementRole::Outgoing
+            && self.spec_of(placement).is_some_and(|spec| !spec.may_overlap())
+        {
+            "is exclusive, and may act beside its successor"
         } else if !epoch {
             "is not of its role's epoch"
         } else if placement.version > agent.version || placement.epoch > placement.version {

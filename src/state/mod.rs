@@ -17,7 +17,9 @@ mod assess;
 mod audit;
 mod authority;
 mod breaker;
+mod budget;
 mod changes;
+mod checkpoint;
 mod cluster;
 mod company;
 mod config;
@@ -26,6 +28,7 @@ mod container_index;
 mod cordon;
 mod cut_off;
 mod discovery;
+mod drain;
 mod engine;
 mod enroll;
 mod events;
@@ -35,16 +38,20 @@ mod invariants;
 mod label;
 mod liveness;
 mod locate;
+mod migration;
+mod moving_events;
 mod naming;
 mod observe;
 mod part;
 mod pins;
 mod placement;
+mod pool;
 mod quota;
 mod recovery;
 mod replica;
 mod report;
 mod rollout;
+mod saga;
 mod secret;
 mod sections;
 mod snapshot;
@@ -68,9 +75,10 @@ use self::{
 use crate::{
     command::{Command, Outcome, Proposal, Rejection, Reply, RequestKey},
     model::{
-        Agent, AgentId, Authority, Breaker, Config, Container, ContainerId, Engine, EngineId, Finding,
-        InputKey, JoinToken, JoinTokenId, Liveness, ManagerId, ManagerPin, Millis, Name, ObjectKind,
-        PlacementId, ReplicaId, Resources, Revision, RunnerPin, Scan, ScanId, Secret, Tables, Token, TokenId,
+        Agent, AgentId, Authority, Blob, BlobId, Breaker, Checkpoint, Config, Container, ContainerId, Engine,
+        EngineId, Finding, InputKey, JoinToken, JoinTokenId, Liveness, ManagerId, ManagerPin, Migration,
+        MigrationId, Millis, Name, ObjectKind, PlacementId, Pool, PoolId, Rebalance, ReplicaId, Resources,
+        Revision, RunnerPin, Scan, ScanId, Secret, Tables, Token, TokenId,
     },
 };
 
@@ -82,8 +90,11 @@ pub use self::quota::{
 };
 pub use self::sections::SnapshotError;
 pub use self::{
+    budget::SETTLED,
     changes::{Changes, Counts},
     discovery::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY},
+    migration::MAX_MOVING,
+    pool::is_retired,
     replica::{ReplicaStatus, UNSCHEDULABLE_AFTER},
     touched::{ByState, TableRevisions},
 };
@@ -123,6 +134,13 @@ pub struct State {
     events: Events,
     audit: Audit,
     secrets: OrdMap<Name, Arc<Secret>>,
+    /// Of each replica that has some, oldest first.
+    checkpoints: OrdMap<ReplicaId, Arc<[Checkpoint]>>,
+    /// See [`State::collected`].
+    collected: Revision,
+    migrations: OrdMap<MigrationId, Arc<Migration>>,
+    rebalance: Option<Rebalance>,
+    pools: OrdMap<PoolId, Arc<Pool>>,
     index: Index,
 }
 
@@ -148,6 +166,11 @@ const PARTS: &[Part] = &[
     part!(authority, value "authority", Cluster),
     part!(runner_pins, table "runner-pins", Cluster),
     part!(secrets, table "secrets", Secret),
+    part!(checkpoints, table "checkpoints", Checkpoint),
+    part!(collected, value "collected", Checkpoint),
+    part!(migrations, table "migrations", Migration),
+    part!(rebalance, value "rebalance", Migration),
+    part!(pools, table "pools", Pool),
 ];
 
 /// What can be computed from the tables, kept for speed.
@@ -183,6 +206,15 @@ struct Index {
     invitations: OrdMap<JoinTokenId, ContainerId>,
     /// How many containers there are whose runners joined with a token.
     joined: OrdMap<JoinTokenId, usize>,
+    /// The blobs that are named, and by how many checkpoints.
+    blobs: OrdMap<BlobId, (Blob, u32)>,
+    /// The sum of what all checkpoints take.
+    blob_bytes: u64,
+    /// The migrations that are under way.
+    moving: OrdMap<ReplicaId, MigrationId>,
+    last_migration: OrdMap<ReplicaId, MigrationId>,
+    /// Containers with a drain that have not become empty.
+    draining: OrdSet<ContainerId>,
 }
 
 /// The placements in one container, and what they ask for together.
@@ -271,6 +303,9 @@ impl State {
             Command::Engine(of) => self.compare(command, |state| state.decide_engine(of)),
             Command::Discovery(of) => self.compare(command, |state| state.decide_discovery(of)),
             Command::Secret(of) => self.compare(command, |state| state.decide_secret(of)),
+            Command::Checkpoint(of) => self.compare(command, |state| state.decide_checkpoint(of)),
+            Command::Migration(of) => self.compare(command, |state| state.decide_migration(of)),
+            Command::Pool(of) => self.compare(command, |state| state.decide_pool(of)),
         }
     }
 
@@ -278,10 +313,38 @@ impl State {
     fn compare(&mut self, command: &Command, decide: impl FnOnce(&mut Self) -> Decision) -> Decision {
         let before = self.before();
         let decision = decide(self);
+        if decision.is_ok() {
+            self.advance_moves();
+        }
         let cluster = matches!(command, Command::Cluster(_)) && decision.is_ok();
         let changed = self.note_changes(&before, cluster);
         self.tell(&before, &changed, command);
         decision
+    }
+
+    /// Does what follows for migrations and drains from any change, and from the passing of time.
+    fn advance_moves(&mut self) {
+        self.advance_migrations();
+        if !self.index.draining.is_empty() {
+            self.advance_drains();
+            // A drain that is forced stops the source of a migration, whose undo may empty another container.
+            self.advance_migrations();
+            self.advance_drains();
+        }
+    }
+
+    /// Whether any entry at this time would take a step of a migration or of a drain.
+    pub fn moves_are_due(&self, now: Millis) -> bool {
+        self.migrations_are_due(now) || self.drains_are_due(now)
+    }
+
+    /// A copy of the state at a later time, for plans.
+    #[must_use]
+    pub fn at(&self, now: Millis) -> Self {
+        Self {
+            now: self.now.max(now),
+            ..self.clone()
+        }
     }
 
     /// Applies a command as if it were the next entry: for dry runs and plans, on a copy of the state.
@@ -349,6 +412,9 @@ impl State {
         for (id, engine) in &self.engines {
             index.engine_names.insert(engine.name.clone(), *id);
         }
+        let checkpoints = self.checkpoints.values().flat_map(|all| all.iter());
+        checkpoints.for_each(|one| index.note_blob(one.blob));
+        self.migrations.values().for_each(|one| index.note_migration(one));
         index
     }
 }

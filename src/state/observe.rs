@@ -43,6 +43,7 @@ impl State {
         match known.and_then(|id| self.containers.get(id)).cloned() {
             Some(known) => self.observe_known(known, engine, as_of, one),
             None if matches!(one.state, FoundState::Dead | FoundState::NotRunning) => {}
+            None if self.is_strange_to_pools(engine, one) => {}
             None => self.observe_new(engine, one),
         }
     }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::{Decision, Index, State, fit::Applicant};
+use super::{Decision, Index, SETTLED, State, fit::Applicant};
 use crate::{
     command::{Binding, Outcome, Preemption, Rejection},
     model::{
-        AgentId, AgentSpec, AgentState, ContainerId, Desired, Placement, PlacementId, PlacementRole,
-        ReplicaId,
+        AgentId, AgentSpec, AgentState, ContainerId, Desired, Generation, Placement, PlacementId,
+        PlacementRole, ReplicaId,
     },
 };
 
@@ -36,20 +36,35 @@ impl State {
             && agent
                 .replica(id.ordinal)
                 .is_some_and(|r| r.epoch == binding.after)
-            && self.is_pending(id);
+            && self.is_pending(id)
+            // The source of a migration that overlapped may still be stopping.
+            && self.placements_of_replica(id).next().is_none();
         if !as_planned || Applicant::of(self, agent).check(container).is_err() {
             return false;
         }
-        let reason = format!("placed in container `{}`", container.name);
-        let placement = Placement {
-            id: self.next_placement,
-            replica: id,
-            container: container.id,
-            epoch: self.revision,
-            generation: agent.generation,
-            role: PlacementRole::Active,
+        self.add_placement(id, binding.generation, binding.container, PlacementRole::Active);
+        true
+    }
+
+    /// Makes a placement. An active one begins a new epoch.
+    pub(super) fn add_placement(
+        &mut self,
+        replica: ReplicaId,
+        generation: Generation,
+        container: ContainerId,
+        role: PlacementRole,
+    ) -> PlacementId {
+        let (id, acts) = (self.next_placement, role == PlacementRole::Active);
+        self.next_placement.0 += 1;
+        self.put_placement(Placement {
+            id,
+            replica,
+            container,
+            epoch: if acts { self.revision } else { 0 },
+            generation,
+            role,
             state: AgentState::Assigned,
-            reason,
+            reason: format!("placed in container `{}`", self.container_name(container)),
             restarts: 0,
             reporter: 0,
             reported: 0,
@@ -57,14 +72,21 @@ impl State {
             running_since: None,
             leaving: false,
             displaced: None,
-        };
-        self.next_placement.0 += 1;
+        });
+        if acts {
+            self.begin_epoch(replica);
+        } else {
+            self.touch_agent(replica.agent);
+        }
+        id
+    }
+
+    /// Notes that a replica has got an active placement in this entry.
+    pub(super) fn begin_epoch(&mut self, id: ReplicaId) {
         let epoch = self.revision;
-        self.put_placement(placement);
         self.change_replica(id, |replica| {
             (replica.epoch, replica.reason, replica.unschedulable) = (epoch, None, false);
         });
-        true
     }
 
     /// Gives the room of some placements to a more important replica, whose process starts once theirs have ended.
@@ -76,7 +98,7 @@ impl State {
         let mut tried = self.clone();
         for id in victims {
             let victim = tried.placements.get(id).cloned();
-            let victim = victim.filter(|one| one.container == binding.container && self.yields(one, spec));
+            let victim = victim.filter(|one| one.container == binding.container && tried.yields(one, spec));
             let victim = victim.ok_or_else(outdated)?;
             let displaced = Some(self.revision);
             tried.replace_placement(
@@ -92,11 +114,18 @@ impl State {
         Ok(Outcome::Placed { made: 1, refused: 0 })
     }
 
-    /// Whether a placement has room that it must give to a replica of this spec.
+    /// Whether a placement has room that it must give to a replica of this spec. An exclusive one that would lose its work does
+    /// not, unless its spec says so.
     pub fn yields(&self, placement: &Placement, to: &AgentSpec) -> bool {
+        let gives_way = |spec: &AgentSpec| {
+            let loses_little = spec.may_overlap() || self.checkpoint(placement.replica).is_some();
+            spec.priority < to.priority
+                && (spec.preemptible || loses_little)
+                && self.may_interrupt(placement, SETTLED)
+        };
         let agent = self.agents.get(&placement.replica.agent);
         placement.takes_room()
-            && agent.is_some_and(|agent| agent.spec.yields_to(to) || planted!(AnybodyDisplaced))
+            && agent.is_some_and(|agent| gives_way(&agent.spec) || planted!(AnybodyDisplaced))
     }
 
     /// Whether a placement is to have a process, or else to be stopped.
@@ -227,6 +256,11 @@ impl State {
         self.index
             .of_agent(agent)
             .filter_map(|id| self.placements.get(id))
+    }
+
+    /// The placements of a replica: two while it is moved.
+    pub(super) fn placements_of_replica(&self, replica: ReplicaId) -> impl Iterator<Item = &Arc<Placement>> {
+        of_replica(replica, &self.placements, &self.index.by_replica)
     }
 
     /// The placement under which a replica acts.

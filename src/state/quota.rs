@@ -15,6 +15,8 @@ pub const MAX_CONTAINERS: usize = 100_000;
 pub const MAX_JOINED: usize = 20_000;
 /// Engines in all.
 pub const MAX_ENGINES: usize = 1_000;
+/// Pools in all.
+pub const MAX_POOLS: usize = 100;
 /// API tokens in all, and join tokens in all.
 pub const MAX_TOKENS: usize = 10_000;
 /// Secrets in all: 256 MiB if each is as large as it may be.

@@ -3,13 +3,15 @@
 //! That manager may lack the last entries, and others have acted on them. So whatever is counted leaps past all that the lost
 //! cluster can have given out: revisions and epochs, terms, and the ids of placements and of managers.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::State;
 use crate::model::{AgentState, DisconnectPolicy, ManagerId, Placement, PlacementRole, Revision};
 
 /// More entries than a manager can lack: those of three days at 36,000 a second.
 const REVISIONS: Revision = 10_000_000_000;
+/// More entries than a cluster makes in a second.
+const PER_SECOND: Revision = 100_000;
 /// More than there can have been elections without it. It is less than the leap that managers take of each other, so that a
 /// recovery that fails half-way does not shut this one out.
 const TERMS: u64 = 500_000;
@@ -31,7 +33,21 @@ impl State {
         others.into_iter().for_each(|id| self.retire_manager(id));
         self.events.begin_at(self.revision);
         self.renew_epochs();
+        self.skip_pool_numbers();
         self.note_changes(&before, true);
+    }
+
+    /// As [`Self::recover`], of a backup that is so old, for a manager that is new; gives that one's id. Revisions leap by the age,
+    /// too, so that they also pass those of a cluster which was restored from the same backup earlier.
+    pub fn restore(&mut self, cluster_id: String, members: BTreeSet<ManagerId>, age: Duration) -> ManagerId {
+        let (id, since) = (
+            self.next_manager + MANAGERS - 1,
+            age.as_secs().min(u32::MAX.into()) * PER_SECOND,
+        );
+        self.revision += since;
+        self.next_placement.0 += since;
+        self.recover(cluster_id, id, members);
+        id
     }
 
     /// Exclusive replicas have stopped with their leases. Each may have had a greater epoch than is known here, and whoever has

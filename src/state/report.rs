@@ -6,7 +6,9 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{State, quota::bounded};
-use crate::model::{AgentState, Container, ContainerId, Desired, Placement, session::PlacementReport};
+use crate::model::{
+    AgentState, Container, ContainerId, Desired, Placement, PlacementRole, session::PlacementReport,
+};
 
 /// Moves in a row after which a replica is not tried again.
 const MOVES: u8 = 5;
@@ -27,6 +29,10 @@ impl State {
     /// Takes a report of a container's runner in.
     pub(super) fn report(&mut self, container: &Container, report: &PlacementReport) {
         match self.reported(container, report) {
+            // The end of one that is to come or to go is its migration's business, and not the replica's end.
+            Some((known, Some(seen))) if seen.is_over() && seen.role != PlacementRole::Active => {
+                self.replace_placement(&known, seen);
+            }
             Some((known, Some(seen))) if seen.is_over() => self.note_end(&known, seen, report.exit_code),
             Some((known, Some(seen))) => self.observe_placement(&known, seen),
             Some((known, None)) => {
@@ -91,7 +97,9 @@ impl State {
     /// Whether a placement is stopped only for now. Work that it finished before it heard of that is not done again.
     fn is_interrupted(&self, placement: &Placement) -> bool {
         self.agents.get(&placement.replica.agent).is_some_and(|agent| {
-            (agent.desired == Desired::Paused || placement.displaced.is_some())
+            let moves = self.index.moving.contains_key(&placement.replica);
+            placement.role == PlacementRole::Active
+                && (agent.desired == Desired::Paused || placement.displaced.is_some() || moves)
                 && !agent.is_outdated(placement)
         })
     }

@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{ReplicaStatus, State, quota::bounded, update::scaled};
 use crate::model::{
-    Agent, AgentId, AgentKind, AgentState, ContainerState, Desired, FailurePolicy, Millis, Placement,
+    Agent, AgentId, AgentKind, AgentState, Desired, FailurePolicy, Millis, Placement, PlacementRole,
     ReplicaId, Rollout, RolloutState,
 };
 
@@ -139,7 +139,7 @@ impl State {
         }
         let due = self
             .placements_of(id)
-            .filter(|one| self.move_is_due(one.replica, self.now));
+            .filter(|one| one.role == PlacementRole::Active && self.move_is_due(one.replica, self.now));
         for placement in due.cloned().collect::<Vec<_>>() {
             self.end_placement(&placement, Some("it is moved, as it kept crashing".into()));
         }
@@ -240,12 +240,5 @@ impl State {
             "replica {ordinal} is not healthy after {deadline} s: {}",
             late.reason
         )))
-    }
-
-    /// Whether a placement is running, in a container that is heard from.
-    fn is_healthy(&self, placement: &Placement) -> bool {
-        let container = self.containers.get(&placement.container);
-        placement.state == AgentState::Running
-            && container.is_some_and(|one| one.state == ContainerState::Ready)
     }
 }

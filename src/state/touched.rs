@@ -10,8 +10,8 @@ use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::{Index, PARTS, State, answers::Answers, audit::Audit, events::Events, replica::ReplicaStatus};
 use crate::model::{
-    Agent, AgentId, AgentState, Container, ContainerId, ContainerState, Engine, EngineId, Name, ObjectKind,
-    ReplicaId, Revision, Tables,
+    Agent, AgentId, AgentState, Container, ContainerId, ContainerState, Engine, EngineId, Migration,
+    MigrationId, Name, ObjectKind, Pool, PoolId, ReplicaId, Revision, Tables,
 };
 
 /// The revision of the last change of each table.
@@ -51,6 +51,8 @@ pub(super) struct Changed {
     pub containers: Vec<Change<ContainerId, Container>>,
     pub agents: Vec<AgentChange>,
     pub engines: Vec<Change<EngineId, Engine>>,
+    pub migrations: Vec<Change<MigrationId, Migration>>,
+    pub pools: Vec<Change<PoolId, Pool>>,
 }
 
 /// What changed in an agent. It becomes another one with each change of its placements.
@@ -87,6 +89,8 @@ impl State {
             containers: changes(&before.containers, &self.containers),
             agents: self.changed_agents(before),
             engines: changes(&before.engines, &self.engines),
+            migrations: changes(&before.migrations, &self.migrations),
+            pools: changes(&before.pools, &self.pools),
         };
         let parts = PARTS.iter().filter(|part| !part.kinds.is_empty());
         let touched = parts.filter(|part| (part.differs)(before, self));

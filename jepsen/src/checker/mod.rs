@@ -5,6 +5,7 @@
 //! is no pass. What does not hold comes with the smallest evidence that shows it.
 
 pub mod append;
+pub mod checkpoints;
 pub mod containers;
 pub mod deploys;
 pub mod enough;
@@ -14,6 +15,7 @@ pub mod last;
 pub mod linear;
 mod lives;
 pub mod members;
+pub mod moves;
 pub mod once;
 pub mod rollouts;
 pub mod set;

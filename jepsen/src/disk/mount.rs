@@ -4,7 +4,7 @@
 //! moment it happens. Locks are the kernel's own business. `sync_file_range` and the like never get here, and so
 //! never keep anything, as on a disk with a cache of its own.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -250,15 +250,18 @@ impl Filesystem for Mounted {
 
     fn readdir(&self, _: &Request, number: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {
         let listed = self.0.with(|image| {
-            let mut entries = vec![(".".into(), number.0, true), ("..".into(), number.0, true)];
+            // An entry's place follows from its node, so that none is passed over when others are removed meanwhile.
+            let mut entries: Vec<(u64, OsString, u64, bool)> =
+                vec![(1, ".".into(), number.0, true), (2, "..".into(), number.0, true)];
             for (name, at) in image.list(number.0)? {
-                entries.push((name, at, image.attributes(at)?.directory));
+                entries.push((at + 2, name, at, image.attributes(at)?.directory));
             }
+            entries.retain(|entry| entry.0 > offset);
+            entries.sort_unstable_by_key(|entry| entry.0);
             Ok(entries)
         });
         answer!(reply, listed, entries => {
-            let rest = (1_u64..).zip(entries).skip(offset as usize);
-            for (next, (name, at, directory)) in rest {
+            for (next, name, at, directory) in entries {
                 if reply.add(INodeNo(at), next, kind(directory), name) {
                     break;
                 }

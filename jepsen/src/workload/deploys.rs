@@ -38,7 +38,8 @@ fn spec(name: &str) -> Result<AgentSpec, serde_json::Error> {
     serde_json::from_value(json!({ "name": name, "command": "/bin/true", "constraints": "nowhere" }))
 }
 
-async fn deploy(client: &mut WorkloadClient, name: &str) -> Outcome {
+/// Deploys an agent that no container takes.
+pub async fn deploy(client: &mut WorkloadClient, name: &str) -> Outcome {
     let api = client.manager().api.clone();
     let answer = async {
         let spec = match spec(name) {

@@ -6,12 +6,14 @@
 
 mod append;
 mod attempt;
+mod checkpoints;
 mod client;
 mod containers;
 mod deploys;
 mod freshness;
 mod keys;
 mod members;
+mod moves;
 mod once;
 mod pace;
 mod pages;
@@ -27,7 +29,9 @@ use quorate::model::AgentSpec;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+pub use self::checkpoints::NAME as CHECKPOINTS;
 pub use self::containers::NAME as CONTAINERS;
+pub use self::moves::NAME as MOVES;
 pub use self::pace::Pace;
 pub use self::rollouts::NAME as ROLLOUTS;
 use crate::canary::Place;
@@ -80,10 +84,14 @@ pub struct WorkloadContext {
     pub pace: Arc<Pace>,
     /// When it fires, begin nothing new, finish what is under way and return.
     pub stop: CancellationToken,
+    /// A workload fires it when it has seen something wrong. That ends a run with `--until-wrong`.
+    pub alarm: CancellationToken,
     /// Chooses what is left to chance.
     pub seed: u64,
     /// Files that agents use.
     pub agent_files: AgentFiles,
+    /// The binary that is tested, for agents that run it.
+    pub product: PathBuf,
     /// Where managers and runners keep files, for workloads that search them.
     pub places: Vec<Place>,
 }
@@ -108,6 +116,8 @@ pub trait Workload: Send + Sync {
 pub fn known() -> Vec<Arc<dyn Workload>> {
     let mut known = all();
     known.push(Arc::new(rollouts::Rollouts::default()));
+    known.push(Arc::new(checkpoints::Checkpoints::default()));
+    known.push(Arc::new(moves::Moves::default()));
     known
 }
 

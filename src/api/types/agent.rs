@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use crate::{
     model::{
         Agent, AgentId, AgentSpec, AgentState, ContainerId, Desired, Generation, Millis, Name, OutputSource,
-        PlacementId, Revision, Rollout,
+        PlacementId, PlacementRole, Revision, Rollout,
     },
     state::{ReplicaStatus, State},
 };
@@ -193,7 +193,7 @@ pub struct Explained {
     pub fits: bool,
     /// Why, for a person to act on.
     pub verdict: String,
-    /// The same for programs: `verdict` is `here`, `fits`, `not_ready`, `cordoned`, `unhealthy`, `mismatch`,
+    /// The same for programs: `verdict` is `here`, `fits`, `not_ready`, `cordoned`, `drained`, `unhealthy`, `mismatch`,
     /// `no_room`, `anti_affinity` or `port_taken`; beside it stands what was looked at.
     #[schema(value_type = Object)]
     pub why: serde_json::Value,
@@ -222,7 +222,7 @@ impl ReplicaCounts {
             running: count(AgentState::Running),
             updated: state
                 .placements_of(agent.id)
-                .filter(|one| !agent.is_outdated(one))
+                .filter(|one| one.role == PlacementRole::Active && !agent.is_outdated(one))
                 .count(),
             crash_loop: count(AgentState::CrashLoop),
             unschedulable: count(AgentState::Unschedulable),

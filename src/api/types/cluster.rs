@@ -8,6 +8,9 @@ use crate::model::{Breaker, ManagerId, MassSilence, Millis, Revision};
 /// The cluster as one manager sees it.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
+    /// What all checkpoints take.
+    #[serde(default)]
+    pub blobs: super::BlobUsage,
     /// The cluster's id; null until it is bootstrapped.
     pub cluster_id: Option<String>,
     /// The manager that answers.
@@ -171,6 +174,9 @@ pub struct ManagerView {
     /// The disk of its log and its snapshots.
     #[serde(default)]
     pub disk: Option<DiskView>,
+    /// What it has of the bytes of checkpoints.
+    #[serde(default)]
+    pub blobs: Option<super::BlobCounts>,
     /// What it has left of its disk or its memory, where that is too little to take more; null otherwise.
     #[serde(default)]
     pub no_room: Option<String>,

@@ -10,7 +10,9 @@ mod discovery;
 mod echo;
 mod event;
 mod liveness;
+mod moving;
 mod network;
+mod pool;
 mod registry;
 mod secret;
 mod stats;
@@ -28,15 +30,17 @@ pub use discovery::*;
 pub use echo::*;
 pub use event::*;
 pub use liveness::*;
+pub use moving::*;
 pub use network::*;
+pub use pool::*;
 pub use registry::*;
 pub use secret::*;
 pub use stats::*;
 pub use token::*;
 pub use topology::*;
 
-pub use crate::model::unknown_field;
 use crate::model::{Name, Revision};
+pub use crate::{blobs::BlobCounts, model::unknown_field};
 
 /// A page of a list.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

@@ -9,9 +9,9 @@ use utoipa::{
 };
 
 use crate::model::{
-    Assessment, Capabilities, CapacityBounds, Container, ContainerId, ContainerState, Engine, EngineId,
-    EngineState, EngineUrl, HealthStatus, LabelSource, Labels, ManagerId, Millis, Name, Networks, Resources,
-    Revision,
+    Assessment, Capabilities, CapacityBounds, Container, ContainerId, ContainerState, Drain, Engine,
+    EngineId, EngineState, EngineUrl, HealthStatus, LabelSource, Labels, ManagerId, Millis, Name, Networks,
+    Resources, Revision,
     text::{is_plain, plain_pattern},
 };
 
@@ -35,6 +35,9 @@ pub struct ContainerView {
     pub fenced: bool,
     /// Why an operator wants no new agents in it, perhaps empty; null unless it is cordoned.
     pub cordoned: Option<String>,
+    /// Its drain; null unless it is drained.
+    #[serde(default)]
+    pub drain: Option<Arc<Drain>>,
     /// Why its runner's key is known to exist twice, and where the second one called from; null unless it is. It stays so
     /// until a runner joins anew.
     pub cloned: Option<String>,
@@ -102,6 +105,7 @@ impl ContainerView {
             reason: container.reason.clone(),
             fenced: container.fenced,
             cordoned: container.cordoned.clone(),
+            drain: container.drain.clone(),
             cloned: container.cloned.clone(),
             cut_off: container.cut_off.clone(),
             engine: container.engine.as_ref().map(|place| place.engine),

@@ -1,6 +1,7 @@
 //! `quorate agent`.
 
 pub(super) mod apply;
+mod checkpoint;
 mod job;
 mod logs;
 mod rows;
@@ -16,6 +17,7 @@ use super::{
     container::condition,
     exec::ExecArgs,
     listing::{Labelled, Listing},
+    migration::{self, Migrate},
     names::{Begun, Kind, Names},
     removal,
     token::lifetime,
@@ -78,6 +80,11 @@ pub enum Verb {
         #[arg(allow_negative_numbers = true)]
         replicas: u32,
     },
+    /// Moves a replica to another container, with its checkpoint
+    Migrate(Migrate),
+    /// The saved states of an agent's replicas
+    #[command(subcommand, visible_alias = "checkpoints")]
+    Checkpoint(checkpoint::Verb),
     /// Goes back to an earlier spec
     Rollback {
         #[command(flatten)]
@@ -173,6 +180,8 @@ pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure
             output.list(&client.explain_agent(&name, &page).await?)
         }
         Verb::History(Which { name }) => rows::history(output, &client.agent_history(&name).await?),
+        Verb::Migrate(asked) => migration::migrate(context, asked).await,
+        Verb::Checkpoint(verb) => checkpoint::run(context, verb).await,
         Verb::Logs(asked) => logs::run(context, asked).await,
         Verb::Exec { replica, exec } => exec.run(client, ExecTarget::Replica(&exec.name, replica)).await,
         Verb::Scale { change, replicas } => {
@@ -209,6 +218,7 @@ impl Verb {
         match self {
             Self::Explain(which) | Self::History(which) => Some((&mut which.name, Begun::Tell)),
             Self::Logs(asked) => Some((&mut asked.name, Begun::Tell)),
+            Self::Migrate(asked) => Some((&mut asked.name, Begun::Ask)),
             Self::Exec { exec, .. } => Some((&mut exec.name, Begun::Ask)),
             Self::Update { change, .. } | Self::Scale { change, .. } | Self::Rollback { change, .. } => {
                 Some((&mut change.name, Begun::Ask))

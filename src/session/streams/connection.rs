@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::server::TlsStream;
 
@@ -11,7 +12,7 @@ use crate::{
         ContainerId, StreamTicket,
         session::{FromManager, MAX_FRAME_BYTES},
     },
-    session::{Core, Refusal, accept::refuse, serve::stopping},
+    session::{Core, Refusal, accept::refuse, author::Author, calls, serve::stopping},
     wire::{
         self,
         streams::{Limits, Mux, Role},
@@ -24,9 +25,9 @@ pub(in crate::session) const CONNECTIONS: usize = 1024;
 /// For the answer to go out.
 const WRITE: Duration = Duration::from_secs(5);
 
-/// Streams open towards a container, and none come from it.
+/// Streams towards a container, and the calls of its runner.
 const LIMITS: Limits = Limits {
-    incoming: 0,
+    incoming: 16,
     outgoing: 64,
     window: 32 << 10,
     widest: 512 << 10,
@@ -72,15 +73,37 @@ pub(in crate::session) async fn serve(
     let closed = mux.closed();
     session.streams.fill(mux.clone());
     tracing::debug!(%container, %address, "a connection for streams is open");
+    let author = Author::new(
+        core,
+        core.allowances.of(container),
+        container,
+        claim.boot,
+        address.ip(),
+    );
     tokio::pin!(closed);
     let reason = tokio::select! {
         reason = &mut closed => reason,
+        () = answer_calls(core, &author, &mux) => closed.await,
         reason = over(core, &session.streams) => {
             mux.close(&reason);
             closed.await
         }
     };
     tracing::debug!(%container, %address, %reason, "a connection for streams is over");
+}
+
+/// Answers the runner's calls until the connection is over. One that was given up takes its place until it is done.
+async fn answer_calls(core: &Core, author: &Author, mux: &Mux) {
+    let mut answering = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            opened = mux.accept(), if answering.len() < LIMITS.incoming as usize => match opened {
+                Ok((call, stream)) => answering.push(calls::answer(core, author, call, stream)),
+                Err(_) => return,
+            },
+            Some(()) = answering.next() => {}
+        }
+    }
 }
 
 /// Waits until the connection has to end, and gives the reason.

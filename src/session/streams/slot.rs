@@ -69,6 +69,16 @@ impl Slot {
         }
     }
 
+    /// Has the runner asked for the connection, unless it is there. Only for the session, which needs no waking.
+    pub(in crate::session) fn ask(&self) {
+        self.open_or_ask(&|| ());
+    }
+
+    /// Whether a stream is open.
+    pub(in crate::session) fn is_used(&self) -> bool {
+        self.with(|held| matches!(held, SlotState::Open(mux) if mux.is_used()))
+    }
+
     fn open_or_ask(&self, wake: &impl Fn()) -> Option<Arc<Mux>> {
         self.with(|held| {
             match held {

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::model::{
-    Assessment, InputKey, InputValue, PlacementId, PlacementRole, Sample, Start, StreamTicket, golden::stays,
-    session::PlacementReport,
+    Assessment, Blob, BlobId, Checkpoint, InputKey, InputValue, Millis, PlacementId, PlacementRole, Sample,
+    Start, StreamTicket, golden::stays, session::PlacementReport,
 };
 
 fn replica() -> ReplicaId {
@@ -74,6 +74,8 @@ fn of_runner(frame: &FromRunner) -> &'static str {
         FromRunner::Streams { .. } => "streams",
         FromRunner::Renewed => "renewed",
         FromRunner::Dropped { .. } => "dropped",
+        FromRunner::WantStreams => "want-streams",
+        FromRunner::Drain => "drain",
     }
 }
 
@@ -92,6 +94,8 @@ fn of_manager(frame: &FromManager) -> &'static str {
         FromManager::Lease { .. } => "lease",
         FromManager::RenewCertificate => "renew-certificate",
         FromManager::Input { .. } => "input",
+        FromManager::Checkpoint { .. } => "checkpoint",
+        FromManager::Prefer { .. } => "prefer",
     }
 }
 
@@ -129,6 +133,8 @@ fn frames_of_runners_stay_as_they_were_written() {
         },
         FromRunner::Renewed,
         FromRunner::Dropped { bytes: 300 },
+        FromRunner::WantStreams,
+        FromRunner::Drain,
     ];
     let named = frames.into_iter().map(|frame| (of_runner(&frame), frame));
     stays("session/tests/golden/from_runner.txt", named);
@@ -192,6 +198,21 @@ fn frames_of_managers_stay_as_they_were_written() {
                 version: 7,
                 bytes: "value".into(),
             }),
+        },
+        FromManager::Checkpoint {
+            placement: PlacementId(3),
+            checkpoint: Checkpoint {
+                version: 300,
+                blob: Blob {
+                    id: BlobId([7; 32]),
+                    bytes: 300,
+                },
+                epoch: 12,
+                at: Millis::default(),
+            },
+        },
+        FromManager::Prefer {
+            manager: "10.0.0.1:1".into(),
         },
     ];
     let named = frames.into_iter().map(|frame| (of_manager(&frame), frame));

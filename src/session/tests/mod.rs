@@ -131,7 +131,10 @@ impl Bench {
         let leaf = ca.issue_manager(1, &[]).unwrap();
         let roster = Arc::<Roster>::default();
         let keyring = Arc::new(security::Keyring::of(&ca).unwrap());
+        let blobs = dir.path().join("blobs");
+        let blobs = crate::blobs::Blobs::open(&blobs, u64::MAX, consensus.clone(), peers.clone());
         let deps = Deps {
+            blobs: blobs.await.unwrap(),
             consensus: consensus.clone(),
             peers: peers.clone(),
             count: Arc::new(move |digest| counting.lock().unwrap().extend(&digest.heartbeats)),

@@ -7,8 +7,11 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{commands::proposal, *};
 use crate::{
-    command::{ClusterCommand, ConfigCommand, DiscoveryCommand, SecretCommand},
-    model::{ObjectKind, ScanId, TokenId},
+    command::{
+        CheckpointCommand, ClusterCommand, ConfigCommand, DiscoveryCommand, MigrationCommand, PoolCommand,
+        SecretCommand,
+    },
+    model::{Checkpoint, MigrationId, ObjectKind, PoolId, ScanId, TokenId},
 };
 
 fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
@@ -23,12 +26,13 @@ fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
 }
 
 /// Every kind of command; a new one does not compile until it stands here, and then has to be generated.
-pub(super) const COMMANDS: usize = 60;
+pub(super) const COMMANDS: usize = 74;
 
 pub(super) fn number(command: &Command) -> usize {
     use {
-        AgentCommand as A, ClusterCommand as U, ConfigCommand as G, ContainerCommand as C,
-        DiscoveryCommand as D, EngineCommand as E,
+        AgentCommand as A, CheckpointCommand as K, ClusterCommand as U, ConfigCommand as G,
+        ContainerCommand as C, DiscoveryCommand as D, EngineCommand as E, MigrationCommand as M,
+        PoolCommand as P,
     };
     match command {
         Command::Cluster(U::Bootstrap { .. }) => 0,
@@ -91,6 +95,20 @@ pub(super) fn number(command: &Command) -> usize {
         Command::Secret(SecretCommand::Put { .. }) => 57,
         Command::Secret(SecretCommand::Delete { .. }) => 58,
         Command::Secret(SecretCommand::Reseal { .. }) => 59,
+        Command::Checkpoint(K::Put { .. }) => 60,
+        Command::Checkpoint(K::Remove { .. }) => 61,
+        Command::Checkpoint(K::Collect { .. }) => 62,
+        Command::Migration(M::Begin(_)) => 63,
+        Command::Migration(M::Cancel(_)) => 64,
+        Command::Migration(M::Drain { .. }) => 65,
+        Command::Migration(M::Undrain(_)) => 66,
+        Command::Migration(M::DrainOwn { .. }) => 67,
+        Command::Migration(M::NoteObstacle { .. }) => 68,
+        Command::Migration(M::Rebalance { .. }) => 69,
+        Command::Pool(P::Create { .. }) => 70,
+        Command::Pool(P::Update { .. }) => 71,
+        Command::Pool(P::Delete { .. }) => 72,
+        Command::Pool(P::Step { .. }) => 73,
         // Of the next version.
         #[cfg(feature = "planted")]
         Command::Cluster(U::Newer(_)) => COMMANDS,
@@ -101,7 +119,7 @@ pub(super) fn number(command: &Command) -> usize {
 fn every_command_comes_back() {
     let mut runner = TestRunner::deterministic();
     let mut seen = BTreeSet::new();
-    for _ in 0..2_000 {
+    for _ in 0..5_000 {
         let (_, _, proposal) = proposal().new_tree(&mut runner).unwrap().current();
         seen.insert(number(&proposal.command));
         comes_back(&proposal);
@@ -129,6 +147,15 @@ fn outcomes() -> Vec<Outcome> {
             reason: "why".into(),
             retry: true,
         },
+        Outcome::CheckpointSaved(Checkpoint {
+            version: 8,
+            blob: moving_bench::stored(1).blob,
+            epoch: 7,
+            at: Millis(9),
+        }),
+        Outcome::MigrationBegun(MigrationId(9)),
+        Outcome::Selected(vec![ContainerId(10)]),
+        Outcome::PoolCreated(PoolId(11)),
     ];
     let number = |outcome: &Outcome| match outcome {
         Outcome::Done => 0,
@@ -142,6 +169,10 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::JoinTokenCreated(_) => 8,
         Outcome::ScanAsked(_) => 9,
         Outcome::NotAdmitted { .. } => 10,
+        Outcome::CheckpointSaved(_) => 11,
+        Outcome::MigrationBegun(_) => 12,
+        Outcome::Selected(_) => 13,
+        Outcome::PoolCreated(_) => 14,
     };
     assert!(all.iter().map(number).eq(0..all.len()));
     all

@@ -45,8 +45,8 @@ fn container_state() -> impl Strategy<Value = ContainerState> {
     proptest::sample::select(vec![Candidate, Registered, Ready, Suspect, Lost, Stopped])
 }
 
-/// A command with its free choices; `fit` makes those that must match the state match it, mostly.
-fn command() -> impl Strategy<Value = Command> {
+/// A command with its free choices; `fit` makes those that must match the state match it, mostly. None is about moving.
+pub(super) fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         2 => config().prop_map(Command::Config),
         6 => container().prop_map(Command::Container),
@@ -420,8 +420,14 @@ fn principal() -> impl Strategy<Value = Principal> {
 }
 
 pub(super) fn proposal() -> impl Strategy<Value = (bool, u64, Proposal)> {
+    proposal_of(prop_oneof![21 => command(), 1 => moving_commands::moving()])
+}
+
+pub(super) fn proposal_of(
+    command: impl Strategy<Value = Command>,
+) -> impl Strategy<Value = (bool, u64, Proposal)> {
     let key = proptest::option::weighted(0.2, (id(), 0..2u64));
-    (any::<[bool; 2]>(), 0..100_000_000u64, principal(), key, command()).prop_map(
+    (any::<[bool; 2]>(), 0..100_000_000u64, principal(), key, command).prop_map(
         |(fit, at, by, key, command)| {
             let key = key.map(|(n, fingerprint)| RequestKey {
                 principal: TokenId(1),

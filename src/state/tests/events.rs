@@ -1,11 +1,14 @@
 //! Events: that they tell the whole story, in order, and once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::{
     command::ConfigCommand,
-    model::{Desired, DisconnectPolicy, EngineState, Event, EventId, EventType, HealthStatus, Subject},
+    model::{
+        Desired, DisconnectPolicy, DrainState, EngineState, Event, EventId, EventType, HealthStatus, PoolId,
+        Subject,
+    },
 };
 
 impl StateBench {
@@ -318,8 +321,7 @@ fn every_one_of_a_large_table_is_told_and_so_many_are_kept() {
     // 120,001 were told.
     assert_eq!(kept.front().unwrap().id.revision, 22);
     assert_eq!((floor.revision, floor.place), (21, 999));
-    let changed: std::collections::BTreeSet<_> =
-        kept.iter().skip(60_000).map(|event| event.subject).collect();
+    let changed: BTreeSet<_> = kept.iter().skip(60_000).map(|event| event.subject).collect();
     assert_eq!(changed.len(), 40_000);
 }
 
@@ -330,6 +332,10 @@ struct Believed {
     agents: BTreeMap<AgentId, EventType>,
     engines: BTreeMap<EngineId, EventType>,
     open: bool,
+    drains: BTreeMap<ContainerId, EventType>,
+    /// Migrations under way, as their events begin.
+    moving: BTreeSet<String>,
+    pools: BTreeSet<PoolId>,
 }
 
 impl Believed {
@@ -343,9 +349,28 @@ impl Believed {
 
     fn take(&mut self, event: &Event) {
         use EventType as H;
+        let migration = || event.reason.split(':').next().unwrap().to_owned();
         match event.subject {
             Subject::Container(id) if event.what == H::Removed => {
                 self.containers.remove(&id).unwrap();
+                self.drains.remove(&id);
+            }
+            Subject::Container(id) if event.what == H::Undrained => {
+                self.drains.remove(&id).unwrap();
+            }
+            Subject::Container(id) if matches!(event.what, H::Draining | H::DrainPaused | H::Drained) => {
+                self.drains.insert(id, event.what);
+            }
+            Subject::Agent(_) if event.what == H::MigrationStarted => {
+                assert!(self.moving.insert(migration()))
+            }
+            Subject::Agent(_)
+                if matches!(
+                    event.what,
+                    H::MigrationDone | H::MigrationUndone | H::MigrationFailed
+                ) =>
+            {
+                self.moving.remove(&migration());
             }
             Subject::Container(id) => {
                 let (state, fenced, cordoned) =
@@ -379,6 +404,9 @@ impl Believed {
             Subject::Engine(id) => {
                 self.engines.insert(id, event.what);
             }
+            Subject::Pool(id) if event.what == H::Added => assert!(self.pools.insert(id)),
+            Subject::Pool(id) if event.what == H::Removed => assert!(self.pools.remove(&id)),
+            Subject::Pool(id) => assert!(self.pools.contains(&id)),
             Subject::Breaker => self.open = event.what == H::Opened,
         }
     }
@@ -409,7 +437,21 @@ pub(super) fn tell_the_whole_story(state: &State) {
         };
         (engine.id, shown)
     });
+    let drains = state.containers(None).filter_map(|c| {
+        let shown = match c.drain.as_ref()?.state {
+            DrainState::Draining => EventType::Draining,
+            DrainState::Paused => EventType::DrainPaused,
+            DrainState::Drained => EventType::Drained,
+        };
+        Some((c.id, shown))
+    });
+    let moving = state
+        .moving()
+        .map(|one| format!("replica {}, {}", one.replica.ordinal, one.id));
     let there_is = Believed {
+        drains: drains.collect(),
+        moving: moving.collect(),
+        pools: state.pools().map(|pool| pool.id).collect(),
         containers: containers.collect(),
         agents: agents.collect(),
         engines: engines.collect(),

@@ -1,7 +1,9 @@
 //! Makes guessed commands about what is there.
 
 use super::*;
-use crate::command::{ClusterCommand, DiscoveryCommand};
+use crate::command::{
+    CheckpointCommand, ClusterCommand, DiscoveryCommand, MigrationCommand, PoolCommand, PoolStep,
+};
 
 /// Guessed ids, versions, epochs and starts seldom match: half of the commands get such of the state.
 pub(super) fn fit(state: &State, command: &mut Command) {
@@ -144,8 +146,56 @@ pub(super) fn fit(state: &State, command: &mut Command) {
             let under_way = state.scans.values().find(|scan| !scan.state.is_over());
             (*id, *term) = (under_way.map_or(*id, |scan| scan.id), TERM);
         }
+        Command::Checkpoint(CheckpointCommand::Put {
+            replica,
+            writer: Some(writer),
+            stored,
+            ..
+        }) => {
+            if let Some(one) = one_of(state.placements.values(), replica.agent.0) {
+                (*replica, *writer) = (one.replica, moving_bench::writer(state, one));
+            }
+            stored.as_of = state.revision();
+        }
+        Command::Checkpoint(CheckpointCommand::Remove { replica, version }) => {
+            if let Some((id, all)) = one_of(state.checkpoints.iter(), *version) {
+                (*replica, *version) = (*id, all[0].version);
+            }
+        }
+        Command::Migration(MigrationCommand::Begin(wanted)) => {
+            let movable = state
+                .placements
+                .values()
+                .filter(|one| state.movable(one.replica).is_ok());
+            if let Some(one) = one_of(movable, wanted.replica.agent.0) {
+                (wanted.replica, wanted.from) = (one.replica, one.container);
+            }
+            let other =
+                |c: &&std::sync::Arc<Container>| c.id != wanted.from && c.state == ContainerState::Ready;
+            let to = one_of(state.containers(None).filter(other), wanted.to.0);
+            wanted.to = to.map_or(wanted.to, |c| c.id);
+        }
+        Command::Migration(MigrationCommand::Cancel(id)) => {
+            *id = one_of(state.moving(), id.0).map_or(*id, |one| one.id);
+        }
+        Command::Migration(MigrationCommand::DrainOwn { id, boot }) => {
+            *boot = state.container(*id).map_or(0, |c| c.boot);
+        }
+        Command::Pool(PoolCommand::Step {
+            id,
+            step: PoolStep::Grow { first, .. },
+        }) => {
+            *first = state.pool(*id).map_or(0, |pool| pool.next);
+        }
         _ => {}
     }
+}
+
+/// The one with this number, counted round and round.
+pub(super) fn one_of<T>(all: impl IntoIterator<Item = T>, wanted: u64) -> Option<T> {
+    let all = Vec::from_iter(all);
+    let at = usize::try_from(wanted).unwrap() % all.len().max(1);
+    all.into_iter().nth(at)
 }
 
 fn ready_one(state: &State, wanted: ContainerId) -> ContainerId {

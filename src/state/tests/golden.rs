@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use data_encoding::HEXLOWER;
 use proptest::{
+    prop_oneof,
     strategy::{Strategy, ValueTree},
     test_runner::TestRunner,
 };
 
 use super::{
     codec::{COMMANDS, number},
-    commands::proposal,
+    commands::{command, proposal_of},
     property, *,
 };
 use crate::{model::golden::golden, state::sections::Reader};
@@ -19,11 +20,18 @@ use crate::{model::golden::golden, state::sections::Reader};
 /// Proposals as they come, always the same.
 fn proposals() -> Vec<(u64, Proposal)> {
     let mut runner = TestRunner::deterministic();
-    let next = |_| {
-        let (_, term, proposal) = proposal().new_tree(&mut runner).unwrap().current();
+    // Among all the others, a move would seldom find a replica and two containers that are well.
+    let moving = prop_oneof![
+        agent_commands::agent().prop_map(Command::Agent),
+        moving_commands::moving()
+    ];
+    let (most, moving) = (proposal_of(command()).boxed(), proposal_of(moving).boxed());
+    let next = |n| {
+        let strategy = if n < 4_000 { &most } else { &moving };
+        let (_, term, proposal) = strategy.new_tree(&mut runner).unwrap().current();
         (term, proposal)
     };
-    (0..4_000).map(next).collect()
+    (0..5_000).map(next).collect()
 }
 
 #[test]
@@ -80,7 +88,7 @@ fn note_snapshots(run: &[(u64, Proposal)], found: &mut BTreeMap<String, Vec<u8>>
 }
 
 /// Sections that a snapshot can have.
-const SECTIONS: usize = 20;
+const SECTIONS: usize = 25;
 
 #[test]
 fn snapshots_of_before_are_read_as_they_were_written() {

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     command::ClusterCommand,
-    model::{DisconnectPolicy, HealthStatus, ObjectKind, Tables},
+    model::{DisconnectPolicy, HealthStatus, MigrationStep, ObjectKind, PlacementRole, Tables},
 };
 
 /// How often the runs came where it matters: runs that prove nothing are a failure.
@@ -207,12 +207,23 @@ fn starts_follow_each_other(before: &State, after: &State) {
 fn exclusive_agents_moved_safely(before: &State, after: &State, command: &Command) {
     for placement in before.placements.values() {
         let (spec, container) = (before.spec_of(placement).unwrap(), placement.container);
-        let stays = after
-            .placement(placement.id)
-            .is_some_and(|now| (now.container, now.epoch) == (container, placement.epoch));
+        let now = after.placement(placement.id);
+        let stays = now.is_some_and(|now| {
+            (now.container, now.epoch, now.role) == (container, placement.epoch, placement.role)
+        });
         if stays || spec.on_disconnect == DisconnectPolicy::AtLeastOnce {
             continue;
         }
+        // The target of a migration has not acted. It may end at any time, and take over once it is alone.
+        if placement.role == PlacementRole::Incoming {
+            let alone = after.placements_of_replica(placement.replica).count() == 1;
+            assert!(
+                now.is_none_or(|now| alone && now.container == container),
+                "{now:?} by {command:?}"
+            );
+            continue;
+        }
+        assert!(now.is_none(), "{placement:?} became {now:?} by {command:?}");
         let reported = matches!(command, Command::Agent(AgentCommand::Report { .. }));
         // One command may tell of its death and of another container under its name, which the record
         // is then about.
@@ -229,7 +240,7 @@ fn exclusive_agents_moved_safely(before: &State, after: &State, command: &Comman
     }
 }
 
-/// A replica's epoch only grows, whatever becomes of its placements, and each new placement has a later one.
+/// A replica's epoch only grows, whatever becomes of its placements, and each placement that begins to act has a later one.
 fn epochs_only_grow(before: &State, after: &State) {
     for agent in after.agents(None) {
         let old = before.agent(agent.id);
@@ -241,7 +252,12 @@ fn epochs_only_grow(before: &State, after: &State) {
         }
     }
     for placement in after.placements.values() {
-        if before.placement(placement.id).is_none() {
+        if placement.role == PlacementRole::Incoming {
+            assert_eq!(placement.epoch, 0, "{placement:?}");
+        } else if before
+            .placement(placement.id)
+            .is_none_or(|old| (old.epoch, old.role == PlacementRole::Incoming) != (placement.epoch, false))
+        {
             let id = placement.replica;
             let then = before.agent(id.agent).and_then(|agent| agent.replica(id.ordinal));
             let then = then.map_or(0, |replica| replica.epoch);
@@ -273,12 +289,25 @@ fn nobody_is_lost_by_silence_while_the_breaker_is_open(before: &State, after: &S
     }
 }
 
-/// Whoever is placed anew is so in a container that takes agents.
+/// Whoever is placed anew is so in a container that takes agents. Only a migration that is undone puts its replica back where
+/// it was in spite of a cordon or a drain.
 fn no_agent_is_placed_where_none_is_taken(before: &State, after: &State) {
-    let fresh = |placement: &&std::sync::Arc<crate::model::Placement>| placement.epoch == after.revision();
-    for placement in after.placements.values().filter(fresh) {
+    for placement in after.placements.values() {
+        if placement.epoch == after.revision() {
+            let host = after.container(placement.container).unwrap();
+            assert_eq!(host.state, ContainerState::Ready, "{placement:?}");
+        }
+        if before.placement(placement.id).is_some() {
+            continue;
+        }
+        let put_back = after.last_migration(placement.replica).is_some_and(|last| {
+            (last.step, last.version, last.from)
+                == (MigrationStep::Undone, after.revision(), placement.container)
+                && placement.role == PlacementRole::Active
+        });
+        let open = |c: &Container| put_back || c.cordoned.is_none() && c.drain.is_none();
         let into = before.container(placement.container);
-        let takes = into.is_none_or(|c| c.cordoned.is_none() && c.health != HealthStatus::Unhealthy);
+        let takes = into.is_none_or(|c| open(c) && c.health != HealthStatus::Unhealthy);
         assert!(takes, "{placement:?}");
     }
 }
@@ -300,6 +329,15 @@ fn each_table_knows_its_last_change(before: &State, after: &State, command: &Com
             ObjectKind::Scan,
             before.scans != after.scans || before.findings != after.findings,
         ),
+        (
+            ObjectKind::Checkpoint,
+            before.checkpoints != after.checkpoints || before.collected != after.collected,
+        ),
+        (
+            ObjectKind::Migration,
+            before.migrations != after.migrations || before.rebalance != after.rebalance,
+        ),
+        (ObjectKind::Pool, before.pools != after.pools),
     ];
     for (kind, differs) in differ {
         assert_eq!(touched.has(kind), differs, "{kind} by {command:?}");
@@ -349,8 +387,8 @@ fn a_record_s_token_opens_no_other(before: &State, after: &State, command: &Comm
     );
 }
 
-/// What managers leave out is what changes nothing.
-fn only_reports_that_matter_change_anything(before: &State, after: &State, command: &Command) {
+/// What managers leave out is what changes nothing, beyond what any entry would do at that time for migrations and drains.
+fn only_reports_that_matter_change_anything(before: &State, after: &State, command: &Command, reply: &Reply) {
     let Command::Agent(AgentCommand::Report {
         container, reports, ..
     }) = command
@@ -360,7 +398,25 @@ fn only_reports_that_matter_change_anything(before: &State, after: &State, comma
     let matters = reports
         .iter()
         .any(|report| before.report_matters(*container, report));
-    assert!(matters || before.placements == after.placements, "{command:?}");
+    let mut idle = before.clone();
+    if !matters && reply.result.is_ok() && !reply.replayed {
+        let mut nothing = unkeyed(&Command::Agent(AgentCommand::Advance(Vec::new())));
+        nothing.at = after.now();
+        idle.apply(after.revision(), after.term(), &nothing);
+    }
+    assert!(matters || idle.placements == after.placements, "{command:?}");
+}
+
+/// All that must hold of one entry.
+pub(super) fn check_entry(before: &State, after: &State, command: &Command, reply: &Reply) {
+    exclusive_agents_moved_safely(before, after, command);
+    epochs_only_grow(before, after);
+    starts_follow_each_other(before, after);
+    nobody_is_lost_by_silence_while_the_breaker_is_open(before, after, command);
+    no_agent_is_placed_where_none_is_taken(before, after);
+    a_record_s_token_opens_no_other(before, after, command, reply);
+    each_table_knows_its_last_change(before, after, command);
+    only_reports_that_matter_change_anything(before, after, command, reply);
 }
 
 fn one_run(
@@ -394,14 +450,7 @@ fn one_run(
             panic!("{violation}\nafter {proposal:?}\non {before:#?}");
         }
         prop_assert!(state.now() >= before.now());
-        exclusive_agents_moved_safely(&before, &state, &proposal.command);
-        epochs_only_grow(&before, &state);
-        starts_follow_each_other(&before, &state);
-        nobody_is_lost_by_silence_while_the_breaker_is_open(&before, &state, &proposal.command);
-        no_agent_is_placed_where_none_is_taken(&before, &state);
-        a_record_s_token_opens_no_other(&before, &state, &proposal.command, &reply);
-        each_table_knows_its_last_change(&before, &state, &proposal.command);
-        only_reports_that_matter_change_anything(&before, &state, &proposal.command);
+        check_entry(&before, &state, &proposal.command, &reply);
         if reply.result.is_err() {
             prop_assert!(
                 before.same_placing(&state),

@@ -53,6 +53,9 @@ fn same_objects(one: &State, other: &State) -> bool {
         && one.tokens == other.tokens
         && one.join_tokens == other.join_tokens
         && one.breaker == other.breaker
+        && one.checkpoints == other.checkpoints
+        && one.migrations == other.migrations
+        && one.pools == other.pools
         && one.index == other.index
 }
 

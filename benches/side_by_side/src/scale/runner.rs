@@ -305,7 +305,10 @@ impl Runner {
                 self.access.ledger.note(self.number, &news);
                 link.report(news).await
             }
-            FromManager::Lease { .. } | FromManager::RenewCertificate => Ok(()),
+            FromManager::Lease { .. }
+            | FromManager::RenewCertificate
+            | FromManager::Checkpoint { .. }
+            | FromManager::Prefer { .. } => Ok(()),
             other => Err(Failure::Unexpected(format!("{other:?}"))),
         }
     }

@@ -1,0 +1,272 @@
+//! `/api/v1/agents/{name}/checkpoints`: list, read, put, delete. Their bytes are the agent's own, so viewers see only the list.
+
+use std::{io::SeekFrom, sync::Arc};
+
+use axum::{
+    extract::{Request, State},
+    http::{StatusCode, header},
+    response::Response,
+};
+use tokio::io::AsyncSeekExt;
+
+use super::{
+    App, Routes,
+    call::{self, Call, Origin},
+    freshness::LIST,
+    parameters::{Expecting, Fresh, FromOffset, InParts, Keyed, OfReplica, OnlyCreate, Paged},
+    resource::{self, Named},
+    types::{Changed, CheckpointView, ConfigBytes, List, Received},
+};
+use crate::{
+    blobs::{BlobError, Uploader},
+    command::{CheckpointCommand, Command, Condition, Outcome, Stored},
+    digest::Digest,
+    http::{
+        Code, Problem, body,
+        params::{Paging, Params, refused},
+        precondition::{self, etag},
+    },
+    model::{Agent, AgentId, Blob, Name, ReplicaId, Revision},
+    security::Action,
+    state,
+};
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes!(routes: list, get, put, delete)
+}
+
+/// Lists the checkpoints of all replicas of an agent, oldest first.
+#[utoipa::path(get, path = "/api/v1/agents/{name}/checkpoints", tag = "checkpoints",
+    operation_id = "checkpoints.list",
+    params(("name" = Name, Path, description = "name or id"), Fresh, Paged),
+    responses((status = 200, body = List<CheckpointView>), (status = 404, description = "`not_found`: there is no such agent")))]
+pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    let (name, params): (Name, _) = (call.name_in(Agent::AT)?, call.params(LIST)?);
+    let paging = Paging::of(&params)?;
+    let (after, view) = (paging.after::<Revision>()?, app.view(&params).await?);
+    let mut all = all_of(&view.state, resource::named::<Agent>(&view, &name)?.id);
+    all.retain(|one| Some(one.version) > after);
+    Ok(view.list(
+        &paging,
+        all.iter(),
+        |_, _| None,
+        |one| one.version.to_string(),
+        Clone::clone,
+    ))
+}
+
+fn all_of(state: &state::State, agent: AgentId) -> Vec<Arc<CheckpointView>> {
+    let replicas = state.checkpoints_of(agent);
+    let all = replicas.flat_map(|(id, all)| all.iter().map(move |one| CheckpointView::new(id.ordinal, one)));
+    let mut all: Vec<_> = all.map(Arc::new).collect();
+    all.sort_unstable_by_key(|one| one.version);
+    all
+}
+
+/// The version at the end of the path.
+fn version_in(call: &Call) -> Result<Revision, Problem> {
+    let last = call.parts.uri.path().rsplit('/').next().unwrap_or_default();
+    let wrong = |_| {
+        Problem::new(
+            Code::InvalidName,
+            "a checkpoint goes by its version, which is a number",
+        )
+    };
+    last.parse().map_err(wrong)
+}
+
+/// The replica that has a version, and the bytes. No two replicas have the same version.
+fn find(state: &state::State, agent: AgentId, version: Revision) -> Option<(ReplicaId, Blob)> {
+    let mut replicas = state.checkpoints_of(agent);
+    replicas.find_map(|(id, all)| Some((id, all.iter().find(|one| one.version == version)?.blob)))
+}
+
+/// Reads the bytes of a checkpoint. This manager verifies them first, and fetches them if it lacks them.
+#[utoipa::path(get, path = "/api/v1/agents/{name}/checkpoints/{version}", tag = "checkpoints",
+    operation_id = "checkpoints.get",
+    security(("token" = ["operator"])),
+    params(("name" = Name, Path, description = "name or id"), ("version" = u64, Path), FromOffset),
+    responses(
+        (status = 200, body = ConfigBytes, content_type = "application/octet-stream"),
+        (status = 404, description = "`not_found`: there is no such agent or checkpoint"),
+        (status = 503, description = "`blob_missing`: no manager that answers has its bytes; `no_room`: this one can't fetch them"),
+    ))]
+pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Write).await?;
+    let (name, version): (Name, _) = (call.name_in(Agent::AT)?, version_in(&call)?);
+    let params = call.params(&["offset"])?;
+    let (offset, view) = (
+        params.parse("offset", "a number")?.unwrap_or(0),
+        app.view(&params).await?,
+    );
+    let found = find(&view.state, resource::named::<Agent>(&view, &name)?.id, version);
+    let absent = || {
+        Problem::new(
+            Code::NotFound,
+            format!("agent `{name}` has no checkpoint {version}"),
+        )
+    };
+    let (_, blob) = found.ok_or_else(absent)?;
+    let left = blob.bytes.checked_sub(offset);
+    let left =
+        left.ok_or_else(|| refused(format!("`offset` is beyond the end: it has {} bytes", blob.bytes)))?;
+    let mut file = app.blobs().read(blob).await?;
+    file.seek(SeekFrom::Start(offset))
+        .await
+        .map_err(BlobError::from)?;
+    let mut response = body::of_file(file, left);
+    response.headers_mut().insert(header::ETAG, etag(version));
+    view.stamp(&mut response);
+    Ok(response)
+}
+
+/// Gives a replica that has no placement another latest checkpoint. What is larger than one request may be is sent in parts, each to
+/// the same manager and with `sha256` and `size` of the whole. The answer to a part says where the next one begins; a part that begins
+/// elsewhere is passed over. So an upload that broke off goes on with an empty part.
+#[utoipa::path(post, path = "/api/v1/agents/{name}/checkpoints", tag = "checkpoints",
+    operation_id = "checkpoints.put",
+    params(("name" = Name, Path, description = "name or id"), OfReplica, InParts, Expecting, OnlyCreate, Keyed),
+    request_body(content = ConfigBytes, content_type = "application/octet-stream", description = "The bytes, or a part of them"),
+    responses(
+        (status = 201, body = CheckpointView),
+        (status = 202, body = Received, description = "More is to come"),
+        (status = 404, description = "`not_found`: there is no such agent or replica"),
+        (status = 409, description = "`busy`: the replica is placed; `quota_exceeded`: checkpoints take as much as they may"),
+        (status = 412, description = "`precondition_failed`: the latest checkpoint is not the expected one"),
+        (status = 503, description = "`blob_missing`: the bytes were damaged on this manager's disk"),
+    ))]
+pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    let (name, params): (Name, _) = (
+        call.name_in(Agent::AT)?,
+        call.params(&["replica", "sha256", "size", "offset"])?,
+    );
+    let (ordinal, condition) = (
+        params.parse("replica", "a number")?,
+        precondition::for_write(call.headers())?,
+    );
+    let part = call.bytes(usize::MAX).await?;
+    let (origin, view) = (call.origin(&part)?, app.view(&params).await?);
+    let replica = ReplicaId {
+        agent: resource::named::<Agent>(&view, &name)?.id,
+        ordinal: ordinal.unwrap_or(1),
+    };
+    let (blob, offset) = whole_of(&params, &part)?;
+    let (state, blobs) = (view.state, app.blobs());
+    if origin
+        .key
+        .as_ref()
+        .is_some_and(|key| state.answered(key).is_some())
+    {
+        // The log gives the first answer again, whatever the command.
+        return commit(
+            &app,
+            origin,
+            replica,
+            Stored {
+                blob,
+                as_of: 0,
+                quota: 0,
+            },
+            condition,
+        )
+        .await;
+    }
+    let absent = || {
+        Problem::new(
+            Code::NotFound,
+            format!("agent `{name}` has no replica {}", replica.ordinal),
+        )
+    };
+    state.replica(replica).ok_or_else(absent)?;
+    state.may_save(replica, None)?;
+    condition.check(state.checkpoint(replica).map(|latest| latest.version))?;
+    state.room_for_checkpoint(replica, blob, blobs.quota())?;
+    let mut upload = blobs.upload(Uploader::Operator(replica), blob).await?;
+    if offset == upload.received() {
+        upload.write(part).await?;
+    }
+    if upload.left() > 0 {
+        let (received, max_part) = (upload.received(), app.limits().body);
+        return Ok(call::json(
+            StatusCode::ACCEPTED,
+            state.revision(),
+            &Received { received, max_part },
+        ));
+    }
+    commit(&app, origin, replica, blobs.store(upload).await?, condition).await
+}
+
+/// The blob that a part is of, and where in it that begins.
+fn whole_of(params: &Params, part: &[u8]) -> Result<(Blob, u64), Problem> {
+    let id = params.parse("sha256", "64 characters of 0-9 and a-f")?;
+    let (size, offset) = (
+        params.parse("size", "a number")?,
+        params.parse("offset", "a number")?,
+    );
+    let blob = match (id, size, offset) {
+        (Some(id), Some(bytes), _) => Blob { id, bytes },
+        (None, None, None) => {
+            let mut digest = Digest::default();
+            digest.update(part);
+            digest.finish()
+        }
+        _ => return Err(refused("a part needs both `sha256` and `size`".into())),
+    };
+    let code = if blob.bytes == 0 {
+        Code::InvalidRequest
+    } else {
+        Code::TooLarge
+    };
+    Blob::check_size(blob.bytes).map_err(|why| Problem::new(code, why))?;
+    Ok((blob, offset.unwrap_or(0)))
+}
+
+async fn commit(
+    app: &App,
+    origin: Origin,
+    replica: ReplicaId,
+    stored: Stored,
+    condition: Condition,
+) -> Result<Response, Problem> {
+    let put = CheckpointCommand::Put {
+        replica,
+        writer: None,
+        stored,
+        condition,
+    };
+    let accepted = app.write(origin, Command::Checkpoint(put), |_| None).await?;
+    match &accepted.outcome {
+        Outcome::CheckpointSaved(saved) => {
+            Ok(accepted.object(StatusCode::CREATED, &CheckpointView::new(replica.ordinal, saved)))
+        }
+        _ => Err(accepted.unexpected()),
+    }
+}
+
+/// Deletes a checkpoint. Without its latest one a replica starts from the one before, or from nothing.
+#[utoipa::path(delete, path = "/api/v1/agents/{name}/checkpoints/{version}", tag = "checkpoints",
+    operation_id = "checkpoints.delete",
+    params(("name" = Name, Path, description = "name or id"), ("version" = u64, Path), Keyed),
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such agent or checkpoint"),
+        (status = 409, description = "`busy`: it is the latest one of a replica that is placed"),
+    ))]
+pub(super) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    let (name, version): (Name, _) = (call.name_in(Agent::AT)?, version_in(&call)?);
+    let params = call.params(&[])?;
+    precondition::none(call.headers())?;
+    let body = call.bytes(0).await?;
+    let (origin, view) = (call.origin(&body)?, app.view(&params).await?);
+    let agent = resource::named::<Agent>(&view, &name)?.id;
+    // Where none has it, the log says so, or gives the answer to the first request.
+    let replica =
+        find(&view.state, agent, version).map_or(ReplicaId { agent, ordinal: 1 }, |(replica, _)| replica);
+    let remove = Command::Checkpoint(CheckpointCommand::Remove { replica, version });
+    let accepted = app.write(origin, remove, |_| None).await?;
+    let revision = accepted.revision;
+    Ok(accepted.json(StatusCode::OK, &Changed { revision }))
+}

@@ -1,0 +1,183 @@
+//! Blobs: bytes that are too large for the log, kept as files by every manager and named by their SHA-256.
+//!
+//! ```text
+//!  upload ──> this manager's file, synced ──> a quorum has fetched and synced it ──> the entry that names it
+//!                                                                                         │
+//!            deleted <── no entry names it, or ever will <── the others fetch it <────────┘
+//! ```
+//!
+//! What holds:
+//!
+//! - A blob that an entry names was on a quorum of disks before that entry was proposed. A power cut of all loses none.
+//! - Nothing is handed out that was not held against its name just before. A damaged file is deleted and fetched anew.
+//! - A blob is deleted by what the log says, never by a clock alone: see `state/checkpoint.rs`.
+//! - Transfers go on where they broke off, for as long as the receiving process lives. No blob is in memory as a whole.
+//!
+//! It leaves out what blobs mean, and who may write or read them.
+
+mod fetch;
+mod store;
+mod tend;
+#[cfg(test)]
+mod tests;
+mod upload;
+
+use std::{
+    io,
+    path::Path,
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::{fs::File, sync::Semaphore};
+use utoipa::ToSchema;
+
+use self::store::Store;
+pub use self::upload::{Upload, Uploader};
+use crate::{
+    command::Stored,
+    consensus::Consensus,
+    model::{Blob, BlobId},
+    peers::Peers,
+    state::State,
+};
+
+/// Bytes that are read, sent or written at a time.
+pub const PART: usize = 256 << 10;
+
+/// Why a blob was not stored, or can't be had.
+#[derive(Debug, thiserror::Error)]
+pub enum BlobError {
+    /// The bytes are not those of the name.
+    #[error("the bytes are not those that their SHA-256 and their size say: send them again")]
+    Mismatch,
+    /// The disk is nearly full.
+    #[error("this manager has too little room left on its disk")]
+    NoRoom,
+    /// Too few others took it.
+    #[error("too few managers have stored it: {0}")]
+    NoQuorum(String),
+    /// Nobody has it.
+    #[error("no manager that answers has blob {0} undamaged")]
+    Missing(BlobId),
+    /// The disk.
+    #[error("a blob's file can't be used")]
+    Io(#[from] io::Error),
+}
+
+/// What one manager has of blobs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BlobCounts {
+    /// Bytes on its disk, those that wait to be collected among them.
+    pub bytes: u64,
+    /// Blobs that the state names and that it has not got, as of its last look.
+    pub missing: u64,
+    /// Damaged files that it has found and deleted since it started. Each is missing until it was fetched anew.
+    pub damaged: u64,
+}
+
+/// This manager's blobs, and the way to those of the others.
+#[derive(Debug)]
+pub struct Blobs {
+    store: Arc<Store>,
+    consensus: Consensus,
+    peers: Peers,
+    quota: u64,
+    /// Places for blobs that are being fetched.
+    fetches: Semaphore,
+    /// The manager that last had a blob which was asked for.
+    helpful: AtomicU64,
+    missing: AtomicU64,
+    /// Whether nobody had any of the blobs that it last asked for.
+    stuck: AtomicBool,
+    /// A state whose blobs somebody is going through.
+    spared: Mutex<Weak<State>>,
+}
+
+impl Blobs {
+    /// Opens the directory, and answers other managers from here on. All blobs together may take `quota` bytes.
+    ///
+    /// # Errors
+    /// When the directory can't be made or read.
+    pub async fn open(dir: &Path, quota: u64, consensus: Consensus, peers: Peers) -> io::Result<Arc<Self>> {
+        let blobs = Arc::new(Self {
+            store: Store::open(dir.to_owned()).await?,
+            consensus,
+            peers,
+            quota,
+            fetches: Semaphore::new(fetch::AT_ONCE),
+            helpful: AtomicU64::new(0),
+            missing: AtomicU64::new(0),
+            stuck: AtomicBool::new(false),
+            spared: Mutex::default(),
+        });
+        blobs.answer_peers();
+        Ok(blobs)
+    }
+
+    /// What all blobs together may take, in bytes.
+    pub fn quota(&self) -> u64 {
+        self.quota
+    }
+
+    /// What this manager has.
+    pub fn counts(&self) -> BlobCounts {
+        BlobCounts {
+            bytes: self.store.bytes.load(Ordering::Relaxed),
+            missing: self.missing.load(Ordering::Relaxed),
+            damaged: self.store.damaged.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Begins to take a blob in, or goes on with it. What the same uploader had begun of another blob is dropped.
+    ///
+    /// # Errors
+    /// `NoRoom`, `Io`.
+    pub async fn upload(&self, uploader: Uploader, blob: Blob) -> Result<Upload, BlobError> {
+        // The log must not be the one that finds the disk full.
+        let vitals = self.consensus.vitals();
+        if vitals.short.is_some() || vitals.disk.is_some_and(|disk| disk.free / 4 < blob.bytes) {
+            return Err(BlobError::NoRoom);
+        }
+        Ok(Upload::begin(self.store.clone(), uploader, blob).await?)
+    }
+
+    /// Makes a whole upload durable here and on a quorum; gives what the command needs that names it.
+    ///
+    /// # Errors
+    /// `Mismatch`, `NoQuorum`, `Io`.
+    pub async fn store(self: &Arc<Self>, upload: Upload) -> Result<Stored, BlobError> {
+        let blob = upload.finish(self.consensus.state().revision()).await?;
+        let mut as_of = self.replicate(blob).await?;
+        if as_of < self.consensus.objects().collected() {
+            // It took long. Those who have it say so at once this time.
+            as_of = self.replicate(blob).await?;
+        }
+        let quota = self.quota;
+        Ok(Stored { blob, as_of, quota })
+    }
+
+    /// A blob's file, verified. It is fetched first if this manager lacks it.
+    ///
+    /// # Errors
+    /// `Missing`, `NoRoom`, `Io`.
+    pub async fn read(&self, blob: Blob) -> Result<File, BlobError> {
+        if let Some(file) = self.store.verified(blob).await? {
+            return Ok(File::from_std(file));
+        }
+        self.fetch(blob).await?;
+        let file = self.store.verified(blob).await?;
+        file.map(File::from_std).ok_or(BlobError::Missing(blob.id))
+    }
+
+    /// A copy of a state, whose blobs are not deleted here while it lives. There is one at a time: `None` if there is one already.
+    pub fn spare(&self, state: &State) -> Option<Arc<State>> {
+        let mut spared = self.spared.lock().unwrap_or_else(PoisonError::into_inner);
+        let copy = (spared.strong_count() == 0).then(|| Arc::new(state.clone()))?;
+        *spared = Arc::downgrade(&copy);
+        Some(copy)
+    }
+}

@@ -1,0 +1,235 @@
+//! The files of blobs: `DIR/SHA256` for each one that is whole, and `DIR/partial/` for those on their way.
+//!
+//! A file gets its name only after its bytes are synced. So a file under a blob's name is that blob, unless the disk has damaged it.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{self, Seek},
+    os::unix::fs::{FileExt, MetadataExt},
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use tokio::{sync::Notify, task::spawn_blocking, time::Instant};
+
+use super::{PART, upload::Uploads};
+use crate::{
+    digest,
+    model::{Blob, BlobId, Revision},
+};
+
+const PARTIAL: &str = "partial";
+
+/// A blob that is here.
+#[derive(Debug, Clone, Copy)]
+struct Held {
+    bytes: u64,
+    /// An entry that was stored as of this revision may still come and name it.
+    as_of: Revision,
+    /// When it was last stored or read.
+    used: Instant,
+}
+
+#[derive(Debug)]
+pub(super) struct Store {
+    dir: PathBuf,
+    /// Files get and lose their names under this lock, so that it always says what is there.
+    held: Mutex<BTreeMap<BlobId, Held>>,
+    pub uploads: Uploads,
+    pub bytes: AtomicU64,
+    pub damaged: AtomicU64,
+    /// There is something to fetch or to clear away.
+    pub changed: Notify,
+}
+
+/// Does what waits for a disk where that holds nobody up.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+impl Store {
+    pub(super) async fn open(dir: PathBuf) -> io::Result<Arc<Self>> {
+        blocking(move || {
+            fs::create_dir_all(dir.join(PARTIAL))?;
+            dir.parent().map_or(Ok(()), sync_dir)?;
+            // Nobody knows how much of them a crash has left.
+            for left in fs::read_dir(dir.join(PARTIAL))? {
+                fs::remove_file(left?.path())?;
+            }
+            let mut held = BTreeMap::new();
+            for entry in fs::read_dir(&dir)? {
+                let entry = entry?;
+                if let Some(id) = entry.file_name().to_str().and_then(|name| name.parse().ok()) {
+                    let (bytes, as_of, used) = (entry.metadata()?.len(), 0, Instant::now());
+                    held.insert(id, Held { bytes, as_of, used });
+                }
+            }
+            Ok(Arc::new(Self {
+                dir,
+                bytes: AtomicU64::new(held.values().map(|one: &Held| one.bytes).sum()),
+                held: Mutex::new(held),
+                uploads: Uploads::default(),
+                damaged: AtomicU64::new(0),
+                changed: Notify::new(),
+            }))
+        })
+        .await
+    }
+
+    fn path(&self, id: BlobId) -> PathBuf {
+        self.dir.join(id.to_string())
+    }
+
+    /// A place for a file that is on its way.
+    pub(super) fn partial_path(&self) -> PathBuf {
+        self.dir
+            .join(PARTIAL)
+            .join(format!("{:032x}", rand::random::<u128>()))
+    }
+
+    /// The blobs that are here, in order.
+    pub(super) fn ids(&self) -> Vec<BlobId> {
+        self.lock().keys().copied().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<BlobId, Held>> {
+        // Nothing panics while it is held.
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Gives a whole file its name, durably. Blocks.
+    pub(super) fn keep(&self, (file, path): (&File, &Path), blob: Blob, as_of: Revision) -> io::Result<()> {
+        if !planted!(BlobNotSynced) {
+            file.sync_all()?;
+        }
+        let mut held = self.lock();
+        fs::rename(path, self.path(blob.id))?;
+        let before = held.get(&blob.id).copied();
+        let now = Held {
+            bytes: blob.bytes,
+            as_of: before.map_or(as_of, |before| before.as_of.max(as_of)),
+            used: Instant::now(),
+        };
+        held.insert(blob.id, now);
+        self.bytes.fetch_add(blob.bytes, Ordering::Relaxed);
+        self.bytes
+            .fetch_sub(before.map_or(0, |before| before.bytes), Ordering::Relaxed);
+        drop(held);
+        self.changed.notify_one();
+        sync_dir(&self.dir)
+    }
+
+    /// Keeps a blob for an entry that is to come. Whether it is here, undamaged and durable.
+    pub(super) async fn pin(self: &Arc<Self>, blob: Blob, as_of: Revision) -> io::Result<bool> {
+        if !self.note_pin(blob.id, as_of) || self.verified(blob).await?.is_none() {
+            return Ok(false);
+        }
+        // Whoever gave it its name may not have synced that yet, or may have died before.
+        let dir = self.dir.clone();
+        blocking(move || sync_dir(&dir)).await.map(|()| true)
+    }
+
+    /// As [`Self::pin`], of a blob that this process has just made durable.
+    pub(super) fn note_pin(&self, id: BlobId, as_of: Revision) -> bool {
+        let mut held = self.lock();
+        let Some(one) = held.get_mut(&id) else {
+            return false;
+        };
+        (one.as_of, one.used) = (one.as_of.max(as_of), Instant::now());
+        true
+    }
+
+    /// A blob's file, at its beginning, if it is here and is what its name says. One that is not is deleted.
+    pub(super) async fn verified(self: &Arc<Self>, blob: Blob) -> io::Result<Option<File>> {
+        let store = self.clone();
+        blocking(move || {
+            let Some(mut file) = store.file(blob.id)? else {
+                return Ok(None);
+            };
+            // A disk that can't read a file has damaged it, too.
+            if digest::of(&mut file).is_ok_and(|found| found.id == blob.id) {
+                return file.rewind().map(|()| Some(file));
+            }
+            tracing::warn!(blob = %blob.id, "a blob is damaged; it is deleted, and fetched anew");
+            let mut held = store.lock();
+            // Another reader may have found the same, and it may have been mended since.
+            if fs::metadata(store.path(blob.id))
+                .is_ok_and(|now| file.metadata().is_ok_and(|it| it.ino() == now.ino()))
+            {
+                store.note_damage(&mut held, blob.id)?;
+            }
+            Ok(None)
+        })
+        .await
+    }
+
+    /// Blocks.
+    fn file(&self, id: BlobId) -> io::Result<Option<File>> {
+        let mut held = self.lock();
+        let Some(one) = held.get_mut(&id) else {
+            return Ok(None);
+        };
+        one.used = Instant::now();
+        match File::open(self.path(id)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.note_damage(&mut held, id).map(|()| None)
+            }
+            opened => opened.map(Some),
+        }
+    }
+
+    fn note_damage(&self, held: &mut BTreeMap<BlobId, Held>, id: BlobId) -> io::Result<()> {
+        self.damaged.fetch_add(1, Ordering::Relaxed);
+        self.changed.notify_one();
+        self.remove(held, id)
+    }
+
+    /// Some bytes of a blob, for another manager. The whole is verified before the first ones, and by that manager after the last.
+    pub(super) async fn part(self: &Arc<Self>, blob: Blob, offset: u64) -> io::Result<Option<Bytes>> {
+        if offset == 0 && self.verified(blob).await?.is_none() {
+            return Ok(None);
+        }
+        let store = self.clone();
+        blocking(move || {
+            let mut part = vec![0; blob.bytes.saturating_sub(offset).min(PART as u64) as usize];
+            let read = store
+                .file(blob.id)?
+                .map(|file| file.read_exact_at(&mut part, offset));
+            Ok(read.transpose()?.map(|()| part.into()))
+        })
+        .await
+    }
+
+    /// Deletes a blob that nothing names, unless an entry may still come for it, or it was used within `grace`. Whether it is gone.
+    /// Blocks.
+    pub(super) fn collect(&self, id: BlobId, collected: Revision, grace: Duration) -> io::Result<bool> {
+        let mut held = self.lock();
+        let is_due = |one: &Held| one.as_of < collected && one.used.elapsed() >= grace;
+        if !held.get(&id).is_none_or(is_due) {
+            return Ok(false);
+        }
+        self.remove(&mut held, id).map(|()| true)
+    }
+
+    fn remove(&self, held: &mut BTreeMap<BlobId, Held>, id: BlobId) -> io::Result<()> {
+        match fs::remove_file(self.path(id)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        self.bytes
+            .fetch_sub(held.remove(&id).map_or(0, |one| one.bytes), Ordering::Relaxed);
+        Ok(())
+    }
+}

@@ -1,0 +1,91 @@
+//! The files of blobs, on a real disk. What happens between managers is in `tests/agents/checkpoints.rs`.
+
+use std::{
+    fs,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use tempfile::TempDir;
+
+use super::{BlobError, Upload, Uploader, store::Store};
+use crate::{
+    digest,
+    model::{Blob, PlacementId, Revision},
+};
+
+const RUNNER: Uploader = Uploader::Runner(PlacementId(1));
+
+fn named(bytes: &[u8]) -> Blob {
+    digest::of(&mut &*bytes).unwrap()
+}
+
+async fn store() -> (TempDir, Arc<Store>) {
+    let dir = TempDir::new().unwrap();
+    let store = Store::open(dir.path().into()).await.unwrap();
+    (dir, store)
+}
+
+async fn begin(store: &Arc<Store>, blob: Blob, bytes: &'static [u8]) -> Upload {
+    let mut upload = Upload::begin(store.clone(), RUNNER, blob).await.unwrap();
+    upload.write(Bytes::from_static(bytes)).await.unwrap();
+    upload
+}
+
+async fn put(store: &Arc<Store>, bytes: &'static [u8], as_of: Revision) -> Blob {
+    begin(store, named(bytes), bytes)
+        .await
+        .finish(as_of)
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+async fn an_upload_goes_on_where_it_broke_off_unless_it_is_of_other_bytes() {
+    let (dir, store) = store().await;
+    let blob = named(b"first half, second half");
+    drop(begin(&store, named(b"something else"), b"something").await);
+    drop(begin(&store, blob, b"first half, ").await);
+    let upload = begin(&store, blob, b"second half").await;
+    assert_eq!(upload.finish(1).await.unwrap(), blob);
+    assert_eq!(fs::read_dir(dir.path().join("partial")).unwrap().count(), 0);
+    assert_eq!(Store::open(dir.path().into()).await.unwrap().ids(), [blob.id]);
+}
+
+#[tokio::test]
+async fn bytes_that_are_too_many_too_few_or_others_get_no_name() {
+    let (_dir, store) = store().await;
+    for bytes in [b"abd".as_slice(), b"ab"] {
+        let mut upload = begin(&store, named(b"abc"), bytes).await;
+        assert!(matches!(
+            upload.write(Bytes::from_static(b"cc")).await,
+            Err(BlobError::Mismatch)
+        ));
+        assert!(matches!(upload.finish(1).await, Err(BlobError::Mismatch)));
+    }
+    assert_eq!(store.ids(), []);
+}
+
+#[tokio::test]
+async fn a_file_that_is_damaged_or_gone_is_counted_and_forgotten() {
+    let (dir, store) = store().await;
+    let (damaged, gone) = (put(&store, b"one", 1).await, put(&store, b"two", 1).await);
+    fs::write(dir.path().join(damaged.id.to_string()), "onf").unwrap();
+    fs::remove_file(dir.path().join(gone.id.to_string())).unwrap();
+    assert!(!store.pin(damaged, 2).await.unwrap());
+    assert_eq!(store.part(gone, 0).await.unwrap(), None);
+    assert_eq!(store.damaged.load(Ordering::Relaxed), 2);
+    assert_eq!((store.ids(), store.bytes.load(Ordering::Relaxed)), (vec![], 0));
+}
+
+#[tokio::test]
+async fn a_blob_stays_while_an_entry_may_still_name_it_or_it_was_just_read() {
+    let (_dir, store) = store().await;
+    let blob = put(&store, b"one", 5).await;
+    assert!(store.pin(blob, 7).await.unwrap());
+    assert!(!store.collect(blob.id, 7, Duration::ZERO).unwrap());
+    assert!(!store.collect(blob.id, 8, Duration::from_secs(3600)).unwrap());
+    assert!(store.collect(blob.id, 8, Duration::ZERO).unwrap());
+    assert_eq!(store.ids(), []);
+}

@@ -1,0 +1,226 @@
+//! `quorate cluster snapshot`: the file that a cluster is saved in.
+
+use std::{
+    fs::{self, File},
+    io::{BufWriter, Write},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use clap::{ArgGroup, Args, Subcommand};
+use zeroize::Zeroizing;
+
+use super::{
+    Context, Failure,
+    confirm::Sure,
+    input,
+    output::{Output, age, aligned, bytes, print},
+    progress,
+    token::lifetime,
+};
+use crate::{
+    backup::{BackupError, Check, Key, Manifest, Seal},
+    client::Client,
+    model::with_causes,
+};
+
+/// What can be done with such a file.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Saves the cluster's keys, its state and all checkpoints in one sealed file; for admins
+    Save(Save),
+    /// Reads such a file to its end, and says what it is of; it needs no cluster
+    Inspect(Sealed),
+    /// Makes the first manager of a new cluster of such a file; run it on that manager's machine
+    Restore(Restore),
+}
+
+/// The file to make.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("seal").required(true).args(["passphrase_file", "recipient"])))]
+pub struct Save {
+    /// The file; one that is there is replaced once the new one is whole
+    file: PathBuf,
+    /// A file with the passphrase to seal it with; `-` is standard input
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    /// A public key of age to seal it for, `age1…`; repeat it for more
+    #[arg(long, value_name = "KEY")]
+    recipient: Vec<String>,
+}
+
+/// A file, and what opens it.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("key").required(true).args(["passphrase_file", "identity"])))]
+pub struct Sealed {
+    /// The file
+    pub file: PathBuf,
+    /// A file with its passphrase; `-` is standard input
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    /// A file with a recipient's secret key, as `age-keygen` writes it
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
+}
+
+/// The manager to make of a file.
+#[derive(Debug, Args)]
+pub struct Restore {
+    /// The file.
+    #[command(flatten)]
+    pub sealed: Sealed,
+    /// The configuration file of the new manager, which says where its data are and how it is reached
+    #[arg(short, long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Sets any key of that configuration; repeat it for more
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub set: Vec<String>,
+    /// Its data directory, which has to be empty
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+    /// Only if the file is of the cluster with this id
+    #[arg(long, value_name = "ID")]
+    pub cluster: Option<String>,
+    /// Goes on although something listens where an old manager was
+    #[arg(long)]
+    pub force: bool,
+    /// Waits so long for leases to end, such as `2m`; needed where the fence was made longer after the file was saved
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    wait: Option<u64>,
+    /// Whether to ask first.
+    #[command(flatten)]
+    pub sure: Sure,
+}
+
+impl Restore {
+    /// The least time to wait.
+    pub fn wait(&self) -> Duration {
+        Duration::from_secs(self.wait.unwrap_or(0))
+    }
+}
+
+fn secret(path: &Path, what: &str) -> Result<Zeroizing<String>, Failure> {
+    input::text(path, what).map(Zeroizing::new)
+}
+
+fn unusable(error: BackupError) -> Failure {
+    Failure::usage(
+        error.to_string(),
+        "`quorate cluster snapshot save --help` says what seals a file",
+    )
+}
+
+impl Sealed {
+    fn key(&self) -> Result<Key, Failure> {
+        let key = match (&self.passphrase_file, &self.identity) {
+            (Some(file), _) => Key::passphrase(&secret(file, "a passphrase")?),
+            (None, file) => {
+                Key::identities(&secret(file.as_deref().unwrap_or("-".as_ref()), "a secret key")?)
+            }
+        };
+        key.map_err(unusable)
+    }
+
+    /// What opens the file.
+    ///
+    /// # Errors
+    /// The exit code, once it is said why there is nothing.
+    pub fn key_or_code(&self) -> Result<Key, u8> {
+        self.key().map_err(|failure| {
+            failure.print();
+            failure.exit_code()
+        })
+    }
+}
+
+pub(super) fn inspect(sealed: &Sealed, output: &Output) -> Result<(), Failure> {
+    let read = sealed.key()?.read(&sealed.file, |_| Ok(()));
+    let failed = |error| {
+        Failure::local(
+            format!("{} can't be used: {}", sealed.file.display(), with_causes(&error)),
+            "check the file, and what opens it",
+        )
+    };
+    show(&read.map_err(failed)?, output)
+}
+
+fn show(manifest: &Manifest, output: &Output) -> Result<(), Failure> {
+    if !output.is_table() {
+        return output.value(manifest);
+    }
+    let managers: Vec<_> = manifest
+        .managers
+        .iter()
+        .map(|(id, info)| format!("{id} at {}", info.api))
+        .collect();
+    let rows = [
+        ("cluster", manifest.cluster_id.clone()),
+        ("revision", manifest.revision.to_string()),
+        (
+            "saved",
+            format!("{} ago, by release {}", age(manifest.saved_at), manifest.release),
+        ),
+        ("managers", managers.join(", ")),
+        ("containers", manifest.containers.to_string()),
+        ("agents", manifest.agents.to_string()),
+        (
+            "checkpoints",
+            format!("{}, of {}", manifest.blobs, bytes(manifest.blob_bytes)),
+        ),
+    ];
+    print(aligned(rows.map(|(what, value)| vec![what.to_owned(), value])).as_bytes())
+}
+
+pub(super) async fn save(context: &Context, asked: &Save) -> Result<(), Failure> {
+    let seal = match &asked.passphrase_file {
+        Some(file) => Seal::with_passphrase(&secret(file, "a passphrase")?),
+        None => Seal::for_recipients(&asked.recipient),
+    };
+    let (seal, mut partial) = (seal.map_err(unusable)?, asked.file.clone().into_os_string());
+    partial.push(format!(".{:08x}.partial", rand::random::<u32>()));
+    let saved = download(&context.client, seal, (partial.as_ref(), &asked.file)).await;
+    if saved.is_err() {
+        // It may never have been made.
+        let _ = fs::remove_file(&partial);
+    }
+    show(&saved?, &context.output)
+}
+
+async fn download(
+    client: &Client,
+    seal: Seal,
+    (partial, whole): (&Path, &Path),
+) -> Result<Manifest, Failure> {
+    let failed = |error: BackupError| {
+        let what = format!("{} was not saved: {}", whole.display(), with_causes(&error));
+        Failure::local(what, "a file that was there is as it was; try again")
+    };
+    let unwritten = |error: std::io::Error| failed(error.into());
+    let file = File::create_new(partial).map_err(unwritten)?;
+    let mut sealing = seal.around(BufWriter::new(&file)).map_err(unwritten)?;
+    let (mut download, mut check, bar) = (client.snapshot().await?, Check::default(), progress::of_bytes(0));
+    while let Some(part) = download.next().await? {
+        check.take(&part, &mut |_| Ok(())).map_err(failed)?;
+        sealing.write_all(&part).map_err(unwritten)?;
+        bar.inc(part.len() as u64);
+        bar.set_length(
+            check
+                .manifest()
+                .map_or(0, |manifest| manifest.blob_bytes)
+                .max(bar.position()),
+        );
+    }
+    let manifest = check.finish().map_err(failed)?;
+    let dir = whole
+        .parent()
+        .filter(|dir| !dir.as_os_str().is_empty())
+        .unwrap_or(".".as_ref());
+    let kept = sealing
+        .finish()
+        .and_then(|mut rest| rest.flush())
+        .and_then(|()| file.sync_all());
+    let kept = kept
+        .and_then(|()| fs::rename(partial, whole))
+        .and_then(|()| File::open(dir)?.sync_all());
+    kept.map(|()| manifest).map_err(unwritten)
+}

@@ -1,0 +1,176 @@
+//! Checkpoints, whose transfers go on where they broke off, and snapshots of the cluster.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use reqwest::{Method, Response};
+use tokio::time::timeout;
+
+use super::{
+    Client, ClientError, Condition, Page,
+    resources::at,
+    send::{Outgoing, chain, refused},
+    types::{Changed, CheckpointView, List, Received},
+};
+use crate::{
+    digest::Digest,
+    model::{Blob, Revision},
+};
+
+/// The first part of an upload. The answer to it says how large the others may be.
+const FIRST_PART: usize = 1 << 10;
+
+/// A manager may have to copy the largest checkpoint from or to another one before it answers, over a slow way.
+const COPIED: Duration = Duration::from_secs(150);
+
+/// How often in a row a transfer may get no further.
+const STALLS: usize = 8;
+
+/// The body of an answer, as it comes.
+#[derive(Debug)]
+pub struct Download(Response);
+
+impl Download {
+    /// The next bytes; `None` at the end.
+    ///
+    /// # Errors
+    /// When it breaks off.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
+        let next = timeout(COPIED, self.0.chunk()).await;
+        let next = next.map_err(|_| ClientError::Unavailable("the answer stopped arriving".into()))?;
+        next.map_err(|error| ClientError::Unavailable(chain(&error)))
+    }
+}
+
+fn path(agent: &str) -> String {
+    format!("{}/checkpoints", at("agents", agent))
+}
+
+fn blob_of(bytes: &[u8]) -> Blob {
+    let mut digest = Digest::default();
+    digest.update(bytes);
+    digest.finish()
+}
+
+/// How long a manager may take to have so many bytes copied.
+fn time_for(bytes: u64) -> Duration {
+    Duration::from_secs(bytes >> 19).min(COPIED)
+}
+
+impl Client {
+    /// The checkpoints of all replicas of an agent, oldest first.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn checkpoints(&self, agent: &str, page: &Page) -> Result<List<CheckpointView>, ClientError> {
+        self.json(page.on(Outgoing::read(path(agent)))).await
+    }
+
+    /// The bytes of a checkpoint, verified. `progress` hears how many have come.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn read_checkpoint(
+        &self,
+        agent: &str,
+        which: &CheckpointView,
+        progress: impl Fn(u64),
+    ) -> Result<Bytes, ClientError> {
+        let (mut bytes, mut stalls) = (Vec::new(), 0);
+        while (bytes.len() as u64) < which.bytes && stalls < STALLS {
+            let request = Outgoing {
+                within: time_for(which.bytes),
+                ..Outgoing::read(format!("{}/{}", path(agent), which.version))
+            };
+            let mut download = self.download(request.query("offset", Some(bytes.len()))).await?;
+            stalls += 1;
+            while let Ok(Some(part)) = download.next().await
+                && (bytes.len() + part.len()) as u64 <= which.bytes
+            {
+                bytes.extend_from_slice(&part);
+                progress(bytes.len() as u64);
+                stalls = 0;
+            }
+        }
+        if blob_of(&bytes).id.to_string() != which.sha256 {
+            return Err(ClientError::Answer(
+                "the checkpoint came damaged, or not whole".into(),
+            ));
+        }
+        Ok(bytes.into())
+    }
+
+    /// Gives a replica that has no placement another latest checkpoint. `progress` hears how many bytes a manager has.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn put_checkpoint(
+        &self,
+        (agent, replica): (&str, u32),
+        bytes: Bytes,
+        condition: Condition,
+        progress: impl Fn(u64),
+    ) -> Result<CheckpointView, ClientError> {
+        let (blob, mut offset, mut size, mut stalls) = (blob_of(&bytes), 0, FIRST_PART, 0);
+        while stalls < STALLS {
+            let request = Outgoing {
+                body: bytes.slice(offset..bytes.len().min(offset + size)),
+                within: time_for(blob.bytes),
+                ..Outgoing::write(Method::POST, path(agent))
+            };
+            let request = request
+                .query("replica", Some(replica))
+                .query("offset", Some(offset));
+            let request = request
+                .query("sha256", Some(blob.id))
+                .query("size", Some(blob.bytes));
+            let answer = self.call(condition.on(request)).await?;
+            let unread = |error: serde_json::Error| {
+                ClientError::Unknown(format!("the answer was not understood: {error}"))
+            };
+            if answer.status != 202 {
+                return serde_json::from_slice(&answer.body).map_err(unread);
+            }
+            let Received { received, max_part } = serde_json::from_slice(&answer.body).map_err(unread)?;
+            // Another manager has answered, which has got less.
+            stalls += usize::from(received <= offset as u64);
+            (offset, size) = (received.min(blob.bytes) as usize, max_part.min(1 << 20));
+            progress(received);
+        }
+        Err(ClientError::Unavailable(
+            "no manager stays long enough to take all of it".into(),
+        ))
+    }
+
+    /// Deletes a checkpoint.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn delete_checkpoint(&self, agent: &str, version: Revision) -> Result<Changed, ClientError> {
+        self.json(Outgoing::write(
+            Method::DELETE,
+            format!("{}/{version}", path(agent)),
+        ))
+        .await
+    }
+
+    /// The cluster's keys, its state and its checkpoints, not sealed, in the form of `backup`.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn snapshot(&self) -> Result<Download, ClientError> {
+        let request = Outgoing {
+            method: Method::POST,
+            ..Outgoing::read("/api/v1/cluster/snapshot")
+        };
+        self.download(request).await
+    }
+
+    async fn download(&self, request: Outgoing) -> Result<Download, ClientError> {
+        let response = self.send(&request).await?;
+        match response.status().is_success() {
+            true => Ok(Download(response)),
+            false => Err(refused(response).await),
+        }
+    }
+}

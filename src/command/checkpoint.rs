@@ -1,0 +1,56 @@
+//! Commands about checkpoints. Their bytes are on a quorum of managers before they are proposed.
+
+use serde::{Deserialize, Serialize};
+
+use super::Condition;
+use crate::model::{Blob, PlacementId, ReplicaId, Revision};
+
+/// A change of a replica's checkpoints.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum CheckpointCommand {
+    /// Makes a blob the latest checkpoint of a replica.
+    Put {
+        /// Which replica.
+        replica: ReplicaId,
+        /// Who writes it; `None` for an operator, who may only while the replica has no placement.
+        writer: Option<Writer>,
+        /// Its bytes.
+        stored: Stored,
+        /// What must hold of the latest checkpoint before.
+        condition: Condition,
+    },
+    /// An operator removes a checkpoint.
+    Remove {
+        /// Which replica's.
+        replica: ReplicaId,
+        /// Which one.
+        version: Revision,
+    },
+    /// Blobs that were stored before this revision, and are not named by now, never will be. Managers may delete them.
+    Collect {
+        /// The revision.
+        before: Revision,
+    },
+}
+
+/// The process that writes a checkpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Writer {
+    /// Its placement.
+    pub placement: PlacementId,
+    /// Its epoch; another one than the replica's refuses the command.
+    pub epoch: Revision,
+    /// The start of its runner; another one refuses the command.
+    pub boot: u64,
+}
+
+/// A blob that a quorum of managers has synced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stored {
+    /// The blob.
+    pub blob: Blob,
+    /// They keep it until a `Collect` has passed this revision, which then refuses the command.
+    pub as_of: Revision,
+    /// What all blobs may take together, in bytes, as the manager is configured that took it.
+    pub quota: u64,
+}

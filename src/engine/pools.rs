@@ -1,0 +1,310 @@
+//! The containers of pools on an engine: their image, their making and their removal.
+//!
+//! Each call first looks what is there, so it may be repeated by any leader at any time. Nothing is removed that does not carry the
+//! pool's label. As everywhere, an engine's own words go no further than the log.
+
+use std::{collections::HashMap, time::Duration};
+
+use bollard::{
+    auth::DockerCredentials,
+    models::{ContainerCreateBody, HostConfig},
+    query_parameters::{
+        CreateContainerOptionsBuilder, CreateImageOptionsBuilder, RemoveContainerOptionsBuilder,
+        StartContainerOptions,
+    },
+};
+use futures::TryStreamExt as _;
+use serde_json::json;
+use tokio::time::timeout;
+use zeroize::Zeroizing;
+
+use super::{Endpoint, connection::Connection, fault::CallError, found::ENABLED};
+use crate::model::{EngineUrl, POOL_LABEL, Pool, PoolId, text::is_plain};
+
+/// For a container to be made, started or removed, on a machine that is busy.
+const CHANGE: Duration = Duration::from_secs(60);
+
+/// For an image to be pulled. The layers that have come are kept for the next try.
+const PULL: Duration = Duration::from_secs(600);
+
+/// Why a pool's container is not there, or still is. It may have been done all the same.
+#[derive(Debug, thiserror::Error)]
+pub enum PoolError {
+    /// The engine did not do it, or did not answer.
+    #[error("{0}")]
+    Engine(String),
+    /// It lacks the image.
+    #[error("it lacks the image and can't pull it: check its name and the pool's `registry_secret`")]
+    NoImage,
+    /// The password would be sent in the clear.
+    #[error(
+        "it is reached over TCP without TLS, where anybody on the way would read the registry's password"
+    )]
+    Exposed,
+    /// Its disk is full.
+    #[error("its disk is full")]
+    Full,
+    /// It refuses the container.
+    #[error(
+        "it can't start such a container: check the pool's `command`, `network` and `resources`, and the leader's log"
+    )]
+    Refused,
+    /// The container has ended.
+    #[error("the container ended before it had a runner: give the pool a `command` that keeps running")]
+    Ended,
+}
+
+impl From<CallError> for PoolError {
+    fn from(error: CallError) -> Self {
+        let words = error.told();
+        match error {
+            CallError::Refused { words, .. } if words.contains("no space left") => Self::Full,
+            _ => Self::Engine(words),
+        }
+    }
+}
+
+/// `USER:PASSWORD` for a registry.
+pub type RegistryLogin = Zeroizing<String>;
+
+/// One of a pool's containers, as its engine lists it.
+struct Listed {
+    id: String,
+    name: String,
+    state: String,
+}
+
+/// An engine on which a pool keeps containers.
+pub struct PoolEngine {
+    connection: Connection,
+    is_plain_tcp: bool,
+}
+
+async fn changed<T>(call: impl Future<Output = Result<T, bollard::errors::Error>>) -> Result<T, CallError> {
+    Ok(timeout(CHANGE, call).await.map_err(|_| CallError::TimedOut)??)
+}
+
+/// What it means that an engine has answered a container's making or its start with an error.
+fn of_making(error: CallError) -> PoolError {
+    let answered = error.status().is_some();
+    match PoolError::from(error) {
+        PoolError::Engine(_) if answered => PoolError::Refused,
+        other => other,
+    }
+}
+
+impl PoolEngine {
+    /// Connects to the engine that is meant.
+    ///
+    /// # Errors
+    /// When it can't be reached.
+    pub async fn open(endpoint: &Endpoint) -> Result<Self, PoolError> {
+        let opened = timeout(CHANGE, Connection::open(endpoint)).await;
+        let mut connection = opened.map_err(|_| CallError::TimedOut)??;
+        connection.docker.set_timeout(CHANGE);
+        let is_plain_tcp = matches!(endpoint.url, EngineUrl::Tcp(_));
+        Ok(Self {
+            connection,
+            is_plain_tcp,
+        })
+    }
+
+    /// The digest of an image, which is pulled if the engine lacks it. One that came from no registry goes by its id.
+    ///
+    /// # Errors
+    /// [`PoolError`].
+    pub async fn digest(&self, image: &str, login: Option<&RegistryLogin>) -> Result<String, PoolError> {
+        let found = match self.connection.inspect_image(image).await {
+            Err(error) if error.is_not_found() => {
+                self.pull(image, login).await?;
+                self.connection.inspect_image(image).await?
+            }
+            found => found?,
+        };
+        let is_of_repository = |digest: &String| familiar(repository(digest)) == familiar(repository(image));
+        let digest = found
+            .repo_digests
+            .into_iter()
+            .flatten()
+            .find(is_of_repository)
+            .or(found.id);
+        let digest =
+            digest.filter(|digest| digest.len() <= 400 && digest.contains("sha256:") && is_plain(digest));
+        digest.ok_or_else(|| PoolError::Engine("it tells no digest of the image".into()))
+    }
+
+    async fn pull(&self, image: &str, login: Option<&RegistryLogin>) -> Result<(), PoolError> {
+        if login.is_some() && self.is_plain_tcp {
+            return Err(PoolError::Exposed);
+        }
+        let login = login.and_then(|login| login.trim_end().split_once(':'));
+        let credentials = login.map(|(user, password)| DockerCredentials {
+            username: Some(user.to_owned()),
+            password: Some(password.to_owned()),
+            ..Default::default()
+        });
+        // Without a tag or a digest the engine would pull all tags.
+        let tag = if repository(image) == image { "latest" } else { "" };
+        let options = CreateImageOptionsBuilder::new()
+            .from_image(image)
+            .tag(tag)
+            .build();
+        let progress = self
+            .connection
+            .docker
+            .create_image(Some(options), None, credentials);
+        let pulled = timeout(PULL, progress.try_for_each(async |_| Ok(()))).await;
+        let pulled = pulled.map_err(|_| CallError::TimedOut)?.map_err(CallError::from);
+        pulled.map_err(|error| match PoolError::from(error) {
+            PoolError::Full => PoolError::Full,
+            _ => PoolError::NoImage,
+        })
+    }
+
+    async fn list(&self, pool: PoolId, name: Option<&str>) -> Result<Vec<Listed>, CallError> {
+        let (mut all, owner) = (Vec::new(), pool.to_string());
+        let filters = json!({"label": [format!("{POOL_LABEL}={owner}")], "name": Vec::from_iter(name)});
+        let listing = self.connection.list_with(filters, |one| {
+            let is_ours = one
+                .labels
+                .is_some_and(|labels| labels.get(POOL_LABEL) == Some(&owner));
+            let called = one.names.into_iter().flatten().next().unwrap_or_default();
+            let called = called.trim_start_matches('/');
+            let id = one
+                .id
+                .filter(|id| id.len() <= 128 && id.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+            if let Some(id) =
+                id.filter(|_| is_ours && called.len() <= 63 && name.is_none_or(|name| name == called))
+            {
+                let state = one.state.filter(|state| state.len() <= 16).unwrap_or_default();
+                all.push(Listed {
+                    id,
+                    name: called.to_owned(),
+                    state,
+                });
+            }
+            Ok(())
+        });
+        listing.await.map(|()| all)
+    }
+
+    /// Sees to it that one of a pool's containers is there and runs.
+    ///
+    /// # Errors
+    /// [`PoolError`].
+    pub async fn make(
+        &self,
+        pool: &Pool,
+        number: u64,
+        digest: &str,
+        login: Option<&RegistryLogin>,
+    ) -> Result<(), PoolError> {
+        let (docker, name) = (&self.connection.docker, pool.member_name(number));
+        match self
+            .list(pool.id, Some(&name))
+            .await?
+            .pop()
+            .as_ref()
+            .map(|one| one.state.as_str())
+        {
+            Some("exited" | "dead") => return Err(PoolError::Ended),
+            Some("created") => {}
+            Some(_) => return Ok(()),
+            None => {
+                self.digest(digest, login).await?;
+                let options = CreateContainerOptionsBuilder::new().name(&name).build();
+                match changed(docker.create_container(Some(options), body(pool, digest))).await {
+                    // The leader before is making it. The next look finds it, and only if it is the pool's.
+                    Err(error) if error.status() == Some(409) => return Ok(()),
+                    made => made.map_err(of_making)?,
+                };
+            }
+        }
+        let started = changed(docker.start_container(&name, None::<StartContainerOptions>)).await;
+        started.map_err(of_making)
+    }
+
+    /// Removes those of a pool's containers whose names are `unwanted`, with the volumes that only they have.
+    ///
+    /// # Errors
+    /// When one may still be there.
+    pub async fn remove(&self, pool: PoolId, unwanted: impl Fn(&str) -> bool) -> Result<(), PoolError> {
+        for one in self
+            .list(pool, None)
+            .await?
+            .iter()
+            .filter(|one| unwanted(&one.name))
+        {
+            let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
+            match changed(self.connection.docker.remove_container(&one.id, Some(options))).await {
+                Err(error) if !error.is_not_found() => return Err(error.into()),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// An image's name without its tag and its digest.
+fn repository(image: &str) -> &str {
+    let name = image.split_once('@').map_or(image, |(name, _)| name);
+    name.rsplit_once(':')
+        .filter(|(_, tag)| !tag.contains('/'))
+        .map_or(name, |(name, _)| name)
+}
+
+/// A repository as an engine writes it: without the default registry and its default namespace.
+fn familiar(repository: &str) -> &str {
+    let name = repository.strip_prefix("docker.io/").unwrap_or(repository);
+    name.strip_prefix("library/").unwrap_or(name)
+}
+
+fn body(pool: &Pool, image: &str) -> ContainerCreateBody {
+    let (spec, owner) = (&pool.spec, pool.id.to_string());
+    let labels = spec
+        .labels
+        .iter()
+        .chain(ENABLED.split_once('='))
+        .chain([(POOL_LABEL, owner.as_str())]);
+    let limit = |amount: u64| i64::try_from(amount).ok().filter(|amount| *amount > 0);
+    ContainerCreateBody {
+        image: Some(image.to_owned()),
+        entrypoint: (!spec.command.is_empty()).then(|| spec.command.clone()),
+        env: Some(
+            spec.env
+                .iter()
+                .map(|(key, value)| format!("{key}={value}"))
+                .collect(),
+        ),
+        labels: Some(
+            labels
+                .map(|(key, value)| (key.into(), value.into()))
+                .collect::<HashMap<_, _>>(),
+        ),
+        host_config: Some(HostConfig {
+            nano_cpus: limit(spec.resources.cpu_millis.saturating_mul(1_000_000)),
+            memory: limit(spec.resources.memory_bytes),
+            network_mode: spec.network.as_ref().map(ToString::to_string),
+            ..Default::default()
+        }),
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_port_is_no_tag() {
+        for (image, repository) in [
+            ("python", "python"),
+            ("python:3.13", "python"),
+            ("registry.example:5000/app", "registry.example:5000/app"),
+            (
+                "registry.example:5000/app:1@sha256:00",
+                "registry.example:5000/app",
+            ),
+        ] {
+            assert_eq!(super::repository(image), repository);
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Blobs: bytes that are named by their SHA-256. The state holds the names, and managers keep the bytes as files.
+
+use std::{fmt, str::FromStr};
+
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+
+/// The largest blob, in bytes.
+pub const MAX_BLOB_BYTES: u64 = 64 << 20;
+
+/// SHA-256 of a blob's bytes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct BlobId(pub [u8; 32]);
+
+/// Why a text names no blob.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a SHA-256 is 64 characters of 0-9 and a-f")]
+pub struct BlobIdError;
+
+impl fmt::Display for BlobId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&HEXLOWER.encode(&self.0))
+    }
+}
+
+impl fmt::Debug for BlobId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl FromStr for BlobId {
+    type Err = BlobIdError;
+
+    fn from_str(text: &str) -> Result<Self, BlobIdError> {
+        let bytes = HEXLOWER.decode(text.as_bytes()).map_err(|_| BlobIdError)?;
+        bytes.try_into().map(Self).map_err(|_| BlobIdError)
+    }
+}
+
+/// A blob's name, with its size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Blob {
+    /// Its name.
+    pub id: BlobId,
+    /// Its size: 1 to [`MAX_BLOB_BYTES`].
+    pub bytes: u64,
+}
+
+impl Blob {
+    /// What it takes on a disk, and so of the quota: whole blocks of 4 KiB.
+    pub fn weight(self) -> u64 {
+        self.bytes.min(MAX_BLOB_BYTES).next_multiple_of(4 << 10)
+    }
+
+    /// Checks a size.
+    ///
+    /// # Errors
+    /// Why no blob has it.
+    pub fn check_size(bytes: u64) -> Result<(), &'static str> {
+        match bytes {
+            // It would take the place of a good one, and is what a failed write of the agent leaves.
+            0 => Err("a checkpoint of 0 bytes is not taken: write at least one"),
+            1..=MAX_BLOB_BYTES => Ok(()),
+            _ => Err("a checkpoint is 64 MiB at most: keep what is larger elsewhere, and its name here"),
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! How many containers pools have to add for the replicas that fit nowhere.
+//!
+//! The question is put to the planner itself, on a copy of the state: containers that are on their way count as ready, and one
+//! more is supposed for as long as a replica gets placed in it. So a pool grows only by containers that will be used.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{Planner, Waiting};
+use crate::{
+    command::Outcome,
+    model::{Agent, Assessment, Container, ContainerState, Pool, PoolId, Resources},
+    state::State,
+};
+
+/// Containers that a pool adds at a time.
+const AT_ONCE: usize = 16;
+
+/// Placements that are supposed in one round.
+const PLACED: usize = 5_000;
+
+/// What a container without a limit is taken to have, until one has said.
+const PLENTY: Resources = Resources {
+    cpu_millis: 1 << 20,
+    memory_bytes: 1 << 44,
+    gpus: 0,
+};
+
+/// What waiting replicas want of one pool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Demand {
+    /// How many more containers.
+    pub containers: usize,
+    /// Who waits, and why nothing fits.
+    pub reason: String,
+}
+
+/// What a container has to host with, and what its runner finds.
+type Likeness = (Resources, Option<Arc<Assessment>>);
+
+/// A state with all that is supposed so far.
+struct Supposed {
+    state: Arc<State>,
+    planner: Planner,
+    waiting: Option<Waiting>,
+}
+
+impl Supposed {
+    /// Places whoever fits, and says whether anybody did.
+    fn place(&mut self) -> bool {
+        let mut placed = false;
+        // Each round places one tier of priority, or displaces somebody.
+        for _ in 0..PLACED {
+            let mut plan = self.planner.plan(&self.state, PLACED);
+            self.waiting = self.waiting.take().or(plan.waiting.pop());
+            let Some(command) = plan.command() else { break };
+            let outcome = Arc::make_mut(&mut self.state).suppose(&command);
+            if !matches!(outcome, Ok(Outcome::Placed { made: 1.., .. })) {
+                break;
+            }
+            placed = true;
+        }
+        placed
+    }
+
+    fn add(&mut self, pool: &Pool, number: u64, like: &Likeness) {
+        Arc::make_mut(&mut self.state).suppose_ready(pool, number, like.clone());
+    }
+}
+
+/// What the replicas that wait want of the pools. One in trouble is asked last. Each is counted for one pool only.
+pub fn demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
+    let mut demands = BTreeMap::new();
+    let mut pools: Vec<_> = state.pools().filter(|pool| !pool.deleted).collect();
+    pools.sort_by_key(|pool| pool.trouble.is_some());
+    if pools.iter().all(|pool| pool.room() == 0) {
+        return demands;
+    }
+    let state = &with_stranded_waiting(state);
+    if state.pending().next().is_none() {
+        return demands;
+    }
+    let mut supposed = Supposed {
+        state: state.clone(),
+        planner: Planner::default(),
+        waiting: None,
+    };
+    supposed.place();
+    for pool in &pools {
+        let coming = |number: &u64| {
+            state
+                .pool_container(pool, *number)
+                .is_none_or(|one| is_coming(one))
+        };
+        for number in pool.staying().filter(coming) {
+            supposed.add(pool, number, &likeness(state, pool));
+        }
+    }
+    supposed.place();
+    for pool in pools {
+        let like = likeness(state, pool);
+        let numbers = (pool.next..).take(pool.room().min(AT_ONCE));
+        let used = numbers.take_while(|number| {
+            supposed.add(pool, *number, &like);
+            supposed.place()
+        });
+        let containers = used
+            .count()
+            .max(is_worth_a_look(&supposed.state, pool, &like).into());
+        if let Some(reason) = supposed
+            .waiting
+            .as_ref()
+            .and_then(|one| words(state, one))
+            .filter(|_| containers > 0)
+        {
+            demands.insert(pool.id, Demand { containers, reason });
+        }
+    }
+    demands
+}
+
+/// A state in which the replicas that a drain can't move wait for a container, as others do.
+fn with_stranded_waiting(state: &Arc<State>) -> Arc<State> {
+    let is_stuck = |one: &&Arc<Container>| one.drain.as_ref().is_some_and(|drain| drain.obstacle.is_some());
+    let stranded = state
+        .draining()
+        .filter(is_stuck)
+        .flat_map(|one| state.staying_in(one.id));
+    stranded.fold(state.clone(), |state, one| Arc::new(state.without(one)))
+}
+
+/// Whether a replica waits for something that only a runner can find, and none has looked into the pool's image yet.
+fn is_worth_a_look(state: &State, pool: &Pool, (_, found): &Likeness) -> bool {
+    let may_suit = |agent: &Agent| {
+        let failing = agent.spec.constraints.failing(|key| pool.spec.labels.get(key));
+        failing.is_some_and(Assessment::decides)
+    };
+    found.is_none() && pool.members.is_empty() && state.pending().any(|(_, agent)| may_suit(agent))
+}
+
+/// Whether a container is yet to say all that it has.
+fn is_coming(container: &Container) -> bool {
+    container.waits_for_runner() || container.state == ContainerState::Ready && container.assessment.is_none()
+}
+
+/// What a new container of a pool will have: the limits of its spec, as far as the machine of an earlier one has so much.
+fn likeness(state: &State, pool: &Pool) -> Likeness {
+    let mut records = pool
+        .staying()
+        .rev()
+        .filter_map(|number| state.pool_container(pool, number));
+    let found = records
+        .find_map(|one| one.assessment.clone())
+        .or_else(|| pool.found.clone());
+    let machine = found.as_ref().map_or(PLENTY, |found| Resources {
+        cpu_millis: u64::from(found.cpus) * 1000,
+        memory_bytes: found.memory_bytes,
+        gpus: 0,
+    });
+    (machine.at_most(pool.spec.resources), found)
+}
+
+fn words(state: &State, waiting: &Waiting) -> Option<String> {
+    let (name, ordinal) = (
+        &state.agent(waiting.replica.agent)?.spec.name,
+        waiting.replica.ordinal,
+    );
+    Some(match waiting.more {
+        0 => format!("{name}/{ordinal} fits nowhere: {}", waiting.reason),
+        more => format!("{name}/{ordinal} and {more} more fit nowhere: {}", waiting.reason),
+    })
+}
