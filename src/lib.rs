@@ -48,30 +48,28 @@
 //! | `machine` | what the machine gives this process: open files, threads, memory, disk | |
 //! | `model` | typed ids and the objects | |
 //! | `wire` | frames over a connection, and many streams over one | |
-//! | `digest` | the name of some bytes as a blob | `model` |
-//! | `backup` | the file that a cluster is saved in; the only user of age | `model` `wire` `digest` |
 //! | `command` | commands, outcomes, rejections | `model` |
 //! | `state` | pure: apply, the filters of placement, indexes, events, invariants | `model` `command` |
 //! | `plan` | pure: placement, strategies, verdicts on health, mass silence | `model` `command` `state` |
 //! | `config` | layers of configuration | `model` |
-//! | `security` | CA, certificates, tokens, roles | `model` |
+//! | `security` | CA, certificates, tokens, roles, sealed backups | `model` `wire` |
 //! | `telemetry` | logs, and every metric's name | `model` `config` |
 //! | `admission` | who gets a place at a port, and whose turn it is, before anybody knows who calls | `budget` |
 //! | `peers` | connections between managers: questions and answers, lanes | `model` `wire` |
 //! | `consensus` | raft, log, snapshots; the only user of openraft and sled | `model` `wire` `command` `state` `peers` `telemetry` |
-//! | `blobs` | bytes that are too large for the log: stored on a quorum, fetched, verified, collected | `backoff` `model` `digest` `command` `state` `peers` `consensus` |
+//! | `blobs` | bytes that are too large for the log: stored on a quorum, fetched, verified, collected | `backoff` `model` `command` `state` `peers` `consensus` |
 //! | `probe` | what a scan and a runner that has not joined say to each other | `destinations` `model` `wire` `security` |
 //! | `engine` | the only user of bollard | `backoff` `budget` `destinations` `model` `wire` `security` |
 //! | `cache` | the projection to Redis, and reads from it; the only user of redis | `backoff` `model` `command` `state` `consensus` `telemetry` |
 //! | `control` | the leader's loops | `backoff` `budget` `model` `command` `state` `plan` `peers` `consensus` `engine` `probe` `telemetry` |
 //! | `session` | runners' sessions, the manager's side | `backoff` `budget` `model` `wire` `command` `state` `peers` `consensus` `blobs` `control` `security` `telemetry` `admission` |
 //! | `http` | serving HTTP, whatever is served: listeners, bounds, bodies, problems, preconditions, pages, rates | `model` |
-//! | `api` | the HTTP API; with `http` the only user of axum | `model` `wire` `digest` `backup` `command` `state` `plan` `peers` `consensus` `blobs` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` |
-//! | `node` | a manager process, put together | `destinations` `machine` `model` `wire` `backup` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `blobs` `engine` `cache` `control` `session` `telemetry` `api` |
-//! | `runner` | the process in a container | `backoff` `budget` `machine` `model` `wire` `digest` `config` `probe` `security` `admission` `http` |
-//! | `client` | typed HTTP client | `model` `digest` `api` |
-//! | `cli` | nouns and verbs of the command line | `model` `backup` `client` `security` |
-//! | `process` | from arguments to a running process and its exit code | `machine` `model` `backup` `config` `security` `telemetry` `consensus` `node` `runner` |
+//! | `api` | the HTTP API; with `http` the only user of axum | `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` |
+//! | `node` | a manager process, put together | `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `blobs` `engine` `cache` `control` `session` `telemetry` `api` |
+//! | `runner` | the process in a container | `backoff` `budget` `machine` `model` `wire` `config` `probe` `security` `admission` `http` |
+//! | `client` | typed HTTP client | `model` `api` |
+//! | `cli` | nouns and verbs of the command line | `model` `client` `security` |
+//! | `process` | from arguments to a running process and its exit code | `machine` `model` `config` `security` `telemetry` `consensus` `node` `runner` |
 //! | `dev` | a cluster on one machine, and its demonstration | `backoff` `model` `config` `security` `engine` `client` `process` |
 
 #![forbid(unsafe_code)]
@@ -100,7 +98,6 @@ pub mod admission;
 #[cfg(feature = "program")]
 pub mod api;
 #[cfg(feature = "program")]
-pub mod backup;
 #[cfg(feature = "program")]
 pub mod blobs;
 #[cfg(feature = "program")]
@@ -116,7 +113,6 @@ pub mod destinations;
 #[cfg(feature = "program")]
 pub mod dev;
 #[cfg(feature = "program")]
-pub mod digest;
 #[cfg(feature = "program")]
 pub mod engine;
 #[cfg(feature = "program")]

@@ -76,6 +76,8 @@ names! {
     counter ADOPTIONS = "quorate_adoptions_total", Count, "Runners that were to be brought into containers, by `result`: started or failed.";
     gauge AGENTS = "quorate_agents", Count, "Replicas of agents, by observed `state`. Those that are pending or unschedulable are the queue of placement.";
     gauge AGENT_RESTARTS = "quorate_agent_restarts", Count, "How often processes were started again, in all placements that there are.";
+    gauge MIGRATIONS = "quorate_migrations", Count, "Migrations that are under way.";
+    gauge CHECKPOINT_BYTES = "quorate_checkpoint_bytes", Bytes, "What all checkpoints take of `blobs.quota`.";
     histogram PLACEMENT_LATENCY = "quorate_placement_latency_seconds", Seconds, "How long replicas waited until the leader chose a container.";
     counter OUTPUT_DROPPED = "quorate_output_dropped_bytes_total", Bytes, "Output of agents that was dropped because it came too fast, as runners told this manager.";
     gauge CERTIFICATE_END = "quorate_certificate_end_seconds", Seconds, "When a `certificate` ends, in seconds since 1970: this manager's or its ca's.";

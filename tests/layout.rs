@@ -9,7 +9,7 @@ use std::{
 
 /// Libraries with one user each.
 const OWNED: [(&str, &[&str]); 7] = [
-    ("age", &["backup"]),
+    ("age", &["security"]),
     ("openraft", &["consensus"]),
     ("sled", &["consensus"]),
     ("bollard", &["engine"]),
@@ -275,7 +275,8 @@ fn libraries_have_one_user_each() {
                 let name = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
                 let begins = !code[..at].ends_with(name);
                 let rest = &code[at + library.len()..];
-                begins && (rest.starts_with("::") || code[..at].ends_with("use "))
+                let ends = !rest.starts_with(char::is_alphanumeric);
+                begins && (rest.starts_with("::") || ends && code[..at].ends_with("use "))
             });
             if uses && !users.contains(&module.as_str()) {
                 wrong.push(format!("{}: `{library}` is for {users:?} only", path.display()));

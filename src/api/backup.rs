@@ -19,11 +19,13 @@ use tokio_util::io::ReaderStream;
 
 use super::{App, Routes, types::ConfigBytes};
 use crate::{
-    backup::{MAGIC, Manifest, Piece},
     blobs::PART,
     http::{Code, Problem, precondition},
     model::with_causes,
-    security::{Action, Fingerprint},
+    security::{
+        Action, Fingerprint,
+        backup::{MAGIC, Manifest, Piece},
+    },
     state,
 };
 

@@ -20,13 +20,12 @@ use super::{
 use crate::{
     blobs::{BlobError, Uploader},
     command::{CheckpointCommand, Command, Condition, Outcome, Stored},
-    digest::Digest,
     http::{
         Code, Problem, body,
         params::{Paging, Params, refused},
         precondition::{self, etag},
     },
-    model::{Agent, AgentId, Blob, Name, ReplicaId, Revision},
+    model::{Agent, AgentId, Blob, Name, ReplicaId, Revision, digest::Digest},
     security::Action,
     state,
 };

@@ -19,10 +19,7 @@ use bytes::Bytes;
 use tokio::{sync::Notify, task::spawn_blocking, time::Instant};
 
 use super::{PART, upload::Uploads};
-use crate::{
-    digest,
-    model::{Blob, BlobId, Revision},
-};
+use crate::model::{Blob, BlobId, Revision, digest};
 
 const PARTIAL: &str = "partial";
 

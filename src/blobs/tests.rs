@@ -10,10 +10,7 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::{BlobError, Upload, Uploader, store::Store};
-use crate::{
-    digest,
-    model::{Blob, PlacementId, Revision},
-};
+use crate::model::{Blob, PlacementId, Revision, digest};
 
 const RUNNER: Uploader = Uploader::Runner(PlacementId(1));
 

@@ -20,10 +20,7 @@ use super::{
     BlobError,
     store::{Store, blocking},
 };
-use crate::{
-    digest,
-    model::{Blob, BlobId, PlacementId, ReplicaId, Revision},
-};
+use crate::model::{Blob, BlobId, PlacementId, ReplicaId, Revision, digest};
 
 /// Who brings a blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -19,9 +19,9 @@ use super::{
     token::lifetime,
 };
 use crate::{
-    backup::{BackupError, Check, Key, Manifest, Seal},
     client::Client,
     model::with_causes,
+    security::backup::{BackupError, Check, Key, Manifest, Seal},
 };
 
 /// What can be done with such a file.

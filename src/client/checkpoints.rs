@@ -12,10 +12,7 @@ use super::{
     send::{Outgoing, chain, refused},
     types::{Changed, CheckpointView, List, Received},
 };
-use crate::{
-    digest::Digest,
-    model::{Blob, Revision},
-};
+use crate::model::{Blob, Revision, digest::Digest};
 
 /// The first part of an upload. The answer to it says how large the others may be.
 const FIRST_PART: usize = 1 << 10;

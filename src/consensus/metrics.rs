@@ -12,9 +12,9 @@ use crate::{
     model::{AgentState, ContainerState, ObjectKind, Tables},
     state::State,
     telemetry::{
-        AGENT_RESTARTS, AGENTS, APPLIED_REVISION, BREAKER_OPEN, CONTAINERS, DISK_FREE, DISK_SIZE, HAS_QUORUM,
-        HAS_ROOM, IS_LEADER, MANAGERS, MANAGERS_HEALTHY, PROPOSAL_SECONDS, PROPOSALS, QUEUE_LENGTH,
-        READ_ROUND_SECONDS, TERM,
+        AGENT_RESTARTS, AGENTS, APPLIED_REVISION, BREAKER_OPEN, CHECKPOINT_BYTES, CONTAINERS, DISK_FREE,
+        DISK_SIZE, HAS_QUORUM, HAS_ROOM, IS_LEADER, MANAGERS, MANAGERS_HEALTHY, MIGRATIONS, PROPOSAL_SECONDS,
+        PROPOSALS, QUEUE_LENGTH, READ_ROUND_SECONDS, TERM,
     },
 };
 
@@ -170,6 +170,8 @@ fn show(state: &State) {
     for (which, name) in CONTAINER_STATES {
         gauge!(CONTAINERS, "state" => name).set(by_state.containers(which) as f64);
     }
+    gauge!(MIGRATIONS).set(state.moving().count() as f64);
+    gauge!(CHECKPOINT_BYTES).set(state.blob_bytes() as f64);
     gauge!(AGENT_RESTARTS).set(state.restarts() as f64);
     for (which, name) in AGENT_STATES {
         gauge!(AGENTS, "state" => name).set(by_state.replicas(which) as f64);

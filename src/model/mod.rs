@@ -19,6 +19,7 @@ mod config;
 mod constraints;
 mod container;
 mod container_labels;
+pub mod digest;
 mod discovery;
 mod engine;
 mod event;

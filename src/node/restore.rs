@@ -16,11 +16,14 @@ use zeroize::Zeroizing;
 
 use super::{NodeError, RecoveryError, base::BLOBS, identity, ports::Ports, recovery::nobody_listens};
 use crate::{
-    backup::{BackupError, Key, Manifest, Piece},
     config::ManagerConfig,
     consensus::{Fatal, Remains, Stores},
     model::{ManagerId, Member, Millis, PeerInfo, Versions},
-    security::{Keyring, encode_id, files},
+    security::{
+        Keyring,
+        backup::{BackupError, Key, Manifest, Piece},
+        encode_id, files,
+    },
     state::{SnapshotError, State},
 };
 

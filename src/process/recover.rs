@@ -6,10 +6,10 @@ use tokio::runtime::Builder;
 
 use super::{args, block_on, end};
 use crate::{
-    backup::Key,
     config::ManagerConfig,
     node::{Recovery, RecoveryError, Restore, RestoreError},
     security,
+    security::backup::Key,
 };
 
 /// Makes a cluster of the manager in `dir` if `agrees` does, which is told what will happen; gives the exit code. It

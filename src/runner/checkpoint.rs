@@ -24,9 +24,11 @@ use tokio::{
 use super::{account::Account, agent::Order, blocking, context::Facilities, transfer};
 use crate::{
     backoff::Backoff,
-    digest::{self, Digest},
     http::{Code, Problem},
-    model::{Blob, CallAnswer, Checkpoint, Condition, MAX_BLOB_BYTES, PlacementId, Revision, RunnerCall},
+    model::{
+        Blob, CallAnswer, Checkpoint, Condition, MAX_BLOB_BYTES, PlacementId, Revision, RunnerCall,
+        digest::{self, Digest},
+    },
 };
 
 /// The file, in the placement's directory.

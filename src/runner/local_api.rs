@@ -39,7 +39,7 @@ use crate::{
         path::name_in,
         precondition::{self, etag},
     },
-    model::{InputKey, LocalApi, Revision},
+    model::{Blob, InputKey, LocalApi, Revision},
 };
 
 /// Connections of one agent at a time.
@@ -254,6 +254,11 @@ impl AgentApi {
                 Code::Fenced,
                 "this process stands by: wait in `GET /v1/active` first",
             ));
+        }
+        let length = request.headers().get(header::CONTENT_LENGTH);
+        let announced = length.and_then(|length| length.to_str().ok()?.parse().ok());
+        if let Some(announced) = announced.filter(|bytes| *bytes > 0) {
+            Blob::check_size(announced).map_err(|why| Problem::new(Code::TooLarge, why))?;
         }
         self.settle(Wanted::Periodic);
         let saved = self

@@ -19,6 +19,7 @@
 //! hashes are kept (the replicated state), and when certificates are renewed (their holders).
 
 mod acquaintance;
+pub mod backup;
 mod bundle;
 mod ca;
 mod credentials;

@@ -28,7 +28,7 @@ const ANSWER: Duration = Duration::from_secs(3);
 struct AskSessions;
 
 impl Question for AskSessions {
-    const ID: QuestionId = QuestionId(53);
+    const ID: QuestionId = QuestionId(55);
     type Answer = usize;
 }
 

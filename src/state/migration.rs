@@ -205,6 +205,7 @@ impl State {
     pub fn without(&self, placement: &Arc<Placement>) -> Self {
         let mut without = self.clone();
         without.end_placement(placement, None);
+        without.note_changes(&self.before(), false);
         without
     }
 

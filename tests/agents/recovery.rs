@@ -97,7 +97,7 @@ fn is_running_after(agent: &AgentView, epoch: u64) -> bool {
 }
 
 /// On the addresses of the lost ones, with empty directories.
-async fn others_join(stage: &mut Stage) {
+pub async fn others_join(stage: &mut Stage) {
     let token = stage.cluster.dir.path().join("manager.token");
     let made = stage
         .ok("cluster join-token create --role manager --uses 2")

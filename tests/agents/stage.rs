@@ -204,9 +204,10 @@ impl Stage {
             }
             assert!(
                 began.elapsed() < PATIENCE,
-                "{name}: {:#?} {:?}",
+                "{name}: {:#?} {:?}\n{}",
                 agent.replicas,
-                agent.rollout
+                agent.rollout,
+                [0, 1, 2].map(|at| self.cluster.log(at)).join("\n")
             );
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }

@@ -28,6 +28,7 @@ async fn each_call_lets_in_whom_its_description_names_and_nobody_else() {
         let path = path
             .replace("{name}", "x")
             .replace("{network}", "x")
+            .replace("{version}", "1")
             .replace("{id}", "1")
             + "?no=such";
         for (method, operation) in methods.as_object().unwrap() {

@@ -30,6 +30,8 @@ def goes_together(operation, body):
     """Whether the fields of a body that are fine by themselves are so beside each other."""
     if operation == "liveness.set":
         return has_ascending_windows(body)
+    if operation in ("pools.create", "pools.update"):
+        return body.get("min", 0) <= body["max"]
     if operation == "join_tokens.create":
         return body["role"] == "runner" or not any(map(body.get, ("labels", "name", "capacity")))
     return True

@@ -8,7 +8,7 @@ use crate::{
     session::OpenError,
     wire::{
         self,
-        streams::{Limits, Mux, Role as Side, Stream, StreamError},
+        streams::{Limits, Mux, Role as Side, Stream},
     },
 };
 
@@ -85,9 +85,11 @@ async fn streams_share_a_connection_that_the_runner_opens_once() {
     let both = [open(&bench, runner.id), open(&bench, runner.id)];
     let ticket = ticket(&mut session).await;
     let mux = opened(&bench, &runner, ticket).await;
-    // Streams go to containers, and none come from them.
-    let from_there = timeout(WAIT, mux.open("x")).await.unwrap();
-    assert_eq!(from_there.unwrap_err(), StreamError::TooMany(0));
+    // A stream that comes from a container is a call. One that is none ends, and harms no other.
+    let mut from_there = timeout(WAIT, mux.open("x")).await.unwrap().unwrap();
+    let _ended = timeout(WAIT, from_there.read_to_end(&mut Vec::new()))
+        .await
+        .unwrap();
     // Which of them comes first is not said.
     let mut fars = Vec::new();
     for _ in &both {

@@ -2,6 +2,7 @@
 //!
 //! What is brought is a static build of `quorate`: `make static` leaves it where it is looked for.
 
+mod pools;
 pub mod yard;
 
 use std::{fs, path::Path, process::Command};

@@ -45,6 +45,17 @@ impl Drop for Yard {
                 eprintln!("{error}");
             }
         };
+        // Pools make containers, too.
+        let made = docker(&[
+            "ps",
+            "--all",
+            "--quiet",
+            "--filter",
+            &format!("label={}", self.label),
+        ]);
+        for id in made.unwrap_or_default().lines() {
+            tell(docker(&["rm", "--force", "--volumes", id]));
+        }
         for name in self.containers.borrow().iter() {
             tell(docker(&["rm", "--force", "--volumes", name]));
         }
@@ -78,7 +89,7 @@ impl Yard {
     pub async fn new(managers: u64) -> Option<Self> {
         let program = program()?;
         // Other tests have containers on the same engine, and other managers.
-        let label = format!("quorate.test={:016x}", rand::random::<u64>());
+        let label = format!("test={:016x}", rand::random::<u64>());
         let cluster = Cluster::of(managers)
             .set("adoption.enabled", true)
             .set("adoption.binary", program.display())

@@ -21,8 +21,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    digest::Digest,
-    model::{Blob, ManagerId, Millis, PeerInfo, Revision, named::named, text::foreign},
+    model::{Blob, ManagerId, Millis, PeerInfo, Revision, digest::Digest, named::named, text::foreign},
     wire::{self, WireError},
 };
 
@@ -292,7 +291,7 @@ mod tests {
     use age::secrecy::ExposeSecret;
 
     use super::*;
-    use crate::digest;
+    use crate::model::digest;
 
     fn backup(bytes: &'static [u8]) -> Vec<u8> {
         let manifest = Manifest {

@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use ring::digest::{Context, SHA256};
 
-use crate::model::{Blob, BlobId};
+use super::{Blob, BlobId};
 
 /// Takes bytes as they come.
 pub struct Digest {
