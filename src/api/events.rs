@@ -76,7 +76,8 @@ struct Object {
 impl Wanted {
     fn of(params: &Params) -> Result<Self, Problem> {
         let name: Option<Name> = params.parse("object", "a name or an id")?;
-        let kind: Option<About> = params.parse("kind", "`container`, `agent`, `engine` or `breaker`")?;
+        let kind: Option<About> =
+            params.parse("kind", "`container`, `agent`, `engine`, `breaker` or `pool`")?;
         Ok(Self {
             kind: kind.map(|About(kind)| kind),
             object: name.map(|name| Object {

@@ -37,14 +37,15 @@ pub struct Asked {
 }
 
 /// What events are about, and what they tell of it.
-const KINDS: [(ObjectKind, &str); 4] = [
+const KINDS: [(ObjectKind, &str); 5] = [
     (
         ObjectKind::Container,
         "Containers: found, ready, suspect, lost, fenced, cordoned, …",
     ),
-    (ObjectKind::Agent, "Agents: placed, started, stopped, …"),
+    (ObjectKind::Agent, "Agents: placed, started, stopped, moved, …"),
     (ObjectKind::Engine, "Engines: connected, unreachable, …"),
     (ObjectKind::Breaker, "The breaker: opened, closed, lifted"),
+    (ObjectKind::Pool, "Pools: grown, shrunk, failing, …"),
 ];
 
 /// Reads one of [`KINDS`] by its word.

@@ -46,6 +46,7 @@ impl State {
                 let pool = self.pool_to_change(*id, condition)?;
                 self.put_pool(Pool {
                     deleted: true,
+                    reason: "the pool is deleted".into(),
                     ..pool
                 });
             }

@@ -74,8 +74,8 @@ async fn a_replica_moves_with_its_count_and_what_can_not_be_done_is_refused() {
         .fails(&format!("migration cancel {}", done.id), 4, "past its cutover")
         .await;
     assert!(stage.ok("migration ls").await.contains("done"));
-    assert!(stage.ok("events --kind migration").await.contains("migration."));
-    assert!(stage.ok("audit").await.contains("migrat"));
+    assert!(stage.ok("events --object one").await.contains("migration_done"));
+    assert!(stage.ok("cluster audit").await.contains("migrat"));
     // Who never answers the freeze is killed after its grace.
     stage.ok("agent migrate deaf --to b").await;
     stage
@@ -288,7 +288,7 @@ async fn all_replicas_of_a_container_that_dies_go_on_elsewhere_from_their_checkp
         .deploy(
             "many",
             script,
-            json!({"replicas": replicas, "resources": {"cpu_millis": 1, "memory_bytes": 1 << 20}}),
+            json!({"replicas": replicas, "resources": {"cpu_millis": 1}}),
         )
         .await;
     let names: Vec<_> = (1..=replicas).map(|ordinal| format!("many/{ordinal}")).collect();

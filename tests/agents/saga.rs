@@ -109,7 +109,7 @@ async fn a_new_leader_goes_on_at_every_step() {
     };
     let leader = stage.cluster.leader().await;
     stage.cluster.kill(leader);
-    stage.ok("container label a after=election").await;
+    stage.ok("container label a --label after=election").await;
     assert_still_held(&stage).await;
     all_end(&stage, 0, None).await;
 }

@@ -5,12 +5,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate::{client::Client, model::AgentSpec};
+use quorate::{
+    client::{Client, Condition},
+    model::AgentSpec,
+};
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::support::{
-    Cluster,
+    Cluster, disk_usage,
     figures::{Memory, measuring, percentile, show, show_time},
     played::{self, ManagerAccess, RunnerReport},
     runner::Runner,
@@ -159,5 +162,39 @@ async fn all_agents_of_one_container_start_though_they_are_many_and_their_specs_
             before + more,
             "MiB",
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn checkpoints_take_disk_and_no_memory() {
+    let replicas: u32 = if measuring() { 10_000 } else { 150 };
+    let cluster = Cluster::start(3).await;
+    let spec = serde_json::json!({"name": "many", "command": "x", "replicas": replicas});
+    let spec: AgentSpec = serde_json::from_value(spec).unwrap();
+    cluster.client_of_all().deploy_agent(&spec).await.unwrap();
+    let (memory, began) = ([0, 1, 2].map(|at| Memory::of(cluster.pid(at))), Instant::now());
+    let write = async |at: usize| {
+        let client = cluster.patient_client(at);
+        for ordinal in (1..=replicas).skip(at).step_by(3) {
+            let bytes = ordinal.to_be_bytes().repeat(MIB as usize / 4);
+            let put = client.put_checkpoint(("many", ordinal), bytes.into(), Condition::Any, |_| {});
+            put.await.unwrap();
+        }
+    };
+    tokio::join!(write(0), write(1), write(2));
+    show_time(
+        &format!("{replicas} checkpoints of 1 MiB are written"),
+        began.elapsed(),
+    );
+    for (at, memory) in memory.iter().enumerate() {
+        let has_all = async || disk_usage(&cluster.data_dir(at).join("blobs")) >= u64::from(replicas) * MIB;
+        cluster.eventually("it has them all", has_all).await;
+        let (before, more) = memory.grown();
+        show(
+            &format!("a manager with {replicas} checkpoints of 1 MiB, at most"),
+            before + more,
+            "MiB",
+        );
+        assert!(more < 100, "{more} MiB more");
     }
 }

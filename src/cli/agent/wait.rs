@@ -9,7 +9,7 @@ use crate::{
     cli::{Failure, output::word, patience::patiently},
     client::{
         Client, Page,
-        types::{AgentView, ReplicaView},
+        types::{AgentView, PoolState, ReplicaView},
     },
     model::{AgentState, Desired, Revision, RolloutState, text::escaped},
 };
@@ -122,7 +122,7 @@ pub(super) struct RoomWatch {
 
 impl RoomWatch {
     /// # Errors
-    /// What containers say, once none has fitted for a while.
+    /// What containers say, once none has fitted for a while and no pool is growing.
     pub(super) async fn check(&mut self, client: &Client, agent: &AgentView) -> Result<(), Failure> {
         let since = self.hopeless_since.take().unwrap_or_else(Instant::now);
         let frees_room = agent
@@ -145,6 +145,11 @@ impl RoomWatch {
         };
         self.hopeless_since = verdicts.iter().all(|one| !one.fits).then_some(since);
         if self.hopeless_since.is_none_or(|since| since.elapsed() < HOPELESS) {
+            return Ok(());
+        }
+        let pools = client.pools(&Page::default()).await.map(|pools| pools.items);
+        if pools.is_ok_and(|pools| pools.iter().any(|pool| pool.state == PoolState::Growing)) {
+            self.hopeless_since = None;
             return Ok(());
         }
         let lines = verdicts

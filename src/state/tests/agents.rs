@@ -330,7 +330,7 @@ fn a_report_of_another_generation_or_placement_changes_nothing() {
 /// No command makes such placements yet; the state and its invariants know them.
 #[test]
 fn a_replica_has_one_active_placement_and_others_are_not_it() {
-    let mut bench = placed(|spec| spec.on_disconnect = crate::model::OnDisconnect::AtLeastOnce);
+    let mut bench = placed(|spec| spec.on_disconnect = crate::model::DisconnectPolicy::AtLeastOnce);
     bench.ready(2);
     let active = bench.state.active(replica(1)).unwrap().clone();
     let with = |role, epoch| {
