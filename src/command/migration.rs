@@ -5,7 +5,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Condition;
-use crate::model::{Constraints, ContainerId, EngineId, MigrationCause, MigrationId, OnDeadline, ReplicaId};
+use crate::model::{
+    Constraints, ContainerId, EngineId, MigrationCause, MigrationId, OnDeadline, PlacementId, ReplicaId,
+};
 
 /// A change of what is moved.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -44,6 +46,8 @@ pub enum MigrationCommand {
         /// How many.
         max_moves: u32,
     },
+    /// Stops a placement that has to give way, and can't be moved first.
+    Evict(PlacementId),
 }
 
 /// One decision of a plan: where a replica is to move.

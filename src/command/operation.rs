@@ -82,7 +82,7 @@ impl MigrationCommand {
             Self::Undrain(Selection::One(id, _)) => about("containers.undrain", id, None),
             Self::Undrain(_) => whole("cluster.undrain", None),
             Self::Rebalance { .. } => whole("cluster.rebalance", None),
-            Self::DrainOwn { .. } | Self::NoteObstacle { .. } => return None,
+            Self::DrainOwn { .. } | Self::NoteObstacle { .. } | Self::Evict(_) => return None,
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Begins the migrations of drains and rebalances, and has log time pass where a deadline is due. The state takes all steps.
+//! Begins the migrations that nobody asks for one by one, and has log time pass where a deadline is due. The state takes all steps.
 
 use std::time::Duration;
 
@@ -32,7 +32,11 @@ pub struct Rebalancing {
 }
 
 pub(super) async fn run<R: Replica>(replica: R, rebalancing: Rebalancing) {
-    let mut applied = replica.watch(Tables::of(&[ObjectKind::Container, ObjectKind::Migration]));
+    let mut applied = replica.watch(Tables::of(&[
+        ObjectKind::Container,
+        ObjectKind::Migration,
+        ObjectKind::Agent,
+    ]));
     let (mut clock, mut weighed, mut rest) = (LogClock::new(), Instant::now(), PERIOD);
     let by_itself = !rebalancing.every.is_zero();
     loop {
@@ -41,7 +45,7 @@ pub(super) async fn run<R: Replica>(replica: R, rebalancing: Rebalancing) {
         let (state, began) = (replica.state(), Instant::now());
         let weighs = by_itself && weighed.elapsed() >= rebalancing.every;
         let is_calm = state.moving().next().is_none() && state.rebalance().is_none();
-        if is_calm && !weighs && state.draining().next().is_none() {
+        if is_calm && !weighs && state.draining().next().is_none() && !state.awaits_handovers() {
             drop(state);
             tokio::select! {
                 _ = applied.changed() => {}
@@ -61,14 +65,15 @@ pub(super) async fn run<R: Replica>(replica: R, rebalancing: Rebalancing) {
             .into_iter()
             .map(|command| replica.propose(Loop::Migrate, command));
         if let Some(error) = join_all(proposed).await.into_iter().find_map(Result::err) {
-            tracing::warn!(%error, "a step of a drain or a rebalance was not confirmed");
+            tracing::warn!(%error, "a move was not confirmed");
         }
     }
 }
 
 /// What is to be proposed now. With `wanted` a rebalance of so many moves is begun, if it would move anything.
 fn look(state: &State, wanted: Option<u32>) -> Vec<Command> {
-    let mut commands = plan::drains(state);
+    let mut commands = plan::handovers(state);
+    commands.extend(plan::drains(state));
     match (state.rebalance(), wanted) {
         (Some(rebalance), _) => commands.extend(go_on(state, rebalance)),
         (None, Some(max_moves)) if !plan::rebalance(state, 1).moves.is_empty() => {

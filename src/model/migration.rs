@@ -31,6 +31,10 @@ pub enum MigrationCause {
     Drain,
     /// The cluster is rebalanced.
     Rebalance,
+    /// A roll-out replaces it. Its target may be the container that it is in.
+    Update,
+    /// A more important replica has got its room.
+    Preemption,
 }
 
 /// Where a migration stands. `state/saga.rs` says what leads from one step to the next.
@@ -89,6 +93,9 @@ pub struct Migration {
     pub step: MigrationStep,
     /// Why it was given up.
     pub failure: Option<String>,
+    /// Whether the target's container was closed or had given the room away by then. Such a failure says nothing of the agent.
+    #[serde(default)]
+    pub crowded_out: bool,
     /// The revision at which it began.
     pub began: Revision,
     /// Log time at which it began.
@@ -101,7 +108,10 @@ pub struct Migration {
     pub version: Revision,
 }
 
-named!(Migration, omit & ["overlaps", "failure", "frozen_at"]);
+named!(
+    Migration,
+    omit & ["overlaps", "failure", "crowded_out", "frozen_at"]
+);
 
 /// What becomes of a drain that is not done at its deadline.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

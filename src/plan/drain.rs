@@ -1,4 +1,4 @@
-//! Where a replica moves to, and the next moves of all drains.
+//! Where a replica moves to, and the next moves of all drains, roll-outs and preemptions.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -61,6 +61,31 @@ pub fn drains(state: &State) -> Vec<MigrationCommand> {
         }
     }
     commands
+}
+
+/// For each placement that has to give way: a migration, or its stop where none can begin. A roll-out tries its own container first.
+/// A preemption tries once.
+pub fn handovers(state: &State) -> Vec<MigrationCommand> {
+    let mut supposed = state.clone();
+    let plan = |(source, cause): (Arc<Placement>, MigrationCause)| {
+        let (replica, from) = (source.replica, source.container);
+        let tried = supposed.undone_for(&source, MigrationCause::Preemption).is_some();
+        let targets = [Ok(from), target(&supposed, &source)]
+            .into_iter()
+            .flatten()
+            .filter(|_| !tried);
+        let mut begins = targets.map(|to| {
+            MigrationCommand::Begin(Move {
+                replica,
+                from,
+                to,
+                cause,
+            })
+        });
+        let begin = begins.find(|begin| supposed.suppose(&Command::Migration(begin.clone())).is_ok());
+        begin.unwrap_or(MigrationCommand::Evict(source.id))
+    };
+    state.giving_way().into_iter().map(plan).collect()
 }
 
 fn plan_move(

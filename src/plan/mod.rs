@@ -25,7 +25,7 @@ mod waits;
 
 pub use self::{
     breaker::{Quiet, Tally, tally},
-    drain::{drains, target},
+    drain::{drains, handovers, target},
     dry_run::dry_run,
     explain::{Verdict, explain},
     health::{Health, Judgement, judge, verdict},

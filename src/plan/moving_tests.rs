@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use serde_json::{Value, json};
 
-use super::{Planner, demands, drains, imbalance, rebalance};
+use super::{Planner, demands, drains, handovers, imbalance, rebalance};
 use crate::{
     command::{Command, MigrationCommand, PoolCommand, PoolStep, Rejection, Selection},
     model::{
@@ -45,9 +45,11 @@ fn run(bench: &mut StateBench, mut seed: u64, rounds: usize) -> usize {
     for _ in 0..rounds {
         let mut due = bench.owed();
         due.extend(drains(&bench.state).into_iter().map(Command::Migration));
+        due.extend(handovers(&bench.state).into_iter().map(Command::Migration));
         due.extend(planned(bench));
         let state = &bench.state;
         let waits = state.awaits_steps()
+            || state.awaits_handovers()
             || state.draining().count() + state.moving().count() + state.pending().count() > 0;
         if due.is_empty() && !waits {
             break;
@@ -64,15 +66,17 @@ fn run(bench: &mut StateBench, mut seed: u64, rounds: usize) -> usize {
 }
 
 /// Nothing but the budget keeps all replicas from being moved at once.
-fn two_stay_healthy() -> Value {
-    json!({"preemptible": true, "update": {"min_healthy": 2, "max_parallel": 3, "settle_seconds": 2}})
+/// With an odd seed it can stand by.
+fn two_stay_healthy(seed: u64) -> Value {
+    let handover = ["cold", "standby"][seed as usize % 2];
+    json!({"preemptible": true, "handover": handover, "update": {"min_healthy": 2, "max_parallel": 3, "settle_seconds": 2}})
 }
 
 #[test]
 fn two_drains_at_once_keep_the_budget() {
     for seed in 0..100 {
         let mut bench = StateBench::with_room(5);
-        bench.running_in(&[1, 2, 3], 1, 100, two_stay_healthy());
+        bench.running_in(&[1, 2, 3], 1, 100, two_stay_healthy(seed));
         bench.drain(1);
         bench.drain(2);
         assert_eq!(run(&mut bench, seed, 200), 2, "seed {seed}");
@@ -89,7 +93,7 @@ fn two_drains_at_once_keep_the_budget() {
 fn a_roll_out_in_the_middle_of_drains_keeps_the_budget() {
     for seed in 0..30 {
         let mut bench = StateBench::with_room(5);
-        bench.running_in(&[1, 2, 3], 1, 100, two_stay_healthy());
+        bench.running_in(&[1, 2, 3], 1, 100, two_stay_healthy(seed));
         bench.drain(1);
         bench.drain(2);
         let before = run(&mut bench, seed, seed as usize % 10);
@@ -120,7 +124,7 @@ fn zone_and_refuge() -> StateBench {
 fn preemptions_beside_a_drain_keep_the_budget() {
     for seed in 0..30 {
         let mut bench = zone_and_refuge();
-        bench.running_in(&[1, 2, 3], 1, 600, two_stay_healthy());
+        bench.running_in(&[1, 2, 3], 1, 600, two_stay_healthy(seed));
         bench.drain(1);
         bench.deploy_with(
             2,
@@ -140,7 +144,7 @@ fn preemptions_beside_a_drain_keep_the_budget() {
 #[test]
 fn a_preemption_of_two_is_refused_once_a_migration_has_left_the_budget_for_one() {
     let mut bench = zone_and_refuge();
-    bench.running_in(&[4, 4, 1, 1], 1, 500, two_stay_healthy());
+    bench.running_in(&[4, 4, 1, 1], 1, 500, two_stay_healthy(0));
     for id in [2, 3] {
         bench.drain(id);
     }

@@ -11,7 +11,7 @@
 //!
 //! Orders are levels, not events: only the latest counts, and an order that comes while a process is
 //! being stopped is looked at once it is gone, and a placement waits for an earlier one of its replica. So two
-//! epochs of a replica never run side by side.
+//! epochs of a replica run side by side only where a migration lets them.
 //!
 //! The target of a migration has no epoch yet. It fetches what it needs, and reports that it runs once it could take over. A
 //! standby process is started then already, and goes on under the epoch of the cutover.

@@ -73,7 +73,7 @@ impl Inherited {
         place: Workplace,
         more: Vec<(String, OsString)>,
     ) -> Launch {
-        let mark = Mark::of_replica(who.container, who.replica).with_users(place.own_user);
+        let mark = Mark::of_placement(who.container, who.placement).with_users(place.own_user);
         let options = Options {
             confinement: place.confinement,
             output: spec.output,

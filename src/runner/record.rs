@@ -61,7 +61,7 @@ impl Earlier {
     pub(super) async fn find(dirs: &Dirs, id: PlacementId) -> Option<Self> {
         let text = tokio::fs::read(dirs.home(id).join(FILE)).await.ok()?;
         let record: Record = serde_json::from_slice(&text).ok()?;
-        let mark = Mark::of_replica(record.container, record.replica).with_users(record.own_user);
+        let mark = Mark::of_placement(record.container, id).with_users(record.own_user);
         let process = Process::take_up(&dirs.memory(id), mark).await;
         Some(Self { record, process })
     }

@@ -26,7 +26,7 @@ use nix::{
 };
 
 use super::exec;
-use crate::model::{ContainerId, ReplicaId};
+use crate::model::{ContainerId, PlacementId};
 
 /// Between two looks for what was killed and is still there.
 const LOOK: Duration = Duration::from_millis(5);
@@ -37,7 +37,7 @@ const SLOW: Duration = Duration::from_secs(5);
 /// What the words of a mark begin with.
 const PREFIX: &str = "QUORATE_";
 
-/// What tells all processes of one container, or of one replica in it.
+/// What tells all processes of one container, or of one placement in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Mark {
     /// What stands in their environments.
@@ -53,11 +53,10 @@ impl Mark {
         Self::new(format!("QUORATE_CONTAINER={container}"))
     }
 
-    /// Of any epoch: two of them never run side by side.
-    pub(super) fn of_replica(container: ContainerId, replica: ReplicaId) -> Self {
+    /// Its replica may have another one here, while a roll-out hands it over.
+    pub(super) fn of_placement(container: ContainerId, placement: PlacementId) -> Self {
         let mut mark = Self::of_container(container);
-        mark.entries.push(format!("QUORATE_AGENT_ID={}", replica.agent));
-        mark.entries.push(format!("QUORATE_REPLICA={}", replica.ordinal));
+        mark.entries.push(format!("QUORATE_PLACEMENT={placement}"));
         mark
     }
 
@@ -92,7 +91,7 @@ impl Mark {
         self
     }
 
-    /// Words such as `QUORATE_REPLICA=1`: the variables that make the mark.
+    /// Words such as `QUORATE_LOOK=1`: the variables that make the mark.
     pub(super) fn entries(&self) -> &[String] {
         &self.entries
     }
@@ -247,7 +246,6 @@ fn parent(stat: &str) -> Option<i32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::AgentId;
 
     #[test]
     fn parents_are_read_past_any_name() {
@@ -265,19 +263,13 @@ mod tests {
 
     #[test]
     fn a_mark_is_whole_entries() {
-        let mark = Mark::of_replica(
-            ContainerId(1),
-            ReplicaId {
-                agent: AgentId(2),
-                ordinal: 1,
-            },
-        );
-        let [container, agent, replica] = mark.entries() else {
+        let mark = Mark::of_placement(ContainerId(1), PlacementId(2));
+        let [container, placement] = mark.entries() else {
             panic!("{mark:?}")
         };
-        assert!(mark.is_in(format!("A=b\0{replica}\0{agent}\0{container}\0").as_bytes()));
-        assert!(!mark.is_in(format!("{container}\0X{agent}\0{replica}\0").as_bytes()));
-        assert!(!mark.is_in(format!("{container}\0{agent}\0{replica}2\0").as_bytes()));
+        assert!(mark.is_in(format!("A=b\0{placement}\0{container}\0").as_bytes()));
+        assert!(!mark.is_in(format!("{container}\0X{placement}\0").as_bytes()));
+        assert!(!mark.is_in(format!("{container}\0{placement}2\0").as_bytes()));
         assert!(!mark.is_in(b""));
         assert!(mark.entries().iter().all(|entry| Mark::is_entry(entry)));
     }

@@ -24,6 +24,7 @@ impl State {
         let settle = agent.spec.update.unwrap_or_default().settle_seconds;
         let settled = |since| now.since(since) >= Duration::from_secs(settle.into());
         placement.role == PlacementRole::Active
+            && placement.displaced.is_none()
             && self.is_healthy(placement)
             && placement.running_since.is_some_and(settled)
     }

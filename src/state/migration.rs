@@ -21,6 +21,7 @@ impl State {
     pub(super) fn decide_migration(&mut self, command: &MigrationCommand) -> Decision {
         match command {
             MigrationCommand::Begin(wanted) => self.begin_migration(wanted),
+            MigrationCommand::Evict(id) => self.evict(*id),
             MigrationCommand::Cancel(id) => self.cancel_migration(*id),
             MigrationCommand::Drain {
                 containers,
@@ -50,6 +51,14 @@ impl State {
     /// # Errors
     /// Why there is none.
     pub fn movable(&self, replica: ReplicaId) -> Result<&Arc<Placement>, &'static str> {
+        self.movable_for(replica, MigrationCause::Operator)
+    }
+
+    fn movable_for(
+        &self,
+        replica: ReplicaId,
+        cause: MigrationCause,
+    ) -> Result<&Arc<Placement>, &'static str> {
         let agent = self.agents.get(&replica.agent);
         let (agent, source) = agent.zip(self.active(replica)).ok_or("it is not placed")?;
         let host = self.containers.get(&source.container);
@@ -59,7 +68,7 @@ impl State {
             "it has ended, or is being stopped"
         } else if self.placements_of_replica(replica).count() > 1 {
             "its last process is still stopping"
-        } else if agent.is_outdated(source) {
+        } else if agent.is_outdated(source) && cause != MigrationCause::Update {
             "its roll-out has not replaced it yet"
         } else if host.is_none_or(|host| host.state != ContainerState::Ready) {
             "its container is not heard from"
@@ -93,7 +102,7 @@ impl State {
 
     /// The placement that a move is about, if the move can begin.
     fn admit_move(&self, wanted: &Move) -> Result<Arc<Placement>, String> {
-        let source = self.movable(wanted.replica)?;
+        let source = self.movable_for(wanted.replica, wanted.cause)?;
         if source.container != wanted.from {
             return Err("it is not where it was a moment ago".into());
         }
@@ -101,7 +110,8 @@ impl State {
             .containers
             .get(&wanted.to)
             .ok_or("there is no such container")?;
-        if to.id == source.container {
+        let stays = to.id == source.container;
+        if stays && wanted.cause != MigrationCause::Update {
             return Err(format!("it is in container `{}` already", to.name));
         }
         let drain = self
@@ -112,10 +122,13 @@ impl State {
             MigrationCause::Operator => true,
             MigrationCause::Drain => drain.is_some_and(|drain| drain.state == DrainState::Draining),
             MigrationCause::Rebalance => self.rebalance.is_some(),
+            MigrationCause::Update | MigrationCause::Preemption => {
+                self.gives_way(source) == Some(wanted.cause)
+            }
         };
         still_wanted.then_some(()).ok_or("nobody wants that any more")?;
-        // It is not in its own way.
-        let without = self.without(source);
+        // It is not in its own way, unless both are to be in one container.
+        let without = if stays { self.clone() } else { self.without(source) };
         let agent = without.agent(wanted.replica.agent).ok_or("it is not placed")?;
         let fits = Applicant::of(&without, agent).check(to);
         fits.map_err(|why| format!("container `{}` can't take it ({why})", to.name))?;
@@ -145,9 +158,12 @@ impl State {
             from: source.container,
             target,
             to: wanted.to,
-            overlaps: agent.spec.may_overlap(),
+            // A roll-out may change that.
+            overlaps: agent.spec.may_overlap()
+                && self.spec_of(&source).is_some_and(|spec| spec.may_overlap()),
             step: MigrationStep::Prepare,
             failure: None,
+            crowded_out: false,
             began: self.revision,
             began_at: self.now,
             stepped_at: self.now,
@@ -159,6 +175,9 @@ impl State {
             .filter(|_| wanted.cause == MigrationCause::Rebalance)
         {
             self.set_rebalance(rebalance.moves_left - 1);
+        }
+        if wanted.cause == MigrationCause::Update {
+            self.note_replacement(replica);
         }
         self.forget_oldest_migration();
         Ok(Outcome::MigrationBegun(id))

@@ -33,6 +33,7 @@ mod engine;
 mod enroll;
 mod events;
 pub mod fit;
+mod give_way;
 mod input;
 mod invariants;
 mod label;
@@ -194,6 +195,8 @@ struct Index {
     pending: OrdSet<ReplicaId>,
     /// Replicas that wait to be moved after their runner gave up.
     crashed: OrdSet<ReplicaId>,
+    /// Placements that have lost their room and are not told to stop yet.
+    displaced: OrdSet<PlacementId>,
     /// Agents with a roll-out under way.
     rolling: OrdSet<AgentId>,
     /// Which agents name which config or secret.

@@ -15,6 +15,8 @@ pub(super) fn of_migration(state: &State, old: Option<&Migration>, new: &Migrati
                 MigrationCause::Operator => "an operator",
                 MigrationCause::Drain => "a drain",
                 MigrationCause::Rebalance => "a rebalance",
+                MigrationCause::Update => "a roll-out",
+                MigrationCause::Preemption => "a more important agent",
             };
             (
                 EventType::MigrationStarted,

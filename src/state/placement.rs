@@ -101,13 +101,12 @@ impl State {
             let victim = victim.filter(|one| one.container == binding.container && tried.yields(one, spec));
             let victim = victim.ok_or_else(outdated)?;
             let displaced = Some(self.revision);
-            tried.replace_placement(
-                &victim,
-                Placement {
-                    displaced,
-                    ..leaving(&victim, &reason)
-                },
-            );
+            let told = if tried.hands_over(&victim) {
+                (*victim).clone()
+            } else {
+                leaving(&victim, &reason)
+            };
+            tried.replace_placement(&victim, Placement { displaced, ..told });
         }
         tried.bind(binding).then_some(()).ok_or_else(outdated)?;
         *self = tried;
@@ -319,6 +318,9 @@ impl Index {
     }
 
     pub(super) fn note_placement(&mut self, placement: &Placement, holding: Option<&AgentSpec>) {
+        if placement.displaced.is_some() && !placement.leaving {
+            self.displaced.insert(placement.id);
+        }
         self.restarts += u64::from(placement.restarts);
         self.placed_agents += usize::from(!self.is_placed(placement.replica.agent));
         self.by_replica.insert((placement.replica, placement.id));
@@ -331,6 +333,9 @@ impl Index {
     }
 
     pub(super) fn forget_placement(&mut self, placement: &Placement, holding: Option<&AgentSpec>) {
+        if placement.displaced.is_some() {
+            self.displaced.remove(&placement.id);
+        }
         self.restarts -= u64::from(placement.restarts);
         self.by_replica.remove(&(placement.replica, placement.id));
         self.placed_agents -= usize::from(!self.is_placed(placement.replica.agent));

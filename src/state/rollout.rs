@@ -13,13 +13,15 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{ReplicaStatus, State, quota::bounded, update::scaled};
 use crate::model::{
-    Agent, AgentId, AgentKind, AgentState, Desired, FailurePolicy, Millis, Placement, PlacementRole,
-    ReplicaId, Rollout, RolloutState,
+    Agent, AgentId, AgentKind, AgentState, Desired, FailurePolicy, Migration, MigrationCause, Millis,
+    Placement, PlacementRole, ReplicaId, Rollout, RolloutState,
 };
 
 /// What a roll-out does next.
 enum Step {
     Replace(Vec<Arc<Placement>>),
+    /// The leader begins their migrations: see `give_way.rs`.
+    HandOver(Vec<Arc<Placement>>),
     Finish,
     Fail(String),
 }
@@ -113,7 +115,8 @@ impl State {
     /// The agents for which `Advance` would do something at this time.
     pub fn steps_due(&self, now: Millis) -> BTreeSet<AgentId> {
         let rolling = self.index.rolling.iter().filter_map(|id| self.agents.get(id));
-        let rolling = rolling.filter(|agent| self.step(agent, now).is_some());
+        let rolling =
+            rolling.filter(|agent| !matches!(self.step(agent, now), None | Some(Step::HandOver(_))));
         let crashed = self.index.crashed.iter().filter(|id| self.move_is_due(**id, now));
         rolling
             .map(|agent| agent.id)
@@ -149,14 +152,8 @@ impl State {
         let rolling = rollout.state == RolloutState::Rolling;
         rollout.stepped_at = self.now;
         match step {
-            Step::Replace(placements) => {
-                let reason = format!("it is replaced by one of generation {}", agent.generation);
-                for placement in &placements {
-                    let now = self.now;
-                    self.change_replica(placement.replica, |replica| replica.begin_anew(now));
-                    self.dismiss(placement, &reason);
-                }
-            }
+            Step::Replace(placements) => placements.iter().for_each(|one| self.replace_outdated(one)),
+            Step::HandOver(_) => return,
             Step::Finish if rolling => rollout.state = RolloutState::Done,
             Step::Finish => rollout.state = RolloutState::Reverted,
             Step::Fail(why) => {
@@ -178,6 +175,47 @@ impl State {
         self.set_rollout(agent.id, rollout);
     }
 
+    /// Stops a placement whose turn it is.
+    pub(super) fn replace_outdated(&mut self, placement: &Arc<Placement>) {
+        let generation = self
+            .agents
+            .get(&placement.replica.agent)
+            .map_or(0, |agent| agent.generation);
+        self.note_replacement(placement.replica);
+        self.dismiss(
+            placement,
+            &format!("it is replaced by one of generation {generation}"),
+        );
+    }
+
+    /// The roll-out has begun with one more replica.
+    pub(super) fn note_replacement(&mut self, id: ReplicaId) {
+        let now = self.now;
+        self.change_replica(id, |replica| replica.begin_anew(now));
+        self.change_agent(id.agent, |agent| {
+            agent
+                .rollout
+                .iter_mut()
+                .for_each(|rollout| Arc::make_mut(rollout).stepped_at = now);
+        });
+    }
+
+    /// The placements of an agent whose turn it is to be replaced by a migration.
+    pub(super) fn due_for_handover(&self, agent: &Agent) -> Vec<Arc<Placement>> {
+        match self.step(agent, self.now) {
+            Some(Step::HandOver(placements)) => placements,
+            _ => Vec::new(),
+        }
+    }
+
+    /// Why the successor of a placement is of no use, which this roll-out has had stand by.
+    fn failed_handover(&self, placement: &Placement, rollout: &Rollout) -> Option<String> {
+        let last = self.last_migration(placement.replica)?;
+        let is_own =
+            (last.cause, last.source) == (MigrationCause::Update, placement.id) && last.began > rollout.began;
+        last.failure.clone().filter(|_| is_own && !last.crowded_out)
+    }
+
     /// The next step of an agent's roll-out; `None` while it waits.
     fn step(&self, agent: &Agent, now: Millis) -> Option<Step> {
         let rollout = agent
@@ -192,18 +230,23 @@ impl State {
             .into_iter()
             .take(agent.spec.replicas as usize)
         {
-            let staying = status.active.as_ref().filter(|one| !one.leaving);
+            let staying = status
+                .active
+                .as_ref()
+                .filter(|one| !one.leaving && one.displaced.is_none());
             let outdated = staying.filter(|one| agent.is_outdated(one));
             let on_trial = status.epoch > rollout.began && staying.is_some() && outdated.is_none();
             // A service that exits with 0 serves nobody either.
-            if on_trial && (status.state.is_over() || status.restarts() > 0) {
-                return Some(Step::Fail(format!(
-                    "replica {}: {}",
-                    status.id.ordinal, status.reason
-                )));
+            let crashed = on_trial && (status.state.is_over() || status.restarts() > 0);
+            let failed = crashed.then(|| status.reason.to_string());
+            if let Some(why) = failed.or_else(|| self.failed_handover(outdated?, rollout)) {
+                return Some(Step::Fail(format!("replica {}: {why}", status.id.ordinal)));
             }
             let settled = |one: &Placement| one.running_since.is_some_and(|since| now.since(since) >= settle);
-            if staying.is_some_and(|one| settled(one) && self.is_healthy(one)) {
+            let is_own = |last: &Arc<Migration>| outdated.is_some() || last.cause == MigrationCause::Update;
+            let is_handed_over = self.index.moving.contains_key(&status.id)
+                && self.last_migration(status.id).is_some_and(is_own);
+            if staying.is_some_and(|one| settled(one) && self.is_healthy(one)) && !is_handed_over {
                 old.extend(outdated.cloned());
             } else if status.state != AgentState::Stopped {
                 // It serves nobody, so no bound protects it. That is how a newer spec gets past a broken one.
@@ -225,8 +268,13 @@ impl State {
             .filter(|one| is_being_replaced(one, agent, rollout));
         let turns = at_once.saturating_sub(replaced.count() + old.len());
         old.extend(paced(useless, turns, rollout));
-        if !old.is_empty() {
-            return Some(Step::Replace(old));
+        let (moved, stopped): (Vec<_>, Vec<_>) = old
+            .into_iter()
+            .partition(|one| self.hands_over(one) && !self.index.moving.contains_key(&one.replica));
+        if !stopped.is_empty() {
+            return Some(Step::Replace(stopped));
+        } else if !moved.is_empty() {
+            return Some(Step::HandOver(moved));
         }
         let grace = agent
             .spec_of(rollout.from)

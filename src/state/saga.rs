@@ -17,7 +17,8 @@ use std::sync::Arc;
 
 use super::{State, fit::Applicant, quota::bounded};
 use crate::model::{
-    AgentState, Container, ContainerState, Migration, MigrationStep, Millis, Placement, PlacementRole,
+    AgentState, Container, ContainerState, Migration, MigrationCause, MigrationStep, Millis, Placement,
+    PlacementRole,
 };
 
 /// One step.
@@ -122,6 +123,15 @@ impl State {
     pub(super) fn give_up(&mut self, known: &Migration, why: &str) {
         let mut failed = known.clone();
         failed.failure.get_or_insert_with(|| bounded(why));
+        let is_open = self
+            .containers
+            .get(&known.to)
+            .is_some_and(|to| super::fit::open(to).is_ok());
+        failed.crowded_out = !is_open
+            || self
+                .placements
+                .get(&known.target)
+                .is_none_or(|target| target.displaced.is_some());
         if let Some(row) = row(known) {
             self.take(&failed, row.back);
         }
@@ -137,7 +147,9 @@ impl State {
         let agent = self.agents.get(&migration.replica.agent);
         let spec = &agent.ok_or("its agent was deleted")?.spec;
         let deadline = u64::from(spec.update.unwrap_or_default().deadline_seconds);
-        let deadline = deadline.saturating_add(spec.stop_grace_seconds);
+        // A more important replica waits for this room. A slow start elsewhere must not cost it more than a slow stop would.
+        let holds_up = (migration.cause, row.step) == (MigrationCause::Preemption, MigrationStep::Prepare);
+        let deadline = if holds_up { 0 } else { deadline }.saturating_add(spec.stop_grace_seconds);
         let done = (row.look)(self, migration, now)?;
         if done || now.since(migration.stepped_at).as_secs() < deadline {
             return Ok(done);
@@ -167,6 +179,7 @@ impl State {
             MigrationStep::Undo => {
                 format!("it starts in `{from}` again once it has stopped there: {failure}")
             }
+            MigrationStep::Done if migration.from == migration.to => format!("replaced in `{to}`"),
             MigrationStep::Done => format!("moved from `{from}` to `{to}`"),
             MigrationStep::Undone => format!("not moved to `{to}`: {failure}"),
             MigrationStep::Failed => format!("moved to `{to}`, and then: {failure}"),
@@ -209,6 +222,15 @@ fn fit_target<'a>(state: &'a State, migration: &Migration) -> Result<(&'a Placem
 fn prepared(state: &State, migration: &Migration, now: Millis) -> Result<bool, String> {
     let (target, to) = fit_target(state, migration)?;
     super::fit::open(to).map_err(|why| format!("container `{}` {why}", to.name))?;
+    if migration.cause == MigrationCause::Update {
+        let agent = state.agents.get(&migration.replica.agent);
+        let rollout = agent.and_then(|agent| agent.rollout.as_ref());
+        if target.restarts > 0 {
+            return Err(target.reason.clone());
+        } else if !rollout.is_some_and(|rollout| rollout.state.is_under_way()) {
+            return Err("its roll-out has stopped".into());
+        }
+    }
     match state.placements.get(&migration.source) {
         Some(source) if source.is_over() || source.leaving => Err(source.reason.clone()),
         Some(source) => Ok(target.state == AgentState::Running && state.may_interrupt(source, now)),

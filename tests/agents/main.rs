@@ -6,6 +6,7 @@ mod checks;
 mod completion;
 mod counting;
 mod exec;
+mod handover;
 mod inputs;
 mod jobs;
 mod limits;

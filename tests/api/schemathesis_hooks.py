@@ -67,11 +67,15 @@ def filter_case(context, case):
 
 @schemathesis.hook
 def before_call(context, case, kwargs):
-    """Keeps scans on this machine, and gives ETags their quotes back, which are lost on the way."""
+    """Keeps scans on this machine, makes selectors well-formed, and gives ETags their quotes back, which are lost on the way."""
     cidrs = case.body.get("cidrs") if isinstance(case.body, dict) else None
     if isinstance(cidrs, list):
         near = [f"127.1.{n // 256}.{n % 256}/32" if isinstance(one, str) and is_network(one) else one for n, one in enumerate(cidrs)]
         case.body = {**case.body, "cidrs": near}
+    # A selector has a grammar, and its schema has only a length.
+    selection = case.body.get("containers", case.body) if isinstance(case.body, dict) else None
+    if is_valid(case) and isinstance(selection, dict) and selection.get("selector"):
+        selection["selector"] = "zone=a"
     for name in ("If-Match", "If-None-Match"):
         tag = (case.headers or {}).get(name)
         if is_valid(case) and tag is not None and tag.isdigit():

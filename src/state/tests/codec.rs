@@ -26,7 +26,7 @@ fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
 }
 
 /// Every kind of command; a new one does not compile until it stands here, and then has to be generated.
-pub(super) const COMMANDS: usize = 74;
+pub(super) const COMMANDS: usize = 75;
 
 pub(super) fn number(command: &Command) -> usize {
     use {
@@ -104,6 +104,7 @@ pub(super) fn number(command: &Command) -> usize {
         Command::Migration(M::Undrain(_)) => 66,
         Command::Migration(M::DrainOwn { .. }) => 67,
         Command::Migration(M::NoteObstacle { .. }) => 68,
+        Command::Migration(M::Evict(_)) => 74,
         Command::Migration(M::Rebalance { .. }) => 69,
         Command::Pool(P::Create { .. }) => 70,
         Command::Pool(P::Update { .. }) => 71,

@@ -48,8 +48,10 @@ fn selection() -> impl Strategy<Value = Selection> {
 }
 
 fn migration() -> impl Strategy<Value = MigrationCommand> {
-    use MigrationCause::{Drain, Operator, Rebalance};
-    let cause = select(vec![Operator, Operator, Operator, Drain, Rebalance]);
+    use MigrationCause::{Drain, Operator, Preemption, Rebalance, Update};
+    let cause = select(vec![
+        Operator, Operator, Operator, Drain, Rebalance, Update, Preemption,
+    ]);
     let on_deadline = select(vec![OnDeadline::Pause, OnDeadline::Force, OnDeadline::Abort]);
     let within = option::of((0..9u64).prop_map(Duration::from_secs));
     prop_oneof![
@@ -60,6 +62,7 @@ fn migration() -> impl Strategy<Value = MigrationCommand> {
         1 => (selection(), within, on_deadline).prop_map(|(containers, within, on_deadline)| {
             MigrationCommand::Drain { containers, within, on_deadline }
         }),
+        1 => id().prop_map(|n| MigrationCommand::Evict(PlacementId(n))),
         2 => selection().prop_map(MigrationCommand::Undrain),
         1 => (id(), 0..3u64).prop_map(|(n, boot)| MigrationCommand::DrainOwn { id: ContainerId(n), boot }),
         1 => (id(), any::<bool>()).prop_map(|(n, stuck)| MigrationCommand::NoteObstacle {

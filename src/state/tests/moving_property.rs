@@ -11,12 +11,12 @@ use super::{
     *,
 };
 use crate::{
-    command::{AgentEdit, MigrationCommand, Selection},
+    command::{AgentEdit, MigrationCommand, Move, Selection},
     model::{Desired, MigrationStep, OnDeadline},
 };
 
 /// How many kinds of commands there are; the frequent ones count several times.
-const KINDS: u8 = 30;
+const KINDS: u8 = 34;
 
 /// A command about what is there. `pick` makes its choices.
 fn command(bench: &StateBench, log: &[Command], kind: u8, pick: u64) -> Option<Command> {
@@ -81,6 +81,19 @@ fn command(bench: &StateBench, log: &[Command], kind: u8, pick: u64) -> Option<C
             saving(one.replica, Some(writer(state, one)), blob, Condition::Any)
         }
         27 => Command::Agent(AgentCommand::Advance(vec![AgentId(agent)])),
+        28..=31 => {
+            let (source, cause) = one_of(state.giving_way(), pick)?;
+            let (replica, from, to) = (source.replica, source.container, ContainerId(container));
+            Command::Migration(match kind {
+                28 => MigrationCommand::Evict(source.id),
+                _ => MigrationCommand::Begin(Move {
+                    replica,
+                    from,
+                    to,
+                    cause,
+                }),
+            })
+        }
         _ => one_of(log, pick)?.clone(),
     })
 }
@@ -88,12 +101,13 @@ fn command(bench: &StateBench, log: &[Command], kind: u8, pick: u64) -> Option<C
 fn one_run(entries: Vec<(u8, u64, u64)>, reached: &mut BTreeSet<MigrationStep>) {
     let (mut bench, mut log) = (StateBench::with_room(3), Vec::new());
     let update = json!({"max_parallel": 2, "min_healthy": 1, "deadline_seconds": 30});
-    bench.running_in(&[1, 2], 1, 300, json!({"update": update}));
+    let handover = ["cold", "standby"][entries.len() % 2];
+    bench.running_in(&[1, 2], 1, 300, json!({"update": update, "handover": handover}));
     bench.running_in(
         &[2, 3],
         2,
         300,
-        json!({"update": update, "on_disconnect": "at_least_once"}),
+        json!({"update": update, "handover": handover, "on_disconnect": "at_least_once"}),
     );
     for (kind, pick, seconds) in entries {
         bench.revision += seconds * 1_000;
