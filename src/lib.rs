@@ -98,7 +98,6 @@ pub mod admission;
 #[cfg(feature = "program")]
 pub mod api;
 #[cfg(feature = "program")]
-#[cfg(feature = "program")]
 pub mod blobs;
 #[cfg(feature = "program")]
 pub mod budget;
@@ -112,7 +111,6 @@ pub mod client;
 pub mod destinations;
 #[cfg(feature = "program")]
 pub mod dev;
-#[cfg(feature = "program")]
 #[cfg(feature = "program")]
 pub mod engine;
 #[cfg(feature = "program")]

@@ -2,12 +2,13 @@
 //!
 //! What was begun and not ended leaves no trace.
 
-use std::{io::Read, sync::Arc, time::Duration};
+use std::{io::Read, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::try_join;
 use openraft::raft::SnapshotResponse;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::{io::WriteHalf, time::timeout};
 
 use super::{
     core::Core,
@@ -19,6 +20,7 @@ use super::{
 use crate::{
     model::{ManagerId, Member},
     peers::{AskError, BoxedStream, Channel, Lane, Peers},
+    wire::FramedWriter,
 };
 
 /// Bytes of a snapshot sent at a time.
@@ -27,8 +29,12 @@ const PART: usize = 1 << 20;
 /// One part of a snapshot, or its installation, may take this long.
 pub(super) const STEP: Duration = Duration::from_secs(60);
 
-/// A peer that takes none of our answers for this long is gone.
+/// A peer that says nothing for this long, or takes none of our answers, is gone. No entry goes to a manager while a snapshot is
+/// on its way to it, so a connection that a power cut has left open must not be waited on for a whole [`STEP`].
 const STUCK: Duration = Duration::from_secs(5);
+
+/// Between two signs of life of a receiver that has no answer yet.
+const ALIVE: Duration = Duration::from_secs(1);
 
 /// What is sent, each answered before the next.
 #[derive(Debug, Serialize, Deserialize)]
@@ -55,6 +61,8 @@ pub(super) enum Taken {
     Installed(SnapshotResponse<TypeConfig>),
     /// It failed, and why.
     Failed(String),
+    /// No answer yet: the piece is still coming, or being worked on.
+    Busy,
 }
 
 /// Sends a snapshot and waits until it is in place.
@@ -91,24 +99,29 @@ pub(super) async fn send(
     }
     match step(&mut channel, &Piece::End).await? {
         Taken::Installed(answer) => Ok(answer),
-        Taken::More | Taken::Failed(_) => Err(AskError::Refused("it did not say that it is in place".into())),
+        _ => Err(AskError::Refused("it did not say that it is in place".into())),
     }
 }
 
 async fn step(channel: &mut Channel, piece: &Piece) -> Result<Taken, AskError> {
     let Channel { reader, writer } = channel;
     let lost = |why: String| AskError::Lost(why);
-    let exchange = async {
-        writer.send(piece).await?;
-        reader.read::<Taken>().await
+    let sent = async { writer.send(piece).await.map_err(|error| lost(error.to_string())) };
+    let answered = async {
+        loop {
+            match timeout(STUCK, reader.read::<Taken>()).await {
+                Ok(Ok(Some(Taken::Busy))) => {}
+                Ok(Ok(Some(Taken::Failed(why)))) => return Err(AskError::Refused(why)),
+                Ok(Ok(Some(taken))) => return Ok(taken),
+                Ok(Ok(None)) => return Err(lost("the connection ended".into())),
+                Ok(Err(error)) => return Err(lost(error.to_string())),
+                Err(_) => return Err(lost(format!("no sign of life within {STUCK:?}"))),
+            }
+        }
     };
-    match timeout(STEP, exchange).await {
-        Ok(Ok(Some(Taken::Failed(why)))) => Err(AskError::Refused(why)),
-        Ok(Ok(Some(taken))) => Ok(taken),
-        Ok(Ok(None)) => Err(lost("the connection ended".into())),
-        Ok(Err(error)) => Err(lost(error.to_string())),
-        Err(_) => Err(lost(format!("none within {STEP:?}"))),
-    }
+    let exchange = timeout(STEP, try_join(sent, answered)).await;
+    let ((), taken) = exchange.map_err(|_| lost(format!("none within {STEP:?}")))??;
+    Ok(taken)
 }
 
 /// A snapshot on its way in.
@@ -125,18 +138,36 @@ pub(super) async fn serve(core: Arc<Core>, stream: BoxedStream) {
         mut writer,
     } = stream.into();
     let mut arriving: Option<Arriving> = None;
-    while let Ok(Ok(Some(piece))) = timeout(STEP, reader.read::<Piece>()).await {
-        if let Some(Arriving { vote, .. }) = &arriving {
-            core.heard(vote);
-        }
-        let taken = match take(&core, &mut arriving, piece).await {
-            Ok(taken) => taken,
-            Err(why) => Taken::Failed(why),
+    loop {
+        let mut next = pin!(async {
+            let piece = timeout(STEP, reader.read::<Piece>()).await.ok()?.ok()??;
+            if let Some(Arriving { vote, .. }) = &arriving {
+                core.heard(vote);
+            }
+            Some(
+                take(&core, &mut arriving, piece)
+                    .await
+                    .unwrap_or_else(Taken::Failed),
+            )
+        });
+        let taken = loop {
+            match timeout(ALIVE, &mut next).await {
+                Ok(taken) => break taken,
+                // An installation is not broken off, whatever becomes of its sender.
+                Err(_) if !say(&mut writer, &Taken::Busy).await => break next.await,
+                Err(_) => {}
+            }
         };
-        if writer.push(&taken).is_err() || !matches!(timeout(STUCK, writer.flush()).await, Ok(Ok(()))) {
+        let Some(taken) = taken else { return };
+        if !say(&mut writer, &taken).await {
             return;
         }
     }
+}
+
+/// Whether the sender has taken it.
+async fn say(writer: &mut FramedWriter<WriteHalf<BoxedStream>>, taken: &Taken) -> bool {
+    writer.push(taken).is_ok() && matches!(timeout(STUCK, writer.flush()).await, Ok(Ok(())))
 }
 
 async fn take(core: &Core, arriving: &mut Option<Arriving>, piece: Piece) -> Result<Taken, String> {

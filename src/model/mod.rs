@@ -19,6 +19,7 @@ mod config;
 mod constraints;
 mod container;
 mod container_labels;
+#[cfg(feature = "program")]
 pub mod digest;
 mod discovery;
 mod engine;

@@ -169,15 +169,18 @@ async fn all_agents_of_one_container_start_though_they_are_many_and_their_specs_
 async fn checkpoints_take_disk_and_no_memory() {
     let replicas: u32 = if measuring() { 10_000 } else { 150 };
     let cluster = Cluster::start(3).await;
-    let spec = serde_json::json!({"name": "many", "command": "x", "replicas": replicas});
-    let spec: AgentSpec = serde_json::from_value(spec).unwrap();
-    cluster.client_of_all().deploy_agent(&spec).await.unwrap();
+    let name = |number: u32| format!("many-{}", number / 50);
+    for first in (0..replicas).step_by(50) {
+        let spec = serde_json::json!({"name": name(first), "command": "x", "replicas": 50});
+        let spec: AgentSpec = serde_json::from_value(spec).unwrap();
+        cluster.client_of_all().deploy_agent(&spec).await.unwrap();
+    }
     let (memory, began) = ([0, 1, 2].map(|at| Memory::of(cluster.pid(at))), Instant::now());
     let write = async |at: usize| {
         let client = cluster.patient_client(at);
-        for ordinal in (1..=replicas).skip(at).step_by(3) {
-            let bytes = ordinal.to_be_bytes().repeat(MIB as usize / 4);
-            let put = client.put_checkpoint(("many", ordinal), bytes.into(), Condition::Any, |_| {});
+        for number in (0..replicas).skip(at).step_by(3) {
+            let (name, bytes) = (name(number), number.to_be_bytes().repeat(MIB as usize / 4));
+            let put = client.put_checkpoint((&name, number % 50 + 1), bytes.into(), Condition::Any, |_| {});
             put.await.unwrap();
         }
     };

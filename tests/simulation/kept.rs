@@ -92,3 +92,9 @@ fn log_time_stood_still_after_the_clocks_had_changed_their_minds() {
 fn log_time_stood_still_under_a_leader_that_had_not_applied_all() {
     all_good(&[2952]);
 }
+
+/// A snapshot was on its way when its receiver was cut off and lost its power. The leader waited a minute for the answer.
+#[test]
+fn a_snapshot_to_a_manager_that_had_vanished_held_its_entries_up() {
+    all_good(&[122]);
+}
