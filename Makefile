@@ -79,15 +79,15 @@ measure:
 	@.ci/prepare test
 	.ci/measure $(ROUNDS)
 
-## Quorate and etcd, measured in turn on this machine.
-bench: build
+## Quorate and etcd, measured in turn on this machine; ARGS=hub measures messages beside JetStream, and ARGS='hub --help' says more.
+bench:
 	@.ci/prepare bench
-	$(CARGO) build --release --locked --package quorate-bench
+	$(CARGO) build --release --locked --package quorate --package quorate-bench --bins
 	target/release/quorate-bench $(ARGS)
 
 ## What 5,000 runner sessions cost three managers, and how long changes take then; ARGS=--help says more.
-scale: build
-	$(CARGO) build --release --locked --package quorate-bench
+scale:
+	$(CARGO) build --release --locked --package quorate --package quorate-bench --bins
 	target/release/quorate-bench scale $(ARGS)
 
 ## Every fault set with every workload against real managers, and a table. Linux, best as root: see jepsen/README.md.

@@ -47,6 +47,14 @@ impl Budget {
         self.whole_at = self.whole_at.max(Instant::now()) + self.pace.time(amount);
         self.spent().saturating_sub(self.pace.time(self.pace.saved))
     }
+
+    /// Spends so much if it is there now, and says whether it was.
+    pub fn try_spend(&mut self, amount: u64) -> bool {
+        let mut after = *self;
+        let is_there = after.spend(amount).is_zero();
+        *self = if is_there { after } else { *self };
+        is_there
+    }
 }
 
 #[cfg(test)]

@@ -15,6 +15,8 @@ mod containers;
 mod discovery;
 mod error;
 mod exec;
+mod forward;
+mod hub;
 mod liveness;
 mod moving;
 mod networks;
@@ -30,7 +32,8 @@ use bytes::Bytes;
 use reqwest::header::HeaderMap;
 
 pub use self::{
-    agents::*, checkpoints::Download, error::*, exec::*, request_options::*, resources::*, setup::*, watch::*,
+    agents::*, checkpoints::Download, error::*, exec::*, hub::*, request_options::*, resources::*, setup::*,
+    watch::*,
 };
 pub use crate::api::types;
 use crate::model::Revision;

@@ -29,6 +29,7 @@
 //! A **checkpoint** is the saved state of a replica; its bytes are a **blob**, which managers keep as a file. A **migration** moves a
 //! replica to another container, and can be undone until its **cutover**. A **drain** moves all replicas out of a container, and a
 //! **rebalance** evens the load out. A **pool** makes containers for replicas that fit nowhere.
+//! The **hub** carries **messages** to the **mailboxes** of agents, and to the **inboxes** of operators; `model::hub` has its other words.
 //! An **event** is a fact about one object, told
 //! with the revision that made it true.
 //! The **breaker** is open while too many containers are silent for silence to mean anything.
@@ -58,14 +59,15 @@
 //! | `peers` | connections between managers: questions and answers, lanes | `model` `wire` |
 //! | `consensus` | raft, log, snapshots; the only user of openraft and sled | `model` `wire` `command` `state` `peers` `telemetry` |
 //! | `blobs` | bytes that are too large for the log: stored on a quorum, fetched, verified, collected | `backoff` `model` `command` `state` `peers` `consensus` |
+//! | `hub` | messages: batches for the log, waiting receivers, transient ones, watchers, topics in JetStream; the only user of async-nats | `model` `command` `state` `peers` `consensus` `blobs` `telemetry` |
 //! | `probe` | what a scan and a runner that has not joined say to each other | `destinations` `model` `wire` `security` |
 //! | `engine` | the only user of bollard | `backoff` `budget` `destinations` `model` `wire` `security` |
 //! | `cache` | the projection to Redis, and reads from it; the only user of redis | `backoff` `model` `command` `state` `consensus` `telemetry` |
 //! | `control` | the leader's loops | `backoff` `budget` `model` `command` `state` `plan` `peers` `consensus` `engine` `probe` `telemetry` |
-//! | `session` | runners' sessions, the manager's side | `backoff` `budget` `model` `wire` `command` `state` `peers` `consensus` `blobs` `control` `security` `telemetry` `admission` |
-//! | `http` | serving HTTP, whatever is served: listeners, bounds, bodies, problems, preconditions, pages, rates | `model` |
-//! | `api` | the HTTP API; with `http` the only user of axum | `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` |
-//! | `node` | a manager process, put together | `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `blobs` `engine` `cache` `control` `session` `telemetry` `api` |
+//! | `session` | runners' sessions, the manager's side | `backoff` `budget` `model` `wire` `command` `state` `peers` `consensus` `blobs` `hub` `control` `security` `telemetry` `admission` `http` |
+//! | `http` | serving HTTP, whatever is served: listeners, bounds, bodies, problems, preconditions, pages, rates, the proxy | `model` |
+//! | `api` | the HTTP API; with `http` the only user of axum | `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` |
+//! | `node` | a manager process, put together | `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `api` |
 //! | `runner` | the process in a container | `backoff` `budget` `machine` `model` `wire` `config` `probe` `security` `admission` `http` |
 //! | `client` | typed HTTP client | `model` `api` |
 //! | `cli` | nouns and verbs of the command line | `model` `client` `security` |
@@ -115,6 +117,8 @@ pub mod dev;
 pub mod engine;
 #[cfg(feature = "program")]
 pub mod http;
+#[cfg(feature = "program")]
+pub mod hub;
 #[cfg(feature = "program")]
 pub mod machine;
 #[cfg(feature = "program")]

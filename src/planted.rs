@@ -170,6 +170,24 @@ bugs! {
     SealingKeyDropped "sealing-key-dropped":
         "a key is dropped while secrets are sealed with it",
         shown by "the state's tests" under "keys that are replaced";
+    DuplicateNotMarked "duplicate-not-marked":
+        "a message that is handed out again looks as it did the first time",
+        shown by "mailbox" under "none";
+    LostOnCutover "lost-on-cutover":
+        "a message that a replica holds is gone once the replica has moved",
+        shown by "the state's tests" under "a migration";
+    RedeliveredOutOfOrder "redelivered-out-of-order":
+        "later messages of a series overtake one that is handed out again",
+        shown by "mailbox" under "none";
+    AcceptedBeforeCommit "accepted-before-commit":
+        "a message is called accepted before the log has it",
+        shown by "mailbox" under "partition with the leader in the minority";
+    DeadLetterLost "dead-letter-lost":
+        "a message whose attempts are used up is gone, and is no dead letter",
+        shown by "mailbox" under "none";
+    ForgedSenderAccepted "forged-sender-accepted":
+        "the hub believes a runner that speaks for another container's placement, or under an old epoch",
+        shown by "the rogue runner" under "none";
     FenceNotAwaited "fence-not-awaited":
         "an exclusive agent leaves a silent container before the container is proven unable to act",
         shown by "containers" under "runners cut off, pause of runners";

@@ -57,6 +57,9 @@ names! {
     histogram READ_ROUND_SECONDS = "quorate_read_round_seconds", Seconds, "One quorum round that confirms reads.";
     histogram LOG_SYNC_SECONDS = "quorate_log_sync_seconds", Seconds, "One flush and fdatasync of the log.";
     histogram LOG_BATCH_ENTRIES = "quorate_log_batch_entries", Count, "Entries that shared one sync of the log.";
+    counter HUB_TRANSIENT = "quorate_hub_transient_total", Count, "Transient messages that were sent through this manager.";
+    counter HUB_TRANSIENT_DROPPED = "quorate_hub_transient_dropped_total", Count, "Transient messages that this manager has dropped, once for each receiver.";
+    counter HUB_WATCHERS_DROPPED = "quorate_hub_watchers_dropped_total", Count, "Watchers of topics that fell too far behind.";
     gauge IS_LEADER = "quorate_is_leader", Count, "1 on the leader, else 0.";
     gauge TERM = "quorate_term", Count, "The current term.";
     gauge APPLIED_REVISION = "quorate_applied_revision", Count, "The last revision applied on this manager.";
@@ -77,6 +80,10 @@ names! {
     gauge AGENTS = "quorate_agents", Count, "Replicas of agents, by observed `state`. Those that are pending or unschedulable are the queue of placement.";
     gauge AGENT_RESTARTS = "quorate_agent_restarts", Count, "How often processes were started again, in all placements that there are.";
     gauge MIGRATIONS = "quorate_migrations", Count, "Migrations that are under way.";
+    gauge HUB_WAITING = "quorate_hub_waiting", Count, "Messages in the mailboxes of the cluster that are not acknowledged yet.";
+    gauge HUB_DEAD_LETTERS = "quorate_hub_dead_letters", Count, "Messages that were not delivered, and wait for an operator.";
+    gauge HUB_BYTES = "quorate_hub_bytes", Bytes, "What all mailboxes and dead letters take of their 512 MiB.";
+    counter HUB_MESSAGES = "quorate_hub_messages_total", Count, "Durable messages of the whole cluster, once for each mailbox, by `outcome`. Each manager shows the same.";
     gauge CHECKPOINT_BYTES = "quorate_checkpoint_bytes", Bytes, "What all checkpoints take of `blobs.quota`.";
     histogram PLACEMENT_LATENCY = "quorate_placement_latency_seconds", Seconds, "How long replicas waited until the leader chose a container.";
     counter OUTPUT_DROPPED = "quorate_output_dropped_bytes_total", Bytes, "Output of agents that was dropped because it came too fast, as runners told this manager.";
@@ -154,7 +161,7 @@ const ENTRIES: [f64; 11] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 
 const UPKEEP: Duration = Duration::from_secs(1);
 
 /// Libraries, and the most they may say unasked.
-const QUIET: [(&str, LevelFilter); 6] = [
+const QUIET: [(&str, LevelFilter); 7] = [
     // It warns of each message that does not arrive. `consensus` and `node` tell what that means.
     ("openraft", LevelFilter::ERROR),
     ("sled", LevelFilter::WARN),
@@ -162,6 +169,8 @@ const QUIET: [(&str, LevelFilter); 6] = [
     ("h2", LevelFilter::INFO),
     ("rustls", LevelFilter::WARN),
     ("bollard", LevelFilter::INFO),
+    // It tells of each message that it reads, and traces their payloads.
+    ("async_nats", LevelFilter::WARN),
 ];
 
 /// Why logs or metrics could not be set up.

@@ -8,12 +8,13 @@ use std::{
 };
 
 /// Libraries with one user each.
-const OWNED: [(&str, &[&str]); 7] = [
+const OWNED: [(&str, &[&str]); 8] = [
     ("age", &["security"]),
     ("openraft", &["consensus"]),
     ("sled", &["consensus"]),
     ("bollard", &["engine"]),
     ("redis", &["cache"]),
+    ("async_nats", &["hub"]),
     ("axum", &["api", "http"]),
     ("clap", &["cli", "dev", "process", "main"]),
 ];

@@ -125,6 +125,30 @@ groups:
           summary: "Replicas crashed wherever they were tried."
           description: "`quorate agent ls` names them. Read their logs, then update or restart them."
 
+      - alert: QuorateDeadLetters
+        expr: max by (job) (quorate_hub_dead_letters) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages were not delivered."
+          description: "`quorate hub dead-letters ls` says why. Send them again, or purge them."
+
+      - alert: QuorateMailboxFull
+        expr: max by (job) (increase(quorate_hub_messages_total{outcome="refused"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Full mailboxes keep refusing messages."
+          description: "`quorate hub mailbox -o wide` names them. Mend their receivers, or raise `mailbox` in their specs."
+
+      - alert: QuorateHubFilling
+        expr: max by (job) (quorate_hub_bytes) > 0.8 * 512 * 1024 * 1024
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mailboxes take more than 80% of what the hub holds. When it is full, it refuses all messages."
+          description: "`quorate hub mailbox --sort-by size` names them. Mend their receivers, and purge dead letters."
+
       - alert: QuorateRedisAway
         expr: quorate_cache_connected == 0
         for: 10m

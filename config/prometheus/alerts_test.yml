@@ -26,6 +26,9 @@ tests:
       - {series: 'quorate_containers{job="quorate",instance="m1",state="lost"}', values: 0+0x30}
       - {series: 'quorate_agents{job="quorate",instance="m1",state="unschedulable"}', values: 0+0x30}
       - {series: 'quorate_agents{job="quorate",instance="m1",state="crash_loop"}', values: 0+0x30}
+      - {series: 'quorate_hub_dead_letters{job="quorate",instance="m1"}', values: 0+0x30}
+      - {series: 'quorate_hub_messages_total{job="quorate",instance="m1",outcome="refused"}', values: 7+0x30}
+      - {series: 'quorate_hub_bytes{job="quorate",instance="m1"}', values: 420000000+0x30}
       - {series: 'quorate_cache_connected{job="quorate",instance="m1"}', values: 1+0x30}
     promql_expr_test:
       - {expr: ALERTS, eval_time: 25m, exp_samples: []}
@@ -54,6 +57,9 @@ tests:
       - {series: 'quorate_containers{job="quorate",instance="m1",state="lost"}', values: 1+0x30}
       - {series: 'quorate_agents{job="quorate",instance="m1",state="unschedulable"}', values: 1+0x30}
       - {series: 'quorate_agents{job="quorate",instance="m1",state="crash_loop"}', values: 2+0x30}
+      - {series: 'quorate_hub_dead_letters{job="quorate",instance="m1"}', values: 1+0x30}
+      - {series: 'quorate_hub_messages_total{job="quorate",instance="m1",outcome="refused"}', values: 7+3x30}
+      - {series: 'quorate_hub_bytes{job="quorate",instance="m1"}', values: 440000000+0x30}
       - {series: 'quorate_cache_connected{job="quorate",instance="m1"}', values: 0+0x30}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
@@ -74,6 +80,9 @@ tests:
           - {labels: '{alertname="QuorateContainersLost"}', value: 1}
           - {labels: '{alertname="QuorateAgentsUnschedulable"}', value: 1}
           - {labels: '{alertname="QuorateAgentsCrashing"}', value: 1}
+          - {labels: '{alertname="QuorateDeadLetters"}', value: 1}
+          - {labels: '{alertname="QuorateMailboxFull"}', value: 1}
+          - {labels: '{alertname="QuorateHubFilling"}', value: 1}
           - {labels: '{alertname="QuorateRedisAway",instance="m1"}', value: 1}
 
   - name: one manager that is cut off is no lost quorum, and all managers down are one

@@ -80,11 +80,11 @@ impl Operations {
 
 /// Lists who has changed what through the API, and from where, the newest first. For 90 days the last 20,000 changes are kept
 /// that admins made of the cluster and its engines, as many of configs, and as many of everything else. Values are never among
-/// them.
+/// them. What the hub has refused to runners is here, too, as `hub.refused.…`.
 #[utoipa::path(get, path = "/api/v1/audit", tag = "cluster",
     operation_id = "audit.list", security(("token" = ["admin"])),
     params(
-        ("token" = Option<Name>, Query, description = "only what was done with the API token of this name or id"),
+        ("token" = Option<Name>, Query, description = "only what was done with the API token of this name or id, or was refused to the runner of this container"),
         ("object" = Option<Name>, Query, description = "only what was done to the object of this name or id"),
         ("operation" = Option<String>, Query, description = "only this operation, such as `tokens.revoke`, or all of a noun, such as `tokens`",
             pattern = "^[a-z_.]{1,64}$"),
@@ -108,13 +108,15 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
                 .is_none_or(|wanted| name.as_ref() == Some(wanted) || id == Some(wanted.as_str()))
         };
         let by = record.token.map(|id| id.to_string());
-        same(&token, &record.token_name, by.as_deref())
+        let runner = record.container.map(|id| id.to_string());
+        (same(&token, &record.token_name, by.as_deref())
+            || same(&token, &record.container_name, runner.as_deref()))
             && same(&object, &record.name, record.object.as_deref())
             && operation
                 .as_ref()
                 .is_none_or(|wanted| wanted.has(&record.operation))
     };
-    let show = |record: &Arc<AuditRecord>| AuditView::from(&**record);
+    let show = |record: &Arc<AuditRecord>| AuditView::new(record, &view.state);
     // One more than is shown tells whether there is another page.
     let found = view.state.audit(before).map(show).filter(wanted);
     let mut items: Vec<_> = found.take(paging.limit + 1).collect();

@@ -3,7 +3,7 @@
 //! Handlers take the whole request, so that nothing of it is copied, the body is read only after
 //! the caller was let in, and each refusal is a problem of ours.
 
-use std::str::FromStr;
+use std::{str::FromStr, sync::Arc};
 
 use axum::{
     body::Body,
@@ -21,16 +21,18 @@ use super::{
     headers::{IDEMPOTENCY_KEY, QUORATE_REVISION},
     quotas::{self, Visitor},
 };
+#[cfg(any(test, feature = "fuzzing"))]
+use crate::model::{Role, TokenId};
 use crate::{
     command::{Principal, RequestKey},
-    http::{Code, Limits, PeerAddress, Problem, body, params::Params, path, quota::Share},
+    http::{
+        Code, Limits, PeerAddress, Problem, body,
+        params::Params,
+        path,
+        quota::{Quota, Share},
+    },
     model::Revision,
     security::Action,
-};
-#[cfg(any(test, feature = "fuzzing"))]
-use crate::{
-    http::quota::Quota,
-    model::{Role, TokenId},
 };
 
 /// The longest idempotency key, in bytes.
@@ -102,6 +104,15 @@ impl Call {
         }
     }
 
+    /// Gives its place among the requests up for one among those that wait: they must not keep others out.
+    ///
+    /// # Errors
+    /// `overloaded`.
+    pub fn stand_aside(&mut self, waits: &Arc<Quota>) -> Result<(), Problem> {
+        self._place = Some(quotas::share(waits, &self.caller, 1, "calls that wait")?);
+        Ok(())
+    }
+
     /// The headers.
     pub fn headers(&self) -> &HeaderMap {
         &self.parts.headers
@@ -127,12 +138,24 @@ impl Call {
         Params::of(&self.parts.uri, known)
     }
 
+    /// The body as it comes, for whoever holds none of it and has bounds of its own.
+    pub fn take_body(&mut self) -> Body {
+        std::mem::take(&mut self.body)
+    }
+
     /// The whole body, of at most `limit` bytes.
     ///
     /// # Errors
     /// As [`body::read`].
     pub async fn bytes(&mut self, limit: usize) -> Result<Bytes, Problem> {
-        let limit = limit.min(self.limits.body);
+        self.large_bytes(limit.min(self.limits.body)).await
+    }
+
+    /// As [`Self::bytes`], for a body whose bound is not the operator's to choose. It takes room like any other.
+    ///
+    /// # Errors
+    /// As [`body::read`].
+    pub async fn large_bytes(&mut self, limit: usize) -> Result<Bytes, Problem> {
         let body = std::mem::take(&mut self.body);
         let (headers, within) = (&self.parts.headers, self.limits.request);
         body::read(headers, body, limit, within, &mut self.body_room).await

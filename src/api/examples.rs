@@ -35,6 +35,17 @@ fn example(id: &str) -> Option<Value> {
         "containers.register" => json!({"name": "box", "labels": {"zone": "a"}}),
         "discovery.scan" => json!({"cidrs": ["10.1.0.0/30"]}),
         "engines.add" => json!({"name": "edge", "url": "tcp://docker.example:2375"}),
+        "dead_letters.purge" => json!({"numbers": [4711]}),
+        "dead_letters.resend" => json!({"all": true, "name": "shop-worker"}),
+        "hub.batch" => {
+            json!({"messages": [{"to": "topic:shop.sold", "id": "order-17", "json": {"order": 17}}]})
+        }
+        "hub.request" => json!({"to": "shop-pricer", "text": "EUR?"}),
+        "hub.send" => json!({"to": "shop-worker", "id": "order-17", "json": {"order": 17}}),
+        "inboxes.ack" | "inboxes.extend" => json!({"numbers": [4711]}),
+        "inboxes.nack" => json!({"numbers": [4711], "delay_seconds": 10, "reason": "the database is away"}),
+        "inboxes.put" => json!({"subscribe": ["shop.>"], "mailbox": {"ack_seconds": 60}}),
+        "inboxes.receive" => json!({"after": 0, "max": 10}),
         "join_tokens.create" => json!({"role": "runner", "expires_in_seconds": 3600, "uses": 1}),
         "liveness.set" => json!({
             "suspect_millis": 3000,

@@ -20,6 +20,7 @@ use crate::{
     model::{
         AgentId, AgentSpec, ContainerId, MAX_SCAN_CIDRS, MAX_SCAN_PORTS, MAX_SCANNED, Millis, Name, ScanId,
         ScanPlan, Selector,
+        hub::{Address, AddressPattern, Delivery, Message, MessageView, NewMessage, TopicPattern},
     },
     security::{ApiToken, JoinToken},
     state::State,
@@ -33,7 +34,7 @@ pub fn api_bodies(data: &[u8]) {
     let Some((kind, text)) = data.split_first() else {
         return;
     };
-    match kind % 10 {
+    match kind % 11 {
         0 => {
             if let Some(spec) = parsed::<AgentSpec>(text) {
                 deployed(&spec);
@@ -65,6 +66,7 @@ pub fn api_bodies(data: &[u8]) {
         7 => {
             let text = String::from_utf8_lossy(text);
             let _ = text.parse::<Selector>();
+            addressed(&text);
             if let Ok(name) = text.parse::<Name>() {
                 assert_eq!(name.to_string(), text);
             }
@@ -74,8 +76,40 @@ pub fn api_bodies(data: &[u8]) {
                 scanned(asked);
             }
         }
-        _ => drop(parsed::<ApproveRequest>(text)),
+        9 => drop(parsed::<ApproveRequest>(text)),
+        _ => parsed::<NewMessage>(text).into_iter().for_each(posted),
     }
+}
+
+/// Addresses and patterns are in the log as their texts, so these must read as the same.
+fn addressed(text: &str) {
+    if let Ok(address) = text.parse::<Address>() {
+        assert_eq!(address.to_string().parse(), Ok(address));
+    }
+    if let Ok(pattern) = text.parse::<AddressPattern>() {
+        assert_eq!(pattern.to_string().parse(), Ok(pattern));
+    }
+    if let Ok(topics) = text.parse::<TopicPattern>() {
+        assert!(topics.covers(&topics) && topics.as_str() == text);
+    }
+}
+
+/// A message that is let in survives the log, and can't end the event that carries it early.
+fn posted(asked: NewMessage) {
+    let Ok(post) = asked.into_post(|| "1".into()) else {
+        return;
+    };
+    let message = Message::of_cluster(1, Millis(1), post);
+    let bytes = postcard::to_stdvec(&message).expect("a message can be written");
+    assert_eq!(
+        postcard::from_bytes::<Message>(&bytes).expect("and read"),
+        message
+    );
+    let event = MessageView::from(&Delivery::first(message.into())).as_event();
+    assert_eq!(
+        event.iter().filter(|byte| matches!(byte, b'\n' | b'\r')).count(),
+        2
+    );
 }
 
 /// What was read can be written, and reads as the same.
@@ -217,6 +251,16 @@ pub fn api_seeds() -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
         (8, r#"{"cidrs":["10.0.0.0/24","fd00::/120"],"ports":[7997]}"#),
         (8, r#"{"cidrs":["::1"]}"#),
         (9, r#"{"fingerprint":"00"}"#),
+        (7, "agent:web/2"),
+        (7, "topic:market.*.>"),
+        (
+            10,
+            r#"{"to":"topic:a.b","json":{"a":[1]},"headers":{"a":"b"},"key":"k","ttl_seconds":5}"#,
+        ),
+        (
+            10,
+            r#"{"to":"reply:7","base64":"AA==","priority":"high","transient":true}"#,
+        ),
     ];
     let bodies = bodies
         .into_iter()

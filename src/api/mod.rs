@@ -40,6 +40,10 @@ mod freshness;
 pub mod fuzzing;
 mod headers;
 mod health;
+mod hub;
+mod hub_dead;
+mod hub_figures;
+mod hub_watch;
 mod join_tokens;
 mod liveness;
 mod logs;
@@ -53,6 +57,7 @@ mod ops;
 mod parameters;
 mod peer_queries;
 mod pools;
+mod proxy;
 mod quotas;
 mod reasons;
 mod rebalance;
@@ -86,6 +91,7 @@ use crate::{
     consensus::Consensus,
     engine::EngineAccess,
     http::rate::Rates,
+    hub::Hub,
     peers::Peers,
     probe::Prober,
     security::{Credentials, Keyring},
@@ -121,6 +127,8 @@ pub struct Deps {
     pub streams: Arc<Streams>,
     /// The bytes of checkpoints.
     pub blobs: Arc<Blobs>,
+    /// Messages.
+    pub hub: Arc<Hub>,
     /// Redis, if there is one.
     pub cache: Option<Reader>,
 }
@@ -156,9 +164,11 @@ struct Shared {
     roll_call: Arc<RollCall>,
     streams: Arc<Streams>,
     blobs: Arc<Blobs>,
+    hub: Arc<Hub>,
     openapi: Bytes,
     limits: Limits,
     quotas: Quotas,
+    proxied: proxy::Proxied,
     stopping: CancellationToken,
 }
 
@@ -171,7 +181,7 @@ impl fmt::Debug for App {
 }
 
 impl App {
-    fn new(deps: Deps, limits: Limits, openapi: Bytes, stopping: CancellationToken) -> Self {
+    fn new(deps: Deps, limits: Limits, is_secure: bool, openapi: Bytes, stopping: CancellationToken) -> Self {
         Self(Arc::new(Shared {
             roll_call: RollCall::start(deps.clone()),
             consensus: deps.consensus,
@@ -189,9 +199,11 @@ impl App {
             peer_queries: deps.peer_queries,
             streams: deps.streams,
             blobs: deps.blobs,
+            hub: deps.hub,
             openapi,
             limits,
             quotas: Quotas::new(&limits),
+            proxied: proxy::Proxied::new(is_secure),
             stopping,
         }))
     }
@@ -218,6 +230,10 @@ impl App {
 
     fn quotas(&self) -> &Quotas {
         &self.0.quotas
+    }
+
+    fn proxied(&self) -> &proxy::Proxied {
+        &self.0.proxied
     }
 
     fn prober(&self) -> &Prober {
@@ -264,6 +280,10 @@ impl App {
         &self.0.streams
     }
 
+    fn hub(&self) -> &Arc<Hub> {
+        &self.0.hub
+    }
+
     fn blobs(&self) -> &Arc<Blobs> {
         &self.0.blobs
     }
@@ -304,9 +324,14 @@ fn routes() -> Routes {
     let routes = backup::routes(routes);
     let routes = logs::routes(routes);
     let routes = exec::routes(routes);
+    let routes = proxy::routes(routes);
     let routes = secrets::routes(routes);
     let routes = engines::routes(routes);
     let routes = networks::routes(routes);
     let routes = events::routes(routes);
+    let routes = hub::routes(routes);
+    let routes = hub_watch::routes(routes);
+    let routes = hub_figures::routes(routes);
+    let routes = hub_dead::routes(routes);
     ops::routes(routes)
 }

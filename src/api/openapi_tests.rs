@@ -132,7 +132,14 @@ fn every_change_has_a_name_for_the_audit() {
             let id = operation["operationId"].as_str().unwrap();
             // It sends bytes to a container and back, and changes nothing.
             let changes = !place.starts_with("get ") && id != "containers.echo";
-            (changes || id.ends_with(".exec")).then_some(id)
+            // Each message names its sender, and there are too many for the audit.
+            let is_message =
+                place.contains("/hub/") && place.starts_with("post ") && !id.starts_with("dead_letters.");
+            let changes = changes && !is_message;
+            let enters = [".exec", ".proxy", ".port_forward"]
+                .iter()
+                .any(|verb| id.ends_with(verb));
+            (changes || enters).then_some(id)
         });
     let changes: BTreeSet<&str> = changes.collect();
     assert_eq!(

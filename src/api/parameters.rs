@@ -11,7 +11,7 @@ use utoipa::{
 use super::call::MAX_KEY_BYTES;
 use crate::{
     http::params::{DEFAULT_LIMIT, MAX_LIMIT},
-    model::{EventId, ObjectKind, Revision, Selector, Subject},
+    model::{EventId, Name, ObjectKind, Revision, Selector, Subject, hub::MAX_HUB_WAIT},
 };
 
 macro_rules! parameters {
@@ -68,6 +68,12 @@ parameters! {
     ];
     /// Of a plan of a rebalance.
     MaxMoves = [query("max_moves", "how many moves at most; 10 when left out", limit())];
+    /// Of a call that sends messages.
+    OfInbox = [query("inbox", "the inbox that gets receipts, or that got the request which is answered", Name::schema())];
+    /// Of a request to an agent.
+    ReplyWithin = [query("timeout", "seconds to wait for the reply; 30 when left out", seconds_to_wait())];
+    /// Of a list of mailboxes, or of their dead letters.
+    OfOwner = [query("name", "only those of the agent or the inbox with this name", Name::schema())];
     /// Of a read of one object.
     UnlessKnown = [header("If-None-Match", "304 when the version is among these: `*`, or ETags", tags())];
     /// Of a change of an object that is there.
@@ -108,6 +114,14 @@ fn limit() -> RefOr<Schema> {
     let number = ObjectBuilder::new().schema_type(Type::Integer);
     let bounded = number.minimum(Some(1)).maximum(Some(MAX_LIMIT));
     bounded.default(Some(DEFAULT_LIMIT.into())).into()
+}
+
+fn seconds_to_wait() -> RefOr<Schema> {
+    let number = ObjectBuilder::new().schema_type(Type::Integer);
+    number
+        .minimum(Some(1))
+        .maximum(Some(MAX_HUB_WAIT.as_secs()))
+        .into()
 }
 
 fn revision() -> RefOr<Schema> {

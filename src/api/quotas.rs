@@ -31,8 +31,17 @@ const REQUESTS: u64 = 16_384;
 /// Watches at a time.
 const WATCHES: u64 = 1_000;
 
+/// Watches of topics at a time. Those of the same messages share what waits for them.
+const TOPIC_WATCHES: u64 = 4_096;
+
+/// Calls at a time that wait for a message or for a reply.
+const WAITS: u64 = 4_096;
+
 /// Streams into containers at a time.
 const STREAMS: u64 = 64;
+
+/// Calls through the proxy at a time.
+const PROXIED: u64 = 512;
 
 /// Dry runs. Each may keep a processor busy for a moment.
 const DRY_RUNS: u64 = 8;
@@ -51,7 +60,10 @@ const TOKENLESS: (u64, u64) = (200, 1_000);
 pub(super) struct Quotas {
     pub requests: Arc<Quota>,
     pub watches: Arc<Quota>,
+    pub topic_watches: Arc<Quota>,
+    pub waits: Arc<Quota>,
     pub streams: Arc<Quota>,
+    pub proxied: Arc<Quota>,
     pub dry_runs: Arc<Quota>,
     pub bodies: Arc<Quota>,
     connections: Arc<Quota>,
@@ -79,7 +91,10 @@ impl Quotas {
         Self {
             requests: Quota::new(REQUESTS),
             watches: Quota::new(WATCHES),
+            topic_watches: Quota::new(TOPIC_WATCHES),
+            waits: Quota::new(WAITS),
             streams: Quota::new(STREAMS),
+            proxied: Quota::new(PROXIED),
             dry_runs: Quota::new(DRY_RUNS),
             bodies: Quota::new(BODIES.max(LARGEST * limits.body as u64)),
             connections: Quota::new(others as u64),

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::{App, Deps, audit, configs, metrics::RequestMetrics, openapi, quotas::Visitor, routes};
-use crate::http::{self, Code, Limits, Listener, Problem, Serve, Transport};
+use crate::http::{self, Code, Limits, Listener, Problem, Serve, Transport, proxy::Relayed};
 
 /// Serves the API until `shutdown`, and returns once the requests under way have ended, or were cut
 /// off after `limits.drain`.
@@ -27,6 +27,7 @@ pub async fn serve(
     let app = App::new(
         deps,
         limits,
+        matches!(transport, Transport::Tls(_)),
         openapi::document(description).into(),
         shutdown.clone(),
     );
@@ -60,7 +61,9 @@ impl Serve for Api {
             Ok(response) => response,
             Err(request) => http::routed(&self.router, request).await,
         };
-        self.refusals.note(&self.app, &asked, response.status());
+        if response.extensions().get::<Relayed>().is_none() {
+            self.refusals.note(&self.app, &asked, response.status());
+        }
         if let Some(nobody) = nobody {
             self.app.quotas().answered(&nobody);
         }

@@ -4,11 +4,16 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::{health::health_of, resource::Resource, roll_call, types::PlacementView};
+use super::{
+    health::health_of,
+    resource::Resource,
+    roll_call, topology,
+    types::{HubStats, MailboxView, PlacementView},
+};
 use crate::{
     cache::Shapes,
     consensus::Status,
-    model::{Agent, Container, Engine, Placement, PlacementRole},
+    model::{Agent, Container, Engine, Placement, PlacementRole, hub::MailboxId},
     state::State,
 };
 
@@ -51,6 +56,20 @@ impl Shapes for ApiShapes {
             epoch: placement.epoch,
             replicas: all.collect(),
         }))
+    }
+
+    fn topology(&self, state: &State, status: &Status) -> Vec<u8> {
+        json(&topology::registered(state, status))
+    }
+
+    fn hub(&self, state: &State) -> Vec<u8> {
+        json(&HubStats::from(state))
+    }
+
+    fn mailbox(&self, state: &State, id: &MailboxId) -> Option<Vec<u8>> {
+        MailboxView::new(id, state.mailbox(id)?, state, state.now())
+            .as_ref()
+            .map(json)
     }
 
     fn health(&self, state: &State, status: &Status) -> Vec<u8> {

@@ -53,6 +53,15 @@ pub(super) async fn topology(State(app): State<App>, request: Request) -> Result
     Ok(view.json(&topology))
 }
 
+/// The graph as the state has it: sessions are where their records say, and nothing is measured.
+pub(super) fn registered(state: &state::State, status: &Status) -> Topology {
+    let unasked = status.managers.keys().copied().collect();
+    Topology {
+        unanswered: Vec::new(),
+        ..draw(state, status, BTreeMap::new(), unasked)
+    }
+}
+
 /// Who sees it, and how far away.
 type Observer = (ManagerId, Option<RoundTrip>);
 

@@ -31,7 +31,7 @@ use crate::{
 pub const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// How many objects one page looks at when a selector leaves most of them out.
-const SCAN_AT_MOST: usize = 20_000;
+pub(super) const SCAN_AT_MOST: usize = 20_000;
 
 /// A state to answer from.
 #[derive(Debug)]

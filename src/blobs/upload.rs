@@ -31,6 +31,8 @@ pub enum Uploader {
     Operator(ReplicaId),
     /// This manager, which fetches it.
     Manager(BlobId),
+    /// The hub, with the payload of a message.
+    Hub(BlobId),
 }
 
 /// What has come of a blob.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::keys::{SHOWN, member, order_of};
 use crate::{
     consensus::Status,
-    model::{Agent, AgentId, Container, ContainerId, Engine, EngineId, Name, ObjectKind},
+    model::{Agent, AgentId, Container, ContainerId, Engine, EngineId, Name, ObjectKind, hub::MailboxId},
     state::{Changes, State},
 };
 
@@ -21,6 +21,12 @@ pub trait Shapes: Send + Sync + 'static {
     fn placement(&self, state: &State, agent: &Agent) -> Option<Vec<u8>>;
     /// The cluster's health as its leader sees it, as JSON.
     fn health(&self, state: &State, status: &Status) -> Vec<u8>;
+    /// The cluster as a graph, as JSON.
+    fn topology(&self, state: &State, status: &Status) -> Vec<u8>;
+    /// What the hub holds, as JSON.
+    fn hub(&self, state: &State) -> Vec<u8>;
+    /// The figures of a mailbox, as JSON; `None` for one that is not shown.
+    fn mailbox(&self, state: &State, id: &MailboxId) -> Option<Vec<u8>>;
 }
 
 /// One object as it should be.

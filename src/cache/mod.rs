@@ -18,11 +18,14 @@
 //! | `containers`, `engines` | sorted set | all scores 0; members `<id as 16 hex digits> <id>`, so `ZRANGEBYLEX` gives them in the API's order |
 //! | `agents`, `placements` | sorted set | the same with members `<name> <agent id>` |
 //! | `health` | hash | `json`: the cluster's health as the leader sees it; `revision` |
+//! | `topology` | hash | `json`: the cluster's topology as it is registered, without round trips; `revision` |
+//! | `hub` | hash | `json`: what `GET /api/v1/hub/stats` shows; `revision`, which is also that of `mailboxes` |
+//! | `mailboxes` | hash | a field for each address, with the mailbox as `GET /api/v1/hub/mailboxes` shows it; `mailboxes-next` is the same while it is written anew |
 //! | `changes` | channel | one message for each change: `{"kind":"agent","id":"a-…","revision":7,"removed":false}`; of the kind `all`, without an id, when a writer begins: look at everything again |
 //!
 //! A reader takes `json` of a key (`HGET quorate:<id>:agent:a-… json`), or walks a list. While `meta` has no
 //! `revision`, what is there is not complete. Between two marks single objects may be newer than the mark,
-//! never older. Messages tell where to look, and may be lost like all of Redis's; `revision` tells what was.
+//! never older. Only `topology`, `hub` and `mailboxes` follow the mark, by about a second (`figures`). Messages tell where to look, and may be lost like all of Redis's; `revision` tells what was.
 //! Only the managers may write below the prefix: what anybody else writes there is overwritten or removed.
 //! Keys are not spread over a Redis Cluster; one Redis, or a primary with replicas, is what this is for.
 //!
@@ -37,6 +40,7 @@
 //!
 //! Left out: configs, tokens and everything secret are never written to Redis.
 
+mod figures;
 mod items;
 mod keys;
 mod lead;

@@ -5,6 +5,7 @@ use std::{collections::VecDeque, mem, sync::Arc};
 use redis::aio::MultiplexedConnection;
 
 use super::{
+    figures::Figures,
     items::{Changed, Item, Shapes, Shown, Walk, orphan, stray},
     keys::{Keys, SHOWN},
     metrics::CacheMetrics,
@@ -44,6 +45,7 @@ pub(super) struct Projection {
     metrics: CacheMetrics,
     held: Option<RedisContent>,
     sweep: Option<Sweep>,
+    figures: Figures,
 }
 
 impl Projection {
@@ -54,6 +56,7 @@ impl Projection {
             metrics,
             held: None,
             sweep: None,
+            figures: Figures::default(),
         }
     }
 
@@ -66,6 +69,7 @@ impl Projection {
     pub fn forget(&mut self) {
         self.held = None;
         self.sweep = None;
+        self.figures.forget();
     }
 
     /// Goes on with a new connection, if Redis still shows what it did.
@@ -175,6 +179,17 @@ impl Projection {
     /// Begins to look at everything again, unless it is at it.
     pub fn begin_sweep(&mut self) {
         self.sweep.get_or_insert_default();
+        self.figures.forget();
+    }
+
+    /// Brings the hub's figures and the topology to the state that Redis shows.
+    pub async fn show_figures(&mut self, status: &Status) -> Result<(), WriteError> {
+        let Some(held) = &mut self.held else {
+            return Ok(());
+        };
+        self.figures
+            .write(&mut held.writer, (&held.state, status), &self.shapes)
+            .await
     }
 
     /// Looks at some of what Redis shows, and mends what is not as it was written.

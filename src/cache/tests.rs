@@ -21,7 +21,7 @@ use super::{
 use crate::{
     command::{Command, Condition, ContainerCommand, Proposal},
     consensus::Status,
-    model::{Agent, Container, ContainerId, Engine, Millis, Revision},
+    model::{Agent, Container, ContainerId, Engine, Millis, Revision, hub::MailboxId},
     state::State,
 };
 
@@ -47,6 +47,18 @@ impl Shapes for Plain {
 
     fn health(&self, _: &State, _: &Status) -> Vec<u8> {
         b"{}".to_vec()
+    }
+
+    fn topology(&self, _: &State, _: &Status) -> Vec<u8> {
+        b"{}".to_vec()
+    }
+
+    fn hub(&self, _: &State) -> Vec<u8> {
+        b"{}".to_vec()
+    }
+
+    fn mailbox(&self, _: &State, _: &MailboxId) -> Option<Vec<u8>> {
+        None
     }
 }
 

@@ -11,6 +11,7 @@ use data_encoding::HEXLOWER;
 use redis::{FromRedisValue, Script, ScriptInvocation, Value, aio::MultiplexedConnection};
 
 use super::{
+    figures::Step,
     items::{Content, Item},
     keys::{Keys, SHOWN, after, stamp},
     link::{LinkError, told},
@@ -39,6 +40,7 @@ script!(BEGIN, "lua/begin.lua");
 script!(RESUME, "lua/resume.lua");
 script!(WRITE, "lua/write.lua");
 script!(MARK, "lua/mark.lua");
+script!(FIGURES, "lua/figures.lua");
 script!(MEMBERS_OF, "lua/members.lua");
 
 /// Why something was not written.
@@ -173,6 +175,16 @@ impl Writer {
             .arg(&self.keys.cluster);
         for (kind, count) in SHOWN.iter().zip(counts) {
             call.arg(kind.word()).arg(count);
+        }
+        self.run(&call).await.map(|_| ())
+    }
+
+    /// Takes steps towards the figures of a revision.
+    pub async fn figures(&mut self, revision: Revision, steps: &[Step]) -> Result<(), WriteError> {
+        let mut call = FIGURES.key(self.keys.meta());
+        call.arg(&self.keys.prefix).arg(&self.word).arg(stamp(revision));
+        for (verb, name, json) in steps {
+            call.arg(*verb).arg(name).arg(json);
         }
         self.run(&call).await.map(|_| ())
     }

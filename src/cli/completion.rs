@@ -155,6 +155,7 @@ impl Kind {
             ("container", _, "name") | (_, _, "container") => Some(Self::Container),
             ("engine", _, "name") | (_, _, "engine") => Some(Self::Engine),
             ("secret", _, "name") | (_, _, "secret") => Some(Self::Secret),
+            ("hub", _, "to") | ("hub", "mailbox" | "dead-letters", "name") => Some(Self::Agent),
             ("token", "revoke", "name") => Some(Self::Token),
             ("cluster", "join-token", "ids") => Some(Self::JoinToken),
             _ => None,

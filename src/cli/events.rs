@@ -37,7 +37,7 @@ pub struct Asked {
 }
 
 /// What events are about, and what they tell of it.
-const KINDS: [(ObjectKind, &str); 5] = [
+const KINDS: [(ObjectKind, &str); 6] = [
     (
         ObjectKind::Container,
         "Containers: found, ready, suspect, lost, fenced, cordoned, …",
@@ -46,6 +46,7 @@ const KINDS: [(ObjectKind, &str); 5] = [
     (ObjectKind::Engine, "Engines: connected, unreachable, …"),
     (ObjectKind::Breaker, "The breaker: opened, closed, lifted"),
     (ObjectKind::Pool, "Pools: grown, shrunk, failing, …"),
+    (ObjectKind::Mailbox, "Mailboxes: the first dead letter"),
 ];
 
 /// Reads one of [`KINDS`] by its word.

@@ -85,6 +85,14 @@ impl Failure {
         }
     }
 
+    /// With better advice than its own, if there is any.
+    pub fn advised(self, next: Option<String>) -> Self {
+        Self {
+            next: next.map(|next| escaped(&next).into_owned()).or(self.next),
+            ..self
+        }
+    }
+
     /// Says which command lists what there is, where an object was not found.
     pub fn listed_by(mut self, list: Option<&str>) -> Self {
         if self.code == NOT_FOUND && self.next.is_none() {

@@ -24,6 +24,7 @@ mod exec;
 mod failure;
 mod format;
 mod help;
+mod hub;
 mod input;
 mod join_token;
 mod listing;
@@ -135,6 +136,9 @@ pub enum Noun {
     /// Pools: containers that are made from an image when agents need them
     #[command(subcommand, visible_alias = "pools")]
     Pool(pool::Verb),
+    /// Messages: send, request, subscribe, mailboxes and dead letters
+    #[command(subcommand)]
+    Hub(hub::Verb),
     /// Creates or updates the agents and configs of files
     Apply(agent::apply::Apply),
     /// Shows what `apply` would change, field by field; exits with 1 if anything differs
@@ -147,7 +151,7 @@ pub enum Noun {
     /// Docker Engines whose containers are watched
     #[command(subcommand, visible_alias = "engines")]
     Engine(engine::Verb),
-    /// What happened to containers, agents, engines and the breaker, and what happens
+    /// What happened to containers, agents, engines, pools, mailboxes and the breaker, and what happens
     #[command(visible_alias = "event")]
     Events(events::Asked),
     /// API tokens
@@ -199,6 +203,8 @@ impl Noun {
             Self::Agent(_) => "agent ls",
             Self::Migration(_) => "migration ls",
             Self::Pool(_) => "pool ls",
+            Self::Hub(hub::Verb::DeadLetters(_)) => "hub dead-letters ls",
+            Self::Hub(hub::Verb::Inbox(_) | hub::Verb::Subscribe(_)) => "hub mailbox",
             Self::Secret(_) => "secret ls",
             Self::Engine(engine::Verb::Network(_)) => "engine network ls ENGINE",
             Self::Engine(_) => "engine ls",
@@ -267,6 +273,7 @@ async fn ask(context: &Context, noun: Noun) -> Result<(), Failure> {
         Noun::Agent(verb) => agent::run(context, verb).await,
         Noun::Migration(verb) => migration::run(context, verb).await,
         Noun::Pool(verb) => pool::run(context, verb).await,
+        Noun::Hub(verb) => hub::run(context, verb).await,
         Noun::Apply(asked) => agent::apply::apply(context, asked).await,
         Noun::Diff(files) => agent::apply::diff(context, files).await,
         Noun::Secret(verb) => secret::run(context, verb).await,
@@ -364,6 +371,10 @@ mod tests {
             "quorate engine network create gpu ../x",
             "quorate login --endpoint h:1 --fingerprint 00",
             "quorate context use",
+            "quorate hub subscribe",
+            "quorate hub send topic:a.*",
+            "quorate hub dead-letters purge",
+            "quorate hub dead-letters purge 1 --all",
         ] {
             assert!(Whole::try_parse_from(line.split(' ')).is_err(), "{line}");
         }

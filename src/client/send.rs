@@ -132,6 +132,8 @@ enum Attempt {
     NotTaken(ClientError),
     /// It may have been taken.
     Unsure(String),
+    /// It was taken, and no other manager would say anything else.
+    Final(ClientError),
 }
 
 impl Client {
@@ -157,6 +159,7 @@ impl Client {
                         inner.preferred.store(index, Ordering::Relaxed);
                         return Ok(response);
                     }
+                    Attempt::Final(error) => return Err(error),
                     Attempt::NotTaken(error) => attempts.not_taken(index, took, error),
                     Attempt::Unsure(why) if request.repeat == Repeat::UntilTaken => {
                         return Err(ClientError::Unknown(why));
@@ -176,7 +179,7 @@ impl Client {
         let came = match attempt {
             Attempt::Answered(response) => response.status().to_string(),
             Attempt::NotTaken(ClientError::Unavailable(why)) | Attempt::Unsure(why) => why.clone(),
-            Attempt::NotTaken(error) => error.to_string(),
+            Attempt::NotTaken(error) | Attempt::Final(error) => error.to_string(),
         };
         let query: Vec<_> = request
             .query
@@ -217,10 +220,11 @@ impl Client {
         };
         match response.status().as_u16() {
             429 | 503 => Attempt::NotTaken(refused(response).await),
-            504 => Attempt::Unsure(match refused(response).await {
-                ClientError::Refused(problem) => problem.detail,
-                other => other.to_string(),
-            }),
+            504 => match refused(response).await {
+                silence if silence.code() == Some("no_reply") => Attempt::Final(silence),
+                ClientError::Refused(problem) => Attempt::Unsure(problem.detail),
+                other => Attempt::Unsure(other.to_string()),
+            },
             _ => Attempt::Answered(response),
         }
     }

@@ -172,20 +172,20 @@ impl EventWatch {
 }
 
 /// One message of a stream.
-struct Message {
-    event: Option<String>,
+pub(super) struct Message {
+    pub event: Option<String>,
     data: String,
 }
 
 impl Message {
-    fn read<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
+    pub fn read<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
         serde_json::from_str(&self.data).map_err(|error| ClientError::Answer(error.to_string()))
     }
 }
 
 /// A stream of server-sent events that survives its managers.
 #[derive(Debug)]
-struct Feed {
+pub(super) struct Feed {
     client: Client,
     request: Outgoing,
     /// The id of the last message.
@@ -197,7 +197,7 @@ struct Feed {
 }
 
 impl Feed {
-    async fn open(client: &Client, request: Outgoing) -> Result<Self, ClientError> {
+    pub async fn open(client: &Client, request: Outgoing) -> Result<Self, ClientError> {
         let mut feed = Self {
             client: client.clone(),
             request,
@@ -226,15 +226,29 @@ impl Feed {
 
     async fn next(&mut self) -> Result<Message, ClientError> {
         loop {
-            if let Some(message) = self.take()? {
+            if let Some(message) = self.next_or_gap().await? {
                 return Ok(message);
+            }
+        }
+    }
+
+    /// The next message, or `None` once a stream that broke has been taken up again.
+    pub async fn next_or_gap(&mut self) -> Result<Option<Message>, ClientError> {
+        loop {
+            if let Some(message) = self.take()? {
+                return Ok(Some(message));
             }
             match self.more().await {
                 Some(bytes) if self.read.len() + bytes.len() > MAX_EVENT_BYTES => {
                     return Err(ClientError::Answer("an event is larger than any can be".into()));
                 }
                 Some(bytes) => self.read.extend_from_slice(&bytes),
-                None => self.redial().await?,
+                None => {
+                    self.redial().await?;
+                    if self.stream.is_some() {
+                        return Ok(None);
+                    }
+                }
             }
         }
     }

@@ -13,6 +13,7 @@ mod config;
 mod container;
 mod discovery;
 mod engine;
+mod hub;
 mod migration;
 mod operation;
 mod pool;
@@ -28,6 +29,7 @@ pub use config::*;
 pub use container::*;
 pub use discovery::*;
 pub use engine::*;
+pub use hub::*;
 pub use migration::*;
 pub use operation::Operation;
 pub use pool::*;
@@ -102,6 +104,8 @@ pub enum Command {
     Migration(MigrationCommand),
     /// Pools.
     Pool(PoolCommand),
+    /// Messages and mailboxes.
+    Hub(HubCommand),
 }
 
 impl Command {
@@ -118,6 +122,7 @@ impl Command {
             Self::Checkpoint(_) => ObjectKind::Checkpoint,
             Self::Migration(_) => ObjectKind::Migration,
             Self::Pool(_) => ObjectKind::Pool,
+            Self::Hub(_) => ObjectKind::Mailbox,
         }
     }
 
@@ -129,6 +134,11 @@ impl Command {
 
     /// Whether it adds what somebody outside wants to be kept. Where there is no room it is refused; all else goes on.
     pub fn adds(&self) -> bool {
+        if let Self::Hub(HubCommand::Batch(errands)) = self {
+            return errands
+                .iter()
+                .any(|(_, errand)| matches!(errand, Errand::Send { .. }));
+        }
         matches!(
             self,
             Self::Config(ConfigCommand::Put { .. })
@@ -221,6 +231,15 @@ pub enum Outcome {
     Selected(Vec<ContainerId>),
     /// A pool was accepted.
     PoolCreated(PoolId),
+    /// What came of each errand of a batch, in their order.
+    Errands(Vec<ErrandAnswer>),
+    /// An inbox was written.
+    InboxPut {
+        /// Whether it did not exist before.
+        created: bool,
+    },
+    /// So many dead letters were sent again, or removed.
+    DeadLetters(u32),
 }
 
 /// Why a command had no effect.

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use super::{
     AgentCommand, AgentEdit, CheckpointCommand, ClusterCommand, Command, ConfigCommand, ContainerCommand,
-    DiscoveryCommand, EngineCommand, MigrationCommand, PoolCommand, SecretCommand, Selection,
+    DiscoveryCommand, EngineCommand, HubCommand, MigrationCommand, PoolCommand, SecretCommand, Selection,
 };
 use crate::model::{Desired, Name};
 
@@ -55,6 +55,7 @@ impl Command {
             Self::Checkpoint(of) => of.operation(),
             Self::Migration(of) => of.operation(),
             Self::Pool(of) => of.operation(),
+            Self::Hub(of) => of.operation(),
         }
     }
 }
@@ -83,6 +84,18 @@ impl MigrationCommand {
             Self::Undrain(_) => whole("cluster.undrain", None),
             Self::Rebalance { .. } => whole("cluster.rebalance", None),
             Self::DrainOwn { .. } | Self::NoteObstacle { .. } | Self::Evict(_) => return None,
+        })
+    }
+}
+
+impl HubCommand {
+    fn operation(&self) -> Option<Operation<'_>> {
+        Some(match self {
+            Self::PutInbox { name, .. } => whole("inboxes.put", Some(name)),
+            Self::DeleteInbox(name) => whole("inboxes.delete", Some(name)),
+            Self::Resend(numbers) => about("dead_letters.resend", numbers.first()?, None),
+            Self::Purge(numbers) => about("dead_letters.purge", numbers.first()?, None),
+            Self::Batch(_) | Self::Tick | Self::NoteRefusal { .. } => return None,
         })
     }
 }

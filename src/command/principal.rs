@@ -70,6 +70,8 @@ pub enum Loop {
     Migrate,
     /// Grows and shrinks pools.
     Pool,
+    /// Ends the deadlines, delays and times to live of messages.
+    Expire,
 }
 
 impl fmt::Display for Principal {
@@ -101,6 +103,7 @@ impl fmt::Display for Loop {
             Self::Rollout => "rollout",
             Self::Migrate => "migrate",
             Self::Pool => "pool",
+            Self::Expire => "expire",
         })
     }
 }

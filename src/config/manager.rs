@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::model::{Cidr, Mass, OPEN_ENGINE_PORT, PROBE_PORT, ScanPlan, ScanPlanError, Selector, Windows};
 
 use super::values::{duration, selector};
-use super::{Address, Layered, LogFormat, LogsConfig, Problems, RedisConfig, Size, machine_name, valid_name};
+use super::{
+    Address, HubConfig, Layered, LogFormat, LogsConfig, Problems, RedisConfig, Size, machine_name, valid_name,
+};
 
 /// All of a manager's configuration. `config/manager.toml` explains every key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -29,6 +31,7 @@ pub struct ManagerConfig {
     pub adoption: AdoptionConfig,
     pub blobs: BlobsConfig,
     pub rebalance: RebalanceConfig,
+    pub hub: HubConfig,
     pub redis: RedisConfig,
     pub logs: LogsConfig,
 }
@@ -315,6 +318,7 @@ impl Default for ManagerConfig {
                 every: Duration::ZERO,
                 max_moves: 10,
             },
+            hub: HubConfig::default(),
             redis: RedisConfig::default(),
             logs: LogsConfig::default(),
         }
@@ -361,6 +365,7 @@ impl Layered for ManagerConfig {
                 listen: Some(address()),
                 ..defaults.adoption
             },
+            hub: HubConfig::complete(),
             redis: RedisConfig::complete(),
             logs: LogsConfig {
                 level: "info".into(),

@@ -19,6 +19,7 @@ mod error;
 mod file;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod hub;
 mod layers;
 mod logs;
 mod manager;
@@ -32,6 +33,7 @@ mod values;
 pub use addresses::{Port, advertised};
 pub use cache::RedisConfig;
 pub use error::{ConfigError, Origin, Problem, Problems};
+pub use hub::{HubConfig, TopicBackend, TopicsConfig};
 pub use layers::{Layered, Sources};
 pub use logs::{LogFormat, LogsConfig};
 pub use manager::{

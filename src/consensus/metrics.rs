@@ -13,8 +13,9 @@ use crate::{
     state::State,
     telemetry::{
         AGENT_RESTARTS, AGENTS, APPLIED_REVISION, BREAKER_OPEN, CHECKPOINT_BYTES, CONTAINERS, DISK_FREE,
-        DISK_SIZE, HAS_QUORUM, HAS_ROOM, IS_LEADER, MANAGERS, MANAGERS_HEALTHY, MIGRATIONS, PROPOSAL_SECONDS,
-        PROPOSALS, QUEUE_LENGTH, READ_ROUND_SECONDS, TERM,
+        DISK_SIZE, HAS_QUORUM, HAS_ROOM, HUB_BYTES, HUB_DEAD_LETTERS, HUB_MESSAGES, HUB_WAITING, IS_LEADER,
+        MANAGERS, MANAGERS_HEALTHY, MIGRATIONS, PROPOSAL_SECONDS, PROPOSALS, QUEUE_LENGTH,
+        READ_ROUND_SECONDS, TERM,
     },
 };
 
@@ -149,6 +150,8 @@ const COUNTED: Tables = Tables::of(&[
     ObjectKind::Agent,
     ObjectKind::Placement,
     ObjectKind::Breaker,
+    ObjectKind::Mailbox,
+    ObjectKind::Message,
 ]);
 
 /// Shows how many objects there are in which state: now, and after changes, but seldom enough.
@@ -156,6 +159,7 @@ pub(super) async fn show_objects(consensus: Consensus) {
     let mut changes = consensus.watch(COUNTED);
     loop {
         show(&consensus.objects());
+        show_hub(&consensus.objects());
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
         if changes.changed().await.is_err() {
             return;
@@ -175,5 +179,25 @@ fn show(state: &State) {
     gauge!(AGENT_RESTARTS).set(state.restarts() as f64);
     for (which, name) in AGENT_STATES {
         gauge!(AGENTS, "state" => name).set(by_state.replicas(which) as f64);
+    }
+}
+
+#[allow(clippy::cast_precision_loss)] // counts stay below 2^53
+fn show_hub(state: &State) {
+    let totals = state.hub_totals();
+    gauge!(HUB_WAITING).set(totals.waiting.messages as f64);
+    gauge!(HUB_DEAD_LETTERS).set(totals.dead.messages as f64);
+    gauge!(HUB_BYTES).set(totals.bytes as f64);
+    let counts = totals.counts;
+    for (outcome, count) in [
+        ("accepted", counts.accepted),
+        ("refused", counts.refused),
+        ("redelivered", counts.redelivered),
+        ("acknowledged", counts.acknowledged),
+        ("dead_lettered", counts.dead_lettered),
+        ("resent", counts.resent),
+        ("purged", counts.purged),
+    ] {
+        counter!(HUB_MESSAGES, "outcome" => outcome).absolute(count);
     }
 }

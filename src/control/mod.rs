@@ -9,6 +9,7 @@
 
 mod breaker;
 mod earlier_fence;
+mod expire;
 pub mod liveness;
 mod log_clock;
 mod replica;
@@ -56,18 +57,19 @@ pub use self::{
 };
 pub use self::{liveness::LivenessTable, replica::Replica};
 
-/// The loops that keep agents running, for the leader of `term`: they place, roll out, and judge containers. They need
+/// The loops that keep agents running, for the leader of `term`: they place, roll out, end the deadlines of messages, and judge containers. They need
 /// nothing but the state and the heartbeats, so the simulation runs them, too.
 pub fn agent_loops<R: Replica>(
     replica: &R,
     table: &Arc<LivenessTable>,
     term: u64,
-) -> [BoxFuture<'static, ()>; 3] {
+) -> [BoxFuture<'static, ()>; 4] {
     // Whoever led before may have acknowledged heartbeats until a moment ago.
     table.grant(Instant::now());
     [
         Box::pin(schedule::run(replica.clone())),
         Box::pin(rollout::run(replica.clone())),
+        Box::pin(expire::run(replica.clone())),
         Box::pin(liveness::run(replica.clone(), table.clone(), term)),
     ]
 }

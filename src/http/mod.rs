@@ -4,21 +4,27 @@
 //! implements [`Serve`]. It bounds how many connections there are and how long each may take for anything, reads what a
 //! client still sends when it has its answer already, and ends by letting requests finish. A handler takes a request apart with `body`, `params` (with pages of lists),
 //! `path` and `precondition`, and bounds its callers with `rate` and `quota`. What it can't do it answers with a [`Problem`].
+//! [`proxy`] passes a request on to another server.
 //!
-//! Nothing here knows a resource, a command or who may call: `api` does, and whatever else is served beside it.
+//! Nothing here knows a resource, a command or who may call: `api` does, and whatever else is served beside it. The one
+//! exception is `messages`: two servers have those calls, and must not differ in them.
 
 mod activity;
 pub mod body;
 mod close_signal;
 mod hosts;
 mod listener;
+pub mod messages;
 pub mod params;
 pub mod path;
 pub mod precondition;
 mod problem;
+pub mod proxy;
+mod proxy_rules;
 pub mod quota;
 pub mod rate;
 mod server;
+mod splice;
 mod unread;
 pub mod websocket;
 
@@ -35,4 +41,5 @@ pub use self::{
     listener::{Listener, Transport, UnixSocket},
     problem::{Code, Problem},
     server::{Guest, Lasting, Limits, PeerAddress, Serve, routed, serve},
+    splice::splice,
 };

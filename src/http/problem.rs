@@ -78,6 +78,10 @@ codes! {
     Fenced = CONFLICT, "fenced", "The process is not the active one of its replica";
     /// A bound of the cluster.
     QuotaExceeded = CONFLICT, "quota_exceeded", "The cluster holds as many as it may";
+    /// The mailbox holds as much as it may, or all of them do.
+    MailboxFull = CONFLICT, "mailbox_full", "The mailbox is full";
+    /// The receiver of a message is stopped, or does not run.
+    NotListening = CONFLICT, "not_listening", "The receiver takes no messages";
     /// The change would cost the quorum.
     QuorumAtRisk = CONFLICT, "quorum_at_risk", "The change would put the quorum at risk";
     /// Another change of the managers is under way.
@@ -120,12 +124,18 @@ codes! {
     EngineUnreachable = BAD_GATEWAY, "engine_unreachable", "The engine can't be reached";
     /// The engine tried and failed, or its answer makes no sense.
     EngineFailed = BAD_GATEWAY, "engine_failed", "The engine failed";
+    /// Nothing takes connections where the proxy was to pass a request on.
+    TargetUnreachable = BAD_GATEWAY, "target_unreachable", "Nothing listens at the target";
+    /// A call has led to another one too often.
+    LoopDetected = LOOP_DETECTED, "loop_detected", "The call goes in a circle";
     /// Nobody holds a session of the container.
     NoSession = SERVICE_UNAVAILABLE, "no_session", "The container has no open session";
     /// There is no stream to the container, or it broke.
     StreamFailed = SERVICE_UNAVAILABLE, "stream_failed", "The stream to the container failed";
     /// No manager that answers has the bytes.
     BlobMissing = SERVICE_UNAVAILABLE, "blob_missing", "The bytes of the checkpoint can't be had";
+    /// Nobody has answered a request in its time. It may have been handled all the same.
+    NoReply = GATEWAY_TIMEOUT, "no_reply", "The request was not answered in time";
     /// Handed on, and what became of it is not known.
     OutcomeUnknown = GATEWAY_TIMEOUT, "outcome_unknown", "The outcome of the request is unknown";
 }
@@ -156,7 +166,7 @@ impl Problem {
             headers.push((header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")));
         }
         let mut extra = Map::new();
-        if code == Code::OutcomeUnknown {
+        if code.status() == StatusCode::GATEWAY_TIMEOUT {
             extra.insert("outcome".into(), "unknown".into());
         }
         Self(Box::new(Content {

@@ -44,6 +44,7 @@ use super::{
     close_signal::{CloseMode, CloseSignal, Receiver},
     hosts::Hosts,
     listener::{Accepted, Listener, Transport},
+    proxy::Relayed,
     unread,
 };
 
@@ -423,7 +424,9 @@ async fn answer<S: Serve>(
             Body::from_stream(data)
         });
     }
-    front.service.answered(changes, response.status(), took);
+    if response.extensions().get::<Relayed>().is_none() {
+        front.service.answered(changes, response.status(), took);
+    }
     response
 }
 

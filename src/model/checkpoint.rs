@@ -78,6 +78,10 @@ pub enum RunnerCall {
         /// How many of its bytes the runner has.
         offset: u64,
     },
+    /// Carries the calls of all its agents to the hub, as [`HubFrame`](super::hub::HubFrame)s, for as long as it lasts.
+    Hub,
+    /// Carries one request of an agent to another one, after a [`ProxyCall`](super::ProxyCall).
+    Proxy,
 }
 
 /// What a manager says on such a stream.

@@ -3,10 +3,13 @@
 use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use serde_json::json;
 use utoipa::ToSchema;
 
 use super::{
-    AgentId, ContainerId, EngineId, Millis, Name, ObjectKind, PoolId, Revision, schema::text_schema,
+    AgentId, ContainerId, EngineId, Millis, Name, ObjectKind, PoolId, Revision,
+    hub::{Address, CLUSTER_TOKEN, MessageKind, PayloadForm, Post, Topic},
+    schema::text_schema,
 };
 
 /// Where an event stands: the revision of its entry, and its place among that entry's events.
@@ -107,16 +110,19 @@ pub enum Subject {
     Breaker,
     /// A pool.
     Pool(PoolId),
+    /// A mailbox, by the name of its agent or its inbox.
+    Mailbox,
 }
 
 impl Subject {
     /// The kinds of objects that events are about.
-    pub const KINDS: [ObjectKind; 5] = [
+    pub const KINDS: [ObjectKind; 6] = [
         ObjectKind::Container,
         ObjectKind::Agent,
         ObjectKind::Engine,
         ObjectKind::Breaker,
         ObjectKind::Pool,
+        ObjectKind::Mailbox,
     ];
 
     /// What kind of object it is.
@@ -127,6 +133,7 @@ impl Subject {
             Self::Engine(_) => ObjectKind::Engine,
             Self::Breaker => ObjectKind::Breaker,
             Self::Pool(_) => ObjectKind::Pool,
+            Self::Mailbox => ObjectKind::Mailbox,
         }
     }
 
@@ -137,7 +144,7 @@ impl Subject {
             Self::Agent(id) => Some(id.to_string()),
             Self::Engine(id) => Some(id.to_string()),
             Self::Pool(id) => Some(id.to_string()),
-            Self::Breaker => None,
+            Self::Breaker | Self::Mailbox => None,
         }
     }
 }
@@ -246,6 +253,8 @@ pub enum EventType {
     Grown,
     /// A pool gives containers up.
     Shrunk,
+    /// A mailbox that had no dead letters has one.
+    DeadLetters,
 }
 
 /// A fact about one object.
@@ -263,6 +272,25 @@ pub struct Event {
     pub what: EventType,
     /// Why, for a person to read.
     pub reason: String,
+}
+
+impl Event {
+    /// The topic that it is told on, such as `cluster.container.lost`.
+    pub fn topic(&self) -> Option<Topic> {
+        let (kind, what) = (self.subject.kind(), json!(self.what));
+        format!("{CLUSTER_TOKEN}.{kind}.{}", what.as_str()?).parse().ok()
+    }
+
+    /// It as a message. It is part of the state, so every version of this program must write the same.
+    pub fn as_post(&self, to: Address) -> Post {
+        let (kind, object) = (self.subject.kind(), self.subject.id());
+        let told = json!({"event": self.what, "id": self.id, "kind": kind, "name": self.name, "object": object, "reason": self.reason});
+        Post {
+            kind: MessageKind::Event,
+            form: PayloadForm::Json,
+            ..Post::new(self.id.to_string(), to, told.to_string())
+        }
+    }
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ mod exec;
 #[cfg(test)]
 pub(crate) mod golden;
 mod health;
+pub mod hub;
 mod id;
 mod input;
 mod label;
@@ -47,6 +48,7 @@ mod pin;
 mod placement;
 mod policy;
 mod pool;
+mod proxy;
 mod replicas;
 mod report;
 mod rollout;
@@ -104,6 +106,7 @@ pub use pin::*;
 pub use placement::*;
 pub use policy::*;
 pub use pool::*;
+pub use proxy::*;
 pub use replicas::*;
 pub use rollout::*;
 pub use sample::*;
@@ -153,11 +156,15 @@ pub enum ObjectKind {
     Migration,
     /// A pool of containers.
     Pool,
+    /// A mailbox of the hub, and its dead letters.
+    Mailbox,
+    /// A message that waits in a mailbox.
+    Message,
 }
 
 impl ObjectKind {
     /// All of them, in their order.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 16] = [
         Self::Config,
         Self::Container,
         Self::Agent,
@@ -172,6 +179,8 @@ impl ObjectKind {
         Self::Checkpoint,
         Self::Migration,
         Self::Pool,
+        Self::Mailbox,
+        Self::Message,
     ];
 
     /// The word for one of them.
@@ -200,6 +209,8 @@ impl ObjectKind {
             Self::Checkpoint => ("checkpoint", "checkpoints"),
             Self::Migration => ("migration", "migrations"),
             Self::Pool => ("pool", "pools"),
+            Self::Mailbox => ("mailbox", "mailboxes"),
+            Self::Message => ("message", "messages"),
         }
     }
 }

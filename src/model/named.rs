@@ -66,7 +66,7 @@ pub struct Writer {
 impl Writer {
     /// Nothing is written yet.
     pub fn new(omit: &'static [&'static str]) -> Self {
-        let out = Vec::with_capacity(128);
+        let out = Vec::with_capacity(512);
         Self { omit, out }
     }
 
@@ -93,9 +93,15 @@ impl Writer {
         } else if written < 0x80 {
             self.out[at] = written as u8;
         } else {
-            let mut prefix = Vec::with_capacity(5);
-            length(written, &mut prefix);
-            self.out.splice(at..=at, prefix);
+            // The length is written behind the value, and then takes the place of that one byte.
+            let end = self.out.len();
+            length(written, &mut self.out);
+            let more = self.out.len() - end - 1;
+            let mut prefix = [0; 10];
+            prefix[..=more].copy_from_slice(&self.out[end..]);
+            self.out.copy_within(at + 1..end, at + 1 + more);
+            self.out[at..=at + more].copy_from_slice(&prefix[..=more]);
+            self.out.truncate(end + more);
         }
         Ok(())
     }

@@ -84,7 +84,7 @@ mod tests {
         for (at, kind) in ObjectKind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, at, "{kind}");
             assert_eq!(kind.to_string().parse(), Ok(kind));
-            assert_eq!(kind.plural(), format!("{}s", kind.word()));
+            assert!(kind.plural().starts_with(kind.word()) && kind.plural().ends_with('s'));
             let alone = Tables::of(&[kind]);
             assert_eq!(alone.kinds().collect::<Vec<_>>(), [kind]);
             assert_eq!(alone.meets(Tables::OBJECTS), kind != ObjectKind::Config);

@@ -11,7 +11,9 @@ use utoipa::{
 use super::{
     Affinity, AgentKind, CheckpointPolicy, Constraints, DisconnectPolicy, Handover, HealthCheck, Injection,
     InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal, Resources, RestartPolicy, Strategy,
-    UpdatePolicy, named::named,
+    UpdatePolicy,
+    hub::{Allow, MailboxPolicy, TopicPattern},
+    named::named,
 };
 
 /// What to run, and how.
@@ -136,6 +138,16 @@ pub struct AgentSpec {
     /// Whether a rebalance may move it. When absent, it may move only an `at_least_once` agent.
     #[serde(default)]
     pub rebalance: Option<bool>,
+    /// The topics whose messages it gets.
+    #[serde(default)]
+    #[schema(max_items = 256)]
+    pub subscribe: Vec<TopicPattern>,
+    /// What it may send to, call and read beyond its own prefix.
+    #[serde(default)]
+    pub allow: Option<Box<Allow>>,
+    /// How its mailboxes behave.
+    #[serde(default)]
+    pub mailbox: Option<Box<MailboxPolicy>>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "super::next::Motto::is_none")]
@@ -175,7 +187,10 @@ named!(
         "update",
         "checkpoint",
         "handover",
-        "rebalance"
+        "rebalance",
+        "subscribe",
+        "allow",
+        "mailbox"
     ]
 );
 
@@ -226,6 +241,7 @@ impl AgentSpec {
             .flat_map(|check| check.command.iter().chain(&check.path));
         let more = inputs.chain(affinities).chain([self.spread.as_deref()]).flatten();
         args + env
+            + self.hub_bytes()
             + labels
             + fixed
                 .chain(more)
@@ -261,6 +277,9 @@ impl AgentSpec {
             checkpoint: self.checkpoint,
             handover: self.handover,
             rebalance: self.rebalance,
+            subscribe: self.subscribe.clone(),
+            allow: self.allow.clone(),
+            mailbox: self.mailbox.clone(),
             ..other.clone()
         };
         *self == but_for_policies

@@ -86,6 +86,7 @@ impl AgentSpec {
         self.check_inputs()?;
         self.check_placing()?;
         self.check_checkpoint()?;
+        self.check_hub()?;
         self.check_update()
     }
 
@@ -197,7 +198,7 @@ fn is_user(user: &str) -> bool {
     (1..=MAX_USER).contains(&user.len()) && user.bytes().all(fits)
 }
 
-fn bounded(field: &'static str, size: usize, limit: usize) -> Result<(), SpecError> {
+pub(super) fn bounded(field: &'static str, size: usize, limit: usize) -> Result<(), SpecError> {
     if size > limit {
         Err(SpecError::TooLarge { field, size, limit })
     } else {
@@ -226,7 +227,11 @@ fn variable(name: &str) -> Result<(), SpecError> {
     Ok(())
 }
 
-fn within(field: &'static str, value: impl Into<u64>, range: RangeInclusive<u64>) -> Result<(), SpecError> {
+pub(super) fn within(
+    field: &'static str,
+    value: impl Into<u64>,
+    range: RangeInclusive<u64>,
+) -> Result<(), SpecError> {
     let value = value.into();
     let fits = range.contains(&value);
     fits.then_some(()).ok_or(SpecError::Range { field, value, range })

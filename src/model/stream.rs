@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ContainerId, OutputQuery, PlacementId};
+use super::{ContainerId, OutputQuery, PlacementId, ProxyTarget};
 
 /// What a runner does with a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +15,17 @@ pub enum StreamService {
     Logs(OutputQuery),
     /// Runs a command as the agent of a placement runs, or else as the runner's user.
     Exec(Option<PlacementId>),
+    /// Connects to a target, and says so with a `Result<(), ProxyError>`. The bytes that follow are that connection's.
+    Proxy(ProxyTarget),
+    /// The same for the request of an agent. The manager says in a frame who that is, and the runner puts it into the request.
+    Call(ProxyTarget),
+}
+
+impl StreamService {
+    /// Whether it is one of the proxy. There may be many of those, and they must leave room for the others.
+    pub fn is_proxied(self) -> bool {
+        matches!(self, Self::Proxy(_) | Self::Call(_))
+    }
 }
 
 /// The header of a stream, from manager to manager and from a manager to a runner.

@@ -18,6 +18,7 @@ use crate::{
     control::LivenessTable,
     destinations::Destinations,
     engine::EngineAccess,
+    hub::Hub,
     machine,
     model::{ManagerId, PeerInfo},
     peers::{Me, Peers},
@@ -43,6 +44,7 @@ pub(super) struct Base {
     pub peers: Peers,
     pub local: Arc<Local>,
     pub blobs: Arc<Blobs>,
+    pub hub: Arc<Hub>,
     /// Where heartbeats are counted while this manager leads.
     pub liveness: Arc<LivenessTable>,
     pub engines: EngineAccess,
@@ -64,6 +66,7 @@ impl Base {
         fatal: Fatal,
         shutdown: CancellationToken,
     ) -> Result<(Self, Running), NodeError> {
+        let streams = super::jetstream::streams_of(&config.hub, &identity.keyring)?;
         let leaf = authority::leaf(&identity, &ports.hosts)?;
         let credentials = Credentials::new(leaf, &identity.keyring.trusted())?;
         let known = Arc::new(KnownKeys::default());
@@ -98,8 +101,10 @@ impl Base {
         let engines = EngineAccess::new(config.engines.certificates.clone(), destinations.clone());
         let (dir, quota) = (config.data_dir.join(BLOBS), config.blobs.quota.0);
         let blobs = Blobs::open(&dir, quota, consensus.clone(), peers.clone()).await;
+        let blobs = blobs.map_err(NodeError::Blobs)?;
         let base = Self {
-            blobs: blobs.map_err(NodeError::Blobs)?,
+            hub: Hub::start(consensus.clone(), peers.clone(), blobs.clone(), streams),
+            blobs,
             credentials,
             pins,
             hosts: ports.hosts.clone(),

@@ -12,6 +12,7 @@ mod bounds;
 mod engine_sockets;
 mod first_tokens;
 mod identity;
+mod jetstream;
 mod join;
 mod keys;
 mod outages;
@@ -106,6 +107,15 @@ pub enum NodeError {
         #[source]
         source: control::adopt::ProgramError,
     },
+    /// A password for NATS.
+    #[error("{} can't be read, which `hub.topics` names as the file of a password", path.display())]
+    NatsPassword {
+        /// The file.
+        path: PathBuf,
+        /// Why not.
+        #[source]
+        source: io::Error,
+    },
     /// The files of blobs.
     #[error("the directory of checkpoints can't be used")]
     Blobs(#[source] io::Error),
@@ -147,6 +157,12 @@ pub async fn run(
         shutdown
             .clone()
             .run_until_cancelled_owned(base.blobs.clone().tend()),
+    );
+    // Until the very end: calls under way wait for its answers.
+    tasks.spawn(
+        peers_end
+            .clone()
+            .run_until_cancelled_owned(base.hub.clone().run()),
     );
     let controller = base.start_loops(program);
     let sessions = base.serve_sessions(ports.sessions)?;

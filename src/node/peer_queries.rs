@@ -10,7 +10,7 @@ use crate::{
     control::EngineTrips,
     model::{ContainerId, ManagerId, Millis, Neighbours, RoundTrip, SampleHistory},
     peers::{Answers, Lane, Peers, Question, QuestionId},
-    session::{Roster, Samples},
+    session::{Roster, Samples, Streams},
 };
 
 /// For each manager to answer, a connection included.
@@ -42,6 +42,7 @@ impl Question for AskNeighbours {
 pub(super) struct Local {
     pub samples: Arc<Samples>,
     pub roster: Arc<Roster>,
+    pub streams: Arc<Streams>,
     pub engines: Arc<EngineTrips>,
     peers: Peers,
 }
@@ -49,9 +50,11 @@ pub(super) struct Local {
 impl Local {
     /// From here on other managers are answered.
     pub fn start(peers: Peers) -> Arc<Self> {
+        let roster = Arc::<Roster>::default();
         let local = Arc::new(Self {
             samples: Arc::default(),
-            roster: Arc::default(),
+            streams: Streams::start(roster.clone(), peers.clone()),
+            roster,
             engines: Arc::default(),
             peers: peers.clone(),
         });

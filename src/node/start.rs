@@ -14,7 +14,7 @@ use crate::{
     config::{Address, ApiConfig},
     control::{self, Controller, adopt::Program},
     engine::ProofError,
-    session::{self, SessionServer, Streams},
+    session::{self, SessionServer},
 };
 
 impl Base {
@@ -125,6 +125,8 @@ impl Base {
             samples: self.local.samples.clone(),
             roster: self.local.roster.clone(),
             blobs: self.blobs.clone(),
+            hub: self.hub.clone(),
+            streams: self.local.streams.clone(),
             connections: self.bounds.sessions,
         };
         Ok(SessionServer::start(listeners, deps, self.shutdown.child_token()))
@@ -177,8 +179,9 @@ impl Base {
             metrics: Arc::new(move || metrics() + &shown()),
             peer_queries: self.local.clone(),
             peers: self.peers.clone(),
-            streams: Streams::start(self.local.roster.clone(), self.peers.clone()),
+            streams: self.local.streams.clone(),
             blobs: self.blobs.clone(),
+            hub: self.hub.clone(),
             cache: cache.map(Cache::reader),
         };
         let limits = limits(&self.config.api, self.bounds.api);

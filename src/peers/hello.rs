@@ -46,6 +46,8 @@ impl Lane {
     pub const BLOBS: Self = Self(7);
     /// The bytes of blobs. Those questions wait for these, so the two must not share their places.
     pub const BLOB_PARTS: Self = Self(8);
+    /// Transient messages.
+    pub const HUB: Self = Self(9);
 
     /// Whether it serves a manager that the membership here does not have, where another member knows it: this one may be
     /// behind, and that one the leader that it needs.

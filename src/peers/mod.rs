@@ -150,6 +150,7 @@ struct Shared {
     aside: Links,
     blobs: Links,
     blob_parts: Links,
+    hub: Links,
     began: Instant,
 }
 
@@ -172,6 +173,7 @@ impl Peers {
                 aside: Links::new(dialer.clone(), Lane::FORWARD),
                 blobs: Links::new(dialer.clone(), Lane::BLOBS),
                 blob_parts: Links::new(dialer.clone(), Lane::BLOB_PARTS),
+                hub: Links::new(dialer.clone(), Lane::HUB),
                 dialer,
                 services: Services::default(),
                 began: Instant::now(),
@@ -260,7 +262,7 @@ impl Peers {
         self.ask_over(&self.shared.aside, target, question, limit).await
     }
 
-    /// As [`Self::ask`], on [`Lane::BLOBS`] or [`Lane::BLOB_PARTS`].
+    /// As [`Self::ask`], on [`Lane::BLOBS`], [`Lane::BLOB_PARTS`] or [`Lane::HUB`].
     ///
     /// # Errors
     /// [`AskError`].
@@ -274,6 +276,7 @@ impl Peers {
         let links = match lane {
             Lane::BLOBS => &self.shared.blobs,
             Lane::BLOB_PARTS => &self.shared.blob_parts,
+            Lane::HUB => &self.shared.hub,
             _ => &self.shared.forward,
         };
         self.ask_over(links, target, question, limit).await

@@ -15,8 +15,10 @@ use tokio::{
     runtime::Builder,
     time::{Instant, MissedTickBehavior, interval, sleep_until},
 };
+use tokio_util::sync::CancellationToken;
 
-use super::{block_on, counter, end, shutdown};
+use super::{block_on, counter, end, shutdown, talker};
+use crate::model::hub::Address;
 
 /// `quorate example-agent`.
 #[derive(Debug, Clone, Args)]
@@ -34,13 +36,19 @@ pub struct ExampleAgentArgs {
     #[arg(long, value_name = "WORDS")]
     say: Option<String>,
     /// Counts, and keeps its count as its checkpoint
-    #[arg(long, conflicts_with_all = ["exit_after", "fail_after", "say"])]
+    #[arg(long, group = "work", conflicts_with_all = ["exit_after", "fail_after", "say"])]
     count: bool,
+    /// Sends numbered messages to this address, a hundred at a time
+    #[arg(long, value_name = "ADDRESS", group = "work", conflicts_with_all = ["exit_after", "fail_after", "say"])]
+    send: Option<Address>,
+    /// Receives such messages, and refuses each thousandth one
+    #[arg(long, group = "work", conflicts_with_all = ["exit_after", "fail_after", "say"])]
+    receive: bool,
     /// Fills each checkpoint up to so many bytes
     #[arg(long, value_name = "BYTES", default_value_t = 0, requires = "count")]
     fill: usize,
     /// Adds its lines to this file, too
-    #[arg(long, value_name = "FILE", requires = "count")]
+    #[arg(long, value_name = "FILE", requires = "work")]
     evidence: Option<PathBuf>,
 }
 
@@ -51,12 +59,17 @@ pub fn run(args: &ExampleAgentArgs) -> u8 {
 
 async fn act(args: ExampleAgentArgs) -> io::Result<u8> {
     let shutdown = shutdown()?;
-    if args.count {
-        let every = Duration::from_millis(args.every);
-        return counter::count(every, args.fill, args.evidence.as_deref(), shutdown)
-            .await
-            .map(|()| end::OK);
-    }
+    let (every, evidence) = (Duration::from_millis(args.every), args.evidence.as_deref());
+    let worked = match &args.send {
+        Some(to) => talker::send(to, every, evidence, shutdown).await,
+        None if args.receive => talker::receive(evidence, shutdown).await,
+        None if args.count => counter::count(every, args.fill, evidence, shutdown).await,
+        None => return print_lines(args, shutdown).await,
+    };
+    worked.map(|()| end::OK)
+}
+
+async fn print_lines(args: ExampleAgentArgs, shutdown: CancellationToken) -> io::Result<u8> {
     let told = |name| env::var(name).unwrap_or_else(|_| "-".into());
     let (agent, epoch) = (told("QUORATE_AGENT"), told("QUORATE_EPOCH"));
     let words = args.say.map(|words| format!(": {words}")).unwrap_or_default();

@@ -6,12 +6,14 @@
 //! [`runner`](crate::runner).
 
 mod args;
+mod as_agent;
 mod counter;
 pub mod end;
 pub mod example_agent;
 pub mod parent;
 mod recover;
 mod signals;
+mod talker;
 
 use std::{future::Future, io, path::Path, sync::Arc};
 

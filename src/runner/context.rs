@@ -14,10 +14,12 @@ use super::{
     blocking,
     dirs::Dirs,
     gpus::Gpus,
+    hub_link::HubLink,
     lease::Lease,
     limits::Cgroups,
     process::{Launch, Spawner},
     program::Inherited,
+    proxy::Proxy,
     reports::Reports,
     separation::Separation,
     start,
@@ -38,6 +40,8 @@ pub(super) struct Facilities {
     pub cgroups: Cgroups,
     pub gpus: Gpus,
     pub uplink: Uplink,
+    pub hub: HubLink,
+    pub proxy: Proxy,
     /// Bytes of output that were dropped, and that no manager was told of yet.
     pub dropped: AtomicU64,
     /// How the agents run that have a process now, for commands that are to run beside them.
@@ -64,6 +68,8 @@ impl Facilities {
             cgroups: Cgroups::new(&config.agents.cgroups, by_engine),
             gpus: Gpus::new(resources.bounded().gpus),
             uplink: Uplink::default(),
+            hub: HubLink::default(),
+            proxy: Proxy::default(),
             dropped: AtomicU64::new(0),
             launches: Mutex::default(),
         }))

@@ -3,7 +3,7 @@
 //! ```text
 //! DATA/agents/PLACEMENT/    work/, checkpoint, run.json, ending        until the placement leaves
 //! DATA/logs/PLACEMENT/      output.log, output.log.1                   for a while after that
-//! MEMORY/PLACEMENT/         keeper.sock, api.sock, configs/, secrets/  while it has a process
+//! MEMORY/PLACEMENT/         keeper.sock, api.sock, listen/, configs/, secrets/  while it has a process
 //! MEMORY/lease
 //! ```
 //!
@@ -101,7 +101,8 @@ impl Dirs {
 
     /// Removes the sockets, configs and secrets of a placement that has no process.
     pub(super) fn clear_memory(&self, id: PlacementId) {
-        complain(&self.memory(id), fs::remove_dir_all(self.memory(id)));
+        // The agent can write to `listen`, and so make it as deep as it likes.
+        complain(&self.memory(id), removal::remove(&self.memory(id)));
     }
 
     /// Removes what a placement has left, but for its log.

@@ -26,6 +26,8 @@ pub(super) struct Signs {
     pub ready: bool,
     pub heartbeats: u64,
     pub checkpoints: u64,
+    /// How often it has settled messages.
+    pub settled: u64,
     /// Whether it has asked to be told of the cutover.
     pub stands_by: bool,
     pub busy_until: Option<Instant>,

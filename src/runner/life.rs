@@ -13,10 +13,12 @@ use super::{
     agent::{Actor, Order, Want},
     blocking,
     health::{Checker, Signs, seconds, stuck},
+    hub::AgentHub,
     local_api::{AgentApi, Wanted},
     moment::Moment,
     process::Process,
     program::exit_code,
+    proxy::Endpoint,
     record::Record,
     setup::Setup,
 };
@@ -65,13 +67,24 @@ impl Life<'_> {
             epoch: watch::Sender::new(self.setup.record.epoch),
             wanted: watch::Sender::default(),
         };
+        let lease = self.order.is_exclusive().then(|| actor.context.lease.clone());
+        let process = (actor.id, self.setup.record.started);
+        let endpoint = Endpoint::new(&self.setup.files, cues.epoch.subscribe(), lease.clone());
         let api = AgentApi {
+            endpoint: endpoint.clone(),
+            hub: AgentHub::new(
+                facilities.clone(),
+                process,
+                cues.epoch.subscribe(),
+                signs.clone(),
+                lease.clone(),
+            ),
             who: actor.who(self.order),
             epoch: cues.epoch.subscribe(),
             token: self.setup.record.token.clone(),
             orders: actor.orders.clone(),
             signs,
-            lease: self.order.is_exclusive().then(|| actor.context.lease.clone()),
+            lease,
             checkpoint: actor.checkpoint.clone(),
             wanted: cues.wanted.clone(),
         };
@@ -80,7 +93,9 @@ impl Life<'_> {
         let watched = async {
             let _over = over.drop_guard_ref();
             facilities.launches().insert(actor.id, self.setup.launch.clone());
+            facilities.proxy.endpoints().insert(actor.id, endpoint);
             let end = self.watch(seen, &cues).await;
+            facilities.proxy.endpoints().remove(&actor.id);
             facilities.launches().remove(&actor.id);
             end
         };

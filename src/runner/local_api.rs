@@ -1,4 +1,4 @@
-//! The local API of one agent: who it is, signs of life, its configs, secrets and checkpoint. `docs/local-api.md` has the calls.
+//! The local API of one agent: who it is, signs of life, its configs, secrets and checkpoint, the hub, and other agents. `docs/local-api.md` has the calls.
 //!
 //! Each process has a listener and a token of its own, so no agent can use up another one's connections. Both end with the
 //! process, and an exclusive agent is refused while its runner holds no lease.
@@ -27,8 +27,10 @@ use super::{
     agent::Order,
     checkpoint::CheckpointFile,
     health::{Signs, seconds},
+    hub::{self, AgentHub},
     lease::Lease,
     program::Who,
+    proxy::{self, Endpoint},
     record::Record,
 };
 use crate::{
@@ -109,6 +111,8 @@ pub(super) struct AgentApi {
     /// Of an exclusive agent.
     pub lease: Option<Lease>,
     pub checkpoint: Arc<CheckpointFile>,
+    pub hub: Arc<AgentHub>,
+    pub endpoint: Arc<Endpoint>,
     /// Set until it begins to save the next one.
     pub wanted: watch::Sender<Option<Wanted>>,
 }
@@ -144,6 +148,9 @@ impl AgentApi {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, ());
         self.admit(&request).await?;
+        if request.uri().path().starts_with(proxy::PATH) {
+            return self.endpoint.call(&self.hub, request, body).await;
+        }
         let uri = request.uri();
         match (request.method().as_str(), uri.path()) {
             ("GET", "/v1/self") => return Ok(self.describe()),
@@ -151,6 +158,7 @@ impl AgentApi {
             ("GET", "/v1/checkpoint") => return self.read_checkpoint().await,
             ("GET", "/v1/checkpoint/wanted") => return Ok(self.until_wanted().await),
             ("PUT", "/v1/checkpoint") => return self.save_checkpoint(&request, body).await,
+            (_, path) if path.starts_with(hub::PATH) => return self.hub.answer(&request, body).await,
             ("GET", path) if path.starts_with(CONFIGS) => {
                 return self
                     .input(InputKey::Config(name_in(uri, CONFIGS)?), &request)
@@ -186,6 +194,9 @@ impl AgentApi {
         let given = request.headers().get(header::AUTHORIZATION);
         let given = given.and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
         if !given.is_some_and(|given| given.ct_eq(self.token.as_bytes()).into()) {
+            if given.is_some() {
+                self.hub.note_foreign_token().await;
+            }
             return Err(Problem::new(
                 Code::Unauthenticated,
                 "send `Authorization: Bearer $QUORATE_API_TOKEN`",
@@ -284,6 +295,7 @@ impl AgentApi {
             "container": who.container,
             "epoch": self.epoch(),
             "generation": order.generation,
+            "ack_seconds": order.spec.mailbox.as_deref().copied().unwrap_or_default().ack_seconds,
         });
         Json(about).into_response()
     }

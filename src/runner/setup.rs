@@ -15,6 +15,7 @@ use super::{
     output::Dropped,
     process::{Launch, Wiring},
     program::Who,
+    proxy,
     record::Record,
     tether::NewTether,
 };
@@ -111,6 +112,7 @@ impl Setup {
             local_api::listen(spec.local_api, &files.dir, files.owner, &mut record).map_err(failed)?;
         let mut env = files.variables(spec, &order.inputs);
         env.extend(api);
+        env.push(proxy::prepare(&files.dir, files.owner).map_err(failed)?);
         let saved = facilities.dirs.home(id).join(checkpoint::FILE);
         env.push(("QUORATE_CHECKPOINT".into(), saved.into()));
         if !record.gpus.is_empty() {

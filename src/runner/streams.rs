@@ -26,8 +26,8 @@ use super::{
 };
 use crate::{
     model::{
-        ContainerId, MAX_STREAM_FRAME_BYTES, OutputBatch, OutputPull, OutputQuery, StreamAnswer,
-        StreamHeader, StreamService, StreamTicket,
+        ContainerId, MAX_STREAM_FRAME_BYTES, OutputBatch, OutputPull, OutputQuery, PROXIED_IN, PROXIED_OUT,
+        StreamAnswer, StreamHeader, StreamService, StreamTicket,
         session::{FromManager, FromRunner, MAX_FRAME_BYTES},
         with_causes,
     },
@@ -40,11 +40,11 @@ use crate::{
 /// The manager ends the connection when it needs none: it would not know of an end that crosses a stream it opens. A call that
 /// is cut so is made again.
 const LIMITS: Limits = Limits {
-    incoming: 64,
-    outgoing: 2 * CALLS as u32,
+    incoming: 64 + PROXIED_IN,
+    outgoing: 4 * CALLS as u32 + PROXIED_OUT,
     window: 32 << 10,
     widest: 512 << 10,
-    bytes: 4 << 20,
+    bytes: 11 << 20,
     idle: Duration::from_secs(180),
     stream_idle: Duration::from_secs(300),
 };
@@ -151,6 +151,8 @@ async fn take(header: StreamHeader, mut stream: Stream, facilities: &Facilities)
         StreamService::Exec(placement) => {
             command::serve(stream, facilities, header.container, placement).await
         }
+        StreamService::Proxy(target) => facilities.proxy.serve(stream, target, false).await,
+        StreamService::Call(target) => facilities.proxy.serve(stream, target, true).await,
     }
 }
 

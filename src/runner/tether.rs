@@ -175,7 +175,7 @@ impl Tether {
             && let Some(dir) = address.as_pathname().and_then(Path::parent)
         {
             // Nobody is left to tell.
-            let _ = fs::remove_dir_all(dir);
+            let _ = super::removal::remove(dir);
         }
     }
 }

@@ -60,6 +60,14 @@ impl Uplink {
     /// When no manager is reached, in words for a person.
     pub(super) async fn call(&self, call: &RunnerCall) -> Result<(Stream, SemaphorePermit<'_>), String> {
         let place = self.places.acquire().await.map_err(|error| error.to_string())?;
+        Ok((self.open(call).await?, place))
+    }
+
+    /// Opens a stream that takes no turn.
+    ///
+    /// # Errors
+    /// When no manager is reached, in words for a person.
+    pub(super) async fn open(&self, call: &RunnerCall) -> Result<Stream, String> {
         let mut connections = self.connection.subscribe();
         let opened = async {
             loop {
@@ -74,6 +82,6 @@ impl Uplink {
             }
         };
         let stream = timeout(CONNECTED, opened).await;
-        Ok((stream.map_err(|_| "no manager is reached")?, place))
+        stream.map_err(|_| "no manager is reached".into())
     }
 }

@@ -4,16 +4,19 @@
 //! CAs grows with each replacement, and TLS libraries follow only a few steps. So each CA hands the first one's signing key on
 //! to the next, and the way stays short.
 //!
-//! A manager gains nothing by this key. Whoever trusts the first CA trusts the manager's own CA as well, and managers stop
+//! A manager gains no trust by this key. Whoever trusts the first CA trusts the manager's own CA as well, and managers stop
 //! trusting the first one when it is dropped. The first CA's keys for tokens and secrets are not handed on.
+//!
+//! What has to outlive every CA is signed with a secret that is derived from this key: the messages that wait in JetStream.
 
 use rcgen::{Issuer, KeyPair};
+use ring::hmac;
 use rustls::pki_types::CertificateDer;
 use zeroize::Zeroizing;
 
-use super::SecurityError;
 use super::ca::vouch;
 use super::trust::{pem_block, read_block};
+use super::{Keyring, SecurityError};
 
 /// What its parts are called in PEM form.
 const CERTIFICATE: &str = "QUORATE FIRST CA";
@@ -50,6 +53,14 @@ impl FirstCa {
         Zeroizing::new(pem_block(CERTIFICATE, &self.certificate) + &key)
     }
 
+    /// A secret that is derived from its key, and tells nothing of that.
+    pub fn secret(&self, purpose: &str) -> Zeroizing<[u8; 32]> {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, self.issuer.key().serialized_der());
+        let mut secret = Zeroizing::new([0; 32]);
+        secret.copy_from_slice(hmac::sign(&key, purpose.as_bytes()).as_ref());
+        secret
+    }
+
     /// The certificate that clients have.
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
@@ -58,5 +69,40 @@ impl FirstCa {
     /// The certificate of a later CA as this one signs it.
     pub fn vouch(&self, later: &CertificateDer<'_>) -> Result<CertificateDer<'static>, SecurityError> {
         vouch(&self.issuer, later)
+    }
+}
+
+impl Keyring {
+    /// A secret of all managers that stays the same when the CA is replaced. So a manager that was removed knows it, too.
+    ///
+    /// # Errors
+    /// `Pem` when the first CA's key is not usable.
+    pub fn lasting_secret(&self, purpose: &str) -> Result<Zeroizing<[u8; 32]>, SecurityError> {
+        let last = self.ca();
+        let kept = Zeroizing::new(self.share(last.fingerprint()).unwrap_or_default());
+        let first = FirstCa::read(&kept)?.map_or_else(|| last.as_first(), Ok)?;
+        Ok(first.secret(purpose))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::Ca;
+
+    #[test]
+    fn a_lasting_secret_outlives_the_ca() {
+        let keyring = || Keyring::of(&Ca::generate("test").unwrap()).unwrap();
+        let ours = keyring();
+        let secret = ours.lasting_secret("one").unwrap();
+        for _ in 0..2 {
+            let (next, coming) = ours.successor().unwrap();
+            ours.keep(&coming).unwrap();
+            ours.follow(&[next]).unwrap();
+            assert_eq!(ours.ca().fingerprint(), next);
+            assert_eq!(ours.lasting_secret("one").unwrap(), secret);
+        }
+        assert_ne!(ours.lasting_secret("two").unwrap(), secret);
+        assert_ne!(keyring().lasting_secret("one").unwrap(), secret);
     }
 }

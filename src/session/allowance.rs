@@ -5,6 +5,7 @@
 //! | bytes that are read | 4 MiB | 64 MiB | 20,000 agents that all crash and start again tell of it in 15 MB, and do so 6 times in the first minute |
 //! | bytes that are proposed | 512 KiB | 8 MiB | the same agents' latest states take 2 MB, and what waits is replaced by what is newer |
 //! | connections | 1 | 30 | it tries each manager once, and then pauses for up to 5 s; one more for streams is asked for |
+//! | refusals of the hub that are audited | 1 | 30 | the others are refused all the same |
 //!
 //! Each frame counts as [`FRAME`] bytes more than it has, and each entry of the log as [`ENTRY`] more: small ones cost time,
 //! too, and an event each, of which so many are kept.
@@ -24,7 +25,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::Refusal;
+use super::{Refusal, proxy::Places};
 use crate::{
     budget::{Budget, Pace},
     command::Command,
@@ -42,6 +43,11 @@ const PROPOSED: Pace = Pace {
 };
 
 const CONNECTIONS: Pace = Pace {
+    per_second: 1,
+    saved: 30,
+};
+
+const REFUSALS: Pace = Pace {
     per_second: 1,
     saved: 30,
 };
@@ -69,6 +75,7 @@ struct Spent {
     heard: Budget,
     proposed: Budget,
     connections: Budget,
+    refusals: Budget,
     /// Since when it says more than it may.
     overdrawn: Option<Instant>,
     kept_out_until: Option<Instant>,
@@ -79,6 +86,10 @@ struct Spent {
 pub(super) struct Allowance {
     spent: Mutex<Spent>,
     greetings: Semaphore,
+    /// Places for its streams to the hub. It has one, and the one before may still be ending.
+    pub hub_streams: Semaphore,
+    /// Places for the calls of its agents through the proxy.
+    pub proxy_calls: Places,
 }
 
 /// A runner said more than it may, for too long.
@@ -92,10 +103,13 @@ impl Default for Allowance {
                 heard: Budget::whole(HEARD),
                 proposed: Budget::whole(PROPOSED),
                 connections: Budget::whole(CONNECTIONS),
+                refusals: Budget::whole(REFUSALS),
                 overdrawn: None,
                 kept_out_until: None,
             }),
             greetings: Semaphore::new(GREETINGS),
+            hub_streams: Semaphore::new(2),
+            proxy_calls: Places::default(),
         }
     }
 }
@@ -180,10 +194,15 @@ impl Allowance {
         }
     }
 
+    /// Whether one more of its refusals goes into the audit.
+    pub(super) fn may_note_refusal(&self) -> bool {
+        self.lock().refusals.try_spend(1)
+    }
+
     /// Whether it is as good as new.
     fn is_whole(&self) -> bool {
         let spent = self.lock();
-        let budgets = [spent.heard, spent.proposed, spent.connections];
+        let budgets = [spent.heard, spent.proposed, spent.connections, spent.refusals];
         let kept_out = spent.kept_out_until.is_some_and(|until| until > Instant::now());
         !kept_out && budgets.iter().all(|budget| budget.spent().is_zero())
     }

@@ -3,13 +3,16 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use smol_str::SmolStr;
 use tokio::time::sleep;
 
 use super::{Core, admit, allowance::Allowance, outbox::Answer};
 use crate::{
-    command::{AgentCommand, Command, ContainerCommand, MigrationCommand, Principal, Reply},
+    command::{
+        AgentCommand, Command, ContainerCommand, HubCommand, MigrationCommand, Offence, Principal, Reply,
+    },
     consensus::Consensus,
-    model::{ContainerId, session::PlacementReport},
+    model::{ContainerId, PlacementId, session::PlacementReport},
 };
 
 /// Between attempts to propose.
@@ -68,6 +71,27 @@ impl Author {
                 }
             }
         }
+    }
+
+    /// Puts a refusal into the audit, unless this runner has had too many of them lately. It is refused either way.
+    pub(super) fn note_refusal(
+        &self,
+        placement: PlacementId,
+        offence: Offence,
+        target: Option<SmolStr>,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        self.allowance.may_note_refusal().then_some(())?;
+        tracing::warn!(container = %self.container, %placement, target = target.as_deref(), "{}", offence.operation());
+        let noting = self.propose(Command::Hub(HubCommand::NoteRefusal {
+            placement,
+            offence,
+            target,
+        }));
+        Some(async move {
+            if let Err(error) = noting.await {
+                tracing::warn!(%error, "a refusal may be missing in the audit");
+            }
+        })
     }
 
     /// What the runner observed of placements.

@@ -1,4 +1,4 @@
-//! What runners ask for on streams of their own: they save checkpoints, and read them.
+//! What runners ask for on streams of their own: they save checkpoints, read them, and call the hub and other agents.
 //!
 //! A runner reaches only the checkpoints of the placements in its container. It always sends the bytes of one that it saves, also
 //! where they are here already: knowing the name of another agent's checkpoint must not be a way to read it.
@@ -53,6 +53,8 @@ pub(super) async fn answer(core: &Core, author: &Author, call: RunnerCall, mut s
             version,
             offset,
         } => get(core, author, placement, (version, offset), &mut stream).await,
+        RunnerCall::Hub => return super::hub::serve(core, author, stream).await,
+        RunnerCall::Proxy => return super::proxy::serve(core, author, stream).await,
     };
     let last = async {
         if let Err(answer) = answered {

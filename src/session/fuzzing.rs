@@ -4,6 +4,7 @@ use super::introduction;
 use crate::{
     model::{
         AgentId, Assessment, Labels, ManagerId, PeerInfo, PlacementId, PlacementRole, ReplicaId, Sample,
+        hub::{Address, HubCall, HubFrame, MAX_HUB_FRAME_BYTES, Post, Stamp},
         session::{
             Assignment, EngineProof, FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL,
             PlacementReport,
@@ -12,7 +13,7 @@ use crate::{
     wire::{self, fuzzing::frames},
 };
 
-/// Frames of a runner, as first frames and as later ones, and of a manager.
+/// Frames of a runner, as first frames, as later ones and to the hub, and of a manager.
 ///
 /// # Panics
 /// When something does not hold.
@@ -20,7 +21,7 @@ pub fn session_frames(data: &[u8]) {
     let Some((kind, rest)) = data.split_first() else {
         return;
     };
-    match kind % 3 {
+    match kind % 4 {
         0 => frames::<FromRunner>(rest, MAX_FRAME_BYTES, |frame| {
             if let FromRunner::Assessed(found) = frame {
                 let (bounded, _) = found.bounded();
@@ -28,7 +29,14 @@ pub fn session_frames(data: &[u8]) {
             }
         }),
         1 => frames::<FromManager>(rest, MAX_FRAME_BYTES, |_| {}),
-        _ => introduction::fuzzing(rest),
+        2 => introduction::fuzzing(rest),
+        _ => frames::<HubFrame>(rest, MAX_HUB_FRAME_BYTES, |frame| {
+            if let HubFrame::Call(_, _, mut call) = frame
+                && call.check().is_ok()
+            {
+                call.check().expect("what a runner lets in, its manager does");
+            }
+        }),
     }
 }
 
@@ -164,5 +172,19 @@ pub fn session_seeds() -> Vec<Vec<u8>> {
             .iter()
             .map(|frame| [&[1], &wire::fuzzing::frame(frame)[..]].concat()),
     );
+    seeds.push([&[3], &wire::fuzzing::frame(&hub_seed())[..]].concat());
     seeds
+}
+
+fn hub_seed() -> HubFrame {
+    let stamp = Stamp {
+        placement: PlacementId(3),
+        epoch: 12,
+        started: 300,
+    };
+    HubFrame::Call(
+        1,
+        stamp,
+        HubCall::Send(vec![Post::new("1", Address::Reply(7), "x")]),
+    )
 }

@@ -9,7 +9,7 @@
 //!    leader <── one digest a manager ────────── heartbeats     ^ woken by roster: one look at the
 //!       └────── counted ──> HeartbeatAck                      │ state for all sessions
 //!
-//!  runner ──TLS──> accept ──a ticket that its session was told──> streams: bytes, with credit; calls: checkpoints
+//!  runner ──TLS──> accept ──a ticket that its session was told──> streams: bytes, with credit; calls: checkpoints, the hub
 //! ```
 //!
 //! What holds:
@@ -44,11 +44,13 @@ mod fan_in;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod heartbeats;
+mod hub;
 mod introduction;
 mod list;
 mod open;
 mod outbox;
 mod place;
+mod proxy;
 mod readmit;
 mod reports;
 mod rival;
@@ -70,14 +72,15 @@ pub use self::{
     accept::CONNECTIONS,
     fan_in::Count,
     place::FindRunner,
+    proxy::Destination,
     roster::Roster,
     samples::Samples,
     streams::{MeasureError, Measured, OpenError, Streams},
 };
 use self::{allowance::Allowances, fan_in::FanIn, heartbeats::Heartbeats};
 use crate::{
-    admission::Complaints, blobs::Blobs, consensus::Consensus, model::session::FromManager, peers::Peers,
-    security::Keyring,
+    admission::Complaints, blobs::Blobs, consensus::Consensus, hub::Hub, model::session::FromManager,
+    peers::Peers, security::Keyring,
 };
 
 /// What sessions stand on.
@@ -100,6 +103,10 @@ pub struct Deps {
     pub roster: Arc<Roster>,
     /// Where the bytes of checkpoints are.
     pub blobs: Arc<Blobs>,
+    /// Where the calls of agents go.
+    pub hub: Arc<Hub>,
+    /// The way into containers, for agents that call others.
+    pub streams: Arc<Streams>,
     /// Connections at a time.
     pub connections: usize,
 }
@@ -115,6 +122,8 @@ struct Core {
     allowances: Allowances,
     samples: Arc<Samples>,
     blobs: Arc<Blobs>,
+    hub: Arc<Hub>,
+    streams: Arc<Streams>,
     /// Connections for streams that there may be more.
     stream_places: Arc<Semaphore>,
     shutdown: CancellationToken,
@@ -140,6 +149,8 @@ impl SessionServer {
             samples,
             roster,
             blobs,
+            hub,
+            streams,
             connections,
         } = deps;
         let fan_in = FanIn::start(consensus.clone(), peers.clone(), count);
@@ -153,6 +164,8 @@ impl SessionServer {
             allowances: Allowances::default(),
             samples,
             blobs,
+            hub,
+            streams,
             stream_places: Arc::new(Semaphore::new(streams::CONNECTIONS)),
             shutdown,
         });

@@ -179,12 +179,15 @@ impl State {
         agent.version = self.revision;
         self.index.note_agent(&agent);
         let replicas = agent.replica_ids();
-        self.agents.insert(agent.id, Arc::new(agent));
+        let agent = Arc::new(agent);
+        self.agents.insert(agent.id, agent.clone());
+        self.follow_spec(&agent);
         replicas.for_each(|id| self.note_replica(id));
     }
 
     /// Forgets an agent that has no placement.
     pub(super) fn drop_agent(&mut self, id: AgentId) {
+        self.drop_mailboxes(id);
         if let Some(old) = self.agents.remove(&id) {
             self.index.forget_agent(&old);
             self.drop_checkpoints(id);

@@ -1,6 +1,6 @@
 //! The audit: who has changed what through the API, and from where.
 //!
-//! Only what took effect is here. What was refused is in the log of the manager that was asked. No value is kept: the names
+//! Only what took effect is here, and what the hub has refused to runners. Other refusals are in the log of the manager that was asked. No value is kept: the names
 //! of what was changed have to do.
 //!
 //! Kept for 90 days of log time, and the last of each kind: whoever may change agents or configs can't push out what admins
@@ -14,7 +14,7 @@ use smol_str::SmolStr;
 
 use super::{State, events};
 use crate::{
-    command::{Command, Principal, Proposal},
+    command::{Command, HubCommand, Principal, Proposal},
     model::{Millis, Name, Revision, Role},
 };
 
@@ -94,6 +94,25 @@ impl Audit {
 impl State {
     /// What there will be to tell of a proposal if it takes effect; nothing of what no client asked for.
     pub(super) fn asked_for(&self, proposal: &Proposal) -> Option<AuditRecord> {
+        if let Command::Hub(HubCommand::NoteRefusal {
+            placement,
+            offence,
+            target,
+        }) = &proposal.command
+        {
+            let agent = self
+                .placement(*placement)
+                .and_then(|one| self.agent(one.replica.agent));
+            return Some(AuditRecord {
+                revision: self.revision,
+                at: self.now,
+                by: proposal.by.clone(),
+                role: None,
+                operation: offence.operation().into(),
+                object: Some(target.clone().unwrap_or_else(|| placement.to_string().into())),
+                name: agent.map(|agent| agent.spec.name.clone()),
+            });
+        }
         let Principal::Token { id, .. } = &proposal.by else {
             return None;
         };
@@ -115,8 +134,10 @@ impl State {
 
     /// Notes what took effect.
     pub(super) fn note_audit(&mut self, command: &Command, record: Option<AuditRecord>) {
-        if let Some(record) = record {
-            self.audit.note(command, record);
+        match record {
+            Some(record) if record.by.is_client() => self.audit.note(command, record),
+            Some(record) => self.refusals.note(command, record),
+            None => {}
         }
     }
 
@@ -162,9 +183,8 @@ impl State {
     /// What clients have changed, the newest first, from before `before` on.
     pub fn audit(&self, before: Option<Revision>) -> impl Iterator<Item = &Arc<AuditRecord>> {
         let wanted = move |record: &&Arc<AuditRecord>| before.is_none_or(|before| record.revision < before);
-        let mut kinds = self
-            .audit
-            .kinds()
+        let [cluster, configs, others] = self.audit.kinds();
+        let mut kinds = [cluster, configs, others, &self.refusals.others]
             .map(|kept| kept.iter().rev().filter(wanted).peekable());
         std::iter::from_fn(move || {
             let newest = kinds

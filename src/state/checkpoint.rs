@@ -215,11 +215,20 @@ fn no_replica(replica: ReplicaId) -> Rejection {
 impl Index {
     pub(super) fn note_blob(&mut self, blob: Blob) {
         self.blob_bytes += blob.weight();
+        self.name_blob(blob);
+    }
+
+    /// Keeps a blob, and counts nothing against the quota of checkpoints.
+    pub(super) fn name_blob(&mut self, blob: Blob) {
         self.blobs.entry(blob.id).or_insert((blob, 0)).1 += 1;
     }
 
     fn forget_blob(&mut self, blob: Blob) {
         self.blob_bytes -= blob.weight();
+        self.unname_blob(blob);
+    }
+
+    pub(super) fn unname_blob(&mut self, blob: Blob) {
         if let Some((blob, names @ 2..)) = self.blobs.remove(&blob.id) {
             self.blobs.insert(blob.id, (blob, names - 1));
         }

@@ -127,21 +127,29 @@ impl State {
         // Who takes the name of another one over comes after it.
         let frees_a_name = |what| matches!(what, EventType::Removed | EventType::Renamed);
         told.sort_by_key(|(_, _, (what, _))| !frees_a_name(*what));
-        // There are far fewer objects than places.
-        for (place, (subject, name, (what, reason))) in (0..u32::MAX).zip(told) {
-            self.events.push(Event {
-                id: EventId {
-                    revision: self.revision,
-                    place,
-                },
-                at: self.now,
-                subject,
-                name,
-                what,
-                reason: foreign(&reason, MAX_REASON),
-            });
-        }
+        told.into_iter()
+            .for_each(|(subject, name, what)| self.tell_of(subject, name, what));
         self.events.forget_old(self.now, self.revision);
+    }
+
+    /// Tells the next event of this entry, also on its topic.
+    pub(super) fn tell_of(&mut self, subject: Subject, name: Option<Name>, (what, reason): TypeAndReason) {
+        let (revision, last) = (self.revision, self.events.kept.back());
+        // There are far fewer objects than places.
+        let place = last
+            .filter(|last| last.id.revision == revision)
+            .map_or(0, |last| last.id.place + 1);
+        let event = Event {
+            id: EventId { revision, place },
+            at: self.now,
+            subject,
+            name,
+            what,
+            reason: foreign(&reason, MAX_REASON),
+        };
+        self.publish(&event);
+        self.events.push(event);
+        self.events.forget_old(self.now, revision);
     }
 
     /// The events after `after`, oldest first, if all of them are kept.

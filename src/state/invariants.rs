@@ -61,9 +61,10 @@ impl State {
         holds(ordered, &|| {
             format!("the breaker is from the future: {breaker:?}")
         })?;
-        holds(self.audit.is_sound(self.revision), &|| {
-            "the audit is out of order or out of its bounds".into()
-        })?;
+        holds(
+            self.audit.is_sound(self.revision) && self.refusals.is_sound(self.revision),
+            &|| "the audit is out of order or out of its bounds".into(),
+        )?;
         holds(self.events.are_sound(self.revision), &|| {
             "events are out of order or out of their bounds".into()
         })?;
@@ -73,6 +74,7 @@ impl State {
                 .all(|id| self.agents.contains_key(&id.agent)),
             &|| "a checkpoint has outlived its agent".into(),
         )?;
+        self.hub_violation().map_or(Ok(()), |what| self.violated(what))?;
         self.check_discovery()?;
         self.containers.values().try_for_each(|c| self.check_container(c))
     }

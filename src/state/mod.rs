@@ -34,6 +34,8 @@ mod enroll;
 mod events;
 pub mod fit;
 mod give_way;
+mod hub;
+mod index;
 mod input;
 mod invariants;
 mod label;
@@ -64,22 +66,25 @@ mod update;
 
 use std::{net::SocketAddr, sync::Arc};
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 
 use self::{
     answers::Answers,
     audit::Audit,
     events::Events,
+    hub::{HubHead, Seen},
+    index::Index,
     part::{Part, part},
-    placement::{ByReplica, Placements},
+    placement::Placements,
 };
 use crate::{
     command::{Command, Outcome, Proposal, Rejection, Reply, RequestKey},
     model::{
-        Agent, AgentId, Authority, Blob, BlobId, Breaker, Checkpoint, Config, Container, ContainerId, Engine,
-        EngineId, Finding, InputKey, JoinToken, JoinTokenId, Liveness, ManagerId, ManagerPin, Migration,
-        MigrationId, Millis, Name, ObjectKind, PlacementId, Pool, PoolId, Rebalance, ReplicaId, Resources,
-        Revision, RunnerPin, Scan, ScanId, Secret, Tables, Token, TokenId,
+        Agent, AgentId, Authority, Breaker, Checkpoint, Config, Container, ContainerId, Engine, EngineId,
+        Finding, JoinToken, JoinTokenId, Liveness, ManagerId, ManagerPin, Migration, MigrationId, Millis,
+        Name, ObjectKind, PlacementId, Pool, PoolId, Rebalance, ReplicaId, Revision, RunnerPin, Scan, ScanId,
+        Secret, Tables, Token, TokenId,
+        hub::{DeadLetter, MailboxId, Sender},
     },
 };
 
@@ -94,6 +99,8 @@ pub use self::{
     budget::SETTLED,
     changes::{Changes, Counts},
     discovery::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY},
+    hub::{Correspondent, HubTotals, MAX_HUB_BYTES, Mailbox, Position, Unsettled, Usage},
+    index::Placed,
     migration::MAX_MOVING,
     pool::is_retired,
     replica::{ReplicaStatus, UNSCHEDULABLE_AFTER},
@@ -142,6 +149,12 @@ pub struct State {
     migrations: OrdMap<MigrationId, Arc<Migration>>,
     rebalance: Option<Rebalance>,
     pools: OrdMap<PoolId, Arc<Pool>>,
+    hub: HubHead,
+    mailboxes: OrdMap<MailboxId, Arc<Mailbox>>,
+    dead_letters: OrdMap<u64, Arc<DeadLetter>>,
+    sent: OrdMap<Sender, Arc<Seen>>,
+    /// What runners were refused. It is kept apart, so that they can't push out what people have done.
+    refusals: Audit,
     index: Index,
 }
 
@@ -172,64 +185,12 @@ const PARTS: &[Part] = &[
     part!(migrations, table "migrations", Migration),
     part!(rebalance, value "rebalance", Migration),
     part!(pools, table "pools", Pool),
+    part!(hub, value "hub"),
+    part!(mailboxes, table "mailboxes", Message),
+    part!(dead_letters, table "dead-letters", Mailbox),
+    part!(sent, table "sent"),
+    part!(refusals, value "refusals"),
 ];
-
-/// What can be computed from the tables, kept for speed.
-#[derive(Debug, Clone, Default, PartialEq)]
-struct Index {
-    container_names: OrdMap<Name, ContainerId>,
-    engine_containers: OrdMap<String, ContainerId>,
-    /// The sum of what all records of containers take.
-    container_bytes: u64,
-    agent_names: OrdMap<Name, AgentId>,
-    /// The sum of what all specs take.
-    spec_bytes: u64,
-    /// How many replicas all agents have.
-    replicas: usize,
-    /// The sum of the restarts in all placements.
-    restarts: u64,
-    /// How many agents have a placement.
-    placed_agents: usize,
-    placed: OrdMap<ContainerId, Placed>,
-    by_replica: ByReplica,
-    pending: OrdSet<ReplicaId>,
-    /// Replicas that wait to be moved after their runner gave up.
-    crashed: OrdSet<ReplicaId>,
-    /// Placements that have lost their room and are not told to stop yet.
-    displaced: OrdSet<PlacementId>,
-    /// Agents with a roll-out under way.
-    rolling: OrdSet<AgentId>,
-    /// Which agents name which config or secret.
-    readers: OrdSet<(InputKey, AgentId)>,
-    by_state: ByState,
-    engine_names: OrdMap<Name, EngineId>,
-    /// Candidates of scans by their keys.
-    fingerprints: OrdMap<String, ContainerId>,
-    /// Approved ones, and those that a runner is brought into, by the token that lets it in.
-    invitations: OrdMap<JoinTokenId, ContainerId>,
-    /// How many containers there are whose runners joined with a token.
-    joined: OrdMap<JoinTokenId, usize>,
-    /// The blobs that are named, and by how many checkpoints.
-    blobs: OrdMap<BlobId, (Blob, u32)>,
-    /// The sum of what all checkpoints take.
-    blob_bytes: u64,
-    /// The migrations that are under way.
-    moving: OrdMap<ReplicaId, MigrationId>,
-    last_migration: OrdMap<ReplicaId, MigrationId>,
-    /// Containers with a drain that have not become empty.
-    draining: OrdSet<ContainerId>,
-}
-
-/// The placements in one container, and what they ask for together.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Placed {
-    /// The placements.
-    pub placements: OrdSet<PlacementId>,
-    /// The sum of their requested resources.
-    pub used: Resources,
-    /// The ports that they listen on.
-    pub ports: OrdSet<u16>,
-}
 
 impl State {
     /// Applies the entry at `revision`, which a leader of `term` appended.
@@ -309,6 +270,7 @@ impl State {
             Command::Checkpoint(of) => self.compare(command, |state| state.decide_checkpoint(of)),
             Command::Migration(of) => self.compare(command, |state| state.decide_migration(of)),
             Command::Pool(of) => self.compare(command, |state| state.decide_pool(of)),
+            Command::Hub(of) => self.decide_hub(of),
         }
     }
 
@@ -390,35 +352,6 @@ impl State {
     /// The cluster's id; `None` until it is bootstrapped.
     pub fn cluster_id(&self) -> Option<&str> {
         (!self.cluster_id.is_empty()).then_some(&self.cluster_id)
-    }
-
-    fn compute_index(&self) -> Index {
-        let mut index = Index::default();
-        for container in self.containers.values() {
-            index.note_container(container);
-            index.by_state.note_container(container.state);
-        }
-        for placement in self.placements.values() {
-            index.note_placement(placement, self.holding(placement).as_deref());
-        }
-        for agent in self.agents.values() {
-            index.note_agent(agent);
-            for (id, replica) in agent.replica_ids().zip(agent.replicas.iter()) {
-                let active = placement::active(id, &self.placements, &index.by_replica).cloned();
-                let active = active.as_deref();
-                index
-                    .by_state
-                    .note_replica(replica::state_of(agent, id, replica, active));
-                index.note_replica(id, Some(agent), active);
-            }
-        }
-        for (id, engine) in &self.engines {
-            index.engine_names.insert(engine.name.clone(), *id);
-        }
-        let checkpoints = self.checkpoints.values().flat_map(|all| all.iter());
-        checkpoints.for_each(|one| index.note_blob(one.blob));
-        self.migrations.values().for_each(|one| index.note_migration(one));
-        index
     }
 }
 

@@ -84,6 +84,7 @@ impl State {
     /// Notes that a replica has got an active placement in this entry.
     pub(super) fn begin_epoch(&mut self, id: ReplicaId) {
         let epoch = self.revision;
+        self.release_letters(id, false);
         self.change_replica(id, |replica| {
             (replica.epoch, replica.reason, replica.unschedulable) = (epoch, None, false);
         });
@@ -157,6 +158,12 @@ impl State {
     pub(super) fn end_placement(&mut self, known: &Arc<Placement>, reason: Option<Arc<str>>) {
         self.index.forget_placement(known, self.holding(known).as_deref());
         self.placements.remove(&known.id);
+        if known.role == PlacementRole::Active {
+            self.release_letters(
+                known.replica,
+                matches!(known.state, AgentState::Failed | AgentState::CrashLoop),
+            );
+        }
         let agent = known.replica.agent;
         let removed = self
             .agents

@@ -10,6 +10,8 @@ use crate::model::{AgentState, DisconnectPolicy, ManagerId, Placement, Placement
 
 /// More entries than a manager can lack: those of three days at 36,000 a second.
 const REVISIONS: Revision = 10_000_000_000;
+/// More messages than those entries can have held.
+const MESSAGES: u64 = 10 * REVISIONS;
 /// More entries than a cluster makes in a second.
 const PER_SECOND: Revision = 100_000;
 /// More than there can have been elections without it. It is less than the leap that managers take of each other, so that a
@@ -26,6 +28,7 @@ impl State {
         self.advance(self.revision + REVISIONS, self.term + TERMS);
         self.cluster_id = cluster_id;
         self.next_placement.0 += REVISIONS;
+        self.hub.last_number += MESSAGES;
         self.next_manager += MANAGERS;
         let mut others = members;
         others.extend(self.allocated.keys().chain(self.manager_pins.keys()));
@@ -46,6 +49,7 @@ impl State {
         );
         self.revision += since;
         self.next_placement.0 += since;
+        self.hub.last_number += since;
         self.recover(cluster_id, id, members);
         id
     }

@@ -75,6 +75,7 @@ impl State {
             answers: Answers::default(),
             events: Events::default(),
             audit: Audit::default(),
+            refusals: Audit::default(),
             index: Index {
                 by_replica: self.index.by_replica.clone(),
                 ..Index::default()

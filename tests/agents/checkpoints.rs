@@ -4,12 +4,9 @@ use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use quorate::{client::types::CheckpointView, model::AgentState};
 use serde_json::json;
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-};
 
 use crate::{
+    local_api::LocalApi,
     recovery::others_join,
     stage::{IDLE, Stage},
     support::Cluster,
@@ -18,46 +15,7 @@ use crate::{
 /// Prints the SHA-256 of the checkpoint that it was started with.
 const SUMS: &str = "sha256sum <$QUORATE_CHECKPOINT; exec sleep 1000";
 
-/// The local API of an agent, which is on this machine's loopback.
-struct LocalApi {
-    address: String,
-    token: String,
-}
-
 impl LocalApi {
-    async fn of(stage: &Stage, name: &str) -> Self {
-        let told = stage
-            .ok(&format!(
-                "agent exec {name} -- echo -n ${{QUORATE_API_URL#http://}} $QUORATE_API_TOKEN"
-            ))
-            .await;
-        let (address, token) = told.split_once(' ').unwrap();
-        Self {
-            address: address.into(),
-            token: token.into(),
-        }
-    }
-
-    /// The status and the body of the answer.
-    async fn call(&self, request: &str, headers: &str, body: &[u8]) -> (u16, String) {
-        let mut stream = TcpStream::connect(&self.address).await.unwrap();
-        let length = match headers.contains("Content-Length") {
-            true => String::new(),
-            false => format!("Content-Length: {}\r\n", body.len()),
-        };
-        let head = format!(
-            "{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nAuthorization: Bearer {}\r\n{length}{headers}\r\n",
-            self.token
-        );
-        stream.write_all(&[head.as_bytes(), body].concat()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        (
-            answer[9..12].parse().unwrap(),
-            answer.split_once("\r\n\r\n").unwrap().1.into(),
-        )
-    }
-
     async fn put(&self, headers: &str, body: &[u8]) -> u16 {
         self.call("PUT /v1/checkpoint", headers, body).await.0
     }

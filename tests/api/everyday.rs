@@ -20,17 +20,17 @@ use crate::{manager::PATIENCE, support::Cluster};
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// The bundle's directory, with the addresses of the managers in it.
-struct Shell(PathBuf);
+pub struct Shell(PathBuf);
 
 impl Shell {
-    fn at(cluster: &Cluster, managers: usize) -> Self {
+    pub fn at(cluster: &Cluster, managers: usize) -> Self {
         let endpoints = (0..managers).map(|at| format!("127.0.0.1:{}", cluster.api_port(at)));
         let endpoints = endpoints.collect::<Vec<_>>().join(" ");
         fs::write(cluster.bundle().join("endpoints"), endpoints).unwrap();
         Self(cluster.bundle())
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new(QUORATE);
         command.arg("--dir=.");
         if !line.contains("--timeout") {
@@ -46,7 +46,7 @@ impl Shell {
     }
 
     /// All that a line prints, which has to end with this code.
-    async fn ends(&self, line: &str, code: i32) -> String {
+    pub async fn ends(&self, line: &str, code: i32) -> String {
         let output = self.command(line).output().await.unwrap();
         assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
@@ -283,8 +283,9 @@ fn every_verb_has_a_manual_page_with_two_examples_that_parse() {
         .filter(|line| !line.is_empty())
     {
         let ours = &line[line.find("quorate ").unwrap()..];
-        let ours = ours.split(['>', '|', '(', ')']).next().unwrap();
-        let words: Vec<_> = ours.split_whitespace().collect();
+        let words = ours.split(['|', '(', ')']).next().unwrap().split_whitespace();
+        let words = words.take_while(|word| !word.starts_with('>'));
+        let words: Vec<_> = words.map(|word| word.trim_matches('\'')).collect();
         if ["dev", "demo", "manager", "runner"].contains(&words[1]) {
             // A process must not start. Its help is shown once all options before are known.
             assert!(

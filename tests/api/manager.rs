@@ -46,17 +46,7 @@ impl Manager {
 
     /// Bare HTTP, for what the client would never send.
     pub fn http(&self) -> Http {
-        let roots = reqwest::Certificate::from_pem(self.ca.as_bytes()).unwrap();
-        let client = reqwest::Client::builder()
-            .add_root_certificate(roots)
-            .no_proxy()
-            .build()
-            .unwrap();
-        Http {
-            client,
-            base: self.endpoint.clone(),
-            token: self.token.clone(),
-        }
+        Http::of(&self.cluster, 0)
     }
 
     /// What it has logged so far.
@@ -97,6 +87,18 @@ impl Answer {
 }
 
 impl Http {
+    /// With one manager of a cluster, as its administrator.
+    pub fn of(cluster: &Cluster, at: usize) -> Self {
+        let read = |name: &str| std::fs::read_to_string(cluster.bundle().join(name)).unwrap();
+        let roots = reqwest::Certificate::from_pem(read("ca.pem").as_bytes()).unwrap();
+        let client = reqwest::Client::builder().add_root_certificate(roots).no_proxy();
+        Self {
+            client: client.build().unwrap(),
+            base: format!("https://127.0.0.1:{}", cluster.api_port(at)),
+            token: read("admin.token").trim().to_owned(),
+        }
+    }
+
     pub async fn send(
         &self,
         method: &str,

@@ -30,6 +30,7 @@ async fn each_call_lets_in_whom_its_description_names_and_nobody_else() {
             .replace("{network}", "x")
             .replace("{version}", "1")
             .replace("{id}", "1")
+            .replace("{number}", "1")
             + "?no=such";
         for (method, operation) in methods.as_object().unwrap() {
             let Some(least) = operation["security"][0]["token"][0].as_str() else {

@@ -32,6 +32,8 @@ def goes_together(operation, body):
         return has_ascending_windows(body)
     if operation in ("pools.create", "pools.update"):
         return body.get("min", 0) <= body["max"]
+    if operation in ("dead_letters.resend", "dead_letters.purge"):
+        return not body.get("numbers") if body.get("all") else body.get("name") is None
     if operation == "join_tokens.create":
         return body["role"] == "runner" or not any(map(body.get, ("labels", "name", "capacity")))
     return True
@@ -72,6 +74,9 @@ def before_call(context, case, kwargs):
     if isinstance(cidrs, list):
         near = [f"127.1.{n // 256}.{n % 256}/32" if isinstance(one, str) and is_network(one) else one for n, one in enumerate(cidrs)]
         case.body = {**case.body, "cidrs": near}
+    # Nothing comes to an inbox that is read, so nothing is waited for.
+    if isinstance(case.body, dict) and type(case.body.get("wait_seconds")) is int and 0 < case.body["wait_seconds"] <= 30:
+        case.body = {**case.body, "wait_seconds": 0}
     # A selector has a grammar, and its schema has only a length.
     selection = case.body.get("containers", case.body) if isinstance(case.body, dict) else None
     if is_valid(case) and isinstance(selection, dict) and selection.get("selector"):

@@ -4,8 +4,11 @@ use std::collections::HashMap;
 
 use nix::sys::signal::Signal;
 use quorate::{
-    client::{Client, Page, types::TokenRequest},
-    model::{AgentSpec, Role},
+    client::{
+        Client, Page,
+        types::{InboxRequest, TokenRequest},
+    },
+    model::{AgentSpec, Role, hub::NewMessage},
 };
 
 use crate::support::{Cluster, redis::RedisServer, setup::Setup};
@@ -123,6 +126,49 @@ impl Fixture {
         }
     }
 
+    /// Waits until the JSON in a field of a hash has this value at this place; null stands for nothing.
+    async fn has(&self, (key, field): (&str, &str), place: &str, value: serde_json::Value) {
+        let key = format!("{}{key}", self.prefix);
+        let has = async || {
+            let mut connection = self.redis.connect().await;
+            let json = redis::cmd("HGET")
+                .arg(&key)
+                .arg(field)
+                .query_async::<String>(&mut connection)
+                .await;
+            let json: serde_json::Value = serde_json::from_str(&json.unwrap_or_default()).unwrap_or_default();
+            json.pointer(place).cloned().unwrap_or_default() == value
+        };
+        self.cluster
+            .eventually(&format!("{key} has {value} at {place}"), has)
+            .await;
+    }
+
+    /// The figures of mailboxes and the topology follow the cluster, and are mended.
+    async fn shows_figures(&self) {
+        let (name, ops) = ("ops".parse().unwrap(), ("mailboxes", "inbox:ops"));
+        self.client
+            .put_inbox(&name, &InboxRequest::default())
+            .await
+            .unwrap();
+        for waiting in 1..=2 {
+            let message = NewMessage::to("inbox:ops".parse().unwrap());
+            self.client.hub_send(&message, None).await.unwrap();
+            self.has(ops, "/waiting", waiting.into()).await;
+        }
+        for key in ["mailboxes", "hub", "topology"] {
+            self.key(key, &["SET", "garbage"]).await;
+        }
+        self.has(ops, "/waiting", 2.into()).await;
+        self.has(("topology", "json"), "/managers/2/voter", true.into())
+            .await;
+        self.has(("topology", "json"), "/containers/9/state", "registered".into())
+            .await;
+        self.client.delete_inbox(&name).await.unwrap();
+        self.has(("hub", "json"), "/dead_letters", 2.into()).await;
+        self.has(ops, "", serde_json::Value::Null).await;
+    }
+
     async fn key(&self, rest: &str, command: &[&str]) {
         let key = format!("{}{rest}", self.prefix);
         let mut words = vec![command[0], &key];
@@ -235,6 +281,7 @@ async fn what_others_write_below_the_prefix_is_mended_and_changes_no_other_answe
         }
         fixture.shown().await;
     }
+    fixture.shows_figures().await;
     // A key of an object that there never was.
     fixture
         .key("container:c-aaaaaaaaaaaaa", &["HSET", "json", "{}"])

@@ -13,6 +13,7 @@ mod events;
 mod failpoints;
 mod faults;
 mod fleet;
+mod jetstream;
 mod large;
 #[cfg(all(feature = "failpoints", feature = "planted"))]
 mod planted;

@@ -8,6 +8,7 @@ mod agent;
 mod authority;
 mod crowd;
 mod engine;
+mod hub;
 mod impostor;
 mod manager;
 mod neighbour;

@@ -15,6 +15,7 @@ use quorate::{
 
 use crate::{
     agents::Agents,
+    messages::Messages,
     oracle::{NAMES, value_of},
     truth::{print, print_of},
     world::World,
@@ -172,9 +173,8 @@ fn compare_log(
             Some(known) if known == print_of(entry) => {}
             Some(_) => return Err(format!("it committed another entry at {index}: {entry}")),
             None => {
-                world
-                    .truth
-                    .take(entry, &mut world.oracle, world.agents.as_mut())?;
+                let (agents, messages) = (world.agents.as_mut(), world.messages.as_mut());
+                world.truth.take(entry, &mut world.oracle, agents, messages)?;
                 world.note(format!("m{id} commits {} {:016x}", entry.log_id, print_of(entry)));
             }
         }
@@ -234,5 +234,6 @@ pub fn all_equal(world: &mut World) -> Result<(), String> {
     }
     world.oracle.judge()?;
     world.agents.as_ref().map_or(Ok(()), Agents::finish)?;
+    world.messages.as_ref().map_or(Ok(()), Messages::finish)?;
     world.oracle.finish()
 }

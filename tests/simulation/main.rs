@@ -29,6 +29,12 @@
 //! for, and no roll-out has stopped too many. No exclusive replica ever has two processes. What was acknowledged stands in
 //! the log. Within 30 s of the cluster's recovery all that is wanted runs at its newest generation, and nothing else does.
 //!
+//! # Messages
+//!
+//! About every fifteenth seed has messages in place of agents (`messages`). Operators send to inboxes and to a topic, and they
+//! receive, acknowledge and refuse. The leader's loop ends deadlines. After each entry the inboxes and their counts are those of a
+//! model: nothing is lost, nothing overtakes in a series, each duplicate is marked, and each dead letter has a cause.
+//!
 //! # How to run it
 //!
 //! ```text
@@ -53,6 +59,7 @@ mod child;
 mod kept;
 mod leader;
 mod manager;
+mod messages;
 mod nemesis;
 mod net;
 mod oracle;

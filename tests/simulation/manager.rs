@@ -27,6 +27,7 @@ use turmoil::net::TcpListener;
 use crate::{
     agents,
     leader::Manager,
+    messages,
     net::{self, SimDial},
     oracle::SendResult,
     plant::Plant,
@@ -157,8 +158,8 @@ pub async fn run(world: Shared, id: ManagerId) -> turmoil::Result {
             return Ok(());
         }
     };
-    let has_agents = world.borrow().agents.is_some();
-    let manager = has_agents.then(|| Manager::start(consensus.clone(), peers.clone(), wall));
+    let needs_loops = world.borrow().agents.is_some() || world.borrow().messages.is_some();
+    let manager = needs_loops.then(|| Manager::start(consensus.clone(), peers.clone(), wall));
     open(&world, id, &consensus, log, manager);
     let listener = TcpListener::bind(("0.0.0.0", net::PORT)).await?;
     loop {
@@ -195,6 +196,10 @@ fn open(
     if let Some(agents) = &mut here.agents {
         let rng = StdRng::from_rng(&mut agents.rng);
         spawn_local(agents::operate(world.clone(), consensus.clone(), rng));
+    }
+    if let Some(messages) = &mut here.messages {
+        let rng = StdRng::from_rng(&mut messages.rng);
+        spawn_local(messages::operate(world.clone(), consensus.clone(), rng));
     }
     here.node(id).live = Some(Live {
         consensus: consensus.clone(),

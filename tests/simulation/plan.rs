@@ -64,6 +64,11 @@ pub fn has_agents(seed: u64) -> bool {
     seed.is_multiple_of(6)
 }
 
+/// Whether a seed has messages. None of those in `kept` has, for the same reason.
+pub fn has_messages(seed: u64) -> bool {
+    seed % 13 == 7 && !has_agents(seed)
+}
+
 impl Plan {
     pub fn of(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);

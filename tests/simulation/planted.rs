@@ -2,7 +2,7 @@
 
 use crate::{
     child::{run, run_with},
-    plan::{Plan, has_agents},
+    plan::{Plan, has_agents, has_messages},
     plant::Plant,
 };
 
@@ -27,8 +27,11 @@ fn caught_by_agents(bug: &str) -> String {
 
 /// The same where only some plans can show it.
 fn caught_where(bug: &str, fits: impl Fn(&Plan) -> bool) -> String {
-    let seeds = (1..).filter(|seed| has_agents(*seed) && fits(&Plan::of(*seed)));
-    for seed in seeds.take(TRIES as usize) {
+    caught_by_seeds(bug, |seed| has_agents(seed) && fits(&Plan::of(seed)))
+}
+
+fn caught_by_seeds(bug: &str, fits: impl Fn(u64) -> bool) -> String {
+    for seed in (1..).filter(|seed| fits(*seed)).take(TRIES as usize) {
         if let Err(why) = run_with(seed, 10_000, Plant::None, bug).verdict {
             println!("{bug} was caught by seed {seed}: {why}");
             return why;
@@ -99,4 +102,17 @@ fn a_rollout_that_ignores_health_is_caught() {
 fn a_rollout_that_waits_for_the_wall_clock_is_caught() {
     let why = caught_where("steps-wait-for-wall-clock", |plan| plan.skew > 60_000);
     assert!(why.contains("not at rest"), "{why}");
+}
+
+#[test]
+fn bugs_of_mailboxes_are_caught() {
+    for (bug, words) in [
+        ("duplicate-not-marked", "is marked as delivery 1"),
+        ("redelivered-out-of-order", "overtakes"),
+    ] {
+        let why = caught_by_seeds(bug, has_messages);
+        assert!(why.contains(words), "{bug}: {why}");
+    }
+    // It shows as a loss, or in the entry of the loss as a letter that is passed over.
+    caught_by_seeds("dead-letter-lost", has_messages);
 }

@@ -14,6 +14,7 @@ use turmoil::{Builder, Sim};
 use crate::{
     agents::AgentCounts,
     checks::{self, Leaders},
+    messages::MessageCounts,
     nemesis::{self, Nemesis},
     net,
     oracle::Counts,
@@ -48,6 +49,7 @@ pub struct Report {
     pub counts: Counts,
     pub happened: Happened,
     pub agents: AgentCounts,
+    pub messages: MessageCounts,
     /// From the heal until every member served and was settled, in milliseconds.
     pub recovered: u64,
 }
@@ -63,6 +65,7 @@ impl Report {
             counts: Counts::default(),
             happened: Happened::default(),
             agents: AgentCounts::default(),
+            messages: MessageCounts::default(),
             recovered: 0,
         }
     }
@@ -100,6 +103,7 @@ pub fn run_here(seed: u64, ticks: u64, plant: Plant) -> Report {
         counts: here.oracle.counts,
         happened: here.happened,
         agents: here.agents.as_ref().map(|it| it.counts).unwrap_or_default(),
+        messages: here.messages.as_ref().map(|it| it.counts).unwrap_or_default(),
         recovered,
     }
 }

@@ -133,6 +133,14 @@ fn sum_up(reports: &[Report], began: Instant) {
         all(|r| r.agents.runner_faults),
         all(|r| r.agents.fenced)
     );
+    println!(
+        "messages: {} accepted, {} repeated, {} duplicates, {} acknowledged, {} dead letters",
+        all(|r| r.messages.accepted),
+        all(|r| r.messages.repeated),
+        all(|r| r.messages.duplicates),
+        all(|r| r.messages.acknowledged),
+        all(|r| r.messages.dead)
+    );
     let slowest = reports.iter().max_by_key(|r| r.recovered);
     if let Some(slowest) = slowest {
         println!(
@@ -146,7 +154,7 @@ type Count = fn(&Report) -> u64;
 
 /// Over many seeds each kind of trouble must have come, and have had an effect.
 fn everything_happened(reports: &[Report]) {
-    let counted: [(&str, Count); 17] = [
+    let counted: [(&str, Count); 21] = [
         ("kills", |r| r.happened.kills),
         ("power cuts", |r| r.happened.power_cuts),
         ("storage deaths", |r| r.happened.storage_deaths),
@@ -164,6 +172,10 @@ fn everything_happened(reports: &[Report]) {
         ("roll-outs", |r| r.agents.rolled_out),
         ("reverts", |r| r.agents.reverted),
         ("fenced containers", |r| r.agents.fenced),
+        ("repeated messages", |r| r.messages.repeated),
+        ("duplicates", |r| r.messages.duplicates),
+        ("dead letters", |r| r.messages.dead),
+        ("deadlines that the leader ended", |r| r.messages.ticks),
     ];
     for (what, of) in counted {
         assert!(

@@ -13,7 +13,7 @@ use quorate::{
     state::State,
 };
 
-use crate::{agents::Agents, oracle::Oracle};
+use crate::{agents::Agents, messages::Messages, oracle::Oracle};
 
 pub type Entry = <TypeConfig as RaftTypeConfig>::Entry;
 
@@ -101,6 +101,7 @@ impl Truth {
         entry: &Entry,
         oracle: &mut Oracle,
         agents: Option<&mut Agents>,
+        messages: Option<&mut Messages>,
     ) -> Result<(), String> {
         let (index, term) = (entry.log_id.index, entry.log_id.committed_leader_id().term);
         if index != self.end() {
@@ -123,6 +124,10 @@ impl Truth {
                 oracle.take(index, Some(proposal), &reply)?;
                 if let Some((agents, before)) = agents.zip(self.newest()) {
                     let verdict = agents.take(&proposal.command, &reply, before, &state);
+                    verdict.map_err(|why| format!("at {index} {why}"))?;
+                }
+                if let Some(messages) = messages {
+                    let verdict = messages.take(&proposal.command, &reply, &state);
                     verdict.map_err(|why| format!("at {index} {why}"))?;
                 }
             }

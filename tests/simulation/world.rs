@@ -23,9 +23,10 @@ use tokio::sync::{mpsc, watch};
 use crate::{
     agents::Agents,
     checks::ManagerRecord,
+    messages::Messages,
     net,
     oracle::Oracle,
-    plan::{Plan, has_agents},
+    plan::{Plan, has_agents, has_messages},
     plant::Plant,
     runners::Session,
     storage::Storage,
@@ -116,6 +117,7 @@ pub struct World {
     pub oracle: Oracle,
     pub truth: Truth,
     pub agents: Option<Agents>,
+    pub messages: Option<Messages>,
     pub trace: String,
     /// No client begins anything any more.
     pub quiet: bool,
@@ -136,6 +138,7 @@ impl World {
             oracle: Oracle::default(),
             truth: Truth::default(),
             agents: has_agents(seed).then(|| Agents::new(seed)),
+            messages: has_messages(seed).then(|| Messages::new(seed)),
             trace: String::new(),
             quiet: false,
             broken: None,
@@ -173,6 +176,10 @@ impl World {
 
     pub fn agents(&mut self) -> &mut Agents {
         self.agents.as_mut().expect("a run with agents")
+    }
+
+    pub fn messages(&mut self) -> &mut Messages {
+        self.messages.as_mut().expect("a run with messages")
     }
 
     /// Hands an order to a running manager.

@@ -5,6 +5,7 @@
 pub mod engine;
 pub mod figures;
 pub mod load;
+pub mod nats;
 pub mod played;
 pub mod ports;
 pub mod redis;

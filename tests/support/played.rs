@@ -17,7 +17,10 @@ use quorate::{
     },
     runner::pace::{ANSWER, DIAL, next_heartbeat},
     security::{self, JoinToken, KeyRequest, Leaf, Trust},
-    wire::{FramedReader, FramedWriter},
+    wire::{
+        self, FramedReader, FramedWriter,
+        streams::{Limits, Mux, Role},
+    },
 };
 use tokio::{
     io::{ReadHalf, WriteHalf, split},
@@ -246,6 +249,31 @@ impl Runner {
             }
         }
         Some((reader, writer))
+    }
+
+    /// The second connection of a session that is open at its manager.
+    pub async fn streams(&self, (reader, writer): &mut (Reader, Writer)) -> Mux {
+        writer.send(&FromRunner::WantStreams).await.unwrap();
+        let ticket = loop {
+            if let FromManager::OpenStreams { ticket } = reader.read().await.unwrap().unwrap() {
+                break ticket;
+            }
+        };
+        let tls = security::session_client(&self.access.trust, Some(&self.leaf)).unwrap();
+        let managers = &self.access.managers;
+        let mut stream = connect(&managers[self.at % managers.len()], tls).await.unwrap();
+        let (container, boot) = (self.container, self.about.boot);
+        let first = FromRunner::Streams {
+            container,
+            boot,
+            ticket,
+        };
+        wire::write_frame(&mut stream, &first, MAX_FRAME_BYTES)
+            .await
+            .unwrap();
+        let answer = wire::read_frame(&mut stream, MAX_FRAME_BYTES).await.unwrap();
+        assert_eq!(answer, Some(FromManager::StreamsOpen));
+        Mux::new(stream, Role::Dialled, Limits::default())
     }
 
     /// Until the session breaks, or no heartbeat is counted for too long.

@@ -1,4 +1,5 @@
-//! Quorate and etcd, measured side by side; and, by `quorate-bench scale`, Quorate with thousands of runners.
+//! Quorate and etcd, measured side by side. `quorate-bench scale` measures Quorate with thousands of runners, and
+//! `quorate-bench hub` its messages beside JetStream.
 //!
 //! Each **turn** starts three members of one system on loopback, in a fresh directory of the same disk, drives
 //! them with one closed loop, and ends them before the other system's turn: A B A B, never both at once, because
@@ -17,7 +18,8 @@
 //! | `load`, `failover` | the closed loop; leader killed → first write acknowledged by another |
 //! | `machine` | what the machine is, its disk's `fdatasync`, processor time used |
 //! | `report`, `spread` | medians over rounds, the table, the JSON file |
-//! | `scale` | the other measurement: runner sessions in great number |
+//! | `scale` | another measurement: runner sessions in great number |
+//! | `hub` | another measurement: messages between agents, beside JetStream |
 #![forbid(unsafe_code)]
 
 mod bundle;
@@ -27,6 +29,7 @@ mod connect;
 mod etcd;
 mod failover;
 mod grpc;
+mod hub;
 mod load;
 mod machine;
 mod options;
@@ -69,6 +72,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
             done = async {
                 match &arguments.command {
                     Some(Command::Scale(options)) => scale::run(options).await,
+                    Some(Command::Hub(options)) => hub::run(options).await,
                     None => round::run(&arguments.side_by_side).await,
                 }
             } => done,

@@ -6,14 +6,14 @@ use std::str::FromStr;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-use crate::scale;
+use crate::{hub, scale};
 
 /// Closed-loop writers of the levels that are measured unless told otherwise.
 const PUT_LEVELS: [usize; 5] = [1, 16, 64, 256, 1000];
 /// The same for readers.
 const READ_LEVELS: [usize; 2] = [64, 256];
 
-/// Measures Quorate on this machine: in turn with etcd, same disk, same closed loop; or with thousands of runners
+/// Measures Quorate on this machine: in turn with etcd, same disk, same closed loop; or with thousands of runners; or its hub
 #[derive(Debug, Clone, Parser)]
 #[command(name = "quorate-bench", version, args_conflicts_with_subcommands = true)]
 pub struct Arguments {
@@ -28,6 +28,7 @@ pub struct Arguments {
 #[derive(Debug, Clone, Subcommand)]
 pub enum Command {
     Scale(scale::Options),
+    Hub(hub::Options),
 }
 
 impl Arguments {
@@ -35,6 +36,7 @@ impl Arguments {
     pub fn workers(&self) -> usize {
         match &self.command {
             Some(Command::Scale(options)) => options.workers,
+            Some(Command::Hub(options)) => options.workers,
             None => self.side_by_side.workers,
         }
     }

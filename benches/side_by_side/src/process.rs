@@ -6,7 +6,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use nix::sys::signal::{Signal, killpg};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 
@@ -64,6 +64,25 @@ impl Process {
         Ok(())
     }
 
+    /// Tells it to stop (SIGTERM), and blocks until it has or the time is up.
+    pub fn terminate(&mut self, patience: Duration) {
+        // As in `signal`: the number is ours until the child is reaped, and a failure means that it is gone.
+        if self.child.id().is_some() {
+            let _ = kill(self.group, Signal::SIGTERM);
+        }
+        self.linger(patience);
+    }
+
+    fn linger(&mut self, patience: Duration) {
+        let deadline = Instant::now() + patience;
+        while let Ok(None) = self.child.try_wait() {
+            if Instant::now() > deadline {
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
     /// How the member ended, when it has.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
@@ -106,12 +125,6 @@ impl Drop for Process {
     /// that is about to be removed, and nothing is left when the program has ended.
     fn drop(&mut self) {
         self.signal();
-        let deadline = Instant::now() + LAST_MOMENT;
-        while let Ok(None) = self.child.try_wait() {
-            if Instant::now() > deadline {
-                break;
-            }
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        self.linger(LAST_MOMENT);
     }
 }

@@ -23,6 +23,10 @@ use crate::workload::{KEYS, VALUE_BYTES, key_name, value};
 /// The bundle's directory, in that of the run.
 const BUNDLE: &str = "bundle";
 
+/// The kinds of bodies.
+const JSON: &str = "application/json";
+const BYTES: &str = "application/octet-stream";
+
 /// Three managers on loopback.
 pub struct Quorate {
     binary: PathBuf,
@@ -94,12 +98,17 @@ impl Quorate {
         bundle::data_dir(&self.dir, member).join("snapshots")
     }
 
+    /// Where a file of the cluster's bundle is.
+    pub fn bundled_path(&self, name: &str) -> PathBuf {
+        self.dir.join(BUNDLE).join(name)
+    }
+
     /// A file of the cluster's bundle.
     ///
     /// # Errors
     /// It cannot be read.
     pub fn bundled(&self, name: &str) -> Result<String> {
-        let path = self.dir.join(BUNDLE).join(name);
+        let path = self.bundled_path(name);
         fs::read_to_string(&path).with_context(|| format!("{} cannot be read", path.display()))
     }
 }
@@ -226,19 +235,39 @@ impl QuorateClient {
     /// # Errors
     /// There is no whole answer.
     pub async fn ask(&mut self, method: Method, path: &str, body: Bytes) -> Result<(StatusCode, Bytes)> {
+        self.call(method, self.uri(path)?, body).await
+    }
+
+    /// As [`Self::ask`], but the body of a PUT is JSON, too.
+    ///
+    /// # Errors
+    /// There is no whole answer.
+    pub async fn ask_json(&mut self, method: Method, path: &str, body: Bytes) -> Result<(StatusCode, Bytes)> {
+        self.call_with(method, self.uri(path)?, body, JSON).await
+    }
+
+    fn uri(&self, path: &str) -> Result<Uri> {
         let uri = Uri::try_from(format!("{}/api/v1/{path}", self.manager.base));
-        self.call(method, uri.with_context(|| format!("{path} is no path"))?, body)
-            .await
+        uri.with_context(|| format!("{path} is no path"))
     }
 
     async fn call(&mut self, method: Method, uri: Uri, body: Bytes) -> Result<(StatusCode, Bytes)> {
+        let kind = if method == Method::PUT { BYTES } else { JSON };
+        self.call_with(method, uri, body, kind).await
+    }
+
+    async fn call_with(
+        &mut self,
+        method: Method,
+        uri: Uri,
+        body: Bytes,
+        kind: &'static str,
+    ) -> Result<(StatusCode, Bytes)> {
         let mut request = Request::new(Full::new(body));
         let headers = request.headers_mut();
         headers.insert(AUTHORIZATION, self.manager.authorization.clone());
-        if method == Method::PUT {
-            headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-        } else if method == Method::POST {
-            headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        if method == Method::PUT || method == Method::POST {
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
         }
         *request.method_mut() = method;
         *request.uri_mut() = uri;
@@ -266,7 +295,10 @@ impl QuorateClient {
 }
 
 /// The whole answer.
-async fn read(response: hyper::Result<Response<Incoming>>) -> Result<(StatusCode, Bytes)> {
+///
+/// # Errors
+/// There is none.
+pub async fn read(response: hyper::Result<Response<Incoming>>) -> Result<(StatusCode, Bytes)> {
     let response = response.context("a request failed")?;
     let status = response.status();
     let body = response

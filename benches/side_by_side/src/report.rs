@@ -247,7 +247,8 @@ pub fn line(figures: &LoadResult) -> String {
     )
 }
 
-fn or_none(cell: Option<String>) -> String {
+/// A cell of a table, with or without a figure.
+pub fn or_none(cell: Option<String>) -> String {
     cell.unwrap_or_else(|| NONE.to_owned())
 }
 

@@ -17,7 +17,7 @@ use super::{Endpoint, WorkloadContext};
 use crate::history::{Entry, Notes, OpKind, Process, Recorder};
 
 /// A manager answers within 2 s, or says that it can't; a paused or cut off one says nothing for ever.
-const PATIENCE: Duration = Duration::from_secs(4);
+pub const PATIENCE: Duration = Duration::from_secs(4);
 
 /// One manager, and a client that knows no other.
 #[derive(Debug, Clone)]
@@ -138,6 +138,11 @@ impl WorkloadClient {
             own: (self.own + turn) % self.managers.len().max(1),
             rng: StdRng::from_rng(&mut self.rng),
         }
+    }
+
+    /// Makes the next manager its own.
+    pub fn turn_to_next(&mut self) {
+        self.own = (self.own + 1) % self.managers.len().max(1);
     }
 
     /// Its own manager.

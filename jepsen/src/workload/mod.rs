@@ -13,6 +13,7 @@ mod deploys;
 mod freshness;
 mod keys;
 mod members;
+mod messages;
 mod moves;
 mod once;
 mod pace;
@@ -132,5 +133,8 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::new(deploys::Deploys::default()),
         Arc::new(containers::Containers::default()),
         Arc::new(members::Members),
+        Arc::new(messages::Messages::mailbox()),
+        Arc::new(messages::Messages::request()),
+        Arc::new(messages::Messages::topic()),
     ]
 }

@@ -3,6 +3,7 @@
 mod brute;
 mod containers;
 mod lists;
+mod messages;
 mod planted;
 mod registry;
 mod rollouts;

@@ -13,9 +13,9 @@ pub struct EventView {
     pub id: EventId,
     /// When, by the leader's clock.
     pub at: Millis,
-    /// What it is about: `container`, `agent`, `engine` or `breaker`.
+    /// What it is about: `container`, `agent`, `engine`, `breaker`, `pool` or `mailbox`.
     pub kind: ObjectKind,
-    /// The id of what it is about; null for the breaker.
+    /// The id of what it is about; null for the breaker and for mailboxes.
     pub object: Option<String>,
     /// The name of what it is about; null for the breaker.
     pub name: Option<Name>,

@@ -2,6 +2,7 @@
 
 pub(super) mod apply;
 mod checkpoint;
+mod forward;
 mod job;
 mod logs;
 mod rows;
@@ -72,6 +73,8 @@ pub enum Verb {
         #[command(flatten)]
         exec: ExecArgs,
     },
+    /// Passes the connections to ports of this machine on to an agent, until it is interrupted
+    PortForward(forward::Forward),
     /// Gives an agent another number of replicas; those that stay are not restarted
     Scale {
         #[command(flatten)]
@@ -184,6 +187,7 @@ pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure
         Verb::Checkpoint(verb) => checkpoint::run(context, verb).await,
         Verb::Logs(asked) => logs::run(context, asked).await,
         Verb::Exec { replica, exec } => exec.run(client, ExecTarget::Replica(&exec.name, replica)).await,
+        Verb::PortForward(forward) => forward.run(client).await,
         Verb::Scale { change, replicas } => {
             change
                 .make(context, AgentAction::Scale(replicas), "scaled")
@@ -219,6 +223,7 @@ impl Verb {
             Self::Explain(which) | Self::History(which) => Some((&mut which.name, Begun::Tell)),
             Self::Logs(asked) => Some((&mut asked.name, Begun::Tell)),
             Self::Migrate(asked) => Some((&mut asked.name, Begun::Ask)),
+            Self::PortForward(forward) => Some((&mut forward.name, Begun::Ask)),
             Self::Exec { exec, .. } => Some((&mut exec.name, Begun::Ask)),
             Self::Update { change, .. } | Self::Scale { change, .. } | Self::Rollback { change, .. } => {
                 Some((&mut change.name, Begun::Ask))

@@ -83,6 +83,18 @@ pub struct SpecArgs {
     /// The time between the stop signal and the kill, such as 30s
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     stop_grace: Option<u64>,
+    /// Topics whose messages it gets, such as `market.*`; repeat it for all that it is to have
+    #[arg(long, value_name = "PATTERN")]
+    subscribe: Vec<String>,
+    /// Addresses beyond its prefix that it may send to, such as `billing-*` or `topic:orders.>`; repeat it for all
+    #[arg(long, value_name = "PATTERN")]
+    allow_send: Vec<String>,
+    /// Agents beyond its prefix that it may call through the proxy; repeat it for all
+    #[arg(long, value_name = "PATTERN")]
+    allow_call: Vec<String>,
+    /// Topics beyond its prefix that it may subscribe to while it runs; repeat it for all
+    #[arg(long, value_name = "PATTERN")]
+    allow_read: Vec<String>,
     /// Any other field, with a value in YAML, such as `health={kind: tcp, port: 80}`; `env.OLD=null` takes one away
     #[arg(long, value_name = "FIELD=VALUE", value_parser = pair)]
     set: Vec<(String, String)>,
@@ -142,6 +154,7 @@ impl SpecArgs {
                 all.iter().cloned().collect()
             }
         };
+        let list = |all: &[String]| json!(Some(all).filter(|all| !all.is_empty()));
         vec![
             ("command", json!(self.command.first())),
             ("args", json!(self.command.get(1..))),
@@ -164,6 +177,10 @@ impl SpecArgs {
                 json!(self.at_least_once.then_some("at_least_once")),
             ),
             ("stop_grace_seconds", json!(self.stop_grace)),
+            ("subscribe", list(&self.subscribe)),
+            ("allow.send", list(&self.allow_send)),
+            ("allow.call", list(&self.allow_call)),
+            ("allow.read", list(&self.allow_read)),
         ]
     }
 }

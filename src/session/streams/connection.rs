@@ -9,7 +9,7 @@ use tokio_rustls::server::TlsStream;
 use super::Slot;
 use crate::{
     model::{
-        ContainerId, StreamTicket,
+        ContainerId, PROXIED_IN, PROXIED_OUT, StreamTicket,
         session::{FromManager, MAX_FRAME_BYTES},
     },
     session::{Core, Refusal, accept::refuse, author::Author, calls, serve::stopping},
@@ -25,13 +25,16 @@ pub(in crate::session) const CONNECTIONS: usize = 1024;
 /// For the answer to go out.
 const WRITE: Duration = Duration::from_secs(5);
 
-/// Streams towards a container, and the calls of its runner.
+/// Streams towards a container that the proxy leaves to logs and exec.
+pub(super) const SPARE: u32 = 64;
+
+/// Streams towards a container, and the calls of its runner. Calls through the proxy that are being refused take places, too.
 const LIMITS: Limits = Limits {
-    incoming: 16,
-    outgoing: 64,
+    incoming: 32 + PROXIED_OUT,
+    outgoing: SPARE + PROXIED_IN,
     window: 32 << 10,
     widest: 512 << 10,
-    bytes: 8 << 20,
+    bytes: 14 << 20,
     idle: Duration::from_secs(60),
     stream_idle: Duration::from_secs(300),
 };

@@ -23,19 +23,23 @@ use crate::{
     },
 };
 
+/// Streams to another manager that the proxy may have, and those that it leaves to others.
+const PROXIED: u32 = 512;
+const SPARE: u32 = 256;
+
 /// Who dials opens streams, and ends the connection when it needs none.
 const DIALLED: Limits = Limits {
     incoming: 0,
-    outgoing: 256,
+    outgoing: SPARE + PROXIED,
     window: 32 << 10,
     widest: 512 << 10,
-    bytes: 16 << 20,
+    bytes: 32 << 20,
     idle: Duration::from_secs(60),
     stream_idle: Duration::from_secs(300),
 };
 
 const CALLED: Limits = Limits {
-    incoming: 256,
+    incoming: DIALLED.outgoing,
     outgoing: 0,
     idle: Duration::from_secs(180),
     ..DIALLED
@@ -84,7 +88,7 @@ impl Managers {
     }
 
     async fn open_at(&self, id: ManagerId, header: StreamHeader) -> Result<Stream, OpenError> {
-        let mut stream = open_on(&*self.to(id).await?, header).await?;
+        let mut stream = open_on(&*self.to(id).await?, header, SPARE).await?;
         answer(&mut stream).await?;
         Ok(stream)
     }

@@ -85,12 +85,14 @@ impl Streams {
     async fn here(&self, header: StreamHeader) -> Result<Stream, OpenError> {
         let session = self.roster.session(header.container);
         let mux = session.ok_or(OpenError::NoSession)?.streams().await?;
-        open_on(&mux, header).await
+        open_on(&mux, header, connection::SPARE).await
     }
 }
 
-async fn open_on(mux: &Mux, header: StreamHeader) -> Result<Stream, OpenError> {
-    match timeout(ANSWER, mux.open(&header)).await {
+/// A stream of the proxy leaves `spare` places of the connection to others.
+async fn open_on(mux: &Mux, header: StreamHeader, spare: u32) -> Result<Stream, OpenError> {
+    let spare = if header.service.is_proxied() { spare } else { 0 };
+    match timeout(ANSWER, mux.open_leaving(&header, spare)).await {
         Ok(opened) => Ok(opened?),
         Err(_) => Err(OpenError::Late("the connection for streams did not answer")),
     }

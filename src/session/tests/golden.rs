@@ -2,8 +2,14 @@
 
 use super::*;
 use crate::model::{
-    Assessment, Blob, BlobId, Checkpoint, InputKey, InputValue, Millis, PlacementId, PlacementRole, Sample,
-    Start, StreamTicket, golden::stays, session::PlacementReport,
+    Assessment, Blob, BlobId, Checkpoint, InputKey, InputValue, Millis, PlacementId, PlacementRole,
+    RunnerCall, Sample, Start, StreamTicket,
+    golden::stays,
+    hub::{
+        Accepted, Address, Delivery, Fetch, Fetched, HubAnswer, HubCall, HubError, HubErrorKind, HubFrame,
+        Message, Post, Sent, Stamp, Verdict,
+    },
+    session::PlacementReport,
 };
 
 fn replica() -> ReplicaId {
@@ -217,4 +223,87 @@ fn frames_of_managers_stay_as_they_were_written() {
     ];
     let named = frames.into_iter().map(|frame| (of_manager(&frame), frame));
     stays("session/tests/golden/from_manager.txt", named);
+}
+
+#[test]
+fn frames_of_the_hub_stay_as_they_were_written() {
+    let stamp = Stamp {
+        placement: PlacementId(3),
+        epoch: 12,
+        started: 300,
+    };
+    let (post, wait) = (Post::new("1", Address::All, "x"), Duration::from_secs(3));
+    let fetch = Fetch {
+        ack: vec![300],
+        max: 2,
+        after: Some(7),
+    };
+    let nack = Verdict::Nack {
+        delay_seconds: 300,
+        dead: true,
+        reason: "why".into(),
+    };
+    let (add, remove) = (vec!["a.>".parse().unwrap()], vec!["b.*".parse().unwrap()]);
+    let call = |call| HubFrame::Call(300, stamp, call);
+    let frames = [
+        call(HubCall::Send(vec![post.clone()])),
+        call(HubCall::Request(Box::new(post), wait)),
+        call(HubCall::Receive(fetch, wait)),
+        call(HubCall::Settle(vec![300], nack)),
+        call(HubCall::Subscribe { add, remove }),
+        HubFrame::Cancel(300),
+        HubFrame::ForeignToken(stamp),
+    ];
+    let name = |frame: &HubFrame| match frame {
+        HubFrame::Call(_, _, HubCall::Send(_)) => "send",
+        HubFrame::Call(_, _, HubCall::Request(..)) => "request",
+        HubFrame::Call(_, _, HubCall::Receive(..)) => "receive",
+        HubFrame::Call(_, _, HubCall::Settle(..)) => "settle",
+        HubFrame::Call(_, _, HubCall::Subscribe { .. }) => "subscribe",
+        HubFrame::Cancel(_) => "cancel",
+        HubFrame::ForeignToken(_) => "foreign-token",
+    };
+    stays(
+        "session/tests/golden/hub_frames.txt",
+        frames.map(|frame| (name(&frame), frame)),
+    );
+    stays("session/tests/golden/calls.txt", [("hub", RunnerCall::Hub)]);
+}
+
+#[test]
+fn answers_of_the_hub_stay_as_they_were_written() {
+    let message = Message::of_cluster(300, Millis(9), Post::new("1", Address::All, "x"));
+    let delivery = Delivery::first(Arc::new(message));
+    let accepted = Accepted {
+        id: "1".into(),
+        number: 300,
+        recipients: 2,
+        refused: 3,
+        repeated: true,
+    };
+    let answers = [
+        Ok(HubAnswer::Sent(Sent {
+            accepted: vec![accepted],
+            refusal: Some(HubErrorKind::MailboxFull.because("why")),
+        })),
+        Ok(HubAnswer::Replied(Some(delivery.clone()))),
+        Ok(HubAnswer::Fetched(Fetched {
+            deliveries: vec![delivery],
+            cursor: Some(301),
+            unknown: vec![7],
+        })),
+        Ok(HubAnswer::Subscribed(vec!["a.>".parse().unwrap()])),
+        Err(HubErrorKind::Unknown.because("why")),
+    ];
+    let name = |answer: &Result<HubAnswer, HubError>| match answer {
+        Ok(HubAnswer::Sent(_)) => "sent",
+        Ok(HubAnswer::Replied(_)) => "replied",
+        Ok(HubAnswer::Fetched(_)) => "fetched",
+        Ok(HubAnswer::Subscribed(_)) => "subscribed",
+        Err(_) => "refused",
+    };
+    stays(
+        "session/tests/golden/hub_answers.txt",
+        answers.map(|answer| (name(&answer), (300_u64, answer))),
+    );
 }

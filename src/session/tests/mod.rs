@@ -133,8 +133,16 @@ impl Bench {
         let keyring = Arc::new(security::Keyring::of(&ca).unwrap());
         let blobs = dir.path().join("blobs");
         let blobs = crate::blobs::Blobs::open(&blobs, u64::MAX, consensus.clone(), peers.clone());
+        let blobs = blobs.await.unwrap();
+        let streams = Streams::start(roster.clone(), peers.clone());
         let deps = Deps {
-            blobs: blobs.await.unwrap(),
+            hub: crate::hub::Hub::start(
+                consensus.clone(),
+                peers.clone(),
+                blobs.clone(),
+                Default::default(),
+            ),
+            blobs,
             consensus: consensus.clone(),
             peers: peers.clone(),
             count: Arc::new(move |digest| counting.lock().unwrap().extend(&digest.heartbeats)),
@@ -151,7 +159,8 @@ impl Bench {
                 .session_server(&(Arc::new(Pins(consensus.clone())) as _))
                 .unwrap(),
             samples: Arc::default(),
-            roster: roster.clone(),
+            roster,
+            streams: streams.clone(),
             connections: 1_000,
         };
         let shutdown = CancellationToken::new();
@@ -164,7 +173,7 @@ impl Bench {
             address,
             ca,
             keyring,
-            streams: Streams::start(roster, peers),
+            streams,
             counted,
             _dir: dir,
         }

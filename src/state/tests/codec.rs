@@ -8,10 +8,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{commands::proposal, *};
 use crate::{
     command::{
-        CheckpointCommand, ClusterCommand, ConfigCommand, DiscoveryCommand, MigrationCommand, PoolCommand,
-        SecretCommand,
+        CheckpointCommand, ClusterCommand, ConfigCommand, DiscoveryCommand, Errand, HubCommand,
+        MigrationCommand, PoolCommand, SecretCommand,
     },
-    model::{Checkpoint, MigrationId, ObjectKind, PoolId, ScanId, TokenId},
+    model::{Checkpoint, MigrationId, ObjectKind, PoolId, ScanId, TokenId, hub::Verdict},
 };
 
 fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
@@ -26,7 +26,7 @@ fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
 }
 
 /// Every kind of command; a new one does not compile until it stands here, and then has to be generated.
-pub(super) const COMMANDS: usize = 75;
+pub(super) const COMMANDS: usize = 89;
 
 pub(super) fn number(command: &Command) -> usize {
     use {
@@ -110,6 +110,22 @@ pub(super) fn number(command: &Command) -> usize {
         Command::Pool(P::Update { .. }) => 71,
         Command::Pool(P::Delete { .. }) => 72,
         Command::Pool(P::Step { .. }) => 73,
+        Command::Hub(HubCommand::Batch(errands)) => match &errands[0].1 {
+            Errand::Send { .. } => 75,
+            Errand::Fetch(_) => 76,
+            Errand::Settle(_, Verdict::Ack) => 77,
+            Errand::Settle(_, Verdict::Nack { .. }) => 78,
+            Errand::Settle(_, Verdict::Extend) => 79,
+            Errand::Subscribe { .. } => 80,
+            Errand::OpenPositions { .. } => 87,
+            Errand::TakeFromNats(_) => 88,
+        },
+        Command::Hub(HubCommand::Tick) => 81,
+        Command::Hub(HubCommand::PutInbox { .. }) => 82,
+        Command::Hub(HubCommand::DeleteInbox(_)) => 83,
+        Command::Hub(HubCommand::Resend(_)) => 84,
+        Command::Hub(HubCommand::Purge(_)) => 85,
+        Command::Hub(HubCommand::NoteRefusal { .. }) => 86,
         // Of the next version.
         #[cfg(feature = "planted")]
         Command::Cluster(U::Newer(_)) => COMMANDS,
@@ -120,7 +136,7 @@ pub(super) fn number(command: &Command) -> usize {
 fn every_command_comes_back() {
     let mut runner = TestRunner::deterministic();
     let mut seen = BTreeSet::new();
-    for _ in 0..5_000 {
+    for _ in 0..8_000 {
         let (_, _, proposal) = proposal().new_tree(&mut runner).unwrap().current();
         seen.insert(number(&proposal.command));
         comes_back(&proposal);
@@ -157,6 +173,9 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::MigrationBegun(MigrationId(9)),
         Outcome::Selected(vec![ContainerId(10)]),
         Outcome::PoolCreated(PoolId(11)),
+        Outcome::Errands(hub_commands::answers()),
+        Outcome::InboxPut { created: true },
+        Outcome::DeadLetters(12),
     ];
     let number = |outcome: &Outcome| match outcome {
         Outcome::Done => 0,
@@ -174,6 +193,9 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::MigrationBegun(_) => 12,
         Outcome::Selected(_) => 13,
         Outcome::PoolCreated(_) => 14,
+        Outcome::Errands(_) => 15,
+        Outcome::InboxPut { .. } => 16,
+        Outcome::DeadLetters(_) => 17,
     };
     assert!(all.iter().map(number).eq(0..all.len()));
     all

@@ -387,7 +387,7 @@ fn manager_token() -> JoinToken {
     }
 }
 
-fn api_token(n: u64, admin: bool) -> Token {
+pub(super) fn api_token(n: u64, admin: bool) -> Token {
     Token {
         id: TokenId(n),
         name: format!("t{n}").parse().unwrap(),
@@ -420,7 +420,7 @@ fn principal() -> impl Strategy<Value = Principal> {
 }
 
 pub(super) fn proposal() -> impl Strategy<Value = (bool, u64, Proposal)> {
-    proposal_of(prop_oneof![21 => command(), 1 => moving_commands::moving()])
+    proposal_of(prop_oneof![42 => command(), 2 => moving_commands::moving(), 1 => hub_commands::hub()])
 }
 
 pub(super) fn proposal_of(

@@ -408,6 +408,7 @@ impl Believed {
             Subject::Pool(id) if event.what == H::Removed => assert!(self.pools.remove(&id)),
             Subject::Pool(id) => assert!(self.pools.contains(&id)),
             Subject::Breaker => self.open = event.what == H::Opened,
+            Subject::Mailbox => assert_eq!(event.what, H::DeadLetters),
         }
     }
 }

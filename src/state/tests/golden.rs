@@ -26,12 +26,17 @@ fn proposals() -> Vec<(u64, Proposal)> {
         moving_commands::moving()
     ];
     let (most, moving) = (proposal_of(command()).boxed(), proposal_of(moving).boxed());
+    let hub = proposal_of(hub_commands::hub()).boxed();
     let next = |n| {
-        let strategy = if n < 4_000 { &most } else { &moving };
+        let strategy = match n {
+            ..4_000 => &most,
+            4_000..5_000 => &moving,
+            _ => &hub,
+        };
         let (_, term, proposal) = strategy.new_tree(&mut runner).unwrap().current();
         (term, proposal)
     };
-    (0..5_000).map(next).collect()
+    (0..5_200).map(next).collect()
 }
 
 #[test]
@@ -63,7 +68,10 @@ fn sections(snapshot: &[u8]) -> BTreeSet<String> {
 
 /// For each section the first snapshot that has it, by the section's name.
 fn snapshots() -> BTreeMap<String, Vec<u8>> {
-    let mut found = BTreeMap::new();
+    // The first mailbox of random commands would be an empty one.
+    let busy = property::bytes(&StateBench::with_busy_hub().state);
+    let of_hub = ["hub", "mailboxes", "dead-letters", "sent", "refusals"];
+    let mut found = BTreeMap::from(of_hub.map(|name| (name.to_owned(), busy.clone())));
     // In several short runs: a long one has soon used up the few ids of scans.
     proposals()
         .chunks(200)
@@ -88,7 +96,7 @@ fn note_snapshots(run: &[(u64, Proposal)], found: &mut BTreeMap<String, Vec<u8>>
 }
 
 /// Sections that a snapshot can have.
-const SECTIONS: usize = 25;
+const SECTIONS: usize = 30;
 
 #[test]
 fn snapshots_of_before_are_read_as_they_were_written() {

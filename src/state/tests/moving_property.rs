@@ -16,10 +16,10 @@ use crate::{
 };
 
 /// How many kinds of commands there are; the frequent ones count several times.
-const KINDS: u8 = 34;
+pub(super) const KINDS: u8 = 34;
 
 /// A command about what is there. `pick` makes its choices.
-fn command(bench: &StateBench, log: &[Command], kind: u8, pick: u64) -> Option<Command> {
+pub(super) fn command(bench: &StateBench, log: &[Command], kind: u8, pick: u64) -> Option<Command> {
     use {AgentState as A, ContainerState as C, Desired as D};
     let state = &bench.state;
     let (agent, container, way) = (1 + pick % 2, 1 + pick / 2 % 3, pick / 6);

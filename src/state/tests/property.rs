@@ -338,10 +338,13 @@ fn each_table_knows_its_last_change(before: &State, after: &State, command: &Com
             before.migrations != after.migrations || before.rebalance != after.rebalance,
         ),
         (ObjectKind::Pool, before.pools != after.pools),
+        (ObjectKind::Mailbox, before.dead_letters != after.dead_letters),
     ];
     for (kind, differs) in differ {
         assert_eq!(touched.has(kind), differs, "{kind} by {command:?}");
     }
+    let differs = before.mailboxes != after.mailboxes;
+    assert!(touched.has(ObjectKind::Message) || !differs, "{command:?}");
     let cluster = |state: &State| {
         (
             state.cluster_id.clone(),

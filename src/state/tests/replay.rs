@@ -56,6 +56,8 @@ fn same_objects(one: &State, other: &State) -> bool {
         && one.checkpoints == other.checkpoints
         && one.migrations == other.migrations
         && one.pools == other.pools
+        && one.mailboxes == other.mailboxes
+        && one.dead_letters == other.dead_letters
         && one.index == other.index
 }
 

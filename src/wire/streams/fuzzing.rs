@@ -45,7 +45,7 @@ pub fn mux_frames(data: &[u8]) {
             return;
         }
         mine.extend(table.accept().and_then(Result::ok).map(|(id, _)| id));
-        mine.extend(table.open(&b"h"[..].into(), now).and_then(Result::ok));
+        mine.extend(table.open(&b"h"[..].into(), 0, now).and_then(Result::ok));
         for id in &mine {
             if choice & 2 != 0 {
                 let _ = table.with(*id, now, |flow| flow.read(&mut [0; 16]));

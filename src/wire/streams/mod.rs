@@ -195,9 +195,23 @@ impl Mux {
     /// # Errors
     /// [`StreamError`]. Whether the other side takes the stream shows when it is used.
     pub async fn open<T: Serialize + ?Sized>(&self, header: &T) -> Result<Stream, StreamError> {
+        self.open_leaving(header, 0).await
+    }
+
+    /// As [`Self::open`], where `spare` places are left for others afterwards.
+    ///
+    /// # Errors
+    /// [`StreamError`].
+    pub async fn open_leaving<T: Serialize + ?Sized>(
+        &self,
+        header: &T,
+        spare: u32,
+    ) -> Result<Stream, StreamError> {
         let header = postcard::to_stdvec(header).map_err(|_| StreamError::Encode)?;
         let header = Bytes::from(header);
-        let opened = self.shared.until(|table| table.open(&header, Instant::now()));
+        let opened = self
+            .shared
+            .until(|table| table.open(&header, spare, Instant::now()));
         let id = opened.await?;
         self.shared.send.notify_one();
         Ok(Stream::new(self.shared.clone(), id))

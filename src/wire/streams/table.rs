@@ -93,7 +93,7 @@ impl Table {
     }
 
     /// Opens a stream, or `None` until the other side has told what it allows.
-    pub fn open(&mut self, header: &Bytes, now: Instant) -> Option<Result<u32, StreamError>> {
+    pub fn open(&mut self, header: &Bytes, spare: u32, now: Instant) -> Option<Result<u32, StreamError>> {
         if let Some(end) = &self.end {
             return Some(Err(StreamError::Closed(end.reason.clone())));
         }
@@ -101,7 +101,7 @@ impl Table {
             return Some(Err(StreamError::Header(header.len())));
         }
         let theirs = self.theirs?;
-        let limit = theirs.streams.min(self.limits.outgoing);
+        let limit = theirs.streams.min(self.limits.outgoing).saturating_sub(spare);
         if self.outgoing >= limit || self.cuts.len() >= CUTS || self.next > u32::MAX - 2 {
             return Some(Err(StreamError::TooMany(limit)));
         }

@@ -37,7 +37,6 @@ mod watch;
 
 use anyhow::Result;
 
-pub use self::options::Options;
 use self::{
     agents::{deploy, million, recovery},
     kill::Victim,
@@ -45,6 +44,7 @@ use self::{
     report::Report,
     stage::Stage,
 };
+pub use self::{options::Options, times::Times};
 use crate::progress::Progress;
 
 /// Measures everything that was chosen and prints the tables; where something fails, of what came before.

@@ -194,7 +194,7 @@ mod tests {
         let all = ["quorate-bench", "scale"].iter().chain(arguments);
         match Arguments::parse_from(all).command {
             Some(Command::Scale(options)) => options,
-            None => panic!("another measurement"),
+            _ => panic!("another measurement"),
         }
     }
 

@@ -1,0 +1,179 @@
+"""The same for asyncio. Each call runs its blocking twin on a thread, and cancelling it ends that call."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from functools import partial, wraps
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+
+from ._client import Client, Inbox
+from ._connect import File
+from ._local import LocalApi
+from ._message import Message
+from ._threads import Job, current_job, off_loop
+from ._worker import Worker
+
+B = TypeVar("B")
+P = ParamSpec("P")
+R = TypeVar("R")
+
+# Calls of one object at a time; others wait. A runner takes 64 connections of an agent, and the agent's life needs some.
+CALLS = 48
+
+
+class _Twin(Generic[B]):
+    def __init__(self, blocking: B) -> None:
+        self.blocking = blocking
+        """The same calls for code that runs on a thread."""
+        self._calls = asyncio.Semaphore(CALLS)
+
+
+def _awaited(method: Callable[Concatenate[B, P], R]) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]:
+    @wraps(method)
+    async def twin(self: _Twin[B], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        async with self._calls:
+            return await off_loop(partial(method, self.blocking, *args, **kwargs))
+
+    return twin
+
+
+class _AsyncLocalApi(_Twin[LocalApi]):
+    def __init__(self) -> None:
+        super().__init__(LocalApi())
+
+    send = _awaited(LocalApi.send)
+    batch = _awaited(LocalApi.batch)
+    request = _awaited(LocalApi.request)
+    call = _awaited(LocalApi.call)
+    identity = _awaited(LocalApi.identity)
+    config = _awaited(LocalApi.config)
+    secret = _awaited(LocalApi.secret)
+    load_checkpoint = _awaited(LocalApi.load_checkpoint)
+    save_checkpoint = _awaited(LocalApi.save_checkpoint)
+    subscriptions = _awaited(LocalApi.subscriptions)
+    subscribe = _awaited(LocalApi.subscribe)
+    unsubscribe = _awaited(LocalApi.unsubscribe)
+
+
+class AsyncAgent(Worker, _AsyncLocalApi):
+    """An `Agent` whose handlers may be coroutines. They run on the event loop, one at a time, and plain functions beside it."""
+
+    _loop: asyncio.AbstractEventLoop
+
+    async def run(self) -> None:
+        """Handles messages until the process is told to stop. Cancelling it is the same as `stop`."""
+        async with self:
+            served = asyncio.wrap_future(Job(self._serve).future)
+            try:
+                await asyncio.shield(served)
+            except asyncio.CancelledError:
+                self.stop()
+                await served
+                await off_loop(partial(self._save, only_changes=True))
+                raise
+
+    async def save(self) -> None:
+        """Saves a checkpoint now. A handler that fails later goes back to this state."""
+        await off_loop(self._save)
+
+    async def __aenter__(self) -> AsyncAgent:
+        """Waits until this process is the replica, and takes up its state. TERM sets `stopping` from then on."""
+        self._loop = asyncio.get_running_loop()
+        try:
+            await off_loop(self._activate)
+        except BaseException:
+            self._release()
+            raise
+        self._catch_signals()
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        """Saves the state, unless something has failed."""
+        try:
+            if kind is None:
+                await off_loop(partial(self._save, only_changes=True))
+        finally:
+            self._release()
+
+    def _invoke(self, function: Callable[..., object], *args: object) -> object:
+        result = function(*args)
+        if not inspect.iscoroutine(result):
+            return result
+
+        async def on_loop() -> object:
+            # The task has this thread's context, with the trace. It is no part of this thread's job.
+            current_job.set(None)
+            return await result
+
+        return asyncio.run_coroutine_threadsafe(on_loop(), self._loop).result()
+
+
+class AsyncInbox(_Twin[Inbox]):
+    """An `Inbox` for `async for`."""
+
+    receive = _awaited(Inbox.receive)
+    ack = _awaited(Inbox.ack)
+    nack = _awaited(Inbox.nack)
+    extend = _awaited(Inbox.extend)
+    reply = _awaited(Inbox.reply)
+    send = _awaited(Inbox.send)
+    batch = _awaited(Inbox.batch)
+    request = _awaited(Inbox.request)
+    delete = _awaited(Inbox.delete)
+
+    async def __aiter__(self) -> AsyncIterator[Message]:
+        self.blocking._rewind()
+        while True:
+            yield await off_loop(self.blocking._next)
+
+
+class AsyncClient(_Twin[Client]):
+    """A `Client` for asyncio. Its streams are awaited, and then read by `async for`."""
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str] | None = None,
+        *,
+        token: str | None = None,
+        ca: File | None = None,
+        directory: File | None = None,
+        patience: float = 30,
+    ) -> None:
+        super().__init__(Client(endpoints, token=token, ca=ca, directory=directory, patience=patience))
+
+    async def __aenter__(self) -> AsyncClient:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the connections that are idle."""
+        self.blocking.close()
+
+    async def inbox(
+        self, name: str, *, subscribe: Sequence[str] | None = None, mailbox: Mapping[str, int] | None = None
+    ) -> AsyncInbox:
+        """See `Client.inbox`."""
+        return AsyncInbox(await off_loop(partial(self.blocking.inbox, name, subscribe=subscribe, mailbox=mailbox)))
+
+    api = _awaited(Client.api)
+    agents = _awaited(Client.agents)
+    agent = _awaited(Client.agent)
+    deploy = _awaited(Client.deploy)
+    remove = _awaited(Client.remove)
+    put_config = _awaited(Client.put_config)
+    put_secret = _awaited(Client.put_secret)
+    logs = _awaited(Client.logs)
+    events = _awaited(Client.events)
+    send = _awaited(Client.send)
+    batch = _awaited(Client.batch)
+    request = _awaited(Client.request)
+    watch = _awaited(Client.watch)
+    mailboxes = _awaited(Client.mailboxes)
+    stats = _awaited(Client.stats)
+    dead_letters = _awaited(Client.dead_letters)
+    resend_dead_letters = _awaited(Client.resend_dead_letters)
+    purge_dead_letters = _awaited(Client.purge_dead_letters)

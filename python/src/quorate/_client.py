@@ -1,0 +1,209 @@
+"""The public API, for operators and their programs. Objects are the JSON that `/docs` of a manager describes."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from ._connect import File, to_managers
+from ._errors import NotFound, RolloutFailed
+from ._http import JSON, Call, Transport, encode, segment
+from ._hub import ROUND_SECONDS, Mailbox, Sender
+from ._message import Message
+from ._stream import Stream
+from ._threads import pause
+
+API = "/api/v1/"
+HUB = API + "hub/"
+
+Object = dict[str, Any]
+
+
+class Inbox(Mailbox):
+    """The mailbox of an operator's program. It keeps messages while its one reader is away, who goes on at any manager.
+
+    A loop over it never ends, and acknowledges each message when it asks for the next one. So the message at which a loop
+    is left, or fails, comes again.
+    """
+
+    def __init__(self, transport: Transport, name: str) -> None:
+        super().__init__(transport, HUB, name)
+        self.name = name
+        self._at_hand: list[Message] = []
+
+    def __iter__(self) -> Iterator[Message]:
+        self._rewind()
+        while True:
+            yield self._next()
+
+    def _rewind(self) -> None:
+        self._cursor, self._at_hand = 0, []
+
+    def _next(self) -> Message:
+        while True:
+            self._at_hand = self.receive(1, ROUND_SECONDS, ack=self._at_hand)
+            if self._at_hand:
+                return self._at_hand[0]
+
+    def nack(self, *messages: Message, delay_seconds: int = 0, dead: bool = False, reason: str = "") -> None:
+        """Gives messages back for later or, with `dead`, for good. A loop does not acknowledge them then."""
+        self._at_hand = [one for one in self._at_hand if one not in messages]
+        super().nack(*messages, delay_seconds=delay_seconds, dead=dead, reason=reason)
+
+    def delete(self) -> None:
+        """Deletes the inbox. What waits in it becomes dead letters."""
+        self._transport.call(Call("DELETE", self._mailbox.rstrip("/"), headers=_once()))
+
+
+def _once() -> dict[str, str]:
+    """Gives a change one effect, however often it is repeated."""
+    return {"Idempotency-Key": secrets.token_hex(16)}
+
+
+class Client(Sender):
+    """A cluster, as the holder of a token sees it. A manager that does not answer is passed over. Threads may share it."""
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str] | None = None,
+        *,
+        token: str | None = None,
+        ca: File | None = None,
+        directory: File | None = None,
+        patience: float = 30,
+    ) -> None:
+        """Makes no call yet.
+
+        What is not given comes from `QUORATE_ENDPOINT`, `QUORATE_TOKEN` or `QUORATE_TOKEN_FILE`, and `QUORATE_CA`. The
+        `directory` of a `quorate dev`, or `QUORATE_DIR`, has all three. Only the CA in the file `ca` is trusted. A call is
+        repeated for `patience` seconds.
+        """
+        super().__init__(to_managers(endpoints, token, ca, directory, patience), HUB)
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the connections that are idle."""
+        self._transport.close()
+
+    def api(self, method: str, path: str, /, body: object = None, **query: object) -> Any:
+        """Makes any call below `/api/v1/`, and gives its JSON. A body of `bytes` is sent as it is, and any other as JSON."""
+        headers = {} if method == "GET" else _once()
+        if body is not None and not isinstance(body, bytes):
+            body, headers = encode(body), {**headers, **JSON}
+        return self._transport.call(Call(method, API + path, query, body, headers)).json()
+
+    def _all(self, path: str, **query: object) -> list[Object]:
+        items: list[Object] = []
+        while True:
+            page = self.api("GET", path, **query)
+            items += page["items"]
+            if not page["continue"]:
+                return items
+            query["continue"] = page["continue"]
+
+    def agents(self) -> list[Object]:
+        """All agents."""
+        return self._all("agents")
+
+    def agent(self, name: str) -> Object:
+        """An agent, with its state and its replicas."""
+        return dict(self.api("GET", f"agents/{segment(name)}"))
+
+    def deploy(self, spec: Mapping[str, Any], *, wait: float = 0) -> Object:
+        """Makes an agent, or replaces its spec. It waits for `wait` seconds at most until all replicas run that spec."""
+        name, deadline = spec["name"], time.monotonic() + wait
+        try:
+            change = self.api("PUT", f"agents/{segment(name)}", dict(spec))["revision"]
+        except NotFound:
+            change = self.api("POST", "agents", dict(spec))["version"]
+        while True:
+            agent = self.agent(name)
+            if not wait or _is_rolled_out(agent, change):
+                return agent
+            if time.monotonic() >= deadline:
+                raise TimeoutError(f"agent {name} does not run after {wait} s, and the change goes on: {agent['reason']}")
+            pause(0.1)
+
+    def remove(self, name: str) -> None:
+        """Stops an agent, and forgets it with its checkpoints."""
+        self.api("DELETE", f"agents/{segment(name)}")
+
+    def put_config(self, name: str, value: str | bytes) -> None:
+        """Makes a config, or gives it another value."""
+        self.api("PUT", f"configs/{segment(name)}", value.encode() if isinstance(value, str) else value)
+
+    def put_secret(self, name: str, value: str | bytes) -> None:
+        """Makes a secret, or gives it another value."""
+        self.api("PUT", f"secrets/{segment(name)}", value.encode() if isinstance(value, str) else value)
+
+    def logs(
+        self,
+        name: str,
+        *,
+        replica: int | None = None,
+        follow: bool = False,
+        previous: bool = False,
+        tail: int | None = None,
+    ) -> Stream[Object]:
+        """The lines that a replica has printed, each with `at`, `source` and `text`."""
+        query = {"replica": replica, "follow": follow, "previous": previous, "tail": tail}
+        return Stream(self._transport, Call("GET", f"{API}agents/{segment(name)}/logs", query), dict)
+
+    def events(self, *, kind: str | None = None, object: str | None = None, after: str | None = None) -> Stream[Object]:
+        """The cluster's events from now on, or those `after` an id. Each comes once, and none is left out."""
+        query = {"watch": True, "kind": kind, "object": object, "after": after}
+        return Stream(self._transport, Call("GET", API + "events", query), dict)
+
+    def watch(self, topics: str) -> Stream[Message]:
+        """The messages on some topics from now on. It misses what is sent while it changes managers; an inbox does not."""
+        return Stream(self._transport, Call("GET", HUB + "watch", {"topic": topics}), Message.of)
+
+    def inbox(self, name: str, *, subscribe: Sequence[str] | None = None, mailbox: Mapping[str, int] | None = None) -> Inbox:
+        """Makes an inbox, or gives it these subscriptions and these fields of `mailbox`. What is not given stays as it is."""
+        known: Object = next((one for one in self.mailboxes(name) if one["address"] == f"inbox:{name}"), {})
+        topics = known.get("subscriptions", []) if subscribe is None else list(subscribe)
+        policy = {**known.get("policy", {}), **(mailbox or {})}
+        self.api("PUT", f"hub/inboxes/{segment(name)}", {"subscribe": topics, "mailbox": policy})
+        return Inbox(self._transport, name)
+
+    def mailboxes(self, name: str | None = None) -> list[Object]:
+        """What waits in each mailbox, or in those of one agent or inbox."""
+        return self._all("hub/mailboxes", name=name)
+
+    def stats(self) -> Object:
+        """What the hub of the whole cluster holds."""
+        return dict(self.api("GET", "hub/stats"))
+
+    def dead_letters(self, name: str | None = None) -> list[Object]:
+        """The dead letters, or those of one agent or inbox, the oldest first. `Message.of` reads their `message`."""
+        return self._all("hub/dead-letters", name=name)
+
+    def resend_dead_letters(self, *numbers: int, all: bool = False, name: str | None = None) -> int:
+        """Sends dead letters again: those with these numbers, or `all`, or all of one `name`. Gives how many it were."""
+        return self._change_dead_letters("resend", numbers, all, name)
+
+    def purge_dead_letters(self, *numbers: int, all: bool = False, name: str | None = None) -> int:
+        """Removes dead letters for good. They are named as for `resend_dead_letters`."""
+        return self._change_dead_letters("purge", numbers, all, name)
+
+    def _change_dead_letters(self, verb: str, numbers: Sequence[int], all: bool, name: str | None) -> int:
+        return int(self.api("POST", f"hub/dead-letters/{verb}", {"numbers": numbers, "all": all, "name": name})["count"])
+
+
+def _is_rolled_out(agent: Object, change: int) -> bool:
+    """Whether the change of that revision is done. Raises `RolloutFailed` when it will not be."""
+    rollout = agent["rollout"] or {"state": "done"}
+    if rollout["state"] == "paused" or rollout["state"] in ("reverting", "reverted") and rollout["began"] >= change:
+        raise RolloutFailed("rollout_failed", f"the update of agent {agent['name']} has failed: {rollout['reason']}")
+    if rollout["state"] in ("rolling", "reverting"):
+        return False
+    if agent["state"] in ("failed", "crash_loop"):
+        raise RolloutFailed("rollout_failed", f"agent {agent['name']} has failed: {agent['reason']}")
+    return all(replica["state"] in ("running", "stopped", "paused") for replica in agent["replicas"])

@@ -1,0 +1,143 @@
+"""The local API of an agent, as docs/local-api.md describes it."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from ._errors import NotFound
+from ._http import JSON, Call, Response, Transport, encode, segment
+from ._hub import Sender
+from ._message import from_json, trace_to_send
+
+HUB = "/v1/hub/"
+
+# A runner that is restarted is away for 15 seconds at most, and tries a call for as long again.
+PATIENCE = 60
+# A runner answers each call by itself within 30 seconds, also a long poll.
+SILENCE = 45
+
+
+def to_runner(patience: float) -> Transport:
+    """The way to the runner of this process."""
+    path, url = os.environ.get("QUORATE_API_SOCKET"), os.environ.get("QUORATE_API_URL")
+    endpoint = f"unix:{path}" if path else url
+    if not endpoint:
+        raise RuntimeError("this process is not an agent: start it with `quorate agent deploy`, or use `quorate.Client`")
+    return Transport([endpoint], os.environ["QUORATE_API_TOKEN"], patience, SILENCE)
+
+
+def long_poll(transport: Transport, path: str, **query: object) -> Response:
+    """Asks until there is news."""
+    while (response := transport.call(Call("GET", path, query))).status == 304:
+        pass
+    return response
+
+
+@dataclass(frozen=True)
+class Identity:
+    """Who a process is."""
+
+    agent: str
+    replica: int
+    replicas: int
+    epoch: int
+    generation: int
+    container: str
+    ack_seconds: int
+
+
+@dataclass(frozen=True)
+class Versioned:
+    """A config, a secret or a checkpoint."""
+
+    version: int
+    value: bytes
+
+    @classmethod
+    def of(cls, response: Response) -> Versioned:
+        return cls(int(response.headers["ETag"].strip('"')), response.body)
+
+    @property
+    def text(self) -> str:
+        return self.value.decode()
+
+    def __repr__(self) -> str:
+        # It may be a secret.
+        return f"Versioned(version={self.version}, {len(self.value)} bytes)"
+
+
+class LocalApi(Sender):
+    """What an agent asks of its runner. Any thread may call it."""
+
+    def __init__(self, transport: Transport | None = None) -> None:
+        super().__init__(transport or to_runner(PATIENCE), HUB)
+
+    def identity(self) -> Identity:
+        """Who this process is. Its epoch is 0 while it stands by."""
+        return from_json(Identity, self._transport.call(Call("GET", "/v1/self")).json())
+
+    def config(self, name: str, *, after: int | None = None) -> Versioned:
+        """A config that the spec names. With `after` it waits for a later version than that."""
+        return Versioned.of(long_poll(self._transport, f"/v1/configs/{segment(name)}", after=after))
+
+    def secret(self, name: str, *, after: int | None = None) -> Versioned:
+        """A secret that the spec names. With `after` it waits for a later version than that."""
+        return Versioned.of(long_poll(self._transport, f"/v1/secrets/{segment(name)}", after=after))
+
+    def load_checkpoint(self) -> Versioned | None:
+        """The replica's latest checkpoint, if it has one."""
+        try:
+            return Versioned.of(self._transport.call(Call("GET", "/v1/checkpoint")))
+        except NotFound:
+            return None
+
+    def save_checkpoint(self, data: bytes) -> int:
+        """Saves 1 byte to 64 MiB, and gives their version once a quorum has them. An agent with `state` uses `save`."""
+        return int(self._transport.call(Call("PUT", "/v1/checkpoint", body=data)).json()["version"])
+
+    def subscriptions(self) -> list[str]:
+        """The topics that the agent subscribes to."""
+        return self._topics(Call("GET", HUB + "subscriptions"))
+
+    def subscribe(self, *topics: str) -> list[str]:
+        """Subscribes the agent to topics, also for its later processes. Gives all of its subscriptions."""
+        return self._topics(Call.of("POST", HUB + "subscribe", {"topics": topics}))
+
+    def unsubscribe(self, *topics: str) -> list[str]:
+        """Ends subscriptions. Gives those that are left."""
+        return self._topics(Call.of("POST", HUB + "unsubscribe", {"topics": topics}))
+
+    def _topics(self, call: Call) -> list[str]:
+        return list(self._transport.call(call).json()["topics"])
+
+    def call(
+        self,
+        agent: str,
+        path: str = "/",
+        *,
+        method: str | None = None,
+        body: bytes | None = None,
+        json: Any = None,
+        headers: Mapping[str, str] | None = None,
+        timeout: int = 60,
+    ) -> Response:
+        """Calls another agent over HTTP, through the proxy, and gives its whole answer, whatever its status is.
+
+        The method is POST where there is a `body` or `json`, and GET otherwise. Only GET and HEAD are repeated when their
+        outcome is unknown. The answer has to begin within `timeout` seconds, 120 at most. docs/proxy.md has the
+        headers that choose a replica or a port.
+        """
+        sent = {"traceparent": trace_to_send(), "quorate-timeout": str(timeout)}
+        if json is not None:
+            body, sent = encode(json), {**sent, **JSON}
+        sent.update({name.lower(): value for name, value in (headers or {}).items()})
+        if "authorization" in sent:
+            # That header is the runner's. The proxy gives this one to the target in its place.
+            sent["quorate-authorization"] = sent.pop("authorization")
+        method = method or ("GET" if body is None else "POST")
+        target = f"/v1/agents/{segment(agent)}/{path.removeprefix('/')}"
+        call = Call(method, target, {}, body, sent, repeatable=method in ("GET", "HEAD"), within=timeout + 5)
+        return self._transport.call(call)

@@ -1,0 +1,160 @@
+"""Messages as they are sent and received, and the trace that they belong to."""
+
+from __future__ import annotations
+
+import base64
+import secrets
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, fields
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar
+
+from ._errors import TooLarge
+from ._http import encode
+
+if TYPE_CHECKING:
+    from _typeshed import DataclassInstance
+    from typing_extensions import Unpack
+
+D = TypeVar("D", bound="DataclassInstance")
+
+MAX_PAYLOAD_BYTES = 8 << 20
+
+Priority = Literal["low", "normal", "high", "critical"]
+
+_trace: ContextVar[str | None] = ContextVar("quorate_trace", default=None)
+
+
+def current_trace() -> str | None:
+    """The W3C `traceparent` of the message that is being handled, or of the `trace` around the caller."""
+    return _trace.get()
+
+
+def trace_to_send() -> str:
+    """The current trace, or a new one."""
+    return _trace.get() or _new_trace()
+
+
+def _new_trace() -> str:
+    return f"00-{secrets.token_hex(16)}-{secrets.token_hex(8)}-01"
+
+
+@contextmanager
+def trace(traceparent: str | None = None) -> Iterator[str]:
+    """What is sent and called within belongs to this trace, or to a new one."""
+    traceparent = traceparent or _new_trace()
+    before = _trace.set(traceparent)
+    try:
+        yield traceparent
+    finally:
+        _trace.reset(before)
+
+
+def from_json(kind: type[D], view: Mapping[str, Any]) -> D:
+    """Passes over the fields that a later version of the cluster has added."""
+    return kind(**{field.name: view.get(field.name) for field in fields(kind)})
+
+
+class Options(TypedDict, total=False):
+    """What a message may have beside its target and its payload. docs/hub.md says what each one means."""
+
+    id: str
+    headers: Mapping[str, str]
+    traceparent: str
+    priority: Priority
+    key: str
+    ttl_seconds: int
+    delay_seconds: int
+    transient: bool
+    receipts: bool
+
+
+def payload_field(payload: object) -> dict[str, Any]:
+    """The field that carries a payload. Raises what the cluster would refuse it for."""
+    if payload is None:
+        return {}
+    field: dict[str, Any]
+    if isinstance(payload, (bytes, bytearray)):
+        size, field = len(payload), {"base64": base64.b64encode(payload).decode()}
+    elif isinstance(payload, str):
+        size, field = len(payload.encode()), {"text": payload}
+    else:
+        size, field = len(encode(payload)), {"json": payload}
+    if size > MAX_PAYLOAD_BYTES:
+        raise TooLarge("too_large", f"a payload has {MAX_PAYLOAD_BYTES} bytes at most, and this one {size}: send it in parts")
+    return field
+
+
+def payload_of(view: Mapping[str, Any]) -> Any:
+    """The payload that one of these fields carries."""
+    return base64.b64decode(view["base64"]) if "base64" in view else view.get("text", view.get("json"))
+
+
+class Outgoing:
+    """A message to send. Its payload is a `str`, `bytes`, anything that is JSON, or `None` for none.
+
+    It gets its id here, so sending the same object again has no effect.
+    """
+
+    def __init__(self, to: str, payload: object = None, **options: Unpack[Options]) -> None:
+        made_up = {"id": secrets.token_hex(16), "traceparent": trace_to_send()}
+        self.transient = options.get("transient", False)
+        # With `id=None` each repeat would be another message.
+        given = {name: value for name, value in options.items() if value is not None}
+        self.json = encode({"to": to, **made_up, **given, **payload_field(payload)})
+
+
+@dataclass(frozen=True)
+class Accepted:
+    """A message was accepted. A durable one is on the disks of a quorum."""
+
+    id: str
+    number: int
+    recipients: int
+    refused: int
+    repeated: bool
+
+
+@dataclass(frozen=True)
+class Message:
+    """A message as it is received. docs/hub.md has the fields; `sender` is its `from`."""
+
+    number: int
+    id: str
+    sender: str
+    to: str
+    kind: Literal["message", "request", "reply", "receipt", "event"]
+    payload: Any
+    """A `str`, `bytes` or JSON, as it was sent; `None` when it has none."""
+    headers: Mapping[str, str]
+    at: int
+    series: str
+    attempt: int
+    duplicate: bool
+    transient: bool
+    priority: Priority
+    key: str | None
+    traceparent: str | None
+
+    @classmethod
+    def of(cls, view: Mapping[str, Any]) -> Message:
+        """From the JSON of the hub."""
+        return from_json(cls, {"headers": {}, **view, "sender": view["from"], "payload": payload_of(view)})
+
+    @property
+    def topic(self) -> str | None:
+        """The topic that it was sent to, if it was sent to one."""
+        return self.to.removeprefix("topic:") if self.to.startswith("topic:") else None
+
+
+def covers(pattern: str, topics: str) -> bool:
+    """Whether a pattern stands for a topic, or for all topics of another pattern."""
+    tokens = iter(topics.split("."))
+    for wanted in pattern.split("."):
+        token = next(tokens, None)
+        if wanted == ">" and token:
+            return True
+        if token in (None, ">") or wanted not in ("*", token):
+            return False
+    return next(tokens, None) is None

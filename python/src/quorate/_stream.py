@@ -1,0 +1,117 @@
+"""Server-sent events that are taken up again at any manager."""
+
+from __future__ import annotations
+
+import json
+import math
+import threading
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Generic, TypeVar
+
+from ._errors import Dropped, QuorateError, passes
+from ._http import BROKEN, Backoff, Call, Transport, Wire
+from ._threads import abortable, off_loop, pause
+
+T = TypeVar("T")
+
+# A manager says something at least so often, in seconds.
+KEEP_ALIVE = 15
+LONGEST_LINE = 2 << 20
+
+
+class Stream(Generic[T]):
+    """What a manager tells, for `for` and for `async for`. It outlasts managers. Close it, or use it in a `with`."""
+
+    def __init__(self, transport: Transport, call: Call, read: Callable[[Any], T]) -> None:
+        self._transport, self._call, self._read = transport, replace(call, waits=KEEP_ALIVE), read
+        self._wire: Wire | None = transport.open(self._call)
+        self._reading = threading.Lock()
+        # What is read waits here, so that a reader who is cancelled at that moment does not lose it.
+        self._ready: deque[T] = deque()
+        self._ended = False
+
+    def __iter__(self) -> Stream[T]:
+        return self
+
+    def __next__(self) -> T:
+        self._fill()
+        if not self._ready:
+            raise StopIteration
+        return self._ready.popleft()
+
+    def __aiter__(self) -> Stream[T]:
+        return self
+
+    async def __anext__(self) -> T:
+        await off_loop(self._fill)
+        if not self._ready:
+            raise StopAsyncIteration
+        return self._ready.popleft()
+
+    def __enter__(self) -> Stream[T]:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Ends it. A reader on another thread ends with its next event."""
+        self._ended = True
+        if self._reading.acquire(blocking=False):
+            self._hang_up()
+            self._reading.release()
+
+    def _hang_up(self) -> None:
+        if self._wire:
+            self._wire.close()
+        self._wire = None
+
+    def _fill(self) -> None:
+        with self._reading:
+            try:
+                while not self._ready and not self._ended:
+                    self._wire = self._wire or self._reopen()
+                    if not self._take_event(self._wire):
+                        self._hang_up()
+                        pause(0.1)
+            except BaseException:
+                self._hang_up()
+                raise
+            if self._ended:
+                self._hang_up()
+
+    def _reopen(self) -> Wire:
+        backoff = Backoff(math.inf)
+        while True:
+            try:
+                return self._transport.open(self._call)
+            except QuorateError as error:
+                if not passes(error):
+                    raise
+                backoff.wait()
+
+    def _take_event(self, wire: Wire) -> bool:
+        """Reads one event, and says whether the connection still stands."""
+        fields: dict[str, str] = {}
+        with suppress(*BROKEN), abortable(wire.socket):
+            while (line := wire.answer.readline(LONGEST_LINE)).endswith(b"\n"):
+                if not line.strip():
+                    self._note(fields)
+                    return True
+                name, _, value = line.decode().partition(":")
+                fields[name] = value.strip()
+        return False
+
+    def _note(self, fields: dict[str, str]) -> None:
+        if "id" in fields:
+            self._call = replace(self._call, headers={"Last-Event-ID": fields["id"]})
+        event = fields.get("event")
+        if event == "end":
+            self._ended = True
+        elif event == "dropped":
+            raise Dropped("dropped", json.loads(fields["data"])["reason"])
+        elif event is None and "data" in fields:
+            self._ready.append(self._read(json.loads(fields["data"])))

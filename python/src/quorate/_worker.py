@@ -1,0 +1,362 @@
+"""The life of an agent: it stands by, resumes, handles messages, saves its state and stops.
+
+One thread runs all of the agent's own functions, one at a time, so a checkpoint never sees half of a handler's work.
+Other threads wait for messages and for the runner's wishes, and hand them to that one. The signs of life have threads of
+their own, too: a busy handler or a blocked event loop does not hold them up.
+"""
+
+from __future__ import annotations
+
+import inspect
+import logging
+import math
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from queue import Empty, SimpleQueue
+from typing import Any, TypeVar
+
+from ._errors import Fenced, NotFound, QuorateError, Reject, TooLarge
+from ._http import Call
+from ._hub import Mailbox
+from ._local import HUB, LocalApi, long_poll, to_runner
+from ._message import Message, covers, payload_field, trace
+from ._state import Ledger
+from ._threads import Job, pause
+
+Handler = Callable[[Message], object]
+H = TypeVar("H", bound=Handler)
+F = TypeVar("F", bound=Callable[[], object])
+
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+LONGEST_DELAY = 300
+LONGEST_UNEXTENDED = 10
+
+log = logging.getLogger("quorate")
+
+
+@dataclass
+class _Timer:
+    seconds: float
+    function: Callable[[], object]
+    due: float = 0
+
+
+class Worker:
+    """What `Agent` and `AsyncAgent` share."""
+
+    def __init__(
+        self,
+        state: dict[str, Any] | None = None,
+        *,
+        effect_once: bool = True,
+        prefetch: int = 1,
+        heartbeat_seconds: float | None = 1,
+    ) -> None:
+        """Makes no call yet.
+
+        `state` is the JSON that a replica begins with. It is kept in checkpoints. With `effect_once` each change is saved
+        before its message is acknowledged; without, the state is saved when the spec's `checkpoint.every` asks, and at
+        the end. `prefetch` messages are taken at a time, and share a checkpoint.
+        """
+        super().__init__()
+        self.state: dict[str, Any] = {} if state is None else state
+        """What the replica remembers. It is another object after a start and after a failure, so keep no part of it."""
+        self.stopping = False
+        """Whether the process was told to stop. A long handler may look at it."""
+        self._has_state, self._effect_once, self._prefetch = state is not None, effect_once, prefetch
+        self._heartbeat_seconds = heartbeat_seconds
+        # Without a runner there is nothing else to do, so these wait for it for as long as it takes.
+        self._runner = to_runner(math.inf)
+        self._api, self._mailbox = LocalApi(self._runner), Mailbox(self._runner, HUB)
+        self._ledger = Ledger(self.state)
+        self._by_topic: list[tuple[str, Handler]] = []
+        self._by_kind: dict[str, Handler] = {}
+        self._starts: list[Callable[[], object]] = []
+        self._timers: list[_Timer] = []
+        self._snapshot: Callable[[], object] | None = None
+        # Its `put` is the one way to wake a thread that a signal handler may use.
+        self._chores: SimpleQueue[Callable[[], object]] = SimpleQueue()
+        self._held: list[Message] = []
+        self._jobs: list[Job[Any]] = []
+        self._signals_before: dict[int, Any] = {}
+
+    def on(self, topics: str) -> Callable[[H], H]:
+        """Decorates the handler of some topics, such as `market.*`, and subscribes to them. The first one that fits counts."""
+
+        def register(handler: H) -> H:
+            self._by_topic.append((topics, handler))
+            return handler
+
+        return register
+
+    def on_request(self, handler: H) -> H:
+        """Decorates the handler of requests. What it returns is the reply."""
+        self._by_kind["request"] = handler
+        return handler
+
+    def on_message(self, handler: H) -> H:
+        """Decorates the handler of all that no other one takes. What it returns for a request is the reply."""
+        self._by_kind["message"] = handler
+        return handler
+
+    def on_start(self, function: F) -> F:
+        """Decorates what runs once the process is the replica and has its state, before any message."""
+        self._starts.append(function)
+        return function
+
+    def on_checkpoint(self, function: F) -> F:
+        """Decorates what gives the `bytes` of a checkpoint, for an agent without `state`. It runs when one is asked for."""
+        if self._has_state:
+            raise ValueError("the checkpoint of this agent is its `state`: leave `state` or `on_checkpoint` out")
+        self._snapshot = function
+        return function
+
+    def every(self, seconds: float) -> Callable[[F], F]:
+        """Decorates what runs at the start and then every so many seconds, between messages."""
+
+        def register(function: F) -> F:
+            self._timers.append(_Timer(seconds, function))
+            return function
+
+        return register
+
+    def stop(self) -> None:
+        """Has the agent finish the message at hand, save its state and end. Any thread may call it."""
+        self.stopping = True
+        self._chores.put(lambda: None)
+
+    def _invoke(self, function: Callable[..., object], *args: object) -> object:
+        result = function(*args)
+        if inspect.iscoroutine(result):
+            result.close()
+            raise TypeError(f"{function} is asynchronous: use `quorate.AsyncAgent`")
+        return result
+
+    def _then(self, wait: Callable[[], Any], chore: Callable[[Any], object]) -> None:
+        """Waits on another thread, and has the agent's own thread go on with the result, or fail with the error."""
+        job = Job(wait)
+        self._jobs = [*(one for one in self._jobs if not one.future.done()), job]
+        job.future.add_done_callback(lambda done: self._chores.put(lambda: chore(done.result())))
+
+    def _repeat(self, seconds: float, function: Callable[[], object]) -> None:
+        def again() -> None:
+            while True:
+                function()
+                pause(seconds)
+
+        self._then(again, lambda _: None)
+
+    def _activate(self) -> None:
+        """Waits until this process is the replica, and takes up its state."""
+        if self._heartbeat_seconds:
+            self._repeat(self._heartbeat_seconds, partial(self._runner.call, Call("POST", "/v1/heartbeat")))
+        # It has loaded what it needs. One that stands by must pass its check before it becomes the replica.
+        self._runner.call(Call("POST", "/v1/ready"))
+        long_poll(self._runner, "/v1/active")
+        if self._has_state and (checkpoint := self._api.load_checkpoint()):
+            self._ledger.restore(checkpoint.value)
+            self.state = self._ledger.stable()
+
+    def _catch_signals(self) -> None:
+        """Before this, a signal ends the process at once: it has nothing to finish or to save."""
+        if threading.current_thread() is threading.main_thread():
+            self._signals_before = {number: signal.signal(number, lambda *_: self.stop()) for number in STOP_SIGNALS}
+
+    def _release(self) -> None:
+        for job in self._jobs:
+            job.abort()
+        for number, handler in self._signals_before.items():
+            signal.signal(number, handler)
+        self._runner.close()
+
+    def _save(self, only_changes: bool = False) -> None:
+        if self._snapshot:
+            data = self._invoke(self._snapshot)
+            if not isinstance(data, bytes):
+                raise TypeError("the function of `on_checkpoint` has to return bytes")
+            self._api.save_checkpoint(data)
+        elif self._has_state:
+            self._ledger.advance(self.state)
+            if not (only_changes and self._ledger.is_saved()):
+                self._api.save_checkpoint(self._ledger.checkpoint())
+                self._ledger.mark_saved()
+
+    def _serve(self) -> None:
+        for function in self._starts:
+            with trace():
+                self._invoke(function)
+        self._ledger.advance(self.state)
+        if self._has_state or self._snapshot:
+            self._wait_for_wish()
+        if self._by_topic:
+            known = self._api.subscriptions()
+            if new := [topics for topics, _ in self._by_topic if not any(covers(one, topics) for one in known)]:
+                self._api.subscribe(*new)
+        if self._by_topic or self._by_kind:
+            self._then(self._keep_extending, lambda _: None)
+            self._wait_for_messages()
+        while not self.stopping:
+            self._step()
+
+    def _step(self) -> None:
+        """Runs the timer that is due, and one chore. So neither kind starves the other."""
+        timer = min(self._timers, key=lambda timer: timer.due, default=None)
+        if timer and timer.due <= time.monotonic():
+            timer.due = time.monotonic() + timer.seconds
+            with suppress(_Failed), trace(), self._transaction(f"{timer.function} has failed"):
+                self._invoke(timer.function)
+            self._commit([])
+        due = min((timer.due for timer in self._timers), default=math.inf)
+        try:
+            # A signal that another thread has taken is handled only once this one wakes.
+            chore = self._chores.get(timeout=min(max(due - time.monotonic(), 0), 0.5))
+        except Empty:
+            return
+        chore()
+
+    def _wait_for_wish(self) -> None:
+        self._then(lambda: long_poll(self._runner, "/v1/checkpoint/wanted").json()["last"], self._grant)
+
+    def _grant(self, is_last: bool) -> None:
+        if is_last:
+            self.stop()
+        else:
+            self._save()
+            self._wait_for_wish()
+
+    def _wait_for_messages(self) -> None:
+        def take() -> list[Message]:
+            self._held = self._mailbox.receive(self._prefetch, wait_seconds=30)
+            return self._held
+
+        self._then(take, self._work)
+
+    def _keep_extending(self) -> None:
+        while True:
+            # A change of the spec's `mailbox` restarts nothing, so it is read anew each time.
+            pause(min(self._api.identity().ack_seconds / 3, LONGEST_UNEXTENDED))
+            self._mailbox.extend(*self._held)
+
+    def _work(self, messages: list[Message]) -> None:
+        done: list[Message] = []
+        given_back: set[str] = set()
+        for message in messages:
+            # What is left at a stop stays as it is: a refusal would cost it an attempt.
+            if self.stopping or message.series in given_back and not message.transient:
+                continue
+            try:
+                self._handle(message)
+                done.append(message)
+                if message.kind == "request":
+                    self._commit(done)
+            except _Failed as failure:
+                # The refusal gives back all that is held of the series, so what is done goes first.
+                self._commit(done)
+                self._refuse(message, failure.error)
+                if not message.transient:
+                    given_back.add(message.series)
+        self._commit(done)
+        self._held = []
+        if not self.stopping:
+            self._wait_for_messages()
+
+    def _handle(self, message: Message) -> None:
+        if self._ledger.knows(message):
+            return
+        what = f"attempt {message.attempt} of message {message.number} from {message.sender} has failed"
+        with trace(message.traceparent), self._transaction(what):
+            result = self._invoke(self._handler(message), message)
+            reply = payload_field(result if message.kind == "request" else None)
+        self._ledger.remember(message, reply)
+
+    def _handler(self, message: Message) -> Handler:
+        fitting = (handler for topics, handler in self._by_topic if message.topic and covers(topics, message.topic))
+        handler = next(fitting, None) or self._by_kind.get(message.kind) or self._by_kind.get("message")
+        if handler is None:
+            raise Reject(f"the agent has no handler for a {message.kind} to `{message.to}`")
+        return handler
+
+    @contextmanager
+    def _transaction(self, what: str) -> Iterator[None]:
+        """Keeps what is done to the state within, or none of it."""
+        try:
+            yield
+            if self._has_state:
+                self._ledger.advance(self.state)
+        except Fenced:
+            raise
+        except Exception as error:
+            log.error("%s: %s", what, error, exc_info=not isinstance(error, Reject))
+            if self._has_state:
+                self.state = self._ledger.stable()
+            raise _Failed(error) from error
+
+    def _commit(self, done: list[Message]) -> None:
+        """Saves the state, and only then settles the messages that are in it. Empties the list."""
+        if self._has_state and self._effect_once:
+            self._save(only_changes=True)
+        self._mailbox.ack(*(message for message in done if message.kind != "request"))
+        for message in done:
+            try:
+                if message.kind == "request":
+                    self._mailbox.reply(message, self._ledger.reply_to(message))
+            except NotFound:
+                log.warning("nobody waits for the reply to request %d any more", message.number)
+            except Fenced:
+                raise
+            except QuorateError as error:
+                # It is still remembered, so its next attempt only replies.
+                self._refuse(message, error)
+                continue
+            self._ledger.forget(message)
+        done.clear()
+
+    def _refuse(self, message: Message, error: Exception) -> None:
+        delay = min(2 ** (message.attempt - 1), LONGEST_DELAY)
+        reason = str(error) if isinstance(error, Reject) else f"{type(error).__name__}: {error}"
+        # Half of a surrogate pair is no JSON for the cluster.
+        reason = reason[:200].encode(errors="replace").decode()
+        self._mailbox.nack(message, delay_seconds=delay, dead=isinstance(error, (Reject, TooLarge)), reason=reason)
+
+
+class _Failed(Exception):
+    """One of the agent's own functions has failed, and the state is as it was before."""
+
+    def __init__(self, error: Exception) -> None:
+        self.error = error
+
+
+class Agent(Worker, LocalApi):
+    """An agent whose handlers are plain functions. Decorate them and call `run`, or write a loop within `with agent:`."""
+
+    def run(self) -> None:
+        """Handles messages until the process is told to stop."""
+        with self:
+            self._serve()
+
+    def save(self) -> None:
+        """Saves a checkpoint now. A handler that fails later goes back to this state."""
+        self._save()
+
+    def __enter__(self) -> Agent:
+        """Waits until this process is the replica, and takes up its state. TERM sets `stopping` from then on."""
+        try:
+            self._activate()
+        except BaseException:
+            self._release()
+            raise
+        self._catch_signals()
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        """Saves the state, unless something has failed."""
+        try:
+            if kind is None:
+                self._save(only_changes=True)
+        finally:
+            self._release()

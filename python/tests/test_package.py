@@ -1,0 +1,264 @@
+"""The package against a real cluster. Its agents are those of probe.py."""
+
+import asyncio
+import atexit
+import os
+import signal
+import subprocess
+import sys
+import threading
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
+from typing import Any
+from unittest.mock import patch
+
+from cluster import PACKAGE, PATIENCE, Cluster, until
+
+import quorate
+from quorate import AsyncClient, Client, Message, Outgoing
+
+cluster: Cluster
+client: Client
+
+
+def probe(role: str, **fields: Any) -> dict[str, Any]:
+    args = ("-B", str(PACKAGE / "tests/probe.py"), role)
+    return {"name": f"py-{role}", "command": sys.executable, "args": args, **fields}
+
+
+def setUpModule() -> None:
+    global cluster, client
+    # A stream that never brings what a test waits for would hold it for ever.
+    signal.signal(signal.SIGALRM, signal.default_int_handler)
+    signal.alarm(4 * PATIENCE)
+    cluster = Cluster("--no-adopt")
+    atexit.register(cluster.close)
+    client = cluster.client
+    client.put_config("py-config", "first")
+    client.put_secret("py-secret", b"hush")
+    specs = [
+        probe("echo", configs=[{"name": "py-config"}], secrets=[{"name": "py-secret"}]),
+        probe("web", health={"kind": "ready", "interval_seconds": 1}),
+        probe(
+            "blocked",
+            mailbox={"ack_seconds": 5, "max_attempts": 1},
+            health={"kind": "heartbeat", "interval_seconds": 1, "failures": 5},
+        ),
+        probe("journal", local_api="loopback"),
+        probe("counter", handover="standby", health={"kind": "ready", "interval_seconds": 1}),
+        probe("raw", checkpoint={"every_seconds": 1}),
+    ]
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda spec: client.deploy(spec, wait=PATIENCE), specs))
+
+
+def ask(agent: str, payload: object = None, do: str = "") -> Any:
+    return client.request(agent, payload, timeout=PATIENCE, headers={"do": do} if do else {}).payload
+
+
+def printed(agent: str) -> list[str]:
+    return [line["text"] for line in client.logs(agent)]
+
+
+def checkpoints(agent: str) -> list[dict[str, Any]]:
+    return list(client.api("GET", f"agents/{agent}/checkpoints")["items"])
+
+
+class Agents(unittest.TestCase):
+    def test_a_payload_comes_back_as_it_was_sent(self) -> None:
+        for payload in (None, "", "é\n", b"\0\xff", 0, False, {"a": [1.5, None]}, os.urandom(200_000)):
+            self.assertEqual(ask("py-echo", payload), payload)
+        self.assertEqual(client.request("py-echo", "now", transient=True, timeout=PATIENCE).payload, "now")
+
+    def test_a_handler_subscribes_and_carries_the_trace_on(self) -> None:
+        ask("py-echo")
+        inbox = client.inbox("py-told", subscribe=["py.told"])
+        with quorate.trace() as trace:
+            client.send("topic:py.news.eur", 1)
+        client.send("topic:py.news.usd", 2)
+        first, second = islice(inbox, 2)
+        self.assertEqual((first.sender, first.payload, first.traceparent), ("py-echo/1", ["py.news.eur", 1], trace))
+        self.assertNotIn(second.traceparent, (None, trace))
+
+    def test_it_reads_its_inputs_and_waits_for_later_ones(self) -> None:
+        self.assertEqual(ask("py-echo", do="inputs"), ["first", "hush"])
+        version = client.api("GET", "configs")["items"][0]["version"]
+        with ThreadPoolExecutor() as pool:
+            later = pool.submit(ask, "py-echo", version, do="inputs")
+            client.put_config("py-config", "second")
+            self.assertEqual(later.result(), ["second", "hush"])
+
+    def test_it_calls_another_agent(self) -> None:
+        with quorate.trace() as trace:
+            got = ask("py-echo", {"path": "/a?b=c"}, do="call")
+            posted = ask("py-echo", {"path": "broken", "json": {"n": 1}}, do="call")
+        self.assertEqual(got, [200, ["GET", "/a?b=c", trace, None]])
+        self.assertEqual(posted, [503, ["POST", "/broken", trace, {"n": 1}]])
+
+    def test_its_errors_have_types(self) -> None:
+        self.assertEqual(ask("py-echo", "stranger", do="send"), "Forbidden")
+        self.assertEqual(ask("py-echo", "py-nobody", do="send"), "NotFound")
+        self.assertEqual(ask("py-echo", "topic:py.*", do="send"), "Invalid")
+
+    def test_a_reply_that_is_too_large_is_not_tried_again(self) -> None:
+        with self.assertRaises(quorate.NoReply):
+            client.request("py-echo", headers={"do": "swell"}, timeout=1, ttl_seconds=600)
+        (dead,) = until("it is dead", lambda: client.dead_letters("py-echo"))
+        self.assertEqual((dead["reason"], dead["attempts"]), ("rejected", 1))
+        self.assertIn("TooLarge", dead["detail"])
+
+    def test_a_blocked_event_loop_loses_neither_its_message_nor_its_health(self) -> None:
+        with patch("quorate._hub.ROUND_SECONDS", 1), quorate.trace() as trace:
+            self.assertEqual(ask("py-blocked", 6.5), {"attempt": 1, "sum": sum(range(70)), "traces": [trace]})
+        self.assertEqual(client.agent("py-blocked")["restarts"], 0)
+
+    def test_failures_leave_each_message_in_the_state_once_and_in_order(self) -> None:
+        client.batch(Outgoing("py-journal", line) for line in ["a", "fail", "b", "reject", "c"])
+        self.assertEqual(ask("py-journal", "read"), ["a", "fail", "b", "c"])
+        (dead,) = client.dead_letters("py-journal")
+        self.assertEqual((dead["detail"], Message.of(dead["message"]).payload), ("never", "reject"))
+
+        # It dies between its checkpoint and its reply. The next process gives that reply, and does not handle it again.
+        self.assertEqual(ask("py-journal", "die"), "attempt 1")
+        self.assertEqual(ask("py-journal", "read"), ["a", "fail", "b", "c", "die"])
+        until("it was started again", lambda: client.agent("py-journal")["restarts"] == 1)
+
+    def test_a_move_finishes_the_message_at_hand_and_hands_the_state_to_one_that_stands_by(self) -> None:
+        _, epoch = ask("py-counter")
+        with ThreadPoolExecutor() as pool:
+            lingering = pool.submit(ask, "py-counter", "linger")
+            until("it lingers", lambda: "lingers" in printed("py-counter"))
+            self.assertEqual(checkpoints("py-counter"), [])
+            client.api("POST", "agents/py-counter/migrate", {})
+            self.assertEqual(lingering.result(), [2, epoch])
+        count, later = ask("py-counter")
+        self.assertEqual(count, 3)
+        self.assertGreater(later, epoch)
+
+    def test_bytes_are_saved_when_they_are_asked_for_and_at_a_signal(self) -> None:
+        self.assertEqual(ask("py-raw", b"a"), b">a")
+        until("it is saved", lambda: any(one["bytes"] == 2 for one in checkpoints("py-raw")))
+        self.assertEqual(ask("py-raw", b"!"), b">a!")
+        self.assertEqual(ask("py-raw", b"b"), b">a!b")
+
+    def test_the_graph_goes_on_where_it_was(self) -> None:
+        inbox = client.inbox("py-graph", subscribe=["graph.done"])
+        script = str(PACKAGE / "examples/graph/graph.py")
+        spec = {"name": "graph", "kind": "job", "command": sys.executable, "args": ["-B", script]}
+        client.deploy({**spec, "env": {"THINK_SECONDS": "1000"}, "stop_grace_seconds": 1})
+        with client.logs("graph", follow=True) as lines:
+            next(line for line in lines if line["text"] == "step 1: plan")
+        client.deploy({**spec, "env": {"THINK_SECONDS": "0"}, "stop_grace_seconds": 1})
+        self.assertEqual(next(iter(inbox)).payload["steps"], 10)
+        self.assertIn("begins at `research` after 1 steps", printed("graph"))
+
+
+class Operators(unittest.TestCase):
+    def test_the_environment_names_the_cluster_and_a_dead_manager_is_passed_over(self) -> None:
+        env = {
+            "QUORATE_ENDPOINT": f"127.0.0.1:1,{cluster.endpoints[1]}",
+            "QUORATE_TOKEN_FILE": str(cluster.directory / "admin.token"),
+            "QUORATE_CA": str(cluster.directory / "ca.pem"),
+        }
+        with patch.dict(os.environ, env, clear=True):
+            with Client() as other:
+                self.assertIn("py-echo", [agent["name"] for agent in other.agents()])
+            self.assertRaises(quorate.Unauthenticated, Client(token="qat_wrong").agents)
+            self.assertRaises(quorate.Unavailable, Client("127.0.0.1:1", patience=0).agents)
+            self.assertRaisesRegex(ValueError, "plain text", Client, "http://example.org:7400")
+
+    def test_only_the_ca_that_is_given_is_trusted(self) -> None:
+        other = cluster.home / "other"
+        subprocess.run([cluster.program, "cluster", "init", "--out", other], check=True, capture_output=True)
+        with self.assertRaisesRegex(quorate.Unavailable, "untrusted"):
+            Client(directory=cluster.directory, ca=other / "ca.pem").agents()
+        env = {"QUORATE_TOKEN": "qat_mine", "QUORATE_CA": str(cluster.directory / "ca.pem")}
+        with patch.dict(os.environ, env, clear=True):
+            self.assertRaisesRegex(ValueError, "token", Client, cluster.endpoints, ca=other / "ca.pem")
+
+    def test_a_deployment_has_logs_and_events(self) -> None:
+        with client.events(kind="agent") as events:
+            client.deploy({"name": "py-job", "kind": "job", "command": "echo", "args": ["hello"]}, wait=PATIENCE)
+            self.assertTrue(any(event["name"] == "py-job" for event in events))
+        self.assertIn("hello", [line["text"] for line in client.logs("py-job", follow=True)])
+        client.remove("py-job")
+        self.assertRaises(quorate.Invalid, client.deploy, {"name": "py-job"})
+        broken = {"name": "py-broken", "kind": "job", "command": "sh", "args": ["-c", "exit 3"], "restart": "never"}
+        client.deploy(broken)
+        until("it has failed", lambda: client.agent("py-broken")["state"] == "failed")
+        self.assertRaises(quorate.RolloutFailed, client.deploy, broken, wait=PATIENCE)
+
+    def test_what_is_too_large_is_refused_at_once(self) -> None:
+        self.assertRaises(quorate.TooLarge, client.send, "py-echo", bytes((8 << 20) + 1))
+        self.assertRaises(quorate.TooLarge, client.put_config, "py-large", bytes(20 << 20))
+
+    def test_a_batch_of_any_size_says_how_far_it_came(self) -> None:
+        inbox = client.inbox("py-small", mailbox={"max_messages": 1100})
+        messages = [Outgoing("inbox:py-small", number) for number in range(1200)]
+        with self.assertRaises(quorate.MailboxFull) as refused:
+            client.batch(messages)
+        self.assertEqual(len(refused.exception.accepted), 1100)
+        inbox.ack(*inbox.receive(max=100))
+        self.assertEqual([one.repeated for one in client.batch(messages)], [True] * 1100 + [False] * 100)
+        self.assertEqual(client.mailboxes("py-small")[0]["waiting"], 1100)
+        self.assertGreaterEqual(client.stats()["waiting"], 1100)
+        inbox.delete()
+        self.assertEqual(len(client.dead_letters("py-small")), 1100)
+        self.assertEqual(client.purge_dead_letters(all=True, name="py-small"), 1100)
+
+    def test_an_inbox_replies_and_refuses(self) -> None:
+        inbox = client.inbox("py-desk")
+        client.batch(Outgoing("inbox:py-desk", word) for word in ("bad", "good"))
+        for message in inbox:
+            if message.payload == "good":
+                break
+            inbox.nack(message, dead=True)
+        (again,) = islice(inbox, 1)
+        self.assertEqual((again.payload, again.duplicate), ("good", True))
+        inbox.ack(again)
+        self.assertEqual(client.resend_dead_letters(client.dead_letters("py-desk")[0]["number"]), 1)
+        with ThreadPoolExecutor() as pool:
+            asked = pool.submit(ask, "inbox:py-desk", "ping")
+            resent, request = islice(inbox, 2)
+            inbox.reply(request, "pong")
+            self.assertEqual((resent.payload, asked.result()), ("bad", "pong"))
+
+
+class Asyncio(unittest.IsolatedAsyncioTestCase):
+    async def test_it_does_the_same_and_a_cancelled_wait_loses_nothing(self) -> None:
+        async with AsyncClient(directory=cluster.directory) as other:
+            self.assertEqual((await other.request("py-echo", "hi", timeout=PATIENCE)).payload, "hi")
+            inbox = await other.inbox("py-async", subscribe=["py.async"])
+            with self.assertRaises(asyncio.TimeoutError):
+                await asyncio.wait_for(anext(aiter(inbox)), 0.2)
+            until("its thread has ended", lambda: all(one.name != "quorate" for one in threading.enumerate()))
+            with await other.watch("py.*") as watch:
+                await other.send("topic:py.async", {"n": 1})
+                self.assertEqual((await anext(watch)).payload, {"n": 1})
+            self.assertEqual((await anext(aiter(inbox))).payload, {"n": 1})
+
+
+class Outages(unittest.TestCase):
+    """These come last by their name, and leave the cluster shaken."""
+
+    def test_agents_go_on_while_their_runners_are_replaced(self) -> None:
+        before = client.agent("py-echo")
+        for runner in ("runner-1", "runner-2"):
+            cluster.signal(runner, signal.SIGUSR2)
+        self.assertEqual([ask("py-echo", number) for number in range(20)], list(range(20)))
+        after = client.agent("py-echo")
+        self.assertEqual((after["epoch"], after["restarts"]), (before["epoch"], before["restarts"]))
+
+    def test_readers_and_senders_go_on_when_their_manager_dies(self) -> None:
+        with Client(directory=cluster.directory, patience=PATIENCE) as first, first.events(kind="agent") as events:
+            inbox, seen = first.inbox("py-steady"), []
+            first.batch(Outgoing("inbox:py-steady", number) for number in range(5))
+            for message in islice(inbox, 10):
+                seen.append(message.payload)
+                if message.payload == 2:
+                    cluster.signal("manager-1", signal.SIGKILL)
+                    first.batch(Outgoing("inbox:py-steady", number) for number in range(5, 10))
+                    first.deploy({"name": "py-meanwhile", "kind": "job", "command": "true"})
+            self.assertEqual(seen, list(range(10)))
+            self.assertTrue(any(event["name"] == "py-meanwhile" for event in events))

@@ -1,0 +1,217 @@
+//! `/api/v1/hub/dead-letters`: list, get, send again, purge. They have payloads, so even reading them is for operators.
+//!
+//! "All" means those that are dead when the call begins. It takes one command for each 1,000 of them, so a letter that dies
+//! again meanwhile does not keep the call going.
+
+use std::collections::BTreeMap;
+
+use axum::{
+    extract::{Request, State},
+    http::StatusCode,
+    response::Response,
+};
+use tokio::task::spawn_blocking;
+
+use super::{
+    App, Routes,
+    auth::clock,
+    call::{self, Origin},
+    freshness::READ,
+    hub_figures::OF_OWNER,
+    parameters::{Fresh, Keyed, OfOwner, Paged},
+    types::{DeadLetterView, DeadLettersChanged, DeadLettersRequest, List},
+    view::SCAN_AT_MOST,
+    write::Accepted,
+};
+use crate::{
+    command::{Command, HubCommand, Outcome},
+    http::{
+        Code, Problem,
+        params::{Paging, write_continue},
+    },
+    model::{
+        Name,
+        hub::{DeadLetter, Delivery, MAX_BATCH},
+    },
+    security::Action,
+    state,
+};
+
+const AT: &str = "/api/v1/hub/dead-letters/";
+
+/// A page ends once its messages have so many bytes.
+const PAGE_BYTES: usize = 4 << 20;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes!(routes: list, get, resend, purge)
+}
+
+fn is_of(name: Option<&Name>, dead: &DeadLetter) -> bool {
+    name.is_none() || dead.address.name() == name
+}
+
+/// Lists dead letters, the oldest first. Payloads over 64 KiB are left out.
+#[utoipa::path(get, path = "/api/v1/hub/dead-letters", tag = "hub",
+    operation_id = "dead_letters.list", security(("token" = ["operator"])),
+    params(OfOwner, Fresh, Paged),
+    responses((status = 200, body = List<DeadLetterView>)))]
+pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let params = app.admit(request, Action::Write).await?.params(OF_OWNER)?;
+    let (paging, name) = (Paging::of(&params)?, params.parse::<Name>("name", "a name")?);
+    let after = paging.after::<u64>()?;
+    let view = app.view(&params).await?;
+    let (mut items, mut bytes, mut last, now) = (Vec::new(), 0, None, clock());
+    let mut all = view.state.dead_letters(after);
+    for dead in all.by_ref().take(SCAN_AT_MOST) {
+        last = Some(dead.number);
+        if is_of(name.as_ref(), dead) {
+            items.push(DeadLetterView::new(dead, now));
+            bytes += dead.message.post.bytes();
+        }
+        if items.len() == paging.limit || bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    let next = all.next().and(last).map(|last| write_continue(&last.to_string()));
+    let revision = view.state.revision();
+    Ok(view.json(&List {
+        items,
+        next,
+        revision,
+    }))
+}
+
+/// Reads a dead letter, with its whole payload.
+#[utoipa::path(get, path = "/api/v1/hub/dead-letters/{number}", tag = "hub",
+    operation_id = "dead_letters.get", security(("token" = ["operator"])),
+    params(("number" = u64, Path, description = "the dead letter's own number"), Fresh),
+    responses(
+        (status = 200, body = DeadLetterView),
+        (status = 404, description = "`not_found`: there is no such dead letter"),
+    ))]
+pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Write).await?;
+    let not_a_number = |_| {
+        Problem::new(
+            Code::InvalidName,
+            "a dead letter is named by its number, such as 17",
+        )
+    };
+    let number: u64 = call.name_in(AT).map_err(not_a_number)?;
+    let view = app.view(&call.params(READ)?).await?;
+    let absent = || Problem::new(Code::NotFound, format!("there is no dead letter {number}"));
+    let mut dead = DeadLetter::clone(view.state.dead_letter(number).ok_or_else(absent)?);
+    let mut whole = Delivery::first(dead.message);
+    app.hub().load_payload(&mut whole).await?;
+    dead.message = whole.message;
+    Ok(view.json(&DeadLetterView::new(&dead, clock())))
+}
+
+/// Puts dead letters into their mailboxes again. With `all`, those stay dead whose receiver is gone or stopped.
+#[utoipa::path(post, path = "/api/v1/hub/dead-letters/resend", tag = "hub",
+    operation_id = "dead_letters.resend",
+    params(Keyed),
+    request_body = DeadLettersRequest,
+    responses(
+        (status = 200, body = DeadLettersChanged),
+        (status = 409, description = "`busy`: the receiver of one is gone or stopped, and none was sent"),
+    ))]
+pub(super) async fn resend(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    change(&app, request, HubCommand::Resend, deliverable).await
+}
+
+/// Removes dead letters for good.
+#[utoipa::path(post, path = "/api/v1/hub/dead-letters/purge", tag = "hub",
+    operation_id = "dead_letters.purge",
+    params(Keyed),
+    request_body = DeadLettersRequest,
+    responses((status = 200, body = DeadLettersChanged)))]
+pub(super) async fn purge(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    change(&app, request, HubCommand::Purge, every_one).await
+}
+
+fn every_one(state: &state::State, name: Option<&Name>) -> Vec<u64> {
+    let all = state.dead_letters(None).filter(|dead| is_of(name, dead));
+    all.map(|dead| dead.number).collect()
+}
+
+/// Those that have a receiver. Where none has, it is the first of the others: its refusal says why.
+fn deliverable(state: &state::State, name: Option<&Name>) -> Vec<u64> {
+    let all = || state.dead_letters(None).filter(|dead| is_of(name, dead));
+    let mut listens = BTreeMap::new();
+    let found = all().filter(|&dead| {
+        *listens
+            .entry(&dead.address)
+            .or_insert_with(|| state.recipients(&dead.address).is_ok())
+    });
+    let mut numbers: Vec<_> = found.map(|dead| dead.number).collect();
+    if numbers.is_empty() {
+        numbers.extend(all().next().map(|dead| dead.number));
+    }
+    numbers
+}
+
+fn count_of(accepted: &Accepted) -> Result<u64, Problem> {
+    match accepted.outcome {
+        Outcome::DeadLetters(count) => Ok(count.into()),
+        _ => Err(accepted.unexpected()),
+    }
+}
+
+async fn change(
+    app: &App,
+    request: Request,
+    command: fn(Vec<u64>) -> HubCommand,
+    choose: fn(&state::State, Option<&Name>) -> Vec<u64>,
+) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    call.params(&[])?;
+    let (DeadLettersRequest { numbers, all, name }, body) = call.json().await?;
+    let origin = call.origin(&body)?;
+    if numbers.len() > MAX_BATCH || all && !numbers.is_empty() || !all && name.is_some() {
+        let detail = "give up to 1000 `numbers`, or `\"all\": true` with an optional `name`";
+        return Err(Problem::new(Code::InvalidField, detail));
+    }
+    if !all {
+        let accepted = app
+            .write(origin, Command::Hub(command(numbers)), |_| None)
+            .await?;
+        let count = count_of(&accepted)?;
+        return Ok(accepted.json(StatusCode::OK, &DeadLettersChanged { count }));
+    }
+    let state = app.consensus().read().await?;
+    let (mut revision, mut count) = (state.revision(), 0);
+    // There may be a million.
+    let numbers = spawn_blocking(move || choose(&state, name.as_ref())).await;
+    let numbers =
+        numbers.map_err(|_| Problem::new(Code::Stopping, "this manager is stopping: ask another one"))?;
+    for some in numbers.chunks(MAX_BATCH) {
+        // A key stands for one command. A repeat of this call finds only what is left.
+        let origin = Origin {
+            by: origin.by.clone(),
+            key: None,
+        };
+        let written = app
+            .write(origin, Command::Hub(command(some.to_vec())), |_| None)
+            .await;
+        let accepted = written.map_err(|problem| broken_off(problem, count))?;
+        (revision, count) = (accepted.revision, count + count_of(&accepted)?);
+    }
+    Ok(call::json(
+        StatusCode::OK,
+        revision,
+        &DeadLettersChanged { count },
+    ))
+}
+
+/// Any other problem would say that nothing was changed.
+fn broken_off(problem: Problem, done: u64) -> Problem {
+    if done == 0 {
+        return problem;
+    }
+    let told = problem.json();
+    let why = told["detail"].as_str().unwrap_or_default();
+    let detail =
+        format!("{done} dead letters were done, and the next ones failed: {why}; call again for the rest");
+    Problem::new(Code::OutcomeUnknown, detail)
+}

@@ -1,0 +1,134 @@
+//! `quorate agent port-forward`.
+//!
+//! Each connection is opened by itself, so the next one finds a replica that has moved, and a manager that lives.
+
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    num::NonZeroU16,
+    time::Duration,
+};
+
+use clap::Args;
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+    time::sleep,
+};
+
+use crate::{
+    cli::{Failure, output::print_lines},
+    client::Client,
+    model::text::escaped,
+};
+
+/// Connections of one port at a time; more wait in the listener's queue. A replica takes no more.
+const CONNECTIONS: usize = crate::model::PROXIED_IN as usize / 2;
+
+/// Which ports to forward to which agent.
+#[derive(Debug, Args)]
+pub struct Forward {
+    /// Its name or id
+    pub name: String,
+    /// `8080:80` is port 8080 here and 80 there, `80` is the same on both sides, `:80` takes a free port here, and `8080:` the agent's
+    /// first port or its socket
+    #[arg(required = true, value_name = "HERE:THERE", value_parser = ports)]
+    ports: Vec<Ports>,
+    /// Which replica; any that runs, for each connection, if left out
+    #[arg(long)]
+    replica: Option<u32>,
+    /// Where to listen; whoever reaches it needs no token
+    #[arg(long, default_value_t = Ipv4Addr::LOCALHOST.into())]
+    address: IpAddr,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Ports {
+    here: u16,
+    there: Option<u16>,
+}
+
+fn ports(text: &str) -> Result<Ports, &'static str> {
+    let port = |text: &str| {
+        let port = (!text.is_empty()).then(|| text.parse().map(NonZeroU16::get));
+        port.transpose()
+            .map_err(|_| "write it as `8080:80`, with ports from 1 to 65535")
+    };
+    let (here, there) = text.split_once(':').unwrap_or((text, text));
+    Ok(Ports {
+        here: port(here)?.unwrap_or(0),
+        there: port(there)?,
+    })
+}
+
+impl Forward {
+    /// Goes on until the process is ended.
+    pub async fn run(&self, client: &Client) -> Result<(), Failure> {
+        let name = client.agent(&self.name).await?.name;
+        let mut listening = Vec::new();
+        for Ports { here, there } in &self.ports {
+            let failed = |error| {
+                Failure::local(
+                    format!("cannot listen at port {here} of {}: {error}", self.address),
+                    "choose another port, or leave it out as in `:80`",
+                )
+            };
+            let listener = TcpListener::bind((self.address, *here)).await.map_err(failed)?;
+            let port = there.map(|port| format!("port {port} of ")).unwrap_or_default();
+            print_lines(&format!(
+                "{} leads to {port}agent {name}\n",
+                listener.local_addr().map_err(failed)?
+            ))?;
+            listening.push(self.serve(client, listener, *there));
+        }
+        join_all(listening).await;
+        Ok(())
+    }
+
+    async fn serve(&self, client: &Client, listener: TcpListener, port: Option<u16>) {
+        let mut connections = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                accepted = listener.accept(), if connections.len() < CONNECTIONS => match accepted {
+                    Ok((connection, _)) => connections.push(self.carry(client, connection, port)),
+                    // Out of file descriptors, mostly: it passes when connections end.
+                    Err(_) => sleep(Duration::from_millis(100)).await,
+                },
+                Some(()) = connections.next() => {}
+            }
+        }
+    }
+
+    async fn carry(&self, client: &Client, mut here: TcpStream, port: Option<u16>) {
+        // Without it the connection is only slower.
+        let _ = here.set_nodelay(true);
+        match client.port_forward(&self.name, self.replica, port).await {
+            // Programs end their connections in all ways, and each of them sees for itself how this one ended.
+            Ok(mut there) => drop(copy_bidirectional(&mut here, &mut there).await),
+            Err(error) => eprintln!(
+                "warning: a connection was not passed on: {}",
+                escaped(&error.to_string())
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_are_read_as_the_help_says() {
+        for (text, here, there) in [
+            ("8080:80", 8080, Some(80)),
+            ("80", 80, Some(80)),
+            (":80", 0, Some(80)),
+            ("8080:", 8080, None),
+        ] {
+            assert_eq!(ports(text), Ok(Ports { here, there }));
+        }
+        for bad in ["80:0", "65536", "a:80", "1:2:3", "-1"] {
+            assert!(ports(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! `quorate hub dead-letters`.
+
+use clap::{ArgGroup, Args, Subcommand};
+use serde::{Serialize, Serializer};
+use serde_json::json;
+
+use super::subscribe::{as_value, payload, trace_id};
+use crate::{
+    cli::{
+        Context, Failure,
+        confirm::Sure,
+        listing::{Labelled, Listing},
+        output::{Row, age, aligned, bytes, moment, or_dash, print, word},
+    },
+    client::{
+        Page,
+        types::{DeadLetterView, DeadLettersRequest, List},
+    },
+    model::{
+        Name,
+        hub::MessageView,
+        text::{escaped_text, foreign},
+    },
+};
+
+/// Characters of a payload that a wide table shows.
+const GLIMPSE: usize = 40;
+
+/// What can be done with dead letters.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Lists dead letters, the oldest first
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Only those of the agent or the inbox with this name
+        name: Option<Name>,
+        #[command(flatten)]
+        listing: Listing,
+    },
+    /// Shows a dead letter with its payload
+    #[command(visible_aliases = ["inspect", "describe", "show"])]
+    Get {
+        /// Its number
+        number: u64,
+    },
+    /// Puts dead letters into their mailboxes again
+    Resend(Which),
+    /// Removes dead letters for good
+    #[command(visible_aliases = ["rm", "remove", "delete"])]
+    Purge {
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        sure: Sure,
+    },
+}
+
+/// Which dead letters.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("chosen").required(true).args(["numbers", "all"])))]
+pub struct Which {
+    /// Their numbers
+    #[arg(value_name = "NUMBER")]
+    numbers: Vec<u64>,
+    /// All that are dead now
+    #[arg(long)]
+    all: bool,
+    /// With --all: only those of the agent or the inbox with this name
+    #[arg(long, conflicts_with = "numbers")]
+    name: Option<Name>,
+}
+
+impl From<Which> for DeadLettersRequest {
+    fn from(Which { numbers, all, name }: Which) -> Self {
+        Self { numbers, all, name }
+    }
+}
+
+/// A dead letter that any format can show: only JSON could show a payload of JSON as it came.
+struct Shown(DeadLetterView);
+
+impl Serialize for Shown {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let message = MessageView {
+            json: None,
+            ..self.0.message.clone()
+        };
+        let mut value = json!(DeadLetterView {
+            message,
+            ..self.0.clone()
+        });
+        value["message"] = as_value(&self.0.message);
+        value.serialize(to)
+    }
+}
+
+impl Row for Shown {
+    fn head(wide: bool) -> Vec<&'static str> {
+        let mut head = vec!["NUMBER", "MAILBOX", "FROM", "REASON", "ATTEMPTS", "AGE", "DETAIL"];
+        head.extend(["ID", "TO", "SIZE", "PAYLOAD"].into_iter().filter(|_| wide));
+        head
+    }
+
+    fn cells(&self, wide: bool) -> Vec<String> {
+        let (dead, message) = (&self.0, &self.0.message);
+        let mut cells = vec![
+            dead.number.to_string(),
+            dead.mailbox.to_string(),
+            message.from.to_string(),
+            word(&dead.reason),
+            dead.attempts.to_string(),
+            age(dead.died_at),
+            or_dash(Some(&dead.detail).filter(|detail| !detail.is_empty())),
+        ];
+        if wide {
+            let glimpse = foreign(&payload(message), GLIMPSE);
+            cells.extend([
+                message.id.to_string(),
+                message.to.to_string(),
+                bytes(message.bytes),
+                glimpse,
+            ]);
+        }
+        cells
+    }
+}
+
+/// A line for each field, and the payload last.
+fn details(dead: &DeadLetterView) -> String {
+    let message = &dead.message;
+    let fields = [
+        ("number", dead.number.to_string()),
+        ("mailbox", dead.mailbox.to_string()),
+        ("reason", word(&dead.reason)),
+        (
+            "detail",
+            or_dash(Some(&dead.detail).filter(|detail| !detail.is_empty())),
+        ),
+        ("attempts", dead.attempts.to_string()),
+        ("died", moment(dead.died_at)),
+        ("sent", moment(message.at)),
+        ("id", message.id.to_string()),
+        ("from", message.from.to_string()),
+        ("to", message.to.to_string()),
+        ("trace", or_dash(trace_id(message))),
+    ];
+    let headers = message
+        .headers
+        .iter()
+        .map(|(name, value)| ("header", format!("{name}={value}")));
+    let rows = fields
+        .into_iter()
+        .chain(headers)
+        .map(|(name, value)| vec![name.to_owned(), value]);
+    // In the table it would make each line as long as itself.
+    aligned(rows) + &format!("\n{}\n", escaped_text(&payload(message)))
+}
+
+pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+    let (client, output) = (&context.client, &context.output);
+    match verb {
+        Verb::Ls { name, listing } => {
+            let fetch = async |page: &Page| {
+                let List {
+                    items,
+                    next,
+                    revision,
+                } = client.dead_letters(name.as_ref(), page).await?;
+                let items = items.into_iter().map(Shown).collect();
+                Ok(List {
+                    items,
+                    next,
+                    revision,
+                })
+            };
+            listing.show(output, Labelled::Not, fetch).await
+        }
+        Verb::Get { number } => match client.dead_letter(number).await? {
+            dead if output.is_table() => print(details(&dead).as_bytes()),
+            dead => output.one(&Shown(dead)),
+        },
+        Verb::Resend(which) => {
+            let done = client.resend_dead_letters(&which.into()).await?;
+            output.said(
+                &format!("dead letters that are sent again: {}", done.count),
+                &done,
+            )
+        }
+        Verb::Purge { which, sure } => {
+            let whose = match (&which.name, which.all) {
+                (Some(name), _) => format!("All dead letters of {name}"),
+                (None, true) => "All dead letters".to_owned(),
+                (None, false) => "These dead letters".to_owned(),
+            };
+            sure.warn(&format!("{whose} will be removed, and can't be sent again."))
+                .await?;
+            let done = client.purge_dead_letters(&which.into()).await?;
+            output.said(&format!("dead letters that are purged: {}", done.count), &done)
+        }
+    }
+}

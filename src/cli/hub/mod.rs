@@ -1,0 +1,275 @@
+//! `quorate hub`: messages, and the mailboxes that they wait in.
+
+mod dead;
+mod send;
+mod subscribe;
+
+use clap::{Args, Subcommand};
+
+use super::{
+    Context, Failure,
+    confirm::Sure,
+    listing::{Labelled, Listing},
+    output::{Row, age, all_pages, bytes, or_dash},
+    token::lifetime,
+    units::size,
+};
+use crate::{
+    client::{
+        Client, ClientError, Page,
+        types::{HubStats, InboxRequest, MailboxView, TopicView},
+    },
+    model::{
+        Name,
+        hub::{Address, MailboxPolicy, TopicPattern},
+    },
+};
+
+/// What can be done with messages.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Sends a message to an agent, a replica, a topic, a container, an inbox or all
+    Send(Box<send::Send>),
+    /// Sends a request, and prints its reply
+    Request(Box<send::Request>),
+    /// Prints the messages on some topics as they are sent, or those of an inbox
+    Subscribe(subscribe::Asked),
+    /// Lists mailboxes, and what waits in them
+    #[command(visible_alias = "mailboxes")]
+    Mailbox {
+        /// Only those of the agent or the inbox with this name
+        name: Option<Name>,
+        #[command(flatten)]
+        listing: Listing,
+    },
+    /// Messages that were not delivered
+    #[command(subcommand, visible_alias = "dead-letter")]
+    DeadLetters(dead::Verb),
+    /// Inboxes: mailboxes for programs that are no agents
+    #[command(subcommand, visible_alias = "inboxes")]
+    Inbox(InboxVerb),
+    /// Lists what is subscribed to, and by whom
+    Topics(Listing),
+    /// Shows what the hub holds, and what has become of its messages
+    Stats,
+}
+
+/// What can be done with inboxes.
+#[derive(Debug, Subcommand)]
+pub enum InboxVerb {
+    /// Makes an inbox, or changes some fields of it and keeps the others
+    Put(InboxFields),
+    /// Deletes an inbox; what waits in it becomes dead letters
+    #[command(visible_aliases = ["remove", "delete"])]
+    Rm {
+        /// Its name
+        name: Name,
+        #[command(flatten)]
+        sure: Sure,
+    },
+}
+
+/// The fields of an inbox.
+#[derive(Debug, Args)]
+pub struct InboxFields {
+    /// Its name
+    name: Name,
+    /// Topics whose messages it gets, such as `shop.>`; repeat it for all that it is to have
+    #[arg(long, value_name = "PATTERN")]
+    subscribe: Vec<TopicPattern>,
+    /// Ends all of its subscriptions
+    #[arg(long, conflicts_with = "subscribe")]
+    unsubscribe: bool,
+    /// How long its reader has to acknowledge a message [default: 30s]
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    ack: Option<u64>,
+    /// After so many failed attempts a message becomes a dead letter [default: 5]
+    #[arg(long, value_name = "COUNT")]
+    max_attempts: Option<u32>,
+    /// How many messages it holds, with its dead letters [default: 100000]
+    #[arg(long, value_name = "COUNT")]
+    max_messages: Option<u32>,
+    /// What they may take [default: 64MiB]
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    max_bytes: Option<u64>,
+}
+
+impl InboxFields {
+    /// An inbox with the fields that are given in place of its own.
+    fn over(self, InboxRequest { subscribe, mailbox }: InboxRequest) -> InboxRequest {
+        // The manager says what the bounds are.
+        let narrow = |number: u64| number.try_into().unwrap_or(u32::MAX);
+        let stays = self.subscribe.is_empty() && !self.unsubscribe;
+        InboxRequest {
+            subscribe: if stays { subscribe } else { self.subscribe },
+            mailbox: MailboxPolicy {
+                ack_seconds: self.ack.map_or(mailbox.ack_seconds, narrow),
+                max_attempts: self.max_attempts.unwrap_or(mailbox.max_attempts),
+                max_messages: self.max_messages.unwrap_or(mailbox.max_messages),
+                max_bytes: self.max_bytes.map_or(mailbox.max_bytes, narrow),
+            },
+        }
+    }
+}
+
+/// An inbox as it is now, if there is one.
+async fn known_inbox(client: &Client, name: &Name) -> Result<Option<InboxRequest>, ClientError> {
+    let all = all_pages(Page::default(), async |page: &Page| {
+        client.mailboxes(Some(name), page).await
+    })
+    .await?;
+    let inbox = all
+        .items
+        .into_iter()
+        .find(|one| matches!(one.address, Address::Inbox(_)));
+    Ok(inbox.map(|inbox| InboxRequest {
+        subscribe: inbox.subscriptions,
+        mailbox: inbox.policy,
+    }))
+}
+
+/// The first few of a list, and how many more it has.
+fn some_of<T: ToString>(named: &[T], count: usize, wide: bool) -> String {
+    let mut words: Vec<_> = named
+        .iter()
+        .take(if wide { count } else { 3 })
+        .map(T::to_string)
+        .collect();
+    if count > words.len() {
+        words.push(format!("+{}", count - words.len()));
+    }
+    or_dash(Some(words.join(",")).filter(|words| !words.is_empty()))
+}
+
+impl Row for MailboxView {
+    fn head(wide: bool) -> Vec<&'static str> {
+        let mut head = vec![
+            "ADDRESS",
+            "WAITING",
+            "IN FLIGHT",
+            "DEAD",
+            "SIZE",
+            "AGE",
+            "SUBSCRIPTIONS",
+        ];
+        let more = [
+            "ACCEPTED",
+            "ACKNOWLEDGED",
+            "REDELIVERED",
+            "REFUSED",
+            "MAX MESSAGES",
+            "MAX SIZE",
+        ];
+        head.extend(more.into_iter().filter(|_| wide));
+        head
+    }
+
+    fn cells(&self, wide: bool) -> Vec<String> {
+        let mut cells = vec![self.address.to_string()];
+        cells.extend([self.waiting, self.in_flight, self.dead_letters].map(|count| count.to_string()));
+        let subscriptions = some_of(&self.subscriptions, self.subscriptions.len(), wide);
+        cells.extend([bytes(self.bytes), or_dash(self.oldest_at.map(age)), subscriptions]);
+        if wide {
+            let (counts, most) = (self.counts, self.policy.max_messages.into());
+            let counts = [
+                counts.accepted,
+                counts.acknowledged,
+                counts.redelivered,
+                counts.refused,
+                most,
+            ];
+            cells.extend(counts.map(|count| count.to_string()));
+            cells.push(bytes(self.policy.max_bytes.into()));
+        }
+        cells
+    }
+}
+
+impl Row for TopicView {
+    fn head(_: bool) -> Vec<&'static str> {
+        vec!["PATTERN", "COUNT", "SUBSCRIBERS"]
+    }
+
+    fn cells(&self, wide: bool) -> Vec<String> {
+        let subscribers = some_of(&self.subscribers, self.count as usize, wide);
+        vec![self.pattern.to_string(), self.count.to_string(), subscribers]
+    }
+}
+
+impl Row for HubStats {
+    fn head(wide: bool) -> Vec<&'static str> {
+        let mut head = vec![
+            "WAITING",
+            "DEAD",
+            "ACCEPTED",
+            "ACKNOWLEDGED",
+            "REDELIVERED",
+            "REFUSED",
+            "SIZE",
+        ];
+        let more = ["DEAD LETTERED", "RESENT", "PURGED", "SUBSCRIPTIONS", "INBOXES"];
+        head.extend(more.into_iter().filter(|_| wide));
+        head
+    }
+
+    fn cells(&self, wide: bool) -> Vec<String> {
+        let counts = self.counts;
+        let first = [
+            self.waiting,
+            self.dead_letters,
+            counts.accepted,
+            counts.acknowledged,
+            counts.redelivered,
+            counts.refused,
+        ];
+        let mut cells = first.map(|count| count.to_string()).to_vec();
+        cells.push(format!("{} of {}", bytes(self.bytes), bytes(self.max_bytes)));
+        let more = [
+            counts.dead_lettered,
+            counts.resent,
+            counts.purged,
+            self.subscriptions,
+            self.inboxes,
+        ];
+        cells.extend(more.iter().filter(|_| wide).map(u64::to_string));
+        cells
+    }
+}
+
+pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+    let (client, output) = (&context.client, &context.output);
+    match verb {
+        Verb::Send(asked) => send::send(context, *asked).await,
+        Verb::Request(asked) => send::request(context, *asked).await,
+        Verb::Subscribe(asked) => subscribe::run(context, asked).await,
+        Verb::Mailbox { name, listing } => {
+            let fetch = async |page: &Page| client.mailboxes(name.as_ref(), page).await;
+            listing.show(output, Labelled::Not, fetch).await
+        }
+        Verb::DeadLetters(verb) => dead::run(context, verb).await,
+        Verb::Inbox(InboxVerb::Put(fields)) => {
+            let name = fields.name.clone();
+            let known = known_inbox(client, &name).await?;
+            let done = if known.is_some() { "updated" } else { "made" };
+            let changed = client
+                .put_inbox(&name, &fields.over(known.unwrap_or_default()))
+                .await?;
+            output.changed(&format!("inbox {name} is {done}"), &changed)
+        }
+        Verb::Inbox(InboxVerb::Rm { name, sure }) => {
+            sure.warn(&format!(
+                "Inbox {name} will be deleted. What waits in it will become dead letters."
+            ))
+            .await?;
+            output.changed(
+                &format!("inbox {name} is deleted"),
+                &client.delete_inbox(&name).await?,
+            )
+        }
+        Verb::Topics(listing) => {
+            let fetch = async |page: &Page| client.hub_topics(page).await;
+            listing.show(output, Labelled::Not, fetch).await
+        }
+        Verb::Stats => output.one(&client.hub_stats(&Page::default()).await?),
+    }
+}

@@ -1,0 +1,290 @@
+//! `quorate hub send` and `request`. Each message gets an id here, so that it has one effect at however many managers it is tried.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{
+    Args,
+    builder::{PossibleValuesParser, TypedValueParser},
+};
+use data_encoding::BASE64;
+use serde_json::{json, value::RawValue};
+use smol_str::format_smolstr;
+use tokio::time::{Instant, sleep};
+
+use super::subscribe::{as_value, payload};
+use crate::{
+    cli::{
+        Context, Failure,
+        container::pair,
+        input,
+        output::{print, print_raw},
+        token::lifetime,
+        units::seconds,
+    },
+    client::ClientError,
+    model::{
+        Name,
+        hub::{Accepted, Address, MAX_HUB_WAIT, MAX_PAYLOAD_BYTES, MessagePriority, MessageView, NewMessage},
+    },
+};
+
+/// Seconds that an id is kept. After them the same request would be another one.
+const LONGEST_WAIT: u64 = 3600;
+
+/// How long one call waits. A reply is kept for 30 seconds, and a manager that hangs must be given up within them.
+const ROUND: Duration = Duration::from_secs(15);
+
+/// Between two calls for the same reply.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// A message.
+#[derive(Debug, Args)]
+struct Message {
+    /// Where it goes: AGENT, AGENT/2, topic:TOPIC, container:NAME, inbox:NAME, all, or reply:NUMBER
+    to: Address,
+    /// Its payload, as text; without it and --file the message is empty
+    #[arg(allow_negative_numbers = true)]
+    payload: Option<String>,
+    /// A file with its payload; `-` is standard input. What is no text is sent as bytes
+    #[arg(short, long, conflicts_with = "payload")]
+    file: Option<PathBuf>,
+    /// The payload is JSON
+    #[arg(long)]
+    json: bool,
+    /// Another message with this id is a repeat, and is not delivered; one is made up when it is left out
+    #[arg(long)]
+    id: Option<String>,
+    /// What is told beside the payload; repeat it for more
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    header: Vec<(String, String)>,
+    /// Higher ones overtake lower ones
+    #[arg(long, default_value = "normal", value_parser = priority())]
+    priority: MessagePriority,
+    /// Messages with different keys need not stay in order, so several replicas work on them at once
+    #[arg(long)]
+    key: Option<String>,
+    /// How long it may wait once it is due [default: 7d; for a request, as long as --wait]
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    ttl: Option<u64>,
+    /// How long it takes until it is due
+    #[arg(long, value_name = "TIME", value_parser = seconds, conflicts_with = "transient")]
+    delay: Option<u64>,
+    /// It goes straight to agents that run, at most once, and is not kept
+    #[arg(long)]
+    transient: bool,
+    /// The trace that it belongs to, as W3C Trace Context writes it
+    #[arg(long, value_name = "TRACE")]
+    traceparent: Option<String>,
+}
+
+/// `quorate hub send`.
+#[derive(Debug, Args)]
+pub struct Send {
+    #[command(flatten)]
+    message: Message,
+    /// The inbox that gets the receipts, or that got the request which is answered
+    #[arg(long, value_name = "NAME")]
+    inbox: Option<Name>,
+    /// Tells the inbox when the message is delivered, is acknowledged or has failed
+    #[arg(long, requires = "inbox")]
+    receipts: bool,
+}
+
+/// `quorate hub request`.
+#[derive(Debug, Args)]
+pub struct Request {
+    #[command(flatten)]
+    message: Message,
+    /// How long to wait for the reply: an hour at most, and a minute for a transient request
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = lifetime)]
+    wait: u64,
+}
+
+fn priority() -> impl TypedValueParser<Value = MessagePriority> {
+    PossibleValuesParser::new(["low", "normal", "high", "critical"])
+        .try_map(|word| serde_json::from_value(json!(word)))
+}
+
+impl Message {
+    fn read(self) -> Result<NewMessage, Failure> {
+        let made_up = || format_smolstr!("{:032x}", rand::random::<u128>());
+        let mut message = NewMessage {
+            id: Some(self.id.map_or_else(made_up, Into::into)),
+            headers: self
+                .header
+                .into_iter()
+                .map(|(name, value)| (name.into(), value))
+                .collect(),
+            traceparent: self.traceparent.map(Into::into),
+            priority: self.priority,
+            key: self.key.map(Into::into),
+            ttl_seconds: self.ttl,
+            delay_seconds: self.delay.unwrap_or_default(),
+            transient: self.transient,
+            ..NewMessage::to(self.to)
+        };
+        let payload = match &self.file {
+            Some(path) => Some(input::bytes(path, MAX_PAYLOAD_BYTES as u64 + 1)?),
+            None => self.payload.map(String::into_bytes),
+        };
+        if payload.is_some() || self.json {
+            carry(&mut message, payload.unwrap_or_default(), self.json)?;
+        }
+        Ok(message)
+    }
+}
+
+/// Gives a message its payload.
+fn carry(message: &mut NewMessage, payload: Vec<u8>, is_json: bool) -> Result<(), Failure> {
+    if payload.len() > MAX_PAYLOAD_BYTES {
+        return Err(Failure::usage(
+            "the payload has more than 8 MiB, and will never be accepted",
+            "keep the bytes elsewhere, and send their name",
+        ));
+    }
+    if is_json {
+        let json = serde_json::from_slice::<Box<RawValue>>(&payload);
+        let wrong = |why| {
+            Failure::usage(
+                format!("the payload is no JSON: {why}"),
+                "correct it, or leave --json out",
+            )
+        };
+        message.json = Some(json.map_err(wrong)?);
+        return Ok(());
+    }
+    // Text that has much to escape would be larger on its way than any body may be.
+    let fits = |text: &&str| json!(text).to_string().len() <= BASE64.encode_len(MAX_PAYLOAD_BYTES);
+    match str::from_utf8(&payload).ok().filter(fits) {
+        Some(text) => message.text = Some(text.to_owned()),
+        None => message.base64 = Some(BASE64.encode(&payload)),
+    }
+    Ok(())
+}
+
+/// Says how to go on where it is not known what became of a message.
+fn failure(error: ClientError, message: &NewMessage) -> Failure {
+    let next = match (&message.id, error.code()) {
+        (_, Some("forbidden")) if matches!(message.to, Address::Topic(_)) => Some(
+            "use a token with the role operator, and a topic that does not begin with `cluster`".to_owned(),
+        ),
+        _ if error.had_no_effect() => None,
+        (Some(id), Some("no_reply")) if !message.transient => Some(format!(
+            "repeat it with `--id {id}` to go on waiting; if nobody took it in time, `quorate hub dead-letters ls` has it"
+        )),
+        (Some(id), _) if !message.transient => {
+            Some(format!("repeat it with `--id {id}`: it then has one effect"))
+        }
+        _ => Some("a transient message that is sent again may arrive twice".to_owned()),
+    };
+    Failure::from(error).advised(next)
+}
+
+fn sentence(accepted: &Accepted) -> String {
+    let Accepted {
+        number,
+        recipients,
+        refused,
+        ..
+    } = accepted;
+    let when = if accepted.repeated {
+        "was accepted before"
+    } else {
+        "is accepted"
+    };
+    let whom = match recipients {
+        0 => ", and nobody gets it".to_owned(),
+        1 => " for 1 mailbox".to_owned(),
+        _ => format!(" for {recipients} mailboxes"),
+    };
+    let full = if *refused > 0 {
+        format!("; mailboxes that were full: {refused}")
+    } else {
+        String::new()
+    };
+    format!("message {number} {when}{whom}{full}")
+}
+
+pub(super) async fn send(context: &Context, asked: Send) -> Result<(), Failure> {
+    let message = NewMessage {
+        receipts: asked.receipts,
+        ..asked.message.read()?
+    };
+    let sent = context.client.hub_send(&message, asked.inbox.as_ref()).await;
+    let accepted = sent.map_err(|error| failure(error, &message))?;
+    context.output.said(&sentence(&accepted), &accepted)
+}
+
+/// Makes a durable request again and again, at whichever manager answers. It goes on waiting for the same reply.
+async fn reply_to(context: &Context, message: &NewMessage, wait: u64) -> Result<MessageView, ClientError> {
+    let deadline = Instant::now() + Duration::from_secs(wait);
+    let left = || deadline.saturating_duration_since(Instant::now());
+    if message.transient {
+        return context
+            .client
+            .hub_request(message, left().min(MAX_HUB_WAIT))
+            .await;
+    }
+    let mut may_be_accepted = false;
+    loop {
+        let error = match context.client.hub_request(message, left().min(ROUND)).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) if may_be_accepted && error.is_passing() => ClientError::Unknown(error.to_string()),
+            Err(error) => error,
+        };
+        may_be_accepted = error.code() == Some("no_reply") || matches!(error, ClientError::Unknown(_));
+        if !may_be_accepted || left() <= PAUSE {
+            return Err(error);
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+pub(super) async fn request(context: &Context, asked: Request) -> Result<(), Failure> {
+    if asked.wait > LONGEST_WAIT {
+        return Err(Failure::usage(
+            "a request can wait for an hour at most, which is how long its id is kept",
+            "give a shorter --wait, or use `quorate hub send` and have the receiver answer to an inbox",
+        ));
+    }
+    let mut message = asked.message.read()?;
+    message.ttl_seconds.get_or_insert(asked.wait);
+    let replied = reply_to(context, &message, asked.wait).await;
+    let reply = replied.map_err(|error| failure(error, &message))?;
+    if !context.output.is_table() {
+        return context.output.value(&as_value(&reply));
+    }
+    match (&reply.base64, payload(&reply)) {
+        (Some(encoded), _) => print_raw(&BASE64.decode(encoded.as_bytes()).unwrap_or_default()),
+        (None, text) => {
+            print_raw(text.as_bytes())?;
+            print(if text.ends_with('\n') { b"" } else { b"\n" })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_payload_travels_as_what_it_is() {
+        let forms = |payload: &[u8], is_json| {
+            let mut message = NewMessage::to(Address::All);
+            let carried = carry(&mut message, payload.to_vec(), is_json).ok();
+            carried.map(|()| {
+                [
+                    message.text.is_some(),
+                    message.json.is_some(),
+                    message.base64.is_some(),
+                ]
+            })
+        };
+        assert_eq!(forms(b"{", false), Some([true, false, false]));
+        assert_eq!(forms(b"{}\n", true), Some([false, true, false]));
+        assert_eq!(forms(b"\xff", false), Some([false, false, true]));
+        assert_eq!(forms(&vec![0; 2 << 20], false), Some([false, false, true]));
+        assert_eq!(forms(b"{", true), None);
+        assert_eq!(forms(&vec![b'a'; MAX_PAYLOAD_BYTES + 1], false), None);
+    }
+}

@@ -1,0 +1,39 @@
+//! Has log time pass when something is due in the hub: a deadline, a delay or a time to live. The state does the rest.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::{Replica, log_clock::LogClock};
+use crate::{
+    command::{Command, HubCommand, Loop},
+    model::{ObjectKind, Tables},
+};
+
+/// Between two looks, at least.
+const PERIOD: Duration = Duration::from_millis(50);
+
+/// At most: the wall clock may leap meanwhile.
+const LONGEST: Duration = Duration::from_secs(10);
+
+pub(super) async fn run<R: Replica>(replica: R) {
+    let mut changes = replica.watch(Tables::of(&[ObjectKind::Message, ObjectKind::Mailbox]));
+    let mut clock = LogClock::new();
+    loop {
+        sleep(PERIOD).await;
+        changes.mark_unchanged();
+        let left = {
+            let state = replica.state();
+            let now = clock.now(&state, replica.wall());
+            state.hub_due().map_or(LONGEST, |due| due.since(now).min(LONGEST))
+        };
+        if !left.is_zero() {
+            let _ = timeout(left, changes.changed()).await;
+        } else if let Err(error) = replica
+            .propose(Loop::Expire, Command::Hub(HubCommand::Tick))
+            .await
+        {
+            tracing::warn!(%error, "the end of a message's deadline was not confirmed");
+        }
+    }
+}

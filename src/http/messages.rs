@@ -1,0 +1,212 @@
+//! The calls of the hub over HTTP. The local API of agents and the public API take and answer them alike.
+
+use std::time::Duration;
+
+use axum::http::HeaderMap;
+use sha2::{Digest, Sha256};
+use smol_str::{SmolStr, format_smolstr};
+
+use super::{Code, IntoResponse, Json, Problem, Response, body, params::Params};
+use crate::model::hub::{
+    AcceptedMessages, Fetch, HubAnswer, HubCall, HubError, HubErrorKind, MAX_HUB_WAIT, MAX_PAYLOAD_BYTES,
+    MessageKind, MessageNumbers, MessageRefusal, MessageView, NackRequest, NewMessage, NewMessages, Post,
+    ReceiveRequest, ReceivedMessages, SettledMessages, Subscriptions, Verdict, is_traceparent,
+};
+
+/// The largest body of a call, in bytes: the largest payload in Base64, and some more.
+pub const MAX_BODY_BYTES: usize = MAX_PAYLOAD_BYTES / 3 * 4 + (64 << 10);
+
+/// How long a receive may wait, and how long a request does unless it says otherwise.
+pub const WAIT: Duration = Duration::from_secs(30);
+
+/// What is asked of the hub.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HubVerb {
+    /// Sends one message.
+    Send,
+    /// Sends several.
+    Batch,
+    /// Sends one, and waits for its reply.
+    Request,
+    /// Takes messages.
+    Receive,
+    /// Acknowledges messages.
+    Ack,
+    /// Refuses messages.
+    Nack,
+    /// Asks for more time.
+    Extend,
+    /// Subscribes to topics.
+    Subscribe,
+    /// Ends subscriptions.
+    Unsubscribe,
+}
+
+fn code_of(kind: HubErrorKind) -> Code {
+    match kind {
+        HubErrorKind::Invalid => Code::InvalidRequest,
+        HubErrorKind::TooLarge => Code::TooLarge,
+        HubErrorKind::Fenced => Code::Fenced,
+        HubErrorKind::Forbidden => Code::Forbidden,
+        HubErrorKind::NotFound => Code::NotFound,
+        HubErrorKind::NotListening => Code::NotListening,
+        HubErrorKind::MailboxFull => Code::MailboxFull,
+        HubErrorKind::Quota => Code::QuotaExceeded,
+        HubErrorKind::Unavailable => Code::NoQuorum,
+        HubErrorKind::Unknown => Code::OutcomeUnknown,
+    }
+}
+
+impl From<HubError> for Problem {
+    fn from(error: HubError) -> Self {
+        Self::new(code_of(error.kind), error.detail)
+    }
+}
+
+impl HubVerb {
+    /// The call that a request makes. Of `params` a request takes `timeout`.
+    ///
+    /// # Errors
+    /// What is wrong with the request.
+    pub fn call(self, headers: &HeaderMap, params: &Params, json: &[u8]) -> Result<HubCall, Problem> {
+        if !json.is_empty() {
+            body::expect_json(headers)?;
+        }
+        let numbers = || body::parse::<MessageNumbers>(json).map(|asked| asked.numbers);
+        let topics = || body::parse::<Subscriptions>(json).map(|asked| asked.topics);
+        Ok(match self {
+            Self::Send => HubCall::Send(vec![one_post(headers, json)?]),
+            Self::Batch => HubCall::Send(posts(headers, body::parse::<NewMessages>(json)?.messages, None)?),
+            Self::Request => request(one_post(headers, json)?, params)?,
+            Self::Receive if json.is_empty() => receive(ReceiveRequest::default())?,
+            Self::Receive => receive(body::parse::<Option<_>>(json)?.unwrap_or_default())?,
+            Self::Ack => HubCall::Settle(numbers()?, Verdict::Ack),
+            Self::Extend => HubCall::Settle(numbers()?, Verdict::Extend),
+            Self::Nack => {
+                let NackRequest {
+                    numbers,
+                    delay_seconds,
+                    dead,
+                    reason,
+                } = body::parse(json)?;
+                let reason = reason.into();
+                HubCall::Settle(
+                    numbers,
+                    Verdict::Nack {
+                        delay_seconds,
+                        dead,
+                        reason,
+                    },
+                )
+            }
+            Self::Subscribe => HubCall::Subscribe {
+                add: topics()?,
+                remove: Vec::new(),
+            },
+            Self::Unsubscribe => HubCall::Subscribe {
+                add: Vec::new(),
+                remove: topics()?,
+            },
+        })
+    }
+
+    /// The response to that request.
+    ///
+    /// # Errors
+    /// `no_reply`.
+    pub fn response(self, answer: HubAnswer) -> Result<Response, Problem> {
+        Ok(match answer {
+            HubAnswer::Sent(sent) if self == Self::Send => Json(sent.accepted.first()).into_response(),
+            HubAnswer::Sent(sent) => {
+                let refusal = sent.refusal.map(|why| MessageRefusal {
+                    code: code_of(why.kind).as_str().into(),
+                    detail: why.detail,
+                });
+                Json(AcceptedMessages {
+                    accepted: sent.accepted,
+                    refusal,
+                })
+                .into_response()
+            }
+            HubAnswer::Replied(Some(reply)) => Json(MessageView::from(&reply)).into_response(),
+            HubAnswer::Replied(None) => {
+                let detail = "nobody has replied in time, and the request may be handled all the same: make it again with the same `id` to go on waiting";
+                return Err(Problem::new(Code::NoReply, detail));
+            }
+            HubAnswer::Fetched(fetched) if self == Self::Receive => Json(ReceivedMessages {
+                messages: fetched.deliveries.iter().map(MessageView::from).collect(),
+                cursor: fetched.cursor.unwrap_or_default(),
+                unknown: fetched.unknown,
+            })
+            .into_response(),
+            HubAnswer::Fetched(settled) => Json(SettledMessages {
+                unknown: settled.unknown,
+            })
+            .into_response(),
+            HubAnswer::Subscribed(topics) => Json(Subscriptions { topics }).into_response(),
+        })
+    }
+}
+
+fn one_post(headers: &HeaderMap, json: &[u8]) -> Result<Post, Problem> {
+    let key = headers
+        .get("idempotency-key")
+        .map(|key| String::from_utf8_lossy(key.as_bytes()).into());
+    let mut posts = posts(headers, vec![body::parse(json)?], key)?;
+    posts
+        .pop()
+        .ok_or_else(|| Problem::new(Code::Internal, "the message was not understood"))
+}
+
+/// Gives each message an id if it has none, so that it can be sent again on its way. Those of one call stand side by side.
+fn posts(headers: &HeaderMap, messages: Vec<NewMessage>, key: Option<SmolStr>) -> Result<Vec<Post>, Problem> {
+    // A header that is not understood is passed over, as W3C Trace Context asks.
+    let trace = headers.get("traceparent").and_then(|value| value.to_str().ok());
+    let trace = trace.filter(|trace| is_traceparent(trace)).map(SmolStr::from);
+    // A batch that is sent again with its key has the same ids.
+    let of_key = headers
+        .get("idempotency-key")
+        .and_then(|key| Sha256::digest(key.as_bytes()).first_chunk().copied());
+    let call = of_key.map_or_else(rand::random, u64::from_be_bytes);
+    let each = messages.into_iter().enumerate().map(|(place, mut message)| {
+        message.traceparent = message.traceparent.or_else(|| trace.clone());
+        message.into_post(|| {
+            key.clone()
+                .unwrap_or_else(|| format_smolstr!("{call:016x}-{place:03}"))
+        })
+    });
+    Ok(each.collect::<Result<_, _>>()?)
+}
+
+fn request(mut post: Post, params: &Params) -> Result<HubCall, Problem> {
+    let longest = MAX_HUB_WAIT.as_secs();
+    let seconds = params
+        .parse("timeout", "a number of seconds")?
+        .unwrap_or(WAIT.as_secs());
+    if !(1..=longest).contains(&seconds) {
+        let detail = format!(
+            "`timeout` is 1 to {longest} seconds: to wait for longer, make the request again with the same `id`"
+        );
+        return Err(Problem::new(Code::InvalidParameter, detail));
+    }
+    post.kind = MessageKind::Request;
+    // It is 60 at most.
+    post.ttl_seconds = post.ttl_seconds.or(Some(seconds as u32));
+    Ok(HubCall::Request(Box::new(post), Duration::from_secs(seconds)))
+}
+
+fn receive(asked: ReceiveRequest) -> Result<HubCall, Problem> {
+    let wait = Duration::from_secs(asked.wait_seconds.into());
+    if wait > WAIT {
+        return Err(Problem::new(
+            Code::InvalidField,
+            "`wait_seconds` is 30 at most: call again to wait for longer",
+        ));
+    }
+    let fetch = Fetch {
+        ack: asked.ack,
+        max: asked.max.unwrap_or(1),
+        after: asked.after,
+    };
+    Ok(HubCall::Receive(fetch, wait))
+}

@@ -1,0 +1,306 @@
+//! What the proxy changes of a request and of its answer. Nothing here waits or connects.
+//!
+//! Neither side is believed. A caller can't say who or where it is, or leave the path of its target. A target can't act as the
+//! server through which it answers: its pages run nothing, and it sets no cookie and sends nobody elsewhere with a token.
+
+use std::{fmt::Display, ops::RangeInclusive, str::FromStr};
+
+use axum::{
+    body::Body,
+    http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header, request::Parts},
+};
+use hyper::{body::Body as _, upgrade::OnUpgrade};
+
+use super::{Code, Problem};
+use crate::model::ProxyPeer;
+
+pub(super) const CALLER: &str = "quorate-caller";
+pub(super) const HOPS: &str = "quorate-hops";
+pub(super) const PREFIX: &str = "x-forwarded-prefix";
+
+/// Headers of a request that hyper takes.
+pub(super) const HEADERS: usize = 100;
+
+/// How often one call may lead to another.
+const MAX_HOPS: u32 = 8;
+
+/// Headers of one connection (RFC 9110, section 7.6.1), and those that frame a body. An end with `-` stands for all that begin so.
+const HOP_BY_HOP: &[&str] = &[
+    "connection",
+    "content-length",
+    "expect",
+    "http2-settings",
+    "keep-alive",
+    "proxy-",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// Headers that servers take for the word of their proxy.
+const CLAIMS: &[&str] = &[
+    "quorate-",
+    "forwarded",
+    "x-forwarded",
+    "x-forwarded-",
+    "x-real-ip",
+    "x-client-ip",
+    "true-client-ip",
+    "x-original-url",
+    "x-rewrite-url",
+    "proxy",
+];
+
+/// Headers of an answer that would speak for the whole origin, or for the server.
+const OF_THE_ORIGIN: &[&str] = &[
+    "quorate-",
+    "access-control-",
+    "alt-svc",
+    "clear-site-data",
+    "link",
+    "nel",
+    "refresh",
+    "report-to",
+    "reporting-endpoints",
+    "service-worker-allowed",
+    "set-cookie",
+    "strict-transport-security",
+];
+
+fn invalid(why: impl Into<String>) -> Problem {
+    Problem::new(Code::InvalidRequest, why)
+}
+
+/// A header's value of a name, an address or a path. None of them has control characters.
+pub(super) fn text(text: &str) -> HeaderValue {
+    HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(""))
+}
+
+/// The words of a header that is a list, in lower case.
+pub(super) fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = String> {
+    let values = headers.get_all(name).into_iter();
+    let words = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    words.map(|word| String::from_utf8_lossy(word).trim().to_ascii_lowercase())
+}
+
+/// Removes the headers of a list. CGI and its heirs read `_` as `-`, so that is the same header.
+fn remove(headers: &mut HeaderMap, list: &[&str]) {
+    let is_listed = |name: &&HeaderName| {
+        let name = name.as_str().replace(['_', '.'], "-");
+        list.iter()
+            .any(|one| name == *one || one.ends_with('-') && name.starts_with(one))
+    };
+    for name in headers.keys().filter(is_listed).cloned().collect::<Vec<_>>() {
+        headers.remove(name);
+    }
+}
+
+/// Removes what was meant for one connection. Gives whether the body can be read without it.
+fn remove_hop_by_hop(headers: &mut HeaderMap) -> bool {
+    let codings: Vec<_> = tokens(headers, header::TRANSFER_ENCODING).collect();
+    for named in tokens(headers, header::CONNECTION).collect::<Vec<_>>() {
+        headers.remove(named);
+    }
+    remove(headers, HOP_BY_HOP);
+    codings.is_empty() || codings == ["chunked"]
+}
+
+/// The number in a header of ours.
+pub(super) fn number<T>(
+    headers: &HeaderMap,
+    name: &str,
+    range: RangeInclusive<T>,
+) -> Result<Option<T>, Problem>
+where
+    T: FromStr + PartialOrd + Display,
+{
+    let mut given = headers.get_all(name).iter();
+    let Some(first) = given.next() else {
+        return Ok(None);
+    };
+    let read = first.to_str().ok().and_then(|text| text.parse().ok());
+    let read = read.filter(|read| range.contains(read) && given.next().is_none());
+    let (least, most) = (range.start(), range.end());
+    read.map(Some)
+        .ok_or_else(|| invalid(format!("`{name}` is one number from {least} to {most}")))
+}
+
+/// The count of hops that the target is told.
+pub(super) fn next_hop(headers: &HeaderMap) -> Result<u32, Problem> {
+    match number(headers, "Quorate-Hops", 0..=u32::MAX)?.unwrap_or(0) {
+        hops @ ..MAX_HOPS => Ok(hops + 1),
+        _ => Err(Problem::new(
+            Code::LoopDetected,
+            format!(
+                "this call has passed the proxy {MAX_HOPS} times: see whether agents call each other in a circle"
+            ),
+        )),
+    }
+}
+
+/// Whether any server or client could read a path as one that goes up, also after decoding it more than once.
+fn climbs(path: &str) -> bool {
+    let mut plain = path.to_ascii_lowercase();
+    for _ in 0..3 {
+        plain = plain.replace("%25", "%");
+    }
+    let plain = plain.replace("%2e", ".").replace("%2f", "/").replace("%5c", "/");
+    let mut segments = plain.split(['/', '\\']);
+    plain.contains("%00") || segments.any(|segment| matches!(segment.split(';').next(), Some("." | "..")))
+}
+
+/// The first `segments` of a path, and the rest with the query, as the target is asked for it.
+pub(super) fn divide(uri: &Uri, segments: usize) -> Result<(String, Uri), Problem> {
+    let path = uri.path();
+    let at = path
+        .match_indices('/')
+        .nth(segments)
+        .map_or(path.len(), |(at, _)| at);
+    let (prefix, rest) = path.split_at(at);
+    if climbs(rest) {
+        return Err(invalid(
+            "the path has `.`, `..` or `%00` in it: write it as the target is to see it",
+        ));
+    }
+    let rest = if rest.is_empty() { "/" } else { rest };
+    let rest = uri
+        .query()
+        .map_or(rest.to_owned(), |query| format!("{rest}?{query}"));
+    let rest = Uri::builder().path_and_query(rest).build();
+    Ok((
+        prefix.to_owned(),
+        rest.map_err(|_| invalid("the path is not valid"))?,
+    ))
+}
+
+/// Makes a request the only one of a connection of HTTP/1.1, with the one length that its body really has. Gives the caller's
+/// connection where it asks for an upgrade.
+pub(super) fn reframe(head: &mut Parts, body: &Body) -> Result<Option<OnUpgrade>, Problem> {
+    if head.method == Method::CONNECT {
+        let why = "the proxy does not take CONNECT: use `quorate agent port-forward`";
+        return Err(Problem::new(Code::MethodNotAllowed, why));
+    }
+    let (headers, length) = (&mut head.headers, body.size_hint().exact());
+    // After an upgrade to another HTTP the caller could send requests that nobody has looked at.
+    let is_http = |protocol: String| {
+        ["h2", "http", "spdy", "tls"]
+            .iter()
+            .any(|one| protocol.starts_with(one))
+    };
+    let may_upgrade = length == Some(0)
+        && tokens(headers, header::CONNECTION).any(|word| word == "upgrade")
+        && !tokens(headers, header::UPGRADE).any(is_http);
+    let protocols = headers.get(header::UPGRADE).filter(|_| may_upgrade).cloned();
+    let (upgrade, protocols) = head.extensions.remove::<OnUpgrade>().zip(protocols).unzip();
+    let tells_length = headers.contains_key(header::CONTENT_LENGTH) || !head.method.is_safe();
+    if !remove_hop_by_hop(headers) {
+        return Err(invalid("`Transfer-Encoding` can only be `chunked`"));
+    }
+    match length {
+        Some(0) if !tells_length => None,
+        Some(length) => headers.insert(header::CONTENT_LENGTH, length.into()),
+        None => headers.insert(header::TRANSFER_ENCODING, text("chunked")),
+    };
+    headers.insert(
+        header::CONNECTION,
+        text(if upgrade.is_some() { "upgrade" } else { "close" }),
+    );
+    headers.extend(protocols.map(|protocols| (header::UPGRADE, protocols)));
+    // HTTP/2 may send each cookie by itself (RFC 9113, section 8.2.3).
+    let cookies: Vec<_> = headers
+        .get_all(header::COOKIE)
+        .iter()
+        .map(HeaderValue::as_bytes)
+        .collect();
+    if cookies.len() > 1
+        && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
+    {
+        headers.insert(header::COOKIE, joined);
+    }
+    head.version = Version::HTTP_11;
+    head.extensions.clear();
+    Ok(upgrade)
+}
+
+/// Puts what the proxy knows in the place of all that the caller claims.
+pub(super) fn replace_claims<const N: usize>(
+    headers: &mut HeaderMap,
+    ours: [(&'static str, Option<HeaderValue>); N],
+) {
+    remove(headers, CLAIMS);
+    for (name, value) in ours {
+        if let Some(value) = value {
+            headers.insert(name, value);
+        }
+    }
+}
+
+/// The headers of an answer whose body has this length, for another connection; none if the body can't be read.
+pub(super) fn answer_headers(
+    mut headers: HeaderMap,
+    length: Option<u64>,
+    is_head: bool,
+) -> Option<HeaderMap> {
+    let told = headers.get(header::CONTENT_LENGTH);
+    let told = told.and_then(|told| told.to_str().ok()?.parse().ok());
+    remove_hop_by_hop(&mut headers).then_some(())?;
+    // The server says by itself that a body is empty, where the status allows it.
+    let length = if is_head {
+        told
+    } else {
+        length.filter(|length| *length > 0)
+    };
+    headers.extend(length.map(|length| (header::CONTENT_LENGTH, HeaderValue::from(length))));
+    Some(headers)
+}
+
+/// Keeps an answer to `path` from acting beyond `prefix`. The target was called as `host`.
+pub(super) fn confine(headers: &mut HeaderMap, prefix: &str, path: &str, host: &str) {
+    remove(headers, OF_THE_ORIGIN);
+    let policy = text("sandbox; default-src 'none'; frame-ancestors 'none'");
+    headers.insert(header::CONTENT_SECURITY_POLICY, policy);
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, text("nosniff"));
+    // A client follows a redirection within the origin with its token, and with the same method and body.
+    if let Some(location) = headers.remove(header::LOCATION) {
+        match location
+            .to_str()
+            .ok()
+            .and_then(|to| within(to, prefix, path, host))
+        {
+            Some(below) => headers.insert(header::LOCATION, text(&below)),
+            None => headers.insert("quorate-location", location),
+        };
+    }
+}
+
+/// A place of the target, as the caller reaches it.
+fn within(to: &str, prefix: &str, path: &str, host: &str) -> Option<String> {
+    let own = to
+        .strip_prefix("http://")
+        .and_then(|rest| rest.strip_prefix(host));
+    let to = own.filter(|rest| rest.starts_with('/')).unwrap_or(to);
+    let place = to.split(['?', '#']).next()?;
+    let has_scheme = place.split('/').next()?.contains(':');
+    if has_scheme || to.starts_with("//") || climbs(place) || !to.bytes().all(|byte| byte.is_ascii_graphic())
+    {
+        return None;
+    }
+    Some(match place.chars().next() {
+        // The target has heeded `X-Forwarded-Prefix`.
+        _ if to.strip_prefix(prefix).is_some_and(|rest| rest.starts_with('/')) => to.to_owned(),
+        Some('/') => format!("{prefix}{to}"),
+        Some(_) => format!("{prefix}{}/{to}", path.rsplit_once('/')?.0),
+        None => format!("{prefix}{path}{to}"),
+    })
+}
+
+/// Says who has answered. No answer of the proxy's own has these headers.
+pub(super) fn name_target(headers: &mut HeaderMap, peer: &ProxyPeer) {
+    let mut name = peer.name.to_string();
+    if let Some((ordinal, epoch)) = peer.replica {
+        name = format!("{name}/{ordinal}");
+        headers.insert("quorate-target-epoch", epoch.into());
+    }
+    headers.insert("quorate-target", text(&name));
+}

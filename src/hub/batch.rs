@@ -1,0 +1,247 @@
+//! Puts the errands of many callers into few entries, one entry at a time.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Mutex,
+};
+
+use tokio::{
+    sync::{Notify, oneshot},
+    time::Instant,
+};
+
+use super::{lock, misunderstood};
+use crate::{
+    command::{Command, Errand, ErrandAnswer, HubCommand, Outcome, Principal},
+    consensus::{Consensus, DEADLINE, ProposeError},
+    model::{
+        ContainerId, Revision, TokenId,
+        hub::{HubAnswer, HubError, HubErrorKind, Party},
+    },
+};
+
+/// An entry takes no further errand that would bring it over so many bytes. A command of the control plane waits behind it.
+pub(super) const ENTRY_BYTES: usize = 128 << 10;
+
+/// What may wait for an entry, in bytes.
+const QUEUE_BYTES: usize = 32 << 20;
+/// What of that one runner or one token may have.
+const SOURCE_BYTES: usize = QUEUE_BYTES / 8;
+
+/// What an errand counts beside its own bytes: its party, and the work that even the smallest one is.
+const ERRAND_BYTES: usize = 128;
+
+/// What came of an errand, and the revision of its entry.
+type Answer = Result<(HubAnswer, Revision), HubError>;
+
+#[derive(Debug)]
+struct Job {
+    party: Party,
+    errand: Errand,
+    bytes: usize,
+    deadline: Instant,
+    answer: oneshot::Sender<Answer>,
+}
+
+impl Job {
+    fn source(&self) -> Source {
+        match self.party {
+            Party::Replica { container, .. } => Source::Runner(container),
+            Party::Operator { token, .. } => Source::Operator(token),
+        }
+    }
+
+    /// Letters that are taken for nobody would wait for their deadline.
+    fn is_wanted(&self) -> bool {
+        let only_takes = match &self.errand {
+            Errand::Fetch(fetch) => fetch.ack.is_empty(),
+            Errand::TakeFromNats(reading) => reading.max > 0,
+            _ => false,
+        };
+        !self.answer.is_closed() || !only_takes
+    }
+
+    fn answer(self, answer: Answer) {
+        // Nobody waits any more: the effect stays.
+        let _ = self.answer.send(answer);
+    }
+}
+
+/// Whose errands wait behind each other: those of a runner, or those of a token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
+    Runner(ContainerId),
+    Operator(TokenId),
+}
+
+/// What waits. The sources take turns, so that one with much to say delays another by one errand only.
+#[derive(Debug, Default)]
+struct Queue {
+    /// The jobs of each source, and their bytes.
+    of: BTreeMap<Source, (VecDeque<Job>, usize)>,
+    turns: VecDeque<Source>,
+    bytes: usize,
+}
+
+impl Queue {
+    fn has_room(&self, job: &Job) -> bool {
+        let own = self.of.get(&job.source()).map_or(0, |(_, bytes)| *bytes);
+        self.bytes + job.bytes <= QUEUE_BYTES && own + job.bytes <= SOURCE_BYTES
+    }
+
+    /// Puts a job behind those of its source, or back before all.
+    fn push(&mut self, job: Job, is_back: bool) {
+        let source = job.source();
+        let (jobs, bytes) = self.of.entry(source).or_default();
+        *bytes += job.bytes;
+        self.bytes += job.bytes;
+        if is_back {
+            self.turns.retain(|other| *other != source);
+            self.turns.push_front(source);
+            return jobs.push_front(job);
+        }
+        self.turns.extend(jobs.is_empty().then_some(source));
+        jobs.push_back(job);
+    }
+
+    fn pop(&mut self) -> Option<Job> {
+        let source = self.turns.pop_front()?;
+        let (jobs, bytes) = self.of.get_mut(&source)?;
+        let job = jobs.pop_front()?;
+        *bytes -= job.bytes;
+        self.bytes -= job.bytes;
+        match jobs.is_empty() {
+            true => drop(self.of.remove(&source)),
+            false => self.turns.push_back(source),
+        }
+        Some(job)
+    }
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Batcher {
+    queue: Mutex<Queue>,
+    filled: Notify,
+}
+
+fn busy() -> HubError {
+    HubErrorKind::Unavailable
+        .because("more waits for the log than it takes in time; nothing was done, try again")
+}
+
+impl Batcher {
+    /// Has an errand decided with the next entry that has room for it.
+    pub(super) async fn run_errand(&self, party: &Party, errand: Errand) -> Answer {
+        let (answer, answered) = oneshot::channel();
+        let job = Job {
+            party: party.clone(),
+            bytes: errand.bytes() + ERRAND_BYTES,
+            errand,
+            deadline: Instant::now() + DEADLINE,
+            answer,
+        };
+        {
+            let mut queue = lock(&self.queue);
+            if !queue.has_room(&job) {
+                return Err(busy());
+            }
+            queue.push(job, false);
+        }
+        self.filled.notify_one();
+        let stopped = || HubErrorKind::Unknown.because("this manager stopped");
+        answered.await.unwrap_or_else(|_| Err(stopped()))
+    }
+
+    pub(super) async fn run(&self, consensus: &Consensus) {
+        loop {
+            let jobs = self.next_batch();
+            if jobs.is_empty() {
+                self.filled.notified().await;
+                continue;
+            }
+            let errands = jobs.iter().map(|job| (job.party.clone(), job.errand.clone()));
+            match propose(consensus, errands.collect()).await {
+                Ok((answers, revision)) => self.hand_back(jobs, answers, revision),
+                Err(error) => jobs.into_iter().for_each(|job| job.answer(Err(error.clone()))),
+            }
+        }
+    }
+
+    fn next_batch(&self) -> Vec<Job> {
+        let (mut queue, now) = (lock(&self.queue), Instant::now());
+        let (mut jobs, mut bytes) = (Vec::new(), 0);
+        while let Some(job) = queue.pop() {
+            if bytes > 0 && bytes + job.bytes > ENTRY_BYTES {
+                queue.push(job, true);
+                break;
+            }
+            if job.deadline <= now {
+                job.answer(Err(busy()));
+            } else if job.is_wanted() {
+                bytes += job.bytes;
+                jobs.push(job);
+            }
+        }
+        jobs
+    }
+
+    /// Answers the callers. What the entry has not got to goes first with the next one.
+    fn hand_back(&self, jobs: Vec<Job>, answers: Vec<ErrandAnswer>, revision: Revision) {
+        let mut left = Vec::new();
+        for (job, answer) in jobs.into_iter().zip(answers) {
+            match answer {
+                Some(answer) => job.answer(answer.map(|answer| (answer, revision))),
+                None => left.push(job),
+            }
+        }
+        let mut queue = lock(&self.queue);
+        left.into_iter().rev().for_each(|job| queue.push(job, true));
+    }
+}
+
+async fn propose(
+    consensus: &Consensus,
+    errands: Vec<(Party, Errand)>,
+) -> Result<(Vec<ErrandAnswer>, Revision), HubError> {
+    let reply = consensus.propose(Principal::Manager, None, Command::Hub(HubCommand::Batch(errands)));
+    let reply = reply.await.map_err(|error| match error {
+        ProposeError::Unknown(why) => HubErrorKind::Unknown.because(format!(
+            "the outcome is unknown: {why}; make the call again, a message with the same `id`"
+        )),
+        other => HubErrorKind::Unavailable.because(other.to_string()),
+    })?;
+    match reply.result {
+        Ok(Outcome::Errands(answers)) => Ok((answers, reply.revision)),
+        _ => Err(misunderstood()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::model::hub::{Address, Post};
+
+    /// A runner that sent and cancelled, again and again, could fill the queue of all.
+    #[tokio::test]
+    async fn one_source_neither_fills_the_queue_nor_keeps_another_waiting() {
+        let batcher = Batcher::default();
+        let send = |token| {
+            let party = Party::Operator {
+                token: TokenId(token),
+                inbox: None,
+            };
+            let posts = vec![Post::new("1", Address::All, vec![0; 50 << 10])];
+            batcher
+                .run_errand(&party, Errand::Send { posts, stored: 0 })
+                .now_or_never()
+        };
+        let queued = (0..1000).take_while(|_| send(1).is_none()).count();
+        assert!((70..=82).contains(&queued), "{queued}");
+        assert!(send(2).is_none());
+        let sources: Vec<_> = batcher.next_batch().iter().map(Job::source).collect();
+        assert_eq!(sources, [1, 2].map(|token| Source::Operator(TokenId(token))));
+    }
+}

@@ -1,0 +1,133 @@
+//! Topics that are kept in a stream of NATS JetStream. `docs/jetstream.md` says what users see of it.
+//!
+//! ```text
+//!  send ──checked on a linearizable read──> signed, with its recipients ──> stream
+//!  receive ──reads the stream from the mailbox's position──> one entry with sequences ──> state
+//! ```
+//!
+//! What holds:
+//!
+//! - Nothing is sent to a stream before it has passed the [`check`]. All else is served while NATS is away.
+//! - Only what a manager of this cluster has signed is delivered, and only to the mailboxes that it has named.
+//! - A payload is in the log only as a dead letter.
+//! - NATS has no consumers of ours. A consumer hands out later messages while earlier ones are lost with a manager, and knows
+//!   no epochs. So positions, holders and attempts are in `state/hub/position.rs`, and settling does not need NATS.
+
+mod check;
+mod envelope;
+mod nats;
+mod receive;
+mod send;
+
+use std::{
+    fmt,
+    path::PathBuf,
+    sync::{Mutex, OnceLock},
+};
+
+use futures::future::join_all;
+use smol_str::SmolStr;
+use zeroize::Zeroizing;
+
+use self::{envelope::Signer, nats::KnownEnds};
+use crate::{
+    consensus::Consensus,
+    model::hub::{Address, HubError, HubErrorKind, Post, TopicPattern},
+};
+
+/// A user of NATS, and the password.
+pub type NatsLogin = (String, Zeroizing<String>);
+
+/// Where some topics are kept.
+pub struct NatsSettings {
+    /// Which topics.
+    pub pattern: TopicPattern,
+    /// The servers.
+    pub urls: Vec<String>,
+    /// The stream's name.
+    pub name: SmolStr,
+    /// In the stream's account.
+    pub login: Option<NatsLogin>,
+    /// In the system account.
+    pub system_login: NatsLogin,
+    /// Whom to believe that it is NATS, in place of whom this machine believes.
+    pub ca_file: Option<PathBuf>,
+}
+
+/// One stream, as this manager knows it.
+pub(super) struct NatsStream {
+    settings: NatsSettings,
+    signer: Signer,
+    /// Once it is there, it connects again by itself.
+    client: OnceLock<async_nats::Client>,
+    /// What the last check has found.
+    fitness: Mutex<Result<(), HubError>>,
+    ends: tokio::sync::Mutex<Option<KnownEnds>>,
+}
+
+/// All streams of a manager. There are none by default.
+#[derive(Default)]
+pub struct NatsStreams(Vec<NatsStream>);
+
+impl fmt::Debug for NatsStreams {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.0.iter().map(|stream| &stream.settings.name))
+            .finish()
+    }
+}
+
+impl NatsStreams {
+    /// `secret` is the same on all managers of the cluster, for ever.
+    pub fn new(all: Vec<NatsSettings>, secret: &[u8; 32]) -> Self {
+        let stream = |settings: NatsSettings| NatsStream {
+            signer: Signer::new(secret, &settings.name),
+            client: OnceLock::new(),
+            fitness: Mutex::new(Err(settings.away("it is not checked yet"))),
+            ends: tokio::sync::Mutex::default(),
+            settings,
+        };
+        Self(all.into_iter().map(stream).collect())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Connects, and checks each stream again and again.
+    pub(super) async fn run(&self, consensus: &Consensus) {
+        join_all(self.0.iter().map(|stream| stream.keep_checked(consensus))).await;
+    }
+
+    /// The first of these durable ones that go the same way, and their stream unless that way is the log.
+    pub(super) fn way_of<'a>(&self, posts: &'a [Post]) -> (&'a [Post], Option<&NatsStream>) {
+        let place = |post: &Post| match &post.to {
+            Address::Topic(topic) => self
+                .0
+                .iter()
+                .position(|stream| stream.settings.pattern.matches(topic)),
+            _ => None,
+        };
+        let first = posts.first().and_then(place);
+        let same = posts.iter().take_while(|post| place(post) == first).count();
+        (&posts[..same], first.and_then(|at| self.0.get(at)))
+    }
+}
+
+impl NatsSettings {
+    /// Nothing was done, and it may work later.
+    fn away(&self, why: impl fmt::Display) -> HubError {
+        let Self { name, pattern, .. } = self;
+        HubErrorKind::Unavailable.because(format!(
+            "the stream `{name}` of the topics `{pattern}` can't be used now: {why}"
+        ))
+    }
+
+    /// It will not work before somebody changes NATS.
+    fn unfit(&self, why: impl fmt::Display) -> HubError {
+        let Self { name, pattern, .. } = self;
+        HubErrorKind::NotListening.because(format!(
+            "the stream `{name}` of the topics `{pattern}` is refused: {why}"
+        ))
+    }
+}

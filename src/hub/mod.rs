@@ -1,0 +1,216 @@
+//! The hub of one manager: it serves the calls of the agents whose sessions it holds, and those of operators.
+//!
+//! ```text
+//!  call ──durable────> batch ──one entry──> state ──changed mailboxes──> waiters ──> receive: takes by another entry
+//!    └────transient──> relay ──> the manager with the receiver's session ──> its queue ──┘
+//!                        └─────> managers with watchers
+//! ```
+//!
+//! What holds:
+//!
+//! - Nothing about a durable message is decided here. A manager that dies takes only waiting calls with it, and each call
+//!   may be made again at any other one.
+//! - The log is not a firehose. A manager has one entry of sends and one of receives under way, each of bounded size, and what
+//!   comes meanwhile travels with the next one. So a command of the control plane waits behind a few entries at most.
+//! - Letters are taken only for a call that waits for them.
+//!
+//! It leaves out who a caller is: sessions and the API say that. The rules of mailboxes are in `state/hub`.
+
+mod batch;
+mod jetstream;
+mod payload;
+mod receive;
+mod relay;
+mod send;
+mod transient;
+mod waiters;
+mod watchers;
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::{MissedTickBehavior, interval};
+
+use self::{
+    batch::Batcher, payload::Payloads, relay::Relays, transient::Transients, waiters::Waiters,
+    watchers::Watchers,
+};
+pub use self::{
+    jetstream::{NatsLogin, NatsSettings, NatsStreams},
+    watchers::Watcher,
+};
+use crate::{
+    blobs::Blobs,
+    command::Errand,
+    consensus::{Consensus, ReadError},
+    model::{
+        EventId, ObjectKind, Subject, Tables,
+        hub::{Delivery, HubAnswer, HubCall, HubError, HubErrorKind, Party},
+    },
+    peers::Peers,
+    state::State,
+};
+
+/// Between two looks at what ends by time here: transient messages, and what other managers know of watchers.
+const TIDY: Duration = Duration::from_secs(1);
+
+/// See the module.
+#[derive(Debug)]
+pub struct Hub {
+    consensus: Consensus,
+    sends: Batcher,
+    /// Apart from sends, so that receivers make room while senders wait or are refused.
+    receives: Batcher,
+    payloads: Payloads,
+    waiters: Waiters,
+    transients: Transients,
+    relays: Relays,
+    watchers: Watchers,
+    streams: NatsStreams,
+}
+
+impl Hub {
+    /// Answers other managers from here on. Calls wait until [`Self::run`] runs.
+    pub fn start(consensus: Consensus, peers: Peers, blobs: Arc<Blobs>, streams: NatsStreams) -> Arc<Self> {
+        let hub = Arc::new(Self {
+            consensus,
+            sends: Batcher::default(),
+            receives: Batcher::default(),
+            payloads: Payloads::new(blobs),
+            waiters: Waiters::default(),
+            transients: Transients::default(),
+            relays: Relays::new(peers),
+            watchers: Watchers::default(),
+            streams,
+        });
+        hub.answer_peers();
+        hub
+    }
+
+    /// Proposes batches and wakes those who wait, for ever.
+    pub async fn run(self: Arc<Self>) {
+        let (sends, receives) = (
+            self.sends.run(&self.consensus),
+            self.receives.run(&self.consensus),
+        );
+        tokio::join!(
+            sends,
+            receives,
+            self.wake(),
+            self.tell_events(),
+            self.tidy(),
+            self.streams.run(&self.consensus)
+        );
+    }
+
+    /// Serves one call. It may be dropped at any point; what it has proposed takes effect all the same.
+    ///
+    /// # Errors
+    /// [`HubError`]. Only `Unknown` may have had an effect, and a receive may have acknowledged before it fails.
+    pub async fn call(&self, party: &Party, mut call: HubCall) -> Result<HubAnswer, HubError> {
+        call.check()?;
+        match call {
+            HubCall::Send(posts) => self.send(party, posts).await.map(HubAnswer::Sent),
+            HubCall::Request(post, wait) => self.request(party, *post, wait).await.map(HubAnswer::Replied),
+            HubCall::Receive(fetch, wait) => self.receive(party, fetch, wait).await.map(HubAnswer::Fetched),
+            HubCall::Settle(numbers, verdict) => {
+                self.settle(party, numbers, verdict).await.map(HubAnswer::Fetched)
+            }
+            HubCall::Subscribe { add, remove } if add.is_empty() && remove.is_empty() => {
+                let state = self.consensus.read().await?;
+                Ok(HubAnswer::Subscribed(
+                    state.subscriptions_of(&state.correspondent(party)?),
+                ))
+            }
+            HubCall::Subscribe { add, remove } => {
+                let (answer, _) = self
+                    .receives
+                    .run_errand(party, Errand::Subscribe { add, remove })
+                    .await?;
+                Ok(answer)
+            }
+        }
+    }
+
+    /// Looks at the state as it is here. A refusal is not believed before a linearizable read has repeated it.
+    ///
+    /// # Errors
+    /// Those of `look`; `Unavailable` without a quorum.
+    pub async fn look<T>(&self, look: impl Fn(&State) -> Result<T, HubError>) -> Result<T, HubError> {
+        let here = look(&self.consensus.objects());
+        match here {
+            Ok(found) => Ok(found),
+            Err(_) => look(&*self.consensus.read().await?),
+        }
+    }
+
+    /// Puts the payload back into a message that has a blob in its place.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    pub async fn load_payload(&self, delivery: &mut Delivery) -> Result<(), HubError> {
+        self.payloads.load(delivery).await
+    }
+
+    async fn wake(&self) {
+        let mut changes = self.consensus.watch(Tables::of(&[ObjectKind::Message]));
+        let mut seen = State::default();
+        loop {
+            let state = Arc::clone(&self.consensus.objects());
+            self.waiters.wake(state.changed_mailboxes(&seen));
+            // All of it would keep what other tables have let go, for as long as no message comes.
+            seen = state.only_mailboxes();
+            drop(state);
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Shows the events of the cluster to watchers. Subscribers have them from the state.
+    async fn tell_events(&self) {
+        let mut changes = self.consensus.watch(Tables::of(&Subject::KINDS));
+        let mut told = EventId::end_of(self.consensus.objects().revision());
+        while changes.changed().await.is_ok() {
+            let state = self.consensus.objects();
+            if !self.watchers.is_empty() {
+                let events = state.events(Some(told)).unwrap_or_default();
+                events.iter().for_each(|event| self.watchers.show_event(event));
+            }
+            told = EventId::end_of(state.revision());
+        }
+    }
+
+    async fn tidy(&self) {
+        let mut ticks = interval(TIDY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            self.transients.drop_old();
+            if !self.watchers.is_empty() {
+                self.relays.announce_watchers().await;
+            }
+        }
+    }
+}
+
+impl From<ReadError> for HubError {
+    fn from(error: ReadError) -> Self {
+        HubErrorKind::Unavailable.because(match error {
+            // Its own words offer a stale read, which the hub has not.
+            ReadError::NoQuorum(why) => format!("no quorum confirmed a leader: {why}; try again"),
+            other => other.to_string(),
+        })
+    }
+}
+
+fn misunderstood() -> HubError {
+    HubErrorKind::Unknown.because("the answer of the log was not understood")
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Nothing panics while one is held.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

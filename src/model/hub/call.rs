@@ -1,0 +1,328 @@
+//! What is asked of the hub, and what it answers. A runner passes its agents' calls on in these frames.
+
+use std::{sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+use utoipa::ToSchema;
+
+use super::{
+    Address, MAX_BATCH, MAX_PAYLOAD_BYTES, MAX_SUBSCRIPTIONS, MAX_TTL_SECONDS, Message, Post, TopicPattern,
+    is_transient,
+};
+use crate::model::{ContainerId, Name, PlacementId, Revision, TokenId, text::foreign};
+
+/// The largest [`HubFrame`], and the largest answer to one, in bytes.
+pub const MAX_HUB_FRAME_BYTES: usize = MAX_PAYLOAD_BYTES + (4 << 20);
+
+/// The longest that one call waits at a manager. Who wants to wait for longer calls again.
+pub const MAX_HUB_WAIT: Duration = Duration::from_secs(60);
+
+/// One process of a placement, as its runner stamps it on each call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    /// Its placement.
+    pub placement: PlacementId,
+    /// The epoch that it acts under.
+    pub epoch: Revision,
+    /// When it was started, by its runner's clock. A later process of the placement has a greater one.
+    pub started: u64,
+}
+
+/// Who calls the hub. Nothing in it is the caller's own word.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Party {
+    /// A process of an agent.
+    Replica {
+        /// What its runner says of it.
+        stamp: Stamp,
+        /// The container of that runner, by its certificate.
+        container: ContainerId,
+        /// The start of that runner, by its session.
+        boot: u64,
+    },
+    /// Whoever holds an API token.
+    Operator {
+        /// The token.
+        token: TokenId,
+        /// The inbox that it reads, and that its receipts go to.
+        inbox: Option<Name>,
+    },
+}
+
+/// What a receiver says of messages that it got.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// It is done with them.
+    Ack,
+    /// Their attempt has failed. They are handed out again after a delay, and nothing overtakes them meanwhile.
+    Nack {
+        /// The delay.
+        delay_seconds: u32,
+        /// Whether no attempt will help, so that they are dead letters at once.
+        dead: bool,
+        /// Why, for whoever looks at the dead letter.
+        reason: SmolStr,
+    },
+    /// It still works on them, and needs the time of their mailbox once more.
+    Extend,
+}
+
+/// What a receiver asks for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fetch {
+    /// The messages that it is done with. They are acknowledged first.
+    pub ack: Vec<u64>,
+    /// How many it takes at most.
+    pub max: u32,
+    /// The cursor of the last answer that has reached it. What it was handed later was lost on the way, and is handed out again.
+    pub after: Option<u64>,
+}
+
+/// A call of the hub. Each may be made again with the same effect, unless it sends a transient message. Variants are only added.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HubCall {
+    /// Sends messages in their order, up to the first one that is refused.
+    Send(Vec<Post>),
+    /// Sends a request, and waits for so long for the first reply.
+    Request(Box<Post>, Duration),
+    /// Takes messages, and waits for so long for the first one.
+    Receive(Fetch, Duration),
+    /// Settles messages by their numbers.
+    Settle(Vec<u64>, Verdict),
+    /// Changes the subscriptions of the caller's agent. With nothing to change it reads them.
+    Subscribe {
+        /// What it subscribes to.
+        add: Vec<TopicPattern>,
+        /// What it does not subscribe to any more.
+        remove: Vec<TopicPattern>,
+    },
+}
+
+impl HubCall {
+    /// Checks its bounds, and cleans its texts. A reply becomes as transient as its request.
+    ///
+    /// # Errors
+    /// `Invalid`, `TooLarge` and `Quota`.
+    pub fn check(&mut self) -> Result<(), HubError> {
+        let rule = |holds: bool, why: &str| {
+            holds
+                .then_some(())
+                .ok_or_else(|| HubErrorKind::Invalid.because(why))
+        };
+        let given = |numbers: &[u64]| {
+            let fit = numbers.iter().all(|number| i64::try_from(*number).is_ok());
+            rule(fit, "the cluster gives no number or cursor above 2^63 - 1")
+        };
+        let few = |numbers: &[u64]| {
+            given(numbers)?;
+            rule(
+                numbers.len() <= MAX_BATCH,
+                "one call settles 1000 messages at most",
+            )
+        };
+        if let Some(wait) = self.wait_mut() {
+            *wait = MAX_HUB_WAIT.min(*wait);
+        }
+        match self {
+            Self::Send(posts) => {
+                rule(
+                    (1..=MAX_BATCH).contains(&posts.len()),
+                    "one call sends 1 to 1000 messages",
+                )?;
+                posts.iter_mut().try_for_each(|post| {
+                    if let Address::Reply(request) = post.to {
+                        post.transient = is_transient(request);
+                    }
+                    post.check()
+                })
+            }
+            Self::Request(post, _) => {
+                rule(
+                    !matches!(post.to, Address::Reply(_)),
+                    "a reply is no request: send it",
+                )?;
+                post.check()
+            }
+            Self::Receive(fetch, _) => {
+                rule(
+                    (1..=MAX_BATCH).contains(&(fetch.max as usize)),
+                    "`max` is 1 to 1000",
+                )?;
+                given(fetch.after.as_slice())?;
+                few(&fetch.ack)
+            }
+            Self::Settle(
+                numbers,
+                Verdict::Nack {
+                    delay_seconds,
+                    reason,
+                    ..
+                },
+            ) => {
+                *reason = foreign(reason, 200).into();
+                rule(
+                    *delay_seconds <= MAX_TTL_SECONDS,
+                    "`delay_seconds` is 2592000 at most, which is 30 days",
+                )?;
+                few(numbers)
+            }
+            Self::Settle(numbers, _) => few(numbers),
+            Self::Subscribe { add, remove } if add.len() + remove.len() > MAX_SUBSCRIPTIONS => {
+                Err(HubErrorKind::Quota.because(format!(
+                    "a mailbox has {MAX_SUBSCRIPTIONS} subscriptions at most: use wildcards"
+                )))
+            }
+            Self::Subscribe { .. } => Ok(()),
+        }
+    }
+
+    /// How long it waits, if it is a call that does.
+    pub fn wait_mut(&mut self) -> Option<&mut Duration> {
+        match self {
+            Self::Request(_, wait) | Self::Receive(_, wait) => Some(wait),
+            Self::Send(_) | Self::Settle(..) | Self::Subscribe { .. } => None,
+        }
+    }
+
+    /// Whether it sends a transient message. Nothing tells a repeat of one from the first.
+    pub fn has_transient(&self) -> bool {
+        match self {
+            Self::Send(posts) => posts.iter().any(|post| post.transient),
+            Self::Request(post, _) => post.transient,
+            Self::Receive(..) | Self::Settle(..) | Self::Subscribe { .. } => false,
+        }
+    }
+}
+
+/// A message was accepted: a durable one is on the disks of a quorum.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Accepted {
+    /// The id that it was sent with, or was given.
+    #[schema(value_type = String)]
+    pub id: SmolStr,
+    /// The cluster's number for it.
+    pub number: u64,
+    /// How many mailboxes have taken it.
+    pub recipients: u32,
+    /// How many were full, and have not. Only a message to many is accepted with some of those.
+    pub refused: u32,
+    /// Whether a message with this id was accepted before. The answer is that of the first one.
+    pub repeated: bool,
+}
+
+/// A message as one receiver gets it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delivery {
+    /// The message.
+    pub message: Arc<Message>,
+    /// How often it was handed out, this time included.
+    pub deliveries: u32,
+    /// How many attempts have failed before.
+    pub attempts: u32,
+}
+
+impl Delivery {
+    /// Of a message that is handed out for the first time.
+    pub fn first(message: Arc<Message>) -> Self {
+        Self {
+            message,
+            deliveries: 1,
+            attempts: 0,
+        }
+    }
+}
+
+/// What came of sending some messages.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sent {
+    /// The first ones, which were accepted.
+    pub accepted: Vec<Accepted>,
+    /// Why the next one was not. Those behind it were not tried.
+    pub refusal: Option<HubError>,
+}
+
+/// What came of a [`Fetch`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fetched {
+    /// The messages, in the order in which they are to be handled.
+    pub deliveries: Vec<Delivery>,
+    /// For [`Fetch::after`], where durable messages are among them.
+    pub cursor: Option<u64>,
+    /// The numbers among the acknowledged ones that the caller does not hold.
+    pub unknown: Vec<u64>,
+}
+
+/// What the hub answers. Variants are only added.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HubAnswer {
+    /// To [`HubCall::Send`].
+    Sent(Sent),
+    /// To [`HubCall::Request`]: the reply, or none in that time.
+    Replied(Option<Delivery>),
+    /// To [`HubCall::Receive`] and [`HubCall::Settle`].
+    Fetched(Fetched),
+    /// To [`HubCall::Subscribe`]: all subscriptions of the agent.
+    Subscribed(Vec<TopicPattern>),
+}
+
+/// Why the hub did not do what was asked. Variants are only added.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HubErrorKind {
+    /// The call is outside a rule.
+    Invalid,
+    /// The payload is over its bound.
+    TooLarge,
+    /// The caller is not the active process of its replica.
+    Fenced,
+    /// The caller's policy does not allow it.
+    Forbidden,
+    /// Nothing has that address.
+    NotFound,
+    /// The receiver is stopped, or does not run.
+    NotListening,
+    /// The mailbox holds as much as it may, or all of them do.
+    MailboxFull,
+    /// There are as many subscriptions or recipients as there may be.
+    Quota,
+    /// It was not done this time. The same call may work later.
+    Unavailable,
+    /// It may have been done.
+    Unknown,
+}
+
+impl HubErrorKind {
+    /// An error of this kind, with words that say what to do.
+    pub fn because(self, detail: impl Into<String>) -> HubError {
+        HubError {
+            kind: self,
+            detail: detail.into(),
+        }
+    }
+
+    /// Whether the same call is worth making again at once.
+    pub fn passes(self) -> bool {
+        matches!(self, Self::Unavailable | Self::Unknown)
+    }
+}
+
+/// Why the hub did not do what was asked.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{detail}")]
+pub struct HubError {
+    /// What programs go by.
+    pub kind: HubErrorKind,
+    /// What is wrong, and what to do.
+    pub detail: String,
+}
+
+/// What a runner says on its stream to the hub. The manager says `(u64, Result<HubAnswer, HubError>)`. Variants are only added.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HubFrame {
+    /// A call of a process, under a number that its answer has, too.
+    Call(u64, Stamp, HubCall),
+    /// Nobody waits for the answer with this number any more.
+    Cancel(u64),
+    /// The local API of this process was called with a token that is not its own.
+    ForeignToken(Stamp),
+}

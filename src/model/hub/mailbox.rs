@@ -1,0 +1,91 @@
+//! Mailboxes by their ids, what is counted of them, and dead letters.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+use utoipa::ToSchema;
+
+use super::{Address, Message, Sender};
+use crate::model::{AgentId, Millis, Name, ReplicaId, named::named};
+
+/// Which mailbox.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum MailboxId {
+    /// The one that an agent's replicas share.
+    Agent(AgentId),
+    /// That of one replica.
+    Replica(ReplicaId),
+    /// That of an operator's program.
+    Inbox(Name),
+    /// Where the replies to a sender's requests are kept for a moment, by the numbers of these.
+    Replies(Sender),
+}
+
+impl MailboxId {
+    /// The least of all ids.
+    pub const FIRST: Self = Self::Agent(AgentId(0));
+}
+
+/// What has become of letters so far. `accepted` and `resent` together are those that wait, the `acknowledged` and the
+/// `dead_lettered`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self", default)]
+pub struct LetterCounts {
+    /// They were put into a mailbox.
+    pub accepted: u64,
+    /// A full mailbox did not take them.
+    pub refused: u64,
+    /// How often one was handed out a second time, or more.
+    pub redelivered: u64,
+    /// Their receivers are done with them.
+    pub acknowledged: u64,
+    /// They became dead letters.
+    pub dead_lettered: u64,
+    /// Dead letters that were sent again.
+    pub resent: u64,
+    /// Dead letters that an operator has removed, or that were kept for 14 days.
+    pub purged: u64,
+}
+
+named!(LetterCounts, omit & []);
+
+/// Why a letter is dead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DeadReason {
+    /// Its time to live has passed.
+    Expired,
+    /// As many attempts have failed as its mailbox allows.
+    Attempts,
+    /// Its receiver has refused it for good.
+    Rejected,
+    /// Its agent or its inbox was deleted.
+    MailboxRemoved,
+}
+
+/// A letter that was not delivered, and waits for an operator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct DeadLetter {
+    /// Its own number. A message may be dead in several mailboxes.
+    pub number: u64,
+    /// The mailbox that it was in.
+    pub mailbox: MailboxId,
+    /// The address of that mailbox. It is sent there again.
+    pub address: Address,
+    /// Why it is dead.
+    pub reason: DeadReason,
+    /// How its last attempt has failed.
+    pub detail: SmolStr,
+    /// Log time at which it died.
+    pub at: Millis,
+    /// How often it was handed out.
+    pub deliveries: u32,
+    /// How many attempts have failed.
+    pub attempts: u32,
+    /// The message.
+    pub message: Arc<Message>,
+}
+
+named!(DeadLetter, omit & []);

@@ -1,0 +1,48 @@
+//! The nouns of the hub.
+//!
+//! A sender **posts** a message to an **address**. The hub accepts it, numbers it, and puts a **letter** of it into each
+//! **mailbox** that the address stands for. An agent has one mailbox that its replicas share, and one for each replica. An
+//! **inbox** is the mailbox of an operator's program. A receiver **takes** letters and then **settles** them. A letter that
+//! can't be delivered becomes a **dead letter**. The letters that must stay in order are a **series**.
+
+mod address;
+mod call;
+mod jetstream;
+mod mailbox;
+mod message;
+mod policy;
+mod rules;
+mod shapes;
+mod topic;
+
+pub use self::{
+    address::*, call::*, jetstream::*, mailbox::*, message::*, policy::*, rules::*, shapes::*, topic::*,
+};
+
+/// Gives a type the form of its text in data, and checks that text when it is read.
+macro_rules! as_text {
+    ($type:ty) => {
+        impl serde::Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                to.collect_str(self)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                let text = smol_str::SmolStr::deserialize(from)?;
+                text.parse().map_err(serde::de::Error::custom)
+            }
+        }
+    };
+}
+use as_text;
+
+/// The beginning of a text that was refused. A hostile one must not fill an answer.
+fn shortened(text: &str) -> String {
+    super::text::foreign(text, 80)
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

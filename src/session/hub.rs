@@ -1,0 +1,152 @@
+//! The stream on which a runner passes its agents' calls to the hub.
+//!
+//! The runner says which process calls. Its container and its start are taken from the session, so it can speak only for
+//! its own placements. What it is refused for that, and what its agents' policies refuse, goes into the audit.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::{
+    FutureExt, StreamExt,
+    future::{AbortHandle, abortable},
+    stream::FuturesUnordered,
+};
+use smol_str::{SmolStr, ToSmolStr};
+use tokio::{
+    io::split,
+    time::{Instant, timeout_at},
+};
+
+use super::{Core, author::Author};
+use crate::{
+    command::Offence,
+    model::hub::{
+        Address, HubAnswer, HubCall, HubError, HubErrorKind, HubFrame, MAX_HUB_FRAME_BYTES, Party, Sent,
+        Stamp,
+    },
+    wire::{FramedReader, FramedWriter, WireError, streams::Stream},
+};
+
+/// Calls of one runner at a time. Each of its agents may wait for messages.
+const CALLS: usize = 8192;
+
+/// No more is read while the calls under way have so many bytes. It is more than a runner lets one process have: its requests
+/// count while they wait, and would keep out the calls of all its neighbours, and so their replies.
+const CALL_BYTES: u64 = 32 << 20;
+
+/// No more calls are finished while so many bytes wait for the runner.
+const UNSENT_BYTES: usize = 1 << 20;
+
+/// For the runner to take what waits for it.
+const WRITE: Duration = Duration::from_secs(30);
+
+/// Serves calls until the stream ends, or the runner breaks its rules. Either way the runner makes them again.
+pub(super) async fn serve(core: &Core, author: &Author, stream: Stream) {
+    let Ok(_place) = author.allowance.hub_streams.try_acquire() else {
+        return;
+    };
+    if let Err(error) = carry(core, author, stream).await {
+        tracing::debug!(container = %author.container, %error, "a runner's stream to the hub has ended");
+    }
+}
+
+async fn carry(core: &Core, author: &Author, stream: Stream) -> Result<(), WireError> {
+    let (read, write) = split(stream);
+    let mut reader = FramedReader::new(read, MAX_HUB_FRAME_BYTES);
+    let mut writer = FramedWriter::new(write, MAX_HUB_FRAME_BYTES);
+    let (mut calls, mut cancels) = (FuturesUnordered::new(), BTreeMap::<u64, AbortHandle>::new());
+    let (mut bytes, mut pushed) = (0, Instant::now());
+    loop {
+        let (taken, unsent) = (reader.taken(), writer.pending());
+        tokio::select! {
+            // Answers first, so that those of one entry go out together.
+            biased;
+            Some((number, size, answer)) = calls.next(), if unsent < UNSENT_BYTES => {
+                bytes -= size;
+                cancels.remove(&number);
+                pushed = Instant::now();
+                if let Ok(answer) = answer {
+                    writer.push(&(number, answer))?;
+                }
+            }
+            written = timeout_at(pushed + WRITE, writer.flush()), if unsent > 0 => written.map_err(std::io::Error::from)??,
+            frame = reader.read(), if calls.len() < CALLS && bytes < CALL_BYTES => match frame? {
+                None => return Ok(()),
+                Some(HubFrame::Call(number, stamp, call)) => {
+                    let (size, (answer, cancel)) = (reader.taken() - taken, abortable(answer(core, author, stamp, call)));
+                    bytes += size;
+                    cancels.insert(number, cancel);
+                    calls.push(answer.map(move |answer| (number, size, answer)));
+                }
+                Some(HubFrame::Cancel(number)) => cancels.remove(&number).iter().for_each(AbortHandle::abort),
+                Some(HubFrame::ForeignToken(stamp)) => {
+                    let host = core.consensus.objects().placement(stamp.placement).map(|one| one.container);
+                    let is_forged = host.is_some_and(|host| host != author.container);
+                    let offence = if is_forged { Offence::ForgedSender } else { Offence::ForeignToken };
+                    // Nobody waits for it. The runner's allowance bounds how many there are.
+                    author.note_refusal(stamp.placement, offence, None).map(tokio::spawn);
+                }
+            },
+        }
+    }
+}
+
+async fn answer(core: &Core, author: &Author, stamp: Stamp, call: HubCall) -> Result<HubAnswer, HubError> {
+    let targets: Vec<Address> = match &call {
+        HubCall::Send(posts) => posts.iter().map(|post| post.to.clone()).collect(),
+        HubCall::Request(post, _) => vec![post.to.clone()],
+        _ => Vec::new(),
+    };
+    let answer = core.hub.call(&author.party(stamp), call).await;
+    let refused = match &answer {
+        Ok(HubAnswer::Sent(Sent { accepted, refusal })) => refusal.as_ref().map(|why| (why, accepted.len())),
+        Ok(_) => None,
+        Err(why) => Some((why, 0)),
+    };
+    if let Some((why, at)) = refused {
+        audit(
+            core,
+            author,
+            stamp,
+            why,
+            targets.get(at).map(ToSmolStr::to_smolstr),
+        )
+        .await;
+    }
+    answer
+}
+
+/// Notes a refusal in the audit, if it is one of a lie or of a policy.
+pub(super) async fn audit(
+    core: &Core,
+    author: &Author,
+    stamp: Stamp,
+    why: &HubError,
+    target: Option<SmolStr>,
+) {
+    let host = core
+        .consensus
+        .objects()
+        .placement(stamp.placement)
+        .map(|one| one.container);
+    let offence = match why.kind {
+        HubErrorKind::Fenced if host.is_some_and(|host| host != author.container) => Offence::ForgedSender,
+        HubErrorKind::Fenced => Offence::StaleEpoch,
+        HubErrorKind::Forbidden => Offence::OutsidePolicy,
+        _ => return,
+    };
+    if let Some(noting) = author.note_refusal(stamp.placement, offence, target) {
+        noting.await;
+    }
+}
+
+impl Author {
+    /// A process of this runner, as the hub is told of it.
+    pub(super) fn party(&self, stamp: Stamp) -> Party {
+        let (container, boot) = (self.container, self.boot);
+        Party::Replica {
+            stamp,
+            container,
+            boot,
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Dead letters. Each one counts against its mailbox until it is sent again, purged or old, so none pushes another one out.
+
+use std::{ops::Bound, sync::Arc, time::Duration};
+
+use super::{
+    HubIndex, Usage, Work,
+    mailbox::{Fate, Letter},
+};
+use crate::{
+    command::{Outcome, Rejection},
+    model::{
+        EventType, Millis, ObjectKind, Subject,
+        hub::{DeadLetter, DeadReason, MailboxId},
+    },
+    state::{Decision, State},
+};
+
+const KEEP_FOR: Duration = Duration::from_secs(14 * 24 * 3600);
+
+impl HubIndex {
+    pub(super) fn note_dead(&mut self, dead: &DeadLetter) {
+        let (usage, of_mailbox) = (
+            Usage::of(&dead.message),
+            self.dead_of.entry(dead.mailbox.clone()).or_default(),
+        );
+        *of_mailbox = *of_mailbox + usage;
+        self.dead = self.dead + usage;
+    }
+
+    fn forget_dead(&mut self, dead: &DeadLetter) {
+        let usage = Usage::of(&dead.message);
+        if let Some(before) = self
+            .dead_of
+            .remove(&dead.mailbox)
+            .filter(|before| *before != usage)
+        {
+            self.dead_of.insert(dead.mailbox.clone(), before - usage);
+        }
+        self.dead = self.dead - usage;
+    }
+}
+
+impl State {
+    /// Keeps a letter that has left its mailbox undelivered. Its blob stays named.
+    pub(super) fn keep_dead(&mut self, id: &MailboxId, letter: Letter, reason: DeadReason) {
+        let dead = DeadLetter {
+            number: self.next_number(),
+            mailbox: id.clone(),
+            // A mailbox is removed before its owner.
+            address: self
+                .address_of(id)
+                .unwrap_or_else(|| letter.message.post.to.clone()),
+            reason,
+            detail: letter.failure,
+            at: self.now,
+            deliveries: letter.deliveries,
+            attempts: letter.attempts,
+            message: letter.message,
+        };
+        let (is_first, address) = (!self.index.hub.dead_of.contains_key(id), dead.address.clone());
+        self.index.hub.note_dead(&dead);
+        self.dead_letters.insert(dead.number, Arc::new(dead));
+        self.touch(ObjectKind::Mailbox);
+        if is_first {
+            let words =
+                format!("a message for `{address}` was not delivered: see `quorate hub dead-letters ls`");
+            self.tell_of(
+                Subject::Mailbox,
+                address.name().cloned(),
+                (EventType::DeadLetters, words),
+            );
+        }
+    }
+
+    fn take_dead(&mut self, number: u64) -> Option<Arc<DeadLetter>> {
+        let dead = self.dead_letters.remove(&number)?;
+        self.index.hub.forget_dead(&dead);
+        self.forget_payload(&dead.message);
+        self.touch(ObjectKind::Mailbox);
+        Some(dead)
+    }
+
+    /// Puts dead letters into the mailboxes that have their addresses now. They took room all along, so none is refused for that.
+    pub(super) fn resend(&mut self, numbers: &[u64]) -> Decision {
+        let mut ways = Vec::new();
+        for dead in numbers.iter().filter_map(|number| self.dead_letters.get(number)) {
+            let found = self.recipients(&dead.address);
+            let found = found.map_err(|why| {
+                Rejection::Busy(format!("dead letter {} can't be sent again: {why}", dead.number))
+            })?;
+            ways.extend(found.into_iter().next().map(|id| (dead.number, id)));
+        }
+        let mut resent = 0;
+        for (number, id) in ways {
+            // A stream of JetStream that was made anew gives its numbers again. The second one stays dead until the first is settled.
+            let twin = self
+                .dead_letter(number)
+                .and_then(|dead| self.mailbox(&id)?.letter(dead.message.number));
+            if twin.is_some() {
+                continue;
+            }
+            let Some(dead) = self.take_dead(number) else {
+                continue;
+            };
+            let letter = Letter {
+                deliveries: dead.deliveries,
+                // Whoever had it last must not acknowledge it before it has come again.
+                taker: u32::MAX,
+                ..Letter::new(dead.message.clone(), self.now, 0)
+            };
+            self.change_mailbox(&id, |mailbox, fates| {
+                mailbox.put(dead.message.number, letter.clone());
+                fates.push((Fate::Resent, letter));
+            });
+            resent += 1;
+        }
+        Ok(Outcome::DeadLetters(resent))
+    }
+
+    pub(super) fn purge(&mut self, numbers: &[u64]) -> Outcome {
+        let mut purged = 0;
+        for number in numbers {
+            let Some(dead) = self.take_dead(*number) else {
+                continue;
+            };
+            if self.mailbox(&dead.mailbox).is_some() {
+                self.change_mailbox(&dead.mailbox, |mailbox, _| mailbox.counts.purged += 1);
+            }
+            self.hub.counts.purged += 1;
+            purged += 1;
+        }
+        Outcome::DeadLetters(purged)
+    }
+
+    pub(super) fn dead_letters_due(&self) -> Option<Millis> {
+        self.dead_letters
+            .get_min()
+            .map(|(_, oldest)| oldest.at.after(KEEP_FOR))
+    }
+
+    pub(super) fn forget_dead_letters(&mut self, work: &mut Work) {
+        let old = self
+            .dead_letters
+            .values()
+            .take_while(|dead| dead.at.after(KEEP_FOR) <= self.now);
+        let old: Vec<_> = old.take(work.0).map(|dead| dead.number).collect();
+        work.spend(old.len());
+        self.purge(&old);
+    }
+
+    /// A dead letter by its number.
+    pub fn dead_letter(&self, number: u64) -> Option<&Arc<DeadLetter>> {
+        self.dead_letters.get(&number)
+    }
+
+    /// The dead letters, the oldest first, from after `after` on.
+    pub fn dead_letters(&self, after: Option<u64>) -> impl Iterator<Item = &Arc<DeadLetter>> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.dead_letters
+            .range((from, Bound::Unbounded))
+            .map(|(_, dead)| dead)
+    }
+
+    /// What the dead letters of a mailbox take.
+    pub fn dead_letters_of(&self, id: &MailboxId) -> Usage {
+        self.index.hub.dead_of.get(id).copied().unwrap_or_default()
+    }
+}

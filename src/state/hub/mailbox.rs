@@ -1,0 +1,446 @@
+//! One mailbox: its letters, and who holds which series.
+
+use std::{
+    collections::BTreeMap,
+    ops::{Add, Sub},
+    sync::Arc,
+};
+
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smol_str::SmolStr;
+
+use super::Position;
+use super::party::Holder;
+use crate::{
+    model::{
+        Millis, Revision,
+        hub::{DeadReason, LetterCounts, MailboxPolicy, Message, Sender, Series, TopicPattern},
+    },
+    state::table,
+};
+
+/// No further series is handed out while receivers hold so many letters of a mailbox. One entry may have to give all of them back.
+const MAX_TAKEN: u64 = 10_000;
+
+/// So many messages, which take so many bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// How many.
+    pub messages: u64,
+    /// What they take together.
+    pub bytes: u64,
+}
+
+impl Usage {
+    pub(super) fn of(message: &Message) -> Self {
+        let bytes = message.post.weight();
+        Self { messages: 1, bytes }
+    }
+}
+
+impl Add for Usage {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        let (messages, bytes) = (self.messages + other.messages, self.bytes + other.bytes);
+        Self { messages, bytes }
+    }
+}
+
+impl Sub for Usage {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        let (messages, bytes) = (self.messages - other.messages, self.bytes - other.bytes);
+        Self { messages, bytes }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Stage {
+    /// It is due then, and in nobody's way before.
+    Delayed(Millis),
+    Queued,
+    Taken,
+}
+
+/// A message in one mailbox.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Letter {
+    pub message: Arc<Message>,
+    pub stage: Stage,
+    pub expires: Millis,
+    pub deliveries: u32,
+    pub attempts: u32,
+    /// The ordinal of the replica that got it last; zero in an inbox.
+    pub taker: u32,
+    /// How its last attempt has failed.
+    pub failure: SmolStr,
+}
+
+impl Letter {
+    fn timer(&self) -> Option<Millis> {
+        match self.stage {
+            Stage::Delayed(due) => Some(due),
+            Stage::Queued => Some(self.expires),
+            Stage::Taken => None,
+        }
+    }
+}
+
+/// What has become of a letter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fate {
+    Accepted,
+    Refused,
+    Resent,
+    Delivered,
+    Acknowledged,
+    Dead(DeadReason),
+}
+
+impl Fate {
+    pub(super) fn count(self, letter: &Letter, counts: &mut LetterCounts) {
+        match self {
+            Self::Accepted => counts.accepted += 1,
+            Self::Refused => counts.refused += 1,
+            Self::Resent => counts.resent += 1,
+            Self::Delivered => counts.redelivered += u64::from(letter.deliveries > 1),
+            Self::Acknowledged => counts.acknowledged += 1,
+            Self::Dead(_) => counts.dead_lettered += 1,
+        }
+    }
+}
+
+pub(super) type Fates = Vec<(Fate, Letter)>;
+
+/// Why no letter of a series is handed out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Hold {
+    /// Who has some; nobody while the series rests after a failed attempt.
+    pub by: Option<Holder>,
+    /// The cursor of the answer that had them.
+    pub cursor: u64,
+    /// How many are taken.
+    pub out: u32,
+    pub until: Millis,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Timer {
+    Letter(u64),
+    Hold(Series),
+}
+
+/// The first letter of a series that nobody holds: the rank of its priority, its number and its series.
+pub(super) type Head = (u8, u64, Series);
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Index {
+    /// The letters that are not delayed.
+    queues: OrdSet<(Series, u64)>,
+    ready: OrdSet<Head>,
+    held: OrdSet<(Sender, u64, Series)>,
+    timers: OrdSet<(Millis, Timer)>,
+    usage: Usage,
+    taken: u64,
+}
+
+/// The letters that wait for one receiver, or for the replicas of one agent.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct Mailbox {
+    /// The revision of its last change. It stands first, so that two versions differ at once.
+    pub version: Revision,
+    /// How it behaves.
+    pub policy: MailboxPolicy,
+    /// What has become of its letters.
+    pub counts: LetterCounts,
+    /// What its agent's spec subscribes to.
+    pub(super) declared: Arc<[TopicPattern]>,
+    /// What its owner has subscribed to by calls.
+    pub(super) chosen: Arc<[TopicPattern]>,
+    #[serde(deserialize_with = "table::read")]
+    letters: OrdMap<u64, Letter>,
+    #[serde(deserialize_with = "table::read")]
+    holds: OrdMap<Series, Hold>,
+    /// How far it has got in streams of JetStream, by their names.
+    pub(super) positions: BTreeMap<SmolStr, Arc<Position>>,
+    #[serde(skip)]
+    index: Index,
+}
+
+impl Serialize for Mailbox {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Mailbox {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Self::deserialize(from).map(|read| read.indexed())
+    }
+}
+
+impl Mailbox {
+    pub(super) fn new(policy: MailboxPolicy) -> Self {
+        Self {
+            policy,
+            ..Self::default()
+        }
+    }
+
+    /// The same, with an index that is made anew.
+    fn indexed(&self) -> Self {
+        let mut anew = Self {
+            letters: OrdMap::new(),
+            holds: OrdMap::new(),
+            index: Index::default(),
+            ..self.clone()
+        };
+        self.holds
+            .iter()
+            .for_each(|(series, hold)| anew.set_hold(*series, Some(*hold)));
+        self.letters
+            .iter()
+            .for_each(|(number, letter)| anew.put(*number, letter.clone()));
+        anew
+    }
+
+    /// Whether its index is right, and the letters that are taken are those that somebody holds.
+    pub(super) fn is_sound(&self) -> bool {
+        let is_right = |(series, hold): (&Series, &Hold)| {
+            hold.by.is_some() == (hold.out > 0) && self.taken_of(*series, u32::MAX).len() == hold.out as usize
+        };
+        let out: u64 = self.holds.values().map(|hold| u64::from(hold.out)).sum();
+        self.index == self.indexed().index && out == self.index.taken && self.holds.iter().all(is_right)
+    }
+
+    /// What its letters take, without the dead ones.
+    pub fn usage(&self) -> Usage {
+        self.index.usage
+    }
+
+    /// How many of them receivers hold now.
+    pub fn taken(&self) -> u64 {
+        self.index.taken
+    }
+
+    /// The messages in it, the oldest first.
+    pub fn messages(&self) -> impl Iterator<Item = &Arc<Message>> {
+        self.letters.values().map(|letter| &letter.message)
+    }
+
+    /// What it subscribes to.
+    pub fn subscriptions(&self) -> impl Iterator<Item = &TopicPattern> {
+        self.declared.iter().chain(self.chosen.iter())
+    }
+
+    pub(super) fn due(&self) -> Option<Millis> {
+        let positions = self.positions.values().filter_map(|position| position.due());
+        positions
+            .chain(self.index.timers.get_min().map(|(due, _)| *due))
+            .min()
+    }
+
+    pub(super) fn letter(&self, number: u64) -> Option<&Letter> {
+        self.letters.get(&number)
+    }
+
+    pub(super) fn oldest(&self) -> Option<u64> {
+        self.letters.get_min().map(|(number, _)| *number)
+    }
+
+    pub(super) fn hold(&self, series: Series) -> Option<Hold> {
+        self.holds.get(&series).copied()
+    }
+
+    /// What is handed out next.
+    pub(super) fn next(&self) -> Option<Head> {
+        self.index
+            .ready
+            .get_min()
+            .copied()
+            .filter(|_| self.taken() < MAX_TAKEN)
+    }
+
+    /// The letters of a series in their order, without the delayed ones.
+    pub(super) fn queue(&self, series: Series) -> impl Iterator<Item = (u64, &Letter)> {
+        let numbers = self.index.queues.range((series, 0)..=(series, u64::MAX));
+        numbers.filter_map(|(_, number)| Some((*number, self.letters.get(number)?)))
+    }
+
+    /// The series that a receiver holds by answers with this cursor or a later one.
+    pub(super) fn held_by(&self, who: Sender, cursor: u64) -> impl Iterator<Item = (Series, Hold)> {
+        let held = self
+            .index
+            .held
+            .range((who, cursor, Series(0))..=(who, u64::MAX, Series(u64::MAX)));
+        held.filter_map(|(_, _, series)| Some((*series, self.hold(*series)?)))
+    }
+
+    fn taken_of(&self, series: Series, at_most: u32) -> Vec<u64> {
+        let taken = self
+            .queue(series)
+            .filter(|(_, letter)| letter.stage == Stage::Taken);
+        taken.map(|(number, _)| number).take(at_most as usize).collect()
+    }
+
+    fn head(&self, series: Series) -> Option<Head> {
+        if self.holds.contains_key(&series) {
+            return None;
+        }
+        let (of, number) = *self.index.queues.get_next(&(series, 0))?;
+        (of == series).then_some((series.rank(), number, series))
+    }
+
+    /// Changes a series, and keeps in step whether it is ready.
+    fn reorder(&mut self, series: Series, change: impl FnOnce(&mut Self)) {
+        let before = self.head(series);
+        change(self);
+        let after = self.head(series);
+        if before != after {
+            before.and_then(|head| self.index.ready.remove(&head));
+            self.index.ready.extend(after);
+        }
+    }
+
+    /// Puts a letter in, under a number that no other one has.
+    pub(super) fn put(&mut self, number: u64, letter: Letter) {
+        let series = letter.message.series;
+        self.index.usage = self.index.usage + Usage::of(&letter.message);
+        self.index.taken += u64::from(letter.stage == Stage::Taken);
+        self.index
+            .timers
+            .extend(letter.timer().map(|due| (due, Timer::Letter(number))));
+        if !matches!(letter.stage, Stage::Delayed(_)) {
+            self.reorder(series, |mailbox| {
+                mailbox.index.queues.insert((series, number));
+            });
+        }
+        self.letters.insert(number, letter);
+    }
+
+    fn take_out(&mut self, number: u64) -> Option<Letter> {
+        let letter = self.letters.remove(&number)?;
+        let series = letter.message.series;
+        self.index.usage = self.index.usage - Usage::of(&letter.message);
+        self.index.taken -= u64::from(letter.stage == Stage::Taken);
+        letter
+            .timer()
+            .and_then(|due| self.index.timers.remove(&(due, Timer::Letter(number))));
+        self.reorder(series, |mailbox| {
+            mailbox.index.queues.remove(&(series, number));
+        });
+        Some(letter)
+    }
+
+    /// Changes a letter that is not delayed, and stays so.
+    pub(super) fn change(&mut self, number: u64, change: impl FnOnce(&mut Letter)) -> Option<&Letter> {
+        let (letter, index) = (self.letters.get_mut(&number)?, &mut self.index);
+        letter
+            .timer()
+            .and_then(|due| index.timers.remove(&(due, Timer::Letter(number))));
+        index.taken -= u64::from(letter.stage == Stage::Taken);
+        change(letter);
+        index.taken += u64::from(letter.stage == Stage::Taken);
+        index
+            .timers
+            .extend(letter.timer().map(|due| (due, Timer::Letter(number))));
+        Some(letter)
+    }
+
+    pub(super) fn set_hold(&mut self, series: Series, hold: Option<Hold>) {
+        self.reorder(series, |Self { holds, index, .. }| {
+            if let Some(old) = holds.remove(&series) {
+                index.timers.remove(&(old.until, Timer::Hold(series)));
+                old.by
+                    .and_then(|by| index.held.remove(&(by.who, old.cursor, series)));
+            }
+            if let Some(new) = hold {
+                index.timers.insert((new.until, Timer::Hold(series)));
+                index.held.extend(new.by.map(|by| (by.who, new.cursor, series)));
+                holds.insert(series, new);
+            }
+        });
+    }
+
+    /// Lets a letter go. Its series is free once no other one is taken, or if it has rested for this one.
+    pub(super) fn end(&mut self, number: u64, fate: Fate, fates: &mut Fates) {
+        let Some(letter) = self.take_out(number) else {
+            return;
+        };
+        let series = letter.message.series;
+        let frees = self.holds.get_mut(&series).is_some_and(|hold| {
+            hold.out = hold.out.saturating_sub(u32::from(letter.stage == Stage::Taken));
+            hold.out == 0 && (hold.by.is_some() || letter.attempts > 0)
+        });
+        if frees {
+            self.set_hold(series, None);
+        }
+        if !(planted!(DeadLetterLost) && fate == Fate::Dead(DeadReason::Attempts)) {
+            fates.push((fate, letter));
+        }
+    }
+
+    /// Counts a failed attempt. The letter is dead if that was its last.
+    pub(super) fn fail(&mut self, number: u64, why: &SmolStr, fates: &mut Fates) {
+        let most = self.policy.max_attempts;
+        let failed = self.change(number, |letter| {
+            letter.attempts += 1;
+            letter.failure = why.clone();
+        });
+        if failed.is_some_and(|letter| letter.attempts >= most) {
+            self.end(number, Fate::Dead(DeadReason::Attempts), fates);
+        }
+    }
+
+    /// Frees a series, and gives how many letters were taken. A failure counts against the first of them only: a receiver that
+    /// keeps the order has not begun the others.
+    pub(super) fn give_back(
+        &mut self,
+        series: Series,
+        failure: Option<&SmolStr>,
+        fates: &mut Fates,
+    ) -> usize {
+        let taken = self.taken_of(series, self.hold(series).map_or(0, |hold| hold.out));
+        for number in &taken {
+            self.change(*number, |letter| letter.stage = Stage::Queued);
+        }
+        self.set_hold(series, None);
+        if let Some((first, why)) = taken.first().zip(failure) {
+            self.fail(*first, why, fates);
+        }
+        taken.len()
+    }
+
+    /// Does the first thing that is due, and gives how many letters that has touched.
+    pub(super) fn step(&mut self, now: Millis, fates: &mut Fates) -> Option<usize> {
+        let Some(&(_, timer)) = self.index.timers.get_min().filter(|(due, _)| *due <= now) else {
+            return self.step_positions(now);
+        };
+        match timer {
+            Timer::Hold(series) => {
+                let why = format!("it was not acknowledged within {} s", self.policy.ack_seconds);
+                return Some(self.give_back(series, Some(&why.into()), fates));
+            }
+            Timer::Letter(number) if self.letter(number)?.stage == Stage::Queued => {
+                self.end(number, Fate::Dead(DeadReason::Expired), fates);
+            }
+            Timer::Letter(number) => {
+                let letter = self.take_out(number)?;
+                let stage = Stage::Queued;
+                self.put(number, Letter { stage, ..letter });
+            }
+        }
+        Some(1)
+    }
+
+    /// Ends all letters.
+    pub(super) fn empty(&mut self, reason: DeadReason, fates: &mut Fates) {
+        let letters = std::mem::take(&mut self.letters).into_iter();
+        fates.extend(letters.map(|(_, letter)| (Fate::Dead(reason), letter)));
+        (self.holds, self.index) = Default::default();
+    }
+}

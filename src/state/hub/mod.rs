@@ -1,0 +1,428 @@
+//! The hub's part of the state: mailboxes, dead letters, and the ids of what was sent.
+//!
+//! ```text
+//!  send ──> delayed ──> queued ──take──> taken ──ack──> gone
+//!                        │  ^              │
+//!            time to live│  └─ given back ─┤ nack, deadline, crash, move, an answer that was lost
+//!                        v                 v
+//!                     dead letter <── no attempt left          resend ──> queued
+//! ```
+//!
+//! What holds:
+//!
+//! - A letter is handed out by an entry of the log. So each manager knows who has it, and that the next time is a duplicate.
+//! - One receiver at a time holds letters of a series, and it gets no more of them until it has settled those.
+//! - A letter leaves its mailbox by an acknowledgement or as a dead letter, and the counts add up.
+//! - An entry does a bounded amount of [`Work`]. What is left over is asked for again.
+//!
+//! It leaves out transient messages, and waiting.
+
+mod dead;
+mod mailbox;
+mod party;
+mod position;
+mod receive;
+mod seen;
+mod send;
+mod subscriptions;
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+
+use self::mailbox::{Fate, Letter};
+pub(super) use self::seen::Seen;
+pub use self::{
+    mailbox::{Mailbox, Usage},
+    party::Correspondent,
+    position::{Position, Unsettled},
+};
+use super::{Decision, Index, State};
+use crate::{
+    command::{Errand, ErrandAnswer, HubCommand, Outcome},
+    model::{
+        Millis, ObjectKind, Tables,
+        hub::{
+            Address, DeadReason, HubAnswer, HubError, LetterCounts, MailboxId, MailboxPolicy, Message, Party,
+            Sender,
+        },
+        named::named,
+    },
+};
+
+/// What all mailboxes and dead letters may take together, in bytes.
+pub const MAX_HUB_BYTES: u64 = 512 << 20;
+
+/// The hub's single numbers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub(super) struct HubHead {
+    /// The last number that was given to a message, a cursor or a dead letter.
+    pub last_number: u64,
+    counts: LetterCounts,
+}
+
+named!(HubHead, omit & []);
+
+/// What can be computed from the hub's tables.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct HubIndex {
+    /// When something is next due in each mailbox.
+    due: OrdSet<(Millis, MailboxId)>,
+    /// When the ids of each sender are forgotten.
+    quiet: OrdSet<(Millis, Sender)>,
+    /// How many ids are kept.
+    ids: usize,
+    subscribers: OrdSet<(SmolStr, MailboxId)>,
+    inboxes: usize,
+    waiting: Usage,
+    replies: Usage,
+    dead: Usage,
+    dead_of: OrdMap<MailboxId, Usage>,
+}
+
+/// What the hub holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HubTotals {
+    /// What has become of letters so far.
+    pub counts: LetterCounts,
+    /// The letters in mailboxes, those that receivers hold among them.
+    pub waiting: Usage,
+    /// The dead letters.
+    pub dead: Usage,
+    /// What counts against [`MAX_HUB_BYTES`].
+    pub bytes: u64,
+    /// How many subscriptions there are.
+    pub subscriptions: usize,
+    /// How many inboxes there are.
+    pub inboxes: usize,
+}
+
+/// What one entry may still do, in letters that it touches and in KiB that it hands out. A step that was begun is finished.
+struct Work(usize);
+
+impl Work {
+    /// Some milliseconds of apply.
+    const ENTRY: usize = 4096;
+
+    fn spend(&mut self, amount: usize) {
+        self.0 = self.0.saturating_sub(amount);
+    }
+
+    fn is_done(&self) -> bool {
+        self.0 == 0
+    }
+}
+
+impl State {
+    pub(super) fn decide_hub(&mut self, command: &HubCommand) -> Decision {
+        let work = &mut Work(Work::ENTRY);
+        match command {
+            HubCommand::Batch(errands) => {
+                let answers = errands
+                    .iter()
+                    .map(|(party, errand)| self.run(party, errand, work));
+                Ok(Outcome::Errands(answers.collect()))
+            }
+            HubCommand::Tick => {
+                self.tick(work);
+                Ok(Outcome::Done)
+            }
+            HubCommand::PutInbox {
+                name,
+                subscribe,
+                policy,
+            } => self.put_inbox(name, subscribe, *policy),
+            HubCommand::DeleteInbox(name) => self.delete_inbox(name),
+            HubCommand::Resend(numbers) => self.resend(numbers),
+            HubCommand::Purge(numbers) => Ok(self.purge(numbers)),
+            // The audit has it from the proposal.
+            HubCommand::NoteRefusal { .. } => Ok(Outcome::Done),
+        }
+    }
+
+    fn run(&mut self, party: &Party, errand: &Errand, work: &mut Work) -> ErrandAnswer {
+        if work.is_done() {
+            return None;
+        }
+        let who = match self.correspondent(party) {
+            Ok(who) => who,
+            Err(error) => return Some(Err(error)),
+        };
+        let answer: Result<_, HubError> = match errand {
+            Errand::Send { posts, stored } => Ok(HubAnswer::Sent(self.send(&who, posts, *stored, work))),
+            Errand::Fetch(fetch) => Ok(HubAnswer::Fetched(self.fetch(&who, fetch, work)?)),
+            Errand::Settle(numbers, verdict) => {
+                Ok(HubAnswer::Fetched(self.settle(&who, numbers, verdict, work)))
+            }
+            Errand::OpenPositions {
+                stream,
+                mailboxes,
+                next,
+            } => {
+                work.spend(mailboxes.len());
+                self.open_positions(stream, mailboxes, *next);
+                Ok(HubAnswer::Sent(Default::default()))
+            }
+            Errand::TakeFromNats(reading) => self.take_from_nats(&who, reading, work).map(HubAnswer::Fetched),
+            Errand::Subscribe { add, remove } => {
+                work.spend(add.len() + remove.len());
+                // All of them are indexed anew.
+                let all = self.subscribe(&who, add, remove);
+                all.inspect(|all| work.spend(all.len()))
+                    .map(HubAnswer::Subscribed)
+            }
+        };
+        Some(answer)
+    }
+
+    fn tick(&mut self, work: &mut Work) {
+        while let Some((due, id)) = self.index.hub.due.get_min().cloned()
+            && due <= self.now
+            && !work.is_done()
+        {
+            self.catch_up(&id, work);
+        }
+        self.forget_dead_letters(work);
+        self.forget_quiet_senders(work);
+    }
+
+    /// Does what is due in a mailbox, as far as there is work left, and says whether that was all.
+    fn catch_up(&mut self, id: &MailboxId, work: &mut Work) -> bool {
+        let now = self.now;
+        let is_due = |state: &Self| {
+            state
+                .mailbox(id)
+                .and_then(|one| one.due())
+                .is_some_and(|due| due <= now)
+        };
+        if is_due(self) {
+            self.change_mailbox(id, |mailbox, fates| {
+                while !work.is_done()
+                    && let Some(touched) = mailbox.step(now, fates)
+                {
+                    work.spend(touched.max(1));
+                }
+            });
+        }
+        !is_due(self)
+    }
+
+    /// The log time at which a [`HubCommand::Tick`] will next have something to do.
+    pub fn hub_due(&self) -> Option<Millis> {
+        let index = &self.index.hub;
+        let mailbox = index.due.get_min().map(|(due, _)| *due);
+        let sender = index.quiet.get_min().map(|(due, _)| *due);
+        [mailbox, sender, self.dead_letters_due()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.hub.last_number += 1;
+        self.hub.last_number
+    }
+
+    /// Changes a mailbox, which is made if there is none, and does all that follows from what became of its letters.
+    fn change_mailbox<T>(
+        &mut self,
+        id: &MailboxId,
+        change: impl FnOnce(&mut Mailbox, &mut Vec<(Fate, Letter)>) -> T,
+    ) -> T {
+        let fresh = (!self.mailboxes.contains_key(id)).then(|| Mailbox::new(self.policy_of(id)));
+        let entry = self.mailboxes.entry(id.clone());
+        let mailbox = Arc::make_mut(entry.or_insert_with(|| Arc::new(fresh.unwrap_or_default())));
+        let (was_due, used, mut fates) = (mailbox.due(), mailbox.usage(), Vec::new());
+        let changed = change(mailbox, &mut fates);
+        mailbox.version = self.revision;
+        let (is_replies, index) = (matches!(id, MailboxId::Replies(_)), &mut self.index.hub);
+        for (fate, letter) in fates.iter().filter(|_| !is_replies) {
+            fate.count(letter, &mut mailbox.counts);
+            fate.count(letter, &mut self.hub.counts);
+        }
+        let total = if is_replies {
+            &mut index.replies
+        } else {
+            &mut index.waiting
+        };
+        *total = *total + mailbox.usage() - used;
+        if mailbox.due() != was_due {
+            was_due.and_then(|due| index.due.remove(&(due, id.clone())));
+            index.due.extend(mailbox.due().map(|due| (due, id.clone())));
+        }
+        if is_replies && mailbox.usage().messages == 0 {
+            self.mailboxes.remove(id);
+        }
+        self.touch(ObjectKind::Message);
+        fates
+            .into_iter()
+            .for_each(|(fate, letter)| self.follow(id, fate, letter));
+        changed
+    }
+
+    fn follow(&mut self, id: &MailboxId, fate: Fate, letter: Letter) {
+        match fate {
+            Fate::Accepted | Fate::Resent => self.name_payload(&letter.message),
+            Fate::Refused => {}
+            Fate::Delivered if letter.deliveries > 1 => {}
+            Fate::Delivered => self.send_receipt(id, &letter.message, "delivered", None),
+            Fate::Acknowledged => {
+                self.forget_payload(&letter.message);
+                self.send_receipt(id, &letter.message, "acknowledged", None);
+            }
+            Fate::Dead(_) if matches!(id, MailboxId::Replies(_)) => self.forget_payload(&letter.message),
+            Fate::Dead(reason) => {
+                self.send_receipt(id, &letter.message, "failed", Some(reason));
+                self.keep_dead(id, letter, reason);
+            }
+        }
+    }
+
+    /// Removes a mailbox while its owner is still known. What waits in it becomes dead letters.
+    fn remove_mailbox(&mut self, id: &MailboxId) {
+        self.set_subscriptions(id, Arc::default(), Arc::default());
+        self.change_mailbox(id, |mailbox, _| mailbox.positions.clear());
+        // Its own receipts may come back to it.
+        while self.mailbox(id).is_some_and(|one| one.usage().messages > 0) {
+            self.change_mailbox(id, |mailbox, fates| {
+                mailbox.empty(DeadReason::MailboxRemoved, fates)
+            });
+        }
+        self.mailboxes.remove(id);
+    }
+
+    fn name_payload(&mut self, message: &Message) {
+        if let Some(blob) = message.post.blob {
+            self.index.name_blob(blob);
+            self.touch(ObjectKind::Checkpoint);
+        }
+    }
+
+    fn forget_payload(&mut self, message: &Message) {
+        if let Some(blob) = message.post.blob {
+            self.index.unname_blob(blob);
+            self.touch(ObjectKind::Checkpoint);
+        }
+    }
+
+    /// Wakes those who wait for such objects. Commands of the hub are too frequent to compare the state with what it was.
+    fn touch(&mut self, kind: ObjectKind) {
+        self.tables.note(Tables::of(&[kind]), self.revision);
+    }
+
+    /// How a mailbox behaves, also one that is not made yet.
+    fn policy_of(&self, id: &MailboxId) -> MailboxPolicy {
+        let of_spec = || self.owner(id)?.spec.mailbox.as_deref().copied();
+        let known = self.mailbox(id).map(|mailbox| mailbox.policy);
+        known.or_else(of_spec).unwrap_or_default()
+    }
+
+    /// The address that stands for this mailbox alone.
+    pub fn address_of(&self, id: &MailboxId) -> Option<Address> {
+        let agent = || Some(self.owner(id)?.spec.name.clone());
+        match id {
+            MailboxId::Agent(_) => agent().map(Address::Agent),
+            MailboxId::Replica(replica) => Some(Address::Replica(agent()?, replica.ordinal)),
+            MailboxId::Inbox(name) => Some(Address::Inbox(name.clone())),
+            MailboxId::Replies(_) => None,
+        }
+    }
+
+    /// A mailbox. That of an agent or a replica is made with its first message or subscription.
+    pub fn mailbox(&self, id: &MailboxId) -> Option<&Arc<Mailbox>> {
+        self.mailboxes.get(id)
+    }
+
+    /// The mailboxes of agents, of replicas and of operators, by their ids, from `first` on.
+    pub fn mailboxes(&self, first: MailboxId) -> impl Iterator<Item = (&MailboxId, &Arc<Mailbox>)> {
+        let all = self.mailboxes.range(first..);
+        all.take_while(|(id, _)| !matches!(id, MailboxId::Replies(_)))
+    }
+
+    /// A state of nothing but these mailboxes, for [`Self::changed_mailboxes`].
+    #[must_use]
+    pub fn only_mailboxes(&self) -> Self {
+        let mailboxes = self.mailboxes.clone();
+        Self {
+            mailboxes,
+            ..Self::default()
+        }
+    }
+
+    /// The mailboxes that are not what they were in an earlier state. It takes as long as there are changes.
+    pub fn changed_mailboxes<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a MailboxId> {
+        earlier.mailboxes.diff(&self.mailboxes).map(|item| match item {
+            DiffItem::Add(id, _) | DiffItem::Remove(id, _) | DiffItem::Update { new: (id, _), .. } => id,
+        })
+    }
+
+    /// What the hub holds.
+    pub fn hub_totals(&self) -> HubTotals {
+        let index = &self.index.hub;
+        HubTotals {
+            counts: self.hub.counts,
+            waiting: index.waiting,
+            dead: index.dead,
+            bytes: index.waiting.bytes + index.dead.bytes + index.replies.bytes,
+            subscriptions: index.subscribers.len(),
+            inboxes: index.inboxes,
+        }
+    }
+
+    pub(super) fn index_hub(&self, index: &mut Index) {
+        for (id, mailbox) in &self.mailboxes {
+            let hub = &mut index.hub;
+            hub.due.extend(mailbox.due().map(|due| (due, id.clone())));
+            let subscriptions = mailbox
+                .subscriptions()
+                .map(|one| (SmolStr::from(one.as_str()), id.clone()));
+            hub.subscribers.extend(subscriptions);
+            hub.inboxes += usize::from(matches!(id, MailboxId::Inbox(_)));
+            match id {
+                MailboxId::Replies(_) => hub.replies = hub.replies + mailbox.usage(),
+                _ => hub.waiting = hub.waiting + mailbox.usage(),
+            }
+            let blobs = mailbox.messages().filter_map(|message| message.post.blob);
+            blobs.for_each(|blob| index.name_blob(blob));
+        }
+        for dead in self.dead_letters.values() {
+            index.hub.note_dead(dead);
+            dead.message
+                .post
+                .blob
+                .into_iter()
+                .for_each(|blob| index.name_blob(blob));
+        }
+        self.sent
+            .iter()
+            .for_each(|(sender, seen)| index.hub.note_seen(*sender, seen));
+    }
+
+    /// The first invariant of the hub that does not hold.
+    pub(super) fn hub_violation(&self) -> Option<String> {
+        let HubTotals {
+            counts,
+            waiting,
+            dead,
+            ..
+        } = self.hub_totals();
+        if counts.accepted + counts.resent != waiting.messages + counts.acknowledged + counts.dead_lettered
+            || counts.dead_lettered != dead.messages + counts.resent + counts.purged
+        {
+            return Some(format!("the letters do not add up: {:?}", self.hub_totals()));
+        }
+        let is_wrong = |id: &MailboxId, mailbox: &Mailbox| {
+            !mailbox.is_sound() || !matches!(id, MailboxId::Replies(_)) && self.address_of(id).is_none()
+        };
+        let (id, _) = self
+            .mailboxes
+            .iter()
+            .find(|(id, mailbox)| is_wrong(id, mailbox))?;
+        Some(format!(
+            "mailbox {id:?} has outlived its agent, or contradicts itself"
+        ))
+    }
+}

@@ -1,0 +1,229 @@
+//! Who a caller is, and which mailboxes an address stands for.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use smol_str::{SmolStr, format_smolstr};
+
+use crate::{
+    model::{
+        Agent, AgentSpec, Desired, Name, PlacementRole, ReplicaId, Revision,
+        hub::{Address, CLUSTER_TOKEN, HubError, HubErrorKind, MailboxId, Party, Sender},
+    },
+    state::State,
+};
+
+/// The mailboxes that one message reaches at most.
+const MAX_RECIPIENTS: usize = 10_000;
+
+/// A process that takes letters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Holder {
+    pub who: Sender,
+    pub epoch: Revision,
+    /// The start of the runner that has spoken for it.
+    pub boot: u64,
+    pub started: u64,
+}
+
+impl Holder {
+    /// Whether this process, which calls now, has come after another one of the same receiver. Their times compare only under one
+    /// start of the runner, because a machine that starts again counts from zero.
+    pub(super) fn follows(self, other: Self) -> bool {
+        !self.is(other)
+            && ((self.epoch, self.boot) != (other.epoch, other.boot) || self.started > other.started)
+    }
+
+    /// Whether both are one process. A runner that starts again may take it up.
+    pub(super) fn is(self, other: Self) -> bool {
+        (self.epoch, self.started) == (other.epoch, other.started)
+    }
+
+    pub(super) fn ordinal(self) -> u32 {
+        match self.who {
+            Sender::Replica(replica) => replica.ordinal,
+            Sender::Cluster | Sender::Operator(_) => 0,
+        }
+    }
+}
+
+/// A caller that the state has recognised.
+#[derive(Debug, Clone)]
+pub struct Correspondent {
+    /// Who it is.
+    pub sender: Sender,
+    /// That in words, as its messages show it.
+    pub from: SmolStr,
+    /// The latest spec of its agent, which has its policy. No policy binds an operator.
+    pub spec: Option<Arc<AgentSpec>>,
+    /// The mailboxes that it reads. The first one is its own, and gets its receipts.
+    pub mailboxes: Vec<MailboxId>,
+    /// Whether it gets more messages. One that is being stopped or moved only settles those that it has.
+    pub receives: bool,
+    pub(super) holder: Holder,
+}
+
+impl Correspondent {
+    /// Checks its policy. That comes before any name is looked up, so an agent does not learn who else there is.
+    ///
+    /// # Errors
+    /// `Forbidden`.
+    pub fn may_send(&self, to: &Address) -> Result<(), HubError> {
+        let why = match (to, &self.spec) {
+            (Address::Topic(topic), _) if topic.root() == CLUSTER_TOKEN => {
+                format!("only the cluster sends to the topics below `{CLUSTER_TOKEN}`: use another one")
+            }
+            (_, Some(spec)) if !spec.may_send(to) => format!(
+                "agent `{}` may not send to `{to}`: add that to `allow.send` of its spec",
+                spec.name
+            ),
+            _ => return Ok(()),
+        };
+        Err(HubErrorKind::Forbidden.because(why))
+    }
+}
+
+fn absent(what: &str, name: &Name) -> HubError {
+    HubErrorKind::NotFound.because(format!("there is no {what} `{name}`"))
+}
+
+fn listens(agent: &Agent) -> bool {
+    matches!(agent.desired, Desired::Running | Desired::Paused)
+}
+
+impl State {
+    /// Who a caller is. A process must be the active one of its replica, in the container and under the start of the runner that
+    /// speaks for it.
+    ///
+    /// # Errors
+    /// `Fenced`; for an operator `Forbidden` and `NotFound`.
+    pub fn correspondent(&self, party: &Party) -> Result<Correspondent, HubError> {
+        match party {
+            Party::Replica {
+                stamp,
+                container,
+                boot,
+            } => {
+                let placement = self.placement(stamp.placement).filter(|one| {
+                    let is_current = self
+                        .container(*container)
+                        .is_some_and(|runner| runner.holds(*boot));
+                    let acts = one.role == PlacementRole::Active && one.epoch == stamp.epoch;
+                    acts && is_current && one.container == *container || planted!(ForgedSenderAccepted)
+                });
+                let known = placement.and_then(|one| Some((one, self.agent(one.replica.agent)?)));
+                let (placement, agent) = known.ok_or_else(|| {
+                    let epoch = stamp.epoch;
+                    HubErrorKind::Fenced.because(format!(
+                        "epoch {epoch} is over: this process is not the replica any more"
+                    ))
+                })?;
+                let (replica, sender) = (placement.replica, Sender::Replica(placement.replica));
+                Ok(Correspondent {
+                    sender,
+                    from: format_smolstr!("{}/{}", agent.spec.name, replica.ordinal),
+                    spec: Some(agent.spec.clone()),
+                    mailboxes: vec![MailboxId::Replica(replica), MailboxId::Agent(agent.id)],
+                    receives: self.shall_run(placement),
+                    holder: Holder {
+                        who: sender,
+                        epoch: stamp.epoch,
+                        boot: *boot,
+                        started: stamp.started,
+                    },
+                })
+            }
+            Party::Operator { token, inbox } => {
+                let revoked = || HubErrorKind::Forbidden.because("the token was revoked");
+                let (name, sender) = (
+                    &self.token(*token).ok_or_else(revoked)?.name,
+                    Sender::Operator(*token),
+                );
+                Ok(Correspondent {
+                    sender,
+                    from: format_smolstr!("operator:{name}"),
+                    spec: None,
+                    mailboxes: inbox
+                        .iter()
+                        .map(|name| self.inbox(name))
+                        .collect::<Result<_, _>>()?,
+                    receives: true,
+                    holder: Holder {
+                        who: sender,
+                        epoch: 0,
+                        boot: 0,
+                        started: 0,
+                    },
+                })
+            }
+        }
+    }
+
+    fn inbox(&self, name: &Name) -> Result<MailboxId, HubError> {
+        let id = Some(MailboxId::Inbox(name.clone()));
+        id.filter(|id| self.mailbox(id).is_some())
+            .ok_or_else(|| absent("inbox", name))
+    }
+
+    /// The agent whose mailbox this is.
+    pub(super) fn owner(&self, id: &MailboxId) -> Option<&Arc<Agent>> {
+        match id {
+            MailboxId::Agent(agent) | MailboxId::Replica(ReplicaId { agent, .. }) => self.agent(*agent),
+            MailboxId::Inbox(_) | MailboxId::Replies(_) => None,
+        }
+    }
+
+    /// An agent that takes messages. It is found by its name only: a policy goes by names, and an id would get around it.
+    fn listener(&self, name: &Name) -> Result<&Arc<Agent>, HubError> {
+        let agent = self.index.agent_names.get(name).and_then(|id| self.agent(*id));
+        match agent.ok_or_else(|| absent("agent", name))? {
+            agent if listens(agent) => Ok(agent),
+            _ => Err(HubErrorKind::NotListening.because(format!(
+                "agent `{name}` is stopped, and takes no messages: start it, or pause it to have them kept"
+            ))),
+        }
+    }
+
+    /// The mailboxes that an address stands for now. A reply has none: it goes where its request came from.
+    ///
+    /// # Errors
+    /// `NotFound`, `NotListening`, and `Quota` where they are too many.
+    pub fn recipients(&self, to: &Address) -> Result<Vec<MailboxId>, HubError> {
+        let mut all = match to {
+            Address::Agent(name) => vec![MailboxId::Agent(self.listener(name)?.id)],
+            Address::Replica(name, ordinal) => {
+                let (agent, ordinal) = (self.listener(name)?, *ordinal);
+                if ordinal > agent.spec.replicas {
+                    return Err(
+                        HubErrorKind::NotFound.because(format!("agent `{name}` has no replica {ordinal}"))
+                    );
+                }
+                let agent = agent.id;
+                vec![MailboxId::Replica(ReplicaId { agent, ordinal })]
+            }
+            Address::Inbox(name) => vec![self.inbox(name)?],
+            Address::Container(name) => {
+                let container = self.index.container_names.get(name);
+                let placements = self.placements_in(*container.ok_or_else(|| absent("container", name))?);
+                let active = placements.filter(|one| one.role == PlacementRole::Active && !one.is_over());
+                active.map(|one| MailboxId::Replica(one.replica)).collect()
+            }
+            Address::Topic(topic) => self.subscribers(topic, MAX_RECIPIENTS + 1),
+            Address::All => {
+                let replicas = self.agents.values().flat_map(|agent| {
+                    let wanted = agent.replica_ids().take(agent.spec.replicas as usize);
+                    wanted.map(MailboxId::Replica)
+                });
+                replicas.take(MAX_RECIPIENTS + 1).collect()
+            }
+            Address::Reply(_) => Vec::new(),
+        };
+        if all.len() > MAX_RECIPIENTS {
+            return Err(HubErrorKind::Quota.because(format!(
+                "`{to}` stands for more than {MAX_RECIPIENTS} mailboxes, which one message reaches at most: use several topics"
+            )));
+        }
+        all.retain(|id| self.owner(id).is_none_or(|agent| listens(agent)));
+        Ok(all)
+    }
+}

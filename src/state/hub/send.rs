@@ -1,0 +1,326 @@
+//! Accepting durable messages: those of senders, replies, receipts and events.
+
+use std::{sync::Arc, time::Duration};
+
+use serde_json::json;
+use smol_str::{SmolStr, format_smolstr};
+
+use super::{
+    Correspondent, MAX_HUB_BYTES, Usage, Work,
+    mailbox::{Fate, Letter, Stage},
+};
+use crate::{
+    model::{
+        Event, Millis, Revision,
+        hub::{
+            Accepted, Address, DEFAULT_TTL_SECONDS, DeadReason, HubError, HubErrorKind, MailboxId, Message,
+            MessageKind, Party, PayloadForm, Post, Sender, Sent,
+        },
+    },
+    state::State,
+};
+
+/// For a requester whose manager is lost to come back for its reply.
+const REPLY_KEPT: Duration = Duration::from_secs(30);
+
+const KEPT_FOR_SMALL: u64 = MAX_HUB_BYTES / 4;
+const SMALL_MAILBOX_BYTES: u64 = 1 << 20;
+
+pub(super) fn seconds(count: u32) -> Duration {
+    Duration::from_secs(count.into())
+}
+
+impl Letter {
+    /// One whose time to live begins after a delay.
+    pub(super) fn new(message: Arc<Message>, now: Millis, delay_seconds: u32) -> Self {
+        let due = now.after(seconds(delay_seconds));
+        Self {
+            stage: if due > now {
+                Stage::Delayed(due)
+            } else {
+                Stage::Queued
+            },
+            expires: due.after(seconds(message.post.ttl_seconds.unwrap_or(DEFAULT_TTL_SECONDS))),
+            message,
+            deliveries: 0,
+            attempts: 0,
+            taker: 0,
+            failure: SmolStr::default(),
+        }
+    }
+}
+
+impl State {
+    /// Accepts messages up to the first one that is refused: a later one must not overtake it.
+    pub(super) fn send(
+        &mut self,
+        who: &Correspondent,
+        posts: &[Post],
+        stored: Revision,
+        work: &mut Work,
+    ) -> Sent {
+        let mut sent = Sent::default();
+        for post in posts {
+            if work.is_done() {
+                break;
+            }
+            work.spend(1);
+            let accepted =
+                match self.accepted_before(who.sender, &post.id) {
+                    Some(first) => Ok(first),
+                    None if post.blob.is_some() && stored < self.collected => Err(HubErrorKind::Unavailable
+                        .because("its payload was stored too long ago: send it again")),
+                    None => self
+                        .accept(who, post, work)
+                        .inspect(|accepted| self.remember(who.sender, accepted)),
+                };
+            match accepted {
+                Ok(accepted) => sent.accepted.push(accepted),
+                Err(refusal) => {
+                    // Finding that the recipients are too many has taken that long.
+                    work.spend(if refusal.kind == HubErrorKind::Quota {
+                        Work::ENTRY
+                    } else {
+                        0
+                    });
+                    sent.refusal = Some(refusal);
+                    break;
+                }
+            }
+        }
+        sent
+    }
+
+    /// Refuses what the log would refuse now for its sender, its target or their room. It is for a message that is dear to propose.
+    ///
+    /// # Errors
+    /// That refusal.
+    pub fn would_accept(&self, party: &Party, post: &Post) -> Result<(), HubError> {
+        let who = self.correspondent(party)?;
+        if self.accepted_before(who.sender, &post.id).is_some() {
+            return Ok(());
+        }
+        who.may_send(&post.to)?;
+        if let Address::Reply(request) = post.to {
+            self.request_for(&who, request)?;
+        }
+        let (recipients, message) = (
+            self.recipients(&post.to)?,
+            Message::of_cluster(0, self.now, post.clone()),
+        );
+        match recipients.first() {
+            Some(first) if !recipients.iter().any(|id| self.has_room(id, &message)) => {
+                Err(self.full(first, &message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn accept(&mut self, who: &Correspondent, post: &Post, work: &mut Work) -> Result<Accepted, HubError> {
+        who.may_send(&post.to)?;
+        let recipients = self.recipients(&post.to)?;
+        work.spend(recipients.len().saturating_sub(1));
+        let receipts_to = who.mailboxes.first().filter(|_| post.receipts).cloned();
+        if post.receipts && receipts_to.is_none() {
+            return Err(
+                HubErrorKind::Invalid.because("receipts need a mailbox: name an inbox with `?inbox=`")
+            );
+        }
+        let number = self.next_number();
+        let message = Message {
+            receipts_to,
+            ..Message::new(number, (who.sender, who.from.clone()), self.now, post.clone())
+        };
+        let (taken, refused) = match post.to {
+            Address::Reply(request) => self.accept_reply(who, request, message).map(|()| (1, 0))?,
+            _ => self.distribute(&Arc::new(message), &recipients)?,
+        };
+        Ok(Accepted {
+            id: post.id.clone(),
+            number,
+            recipients: taken,
+            refused,
+            repeated: false,
+        })
+    }
+
+    /// Puts a message into each mailbox that has room. Gives how many have taken it, and how many have not.
+    fn distribute(
+        &mut self,
+        message: &Arc<Message>,
+        recipients: &[MailboxId],
+    ) -> Result<(u32, u32), HubError> {
+        let letter = Letter::new(message.clone(), self.now, message.post.delay_seconds);
+        let (mut taken, mut refused) = (0, 0);
+        for id in recipients {
+            let has_room = self.has_room(id, message);
+            *(if has_room { &mut taken } else { &mut refused }) += 1;
+            self.change_mailbox(id, |mailbox, fates| {
+                if has_room {
+                    mailbox.put(message.number, letter.clone());
+                }
+                fates.push((
+                    if has_room { Fate::Accepted } else { Fate::Refused },
+                    letter.clone(),
+                ));
+            });
+        }
+        match recipients.first() {
+            Some(first) if taken == 0 => Err(self.full(first, message)),
+            _ => Ok((taken, refused)),
+        }
+    }
+
+    fn usage_of(&self, id: &MailboxId) -> Usage {
+        self.mailbox(id)
+            .map(|mailbox| mailbox.usage())
+            .unwrap_or_default()
+            + self.dead_letters_of(id)
+    }
+
+    /// The last part of the cluster's room is kept for mailboxes that hold little: those that are stuck must not stop all others.
+    fn fits_cluster(&self, id: &MailboxId, message: &Message) -> bool {
+        let is_small = self.usage_of(id).bytes < SMALL_MAILBOX_BYTES;
+        let bound = if is_small {
+            MAX_HUB_BYTES
+        } else {
+            MAX_HUB_BYTES - KEPT_FOR_SMALL
+        };
+        self.hub_totals().bytes + message.post.weight() <= bound
+    }
+
+    fn fits_mailbox(&self, id: &MailboxId, message: &Message) -> bool {
+        let (policy, then) = (self.policy_of(id), self.usage_of(id) + Usage::of(message));
+        then.messages <= policy.max_messages.into() && then.bytes <= policy.max_bytes.into()
+    }
+
+    pub(super) fn has_room(&self, id: &MailboxId, message: &Message) -> bool {
+        self.fits_cluster(id, message) && self.fits_mailbox(id, message)
+    }
+
+    /// Why there is no room, with the bound.
+    pub(super) fn full(&self, id: &MailboxId, message: &Message) -> HubError {
+        let Some(address) = self.address_of(id).filter(|_| self.fits_cluster(id, message)) else {
+            return HubErrorKind::MailboxFull.because(format!(
+                "all mailboxes together hold {MAX_HUB_BYTES} bytes at most, and the last {KEPT_FOR_SMALL} only where little waits: `quorate hub mailbox` shows who holds them"
+            ));
+        };
+        let (policy, used, dead) = (self.policy_of(id), self.usage_of(id), self.dead_letters_of(id));
+        let weight = message.post.weight();
+        if weight > policy.max_bytes.into() {
+            return HubErrorKind::TooLarge.because(format!(
+                "it takes {weight} bytes, and the mailbox of `{address}` holds {} in all: raise `mailbox.max_bytes`",
+                policy.max_bytes
+            ));
+        }
+        HubErrorKind::MailboxFull.because(format!(
+            "the mailbox of `{address}` holds {} messages of {} bytes, {} of them dead letters; `mailbox.max_messages` is {} and `mailbox.max_bytes` is {}: wait for its receiver, purge its dead letters, or raise the bound",
+            used.messages, used.bytes, dead.messages, policy.max_messages, policy.max_bytes
+        ))
+    }
+
+    /// A request that waits for this receiver's reply, with its mailbox.
+    fn request_for<'a>(
+        &self,
+        who: &'a Correspondent,
+        number: u64,
+    ) -> Result<(&'a MailboxId, Arc<Message>), HubError> {
+        let request = self
+            .delivered_to(who, number)
+            .filter(|(_, letter)| letter.message.post.kind == MessageKind::Request);
+        request.map(|(id, letter)| (id, letter.message.clone())).ok_or_else(|| {
+            HubErrorKind::NotFound.because(format!(
+                "no request {number} waits for this receiver's reply: it was answered, acknowledged or has expired"
+            ))
+        })
+    }
+
+    /// Keeps the first reply to a request for its sender, and acknowledges the request.
+    fn accept_reply(&mut self, who: &Correspondent, number: u64, mut reply: Message) -> Result<(), HubError> {
+        let (id, request) = self.request_for(who, number)?;
+        let replies = MailboxId::Replies(request.sender);
+        if self.reply_to(request.sender, number).is_none() {
+            if !self.fits_cluster(&replies, &reply) {
+                return Err(self.full(&replies, &reply));
+            }
+            // The oldest ones were fetched long ago, if they ever will be.
+            while !self.fits_mailbox(&replies, &reply)
+                && let Some(oldest) = self.mailbox(&replies).and_then(|mailbox| mailbox.oldest())
+            {
+                self.change_mailbox(&replies, |mailbox, fates| {
+                    mailbox.end(oldest, Fate::Dead(DeadReason::Expired), fates)
+                });
+            }
+            reply.post.traceparent = reply
+                .post
+                .traceparent
+                .or_else(|| request.post.traceparent.clone());
+            let letter = Letter {
+                // Those of one second go by one entry.
+                expires: Millis(self.now.after(REPLY_KEPT).0 / 1000 * 1000),
+                ..Letter::new(Arc::new(reply), self.now, 0)
+            };
+            self.change_mailbox(&replies, |mailbox, fates| {
+                mailbox.put(number, letter.clone());
+                fates.push((Fate::Accepted, letter));
+            });
+        }
+        self.change_mailbox(id, |mailbox, fates| {
+            mailbox.end(number, Fate::Acknowledged, fates)
+        });
+        Ok(())
+    }
+
+    /// The reply to a sender's request, while it is kept.
+    pub fn reply_to(&self, sender: Sender, request: u64) -> Option<&Arc<Message>> {
+        let letter = self.mailbox(&MailboxId::Replies(sender))?.letter(request)?;
+        Some(&letter.message)
+    }
+
+    /// Tells the sender of a message what has become of it in a mailbox, if it has asked for that.
+    pub(super) fn send_receipt(
+        &mut self,
+        id: &MailboxId,
+        of: &Message,
+        status: &str,
+        reason: Option<DeadReason>,
+    ) {
+        let is_there = |to: &&MailboxId| self.mailbox(to).is_some() || self.owner(to).is_some();
+        let to = of.receipts_to.as_ref().filter(is_there);
+        let Some((to, address)) = to.and_then(|to| Some((to, self.address_of(to)?))) else {
+            return;
+        };
+        let mailbox = self.address_of(id);
+        let told = json!({"id": of.post.id, "mailbox": mailbox, "number": of.number, "reason": reason, "status": status});
+        let post = Post {
+            kind: MessageKind::Receipt,
+            form: PayloadForm::Json,
+            traceparent: of.post.traceparent.clone(),
+            ..Post::new(
+                format_smolstr!("receipt-{}", self.hub.last_number + 1),
+                address,
+                told.to_string(),
+            )
+        };
+        self.announce(post, std::slice::from_ref(to));
+    }
+
+    /// Gives an event to those who subscribe to its topic.
+    pub(in crate::state) fn publish(&mut self, event: &Event) {
+        if self.index.hub.subscribers.is_empty() {
+            return;
+        }
+        let Some(to) = event.topic().map(Address::Topic) else {
+            return;
+        };
+        if let Some(recipients) = self.recipients(&to).ok().filter(|all| !all.is_empty()) {
+            self.announce(event.as_post(to), &recipients);
+        }
+    }
+
+    fn announce(&mut self, post: Post, recipients: &[MailboxId]) {
+        let message = Message::of_cluster(self.next_number(), self.now, post);
+        // There is nobody to refuse. Each full mailbox has counted it.
+        let _ = self.distribute(&Arc::new(message), recipients);
+    }
+}

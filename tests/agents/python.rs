@@ -1,0 +1,85 @@
+//! The Python package and its examples. Their tests are in `python/tests`, and start a `quorate dev` of their own.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use quorate::dev::docker;
+
+use crate::{stage::QUORATE, support::ports::Ports};
+
+fn at(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+}
+
+fn skip(why: &str) {
+    assert!(std::env::var_os("CI").is_none(), "{why}");
+    eprintln!("skipped: {why}");
+}
+
+/// Whether there is the environment that `.ci/prepare` makes.
+fn has_python() -> bool {
+    let is_there = at("target/python/bin/mypy").exists();
+    if !is_there {
+        skip("target/python is not there, `.ci/prepare test` makes it");
+    }
+    is_there
+}
+
+/// A module of that environment as a program, which writes nothing into the tree.
+fn python(module: &str) -> Command {
+    let mut command = Command::new(at("target/python/bin/python"));
+    command.args(["-m", module]).current_dir(at("python"));
+    command
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .env_remove("PYTHONPATH");
+    command
+}
+
+fn passes(command: &mut Command) {
+    let output = command.output().unwrap();
+    let said = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
+}
+
+fn unittest(command: &mut Command, module: &str, program: &Path) {
+    let ports = Ports::take(23);
+    command
+        .args(["--verbose", module])
+        .current_dir(at("python/tests"));
+    command.env("QUORATE_PROGRAM", program);
+    passes(command.env("QUORATE_PORT", ports.first.to_string()));
+}
+
+#[test]
+fn the_package_and_its_examples_are_typed() {
+    if has_python() {
+        passes(python("mypy").arg("--cache-dir").arg(at("target/python/cache")));
+    }
+}
+
+#[test]
+fn the_installed_package_works_with_a_cluster() {
+    if has_python() {
+        let install = "install --quiet --no-index --no-build-isolation --force-reinstall .";
+        passes(python("pip").args(install.split(' ')));
+        unittest(&mut python("unittest"), "test_package", Path::new(QUORATE));
+    }
+}
+
+#[test]
+fn three_agents_talk_through_the_death_of_a_manager_and_of_a_container() {
+    let program = at("target/static/quorate");
+    let lacks = (!program.exists()).then(|| "there is no static binary: run `make static`".to_owned());
+    if let Some(why) = lacks.or_else(docker::missing) {
+        skip(&why);
+    } else if has_python() {
+        // The other test may be installing the package just now.
+        unittest(
+            python("unittest").env("PYTHONPATH", at("python/src")),
+            "test_desk",
+            &program,
+        );
+    }
+}
