@@ -21,12 +21,14 @@ const QUESTION: Duration = Duration::from_secs(3);
 /// Between two looks at a cluster that is not settled yet.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Which of the two is measured.
+/// What is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum System {
     Quorate,
     Etcd,
+    /// Quorate as it was before a change.
+    Baseline,
 }
 
 impl fmt::Display for System {
@@ -34,6 +36,7 @@ impl fmt::Display for System {
         f.pad(match self {
             Self::Quorate => "Quorate",
             Self::Etcd => "etcd",
+            Self::Baseline => "baseline",
         })
     }
 }
@@ -231,7 +234,7 @@ impl<T: Target> Cluster<T> {
     }
 }
 
-/// A turn's directory, removed when dropped unless it is to be kept.
+/// A cluster's directory, removed when dropped unless it is to be kept.
 pub struct RunDir {
     path: PathBuf,
     keep: bool,

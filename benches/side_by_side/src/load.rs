@@ -51,7 +51,28 @@ struct Tally {
     first_error: Option<String>,
 }
 
-/// Runs one level against `cluster`: `warmup`, then `measured`.
+/// What the turns of one level have seen so far.
+#[derive(Debug, Default)]
+pub struct Turns {
+    tallies: Vec<Tally>,
+    measured: Duration,
+    /// Processor time of the three members together, and of this program.
+    members: Duration,
+    own: Duration,
+}
+
+impl Turns {
+    /// The figures of all of them together.
+    pub fn result(self) -> LoadResult {
+        LoadResult {
+            member_cores: self.members.div_duration_f64(self.measured),
+            client_cores: self.own.div_duration_f64(self.measured),
+            ..summed(self.tallies, self.measured)
+        }
+    }
+}
+
+/// Runs one turn of a level against `cluster`, `warmup` and then `measured`, and adds it to `turns`.
 ///
 /// # Errors
 /// A client cannot connect, or operations hang after the end.
@@ -60,7 +81,8 @@ pub async fn run<T: Target>(
     level: Level,
     warmup: Duration,
     measured: Duration,
-) -> Result<LoadResult> {
+    turns: &mut Turns,
+) -> Result<()> {
     let clients = spread(&cluster.target, level.clients).await?;
     let begin = Instant::now() + warmup;
     let window = Window {
@@ -79,12 +101,11 @@ pub async fn run<T: Target>(
     let ended = timeout(LAST_ANSWERS, running.join_all()).await;
     let tallies = ended.with_context(|| format!("operations hang: {level} against {}", T::SYSTEM))?;
 
-    let cores = |before: Duration, after: Duration| after.saturating_sub(before).div_duration_f64(measured);
-    Ok(LoadResult {
-        member_cores: cores(members_before, members_after),
-        client_cores: cores(own_before, own_after),
-        ..summed(tallies, measured)
-    })
+    turns.tallies.extend(tallies);
+    turns.measured += measured;
+    turns.members += members_after.saturating_sub(members_before);
+    turns.own += own_after.saturating_sub(own_before);
+    Ok(())
 }
 
 /// Writes every key once, so that reads find all of them; this also warms both systems up alike.

@@ -1,9 +1,11 @@
 //! Quorate and etcd, measured side by side. `quorate-bench scale` measures Quorate with thousands of runners, and
 //! `quorate-bench hub` its messages beside JetStream.
 //!
-//! Each **turn** starts three members of one system on loopback, in a fresh directory of the same disk, drives
-//! them with one closed loop, and ends them before the other system's turn: A B A B, never both at once, because
-//! six servers and the load generator share whatever cores there are. Both systems are driven by the same runtime
+//! Each **round** starts three members of each system on loopback, in fresh directories of the same disk. In a **turn** one
+//! system is driven with one closed loop: A B A B, never both at once, because the servers and the load generator share
+//! whatever cores there are. `--baseline` puts another build of Quorate in the place of etcd.
+//!
+//! Both systems are driven by the same runtime
 //! and the same HTTP library, over equally many multiplexed HTTP/2 connections: etcd through its gRPC (which is
 //! its best), Quorate through its HTTP API. Either can be given a connection a client instead, which for Quorate
 //! is HTTP/1.1 and for etcd costs half of its throughput. Only acknowledged operations count.
@@ -11,7 +13,7 @@
 //! | file | does |
 //! |---|---|
 //! | `options` | flags, and the measures they choose |
-//! | `round` | the order of turns, and what happens in one |
+//! | `round` | the order of turns in a round |
 //! | `cluster`, `process` | three members as processes of ours: start, kill, restart, wait until settled |
 //! | `etcd`, `grpc`; `quorate`, `bundle` | how each system is set up, started and spoken to |
 //! | `connect`, `certificate` | TCP, TLS, and etcd's throw-away certificates |

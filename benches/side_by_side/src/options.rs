@@ -48,10 +48,14 @@ pub struct Options {
     /// Seconds each level is measured for, after the warm-up
     #[arg(long, default_value_t = 5.0, value_parser = positive_seconds)]
     pub seconds: f64,
-    /// Seconds of load before the measured window of each level
+    /// Turns into which these seconds are divided; many short ones tell small differences of throughput on a noisy
+    /// machine, but miss operations that take longer than a turn
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub turns: u32,
+    /// Seconds of load before the measured window of each turn
     #[arg(long, default_value_t = 1.0, value_parser = positive_seconds)]
     pub warmup: f64,
-    /// Turns of each system with each transport; the table shows medians over them
+    /// Fresh clusters of each system with each transport; the table shows medians over them
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: u32,
     /// Times the leader is killed, in all rounds together
@@ -69,6 +73,9 @@ pub struct Options {
     /// The system to compare with
     #[arg(long, value_enum, default_value_t = Peer::Etcd)]
     pub peer: Peer,
+    /// Compare with this quorate binary instead, such as that of the commit before a change
+    #[arg(long, value_name = "BIN", conflicts_with = "peer")]
+    pub baseline: Option<PathBuf>,
     /// Measure the peer without Quorate
     #[arg(long)]
     pub peer_alone: bool,

@@ -25,17 +25,20 @@ pub struct Report {
     pub versions: BTreeMap<System, String>,
     /// How long each level was measured for in each round.
     pub seconds: f64,
+    /// Into how many turns that time was divided.
+    pub turns: u32,
     /// By round, in order.
     levels: BTreeMap<(Transport, Level, System), Vec<LoadResult>>,
     failovers: BTreeMap<(Transport, System), Vec<Duration>>,
 }
 
 impl Report {
-    pub fn new(machine: Machine, versions: BTreeMap<System, String>, seconds: f64) -> Self {
+    pub fn new(machine: Machine, versions: BTreeMap<System, String>, seconds: f64, turns: u32) -> Self {
         Self {
             machine,
             versions,
             seconds,
+            turns,
             levels: BTreeMap::new(),
             failovers: BTreeMap::new(),
         }
@@ -56,15 +59,16 @@ impl Report {
 
     /// The table, with what it was measured on above it and what failed below it.
     pub fn text(&self) -> String {
+        let peer = self.peer();
         let mut table = Table::new();
         table.load_style(presets::ASCII_MARKDOWN).set_header([
             "what",
             "transport",
             "Quorate",
-            "etcd",
+            &peer.to_string(),
             "ratio",
             "Quorate p50 / p99",
-            "etcd p50 / p99",
+            &format!("{peer} p50 / p99"),
             "p99 ratio",
         ]);
         let levels: BTreeSet<_> = self
@@ -87,6 +91,15 @@ impl Report {
         format!("{}{table}\n{}", self.heading(), self.footnotes())
     }
 
+    /// What Quorate is compared with.
+    fn peer(&self) -> System {
+        if self.versions.contains_key(&System::Baseline) {
+            System::Baseline
+        } else {
+            System::Etcd
+        }
+    }
+
     fn heading(&self) -> String {
         let Machine {
             cores,
@@ -95,9 +108,13 @@ impl Report {
             fdatasync_p99_ms,
         } = &self.machine;
         let versions: Vec<&str> = self.versions.values().map(String::as_str).collect();
+        let turns = match self.turns {
+            1 => String::new(),
+            turns => format!(" in {turns} turns"),
+        };
         format!(
             "{}: three members each, driven in turn on one machine ({cores} cores, Linux {kernel}; 4 KiB fdatasync p50 \
-             {fdatasync_p50_ms:.2} ms, p99 {fdatasync_p99_ms:.2} ms).\nMedian over rounds of {} s (least–most); a ratio \
+             {fdatasync_p50_ms:.2} ms, p99 {fdatasync_p99_ms:.2} ms).\nMedian over rounds of {} s{turns} (least–most); a ratio \
              above 1 is in Quorate's favour.\n\n",
             versions.join(" and "),
             self.seconds,
@@ -112,8 +129,8 @@ impl Report {
             p50.zip(p99(system))
                 .map(|(p50, p99)| format!("{} / {} ms", short(p50.median), short(p99.median)))
         };
-        let throughput = [per_second(System::Quorate), per_second(System::Etcd)];
-        let tail = [p99(System::Etcd), p99(System::Quorate)];
+        let throughput = [per_second(System::Quorate), per_second(self.peer())];
+        let tail = [p99(self.peer()), p99(System::Quorate)];
         let cell = |spread: Option<Spread>| spread.map(|spread| spread.text(grouped, "/s"));
         [
             Some(level.to_string()),
@@ -122,7 +139,7 @@ impl Report {
             cell(throughput[1]),
             ratio(throughput),
             percentiles(System::Quorate),
-            percentiles(System::Etcd),
+            percentiles(self.peer()),
             ratio(tail),
         ]
         .map(or_none)
@@ -133,14 +150,14 @@ impl Report {
             let kills = self.failovers.get(&(transport, system))?;
             Spread::of(kills.iter().copied().map(millis).collect())
         };
-        let (quorate, etcd) = (times(System::Quorate), times(System::Etcd));
+        let (quorate, peer) = (times(System::Quorate), times(self.peer()));
         let cell = |spread: Option<Spread>| spread.map(|spread| spread.text(grouped, " ms"));
         [
             Some("leader killed → next write".to_owned()),
             Some(transport.to_string()),
             cell(quorate),
-            cell(etcd),
-            ratio([etcd, quorate]),
+            cell(peer),
+            ratio([peer, quorate]),
             None,
             None,
             None,
@@ -201,6 +218,7 @@ impl Report {
             "machine": self.machine,
             "versions": versions,
             "seconds": self.seconds,
+            "turns": self.turns,
             "levels": levels,
             "failovers": failovers,
         });
@@ -280,7 +298,7 @@ mod tests {
             fdatasync_p50_ms: 0.1,
             fdatasync_p99_ms: 0.4,
         };
-        Report::new(machine, BTreeMap::new(), 5.0)
+        Report::new(machine, BTreeMap::new(), 5.0, 1)
     }
 
     #[test]
@@ -307,6 +325,21 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part} is missing in:\n{text}");
         }
+    }
+
+    #[test]
+    fn a_baseline_takes_the_place_of_etcd() {
+        let mut report = report();
+        report.versions.insert(System::Baseline, "before".to_owned());
+        let level = Level {
+            operation: Operation::Put,
+            clients: 1,
+        };
+        report.add_level(Transport::Plain, level, System::Quorate, figures(900.0, 2));
+        report.add_level(Transport::Plain, level, System::Baseline, figures(1000.0, 2));
+        let text = report.text();
+        assert!(text.contains("0.90x") && text.contains("baseline p50"), "{text}");
+        assert!(!text.contains("etcd"), "{text}");
     }
 
     #[test]

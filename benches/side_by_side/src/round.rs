@@ -1,4 +1,8 @@
-//! The order of turns, and what happens in one.
+//! The order of turns in a round.
+//!
+//! A round starts both systems on fresh data. At each level one is driven and then the other, as often as `--turns` says. The
+//! speed of a shared machine changes within seconds, and many short turns give both the same of it. The one that waits is idle,
+//! which costs about a fortieth of a core.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,15 +16,15 @@ use tokio::time::sleep;
 use crate::cluster::{Cluster, RunDir, System, Target};
 use crate::etcd::Etcd;
 use crate::failover;
-use crate::load;
+use crate::load::{self, Turns};
 use crate::machine::Machine;
-use crate::options::{Options, Peer, Sharing, Transport};
+use crate::options::{Level, Options, Peer, Sharing, Transport};
 use crate::progress::Progress;
 use crate::quorate::Quorate;
 use crate::report::{self, Report};
 
-/// Quiet after a turn, so that its leftovers on the disk are not billed to the next.
-const BETWEEN_TURNS: Duration = Duration::from_secs(1);
+/// Quiet after a round, so that its leftovers on the disk are not billed to the next.
+const BETWEEN_ROUNDS: Duration = Duration::from_secs(1);
 
 /// Measures everything that was chosen and prints the table.
 ///
@@ -33,6 +37,7 @@ pub async fn run(options: &Options) -> Result<()> {
         Machine::look(dir.path())?,
         programs.versions.clone(),
         options.seconds,
+        options.turns,
     );
     let mut measured = Measured {
         options,
@@ -41,30 +46,21 @@ pub async fn run(options: &Options) -> Result<()> {
     };
 
     for &transport in options.transports() {
-        for round in 0..options.rounds {
+        for number in 0..options.rounds {
+            let round = Round { transport, number };
+            let mut sides = Vec::new();
             for &system in programs.versions.keys() {
-                let name = format!("{system}-{transport}-{}", round + 1).to_lowercase();
-                let turn = Turn {
-                    transport,
-                    round,
-                    dir: RunDir::create(dir.path().join(name), options.keep)?,
-                };
-                match system {
-                    System::Quorate => {
-                        let sharing = options.quorate_connections;
-                        let target =
-                            Quorate::prepare(&programs.quorate, turn.dir.path(), transport, sharing).await?;
-                        measured.take(turn, target).await?;
-                    }
-                    System::Etcd => {
-                        let sharing = options.etcd_connections;
-                        let target = Etcd::prepare(&options.etcd, turn.dir.path(), transport, sharing)?;
-                        measured.take(turn, target).await?;
-                    }
-                }
-                nix::unistd::sync();
-                sleep(BETWEEN_TURNS).await;
+                let name = format!("{system}-{transport}-{}", number + 1).to_lowercase();
+                let dir = RunDir::create(dir.path().join(name), options.keep)?;
+                sides.push((system, programs.start(system, options, transport, dir).await?));
             }
+            // Who comes second meets what the first has left for the disk to do.
+            if number % 2 == 1 {
+                sides.reverse();
+            }
+            measured.take(round, sides).await?;
+            nix::unistd::sync();
+            sleep(BETWEEN_ROUNDS).await;
         }
     }
     measured.progress.finish();
@@ -75,11 +71,50 @@ pub async fn run(options: &Options) -> Result<()> {
         .map_or(Ok(()), |path| measured.report.write_json(path))
 }
 
-/// One system, one transport, one round.
-struct Turn {
+/// One round with one transport.
+#[derive(Debug, Clone, Copy)]
+struct Round {
     transport: Transport,
-    round: u32,
-    dir: RunDir,
+    /// From 0.
+    number: u32,
+}
+
+/// The running members of one of the systems.
+enum Side {
+    Quorate(Box<Cluster<Quorate>>),
+    Etcd(Box<Cluster<Etcd>>),
+}
+
+impl Side {
+    async fn load(&self, level: Level, options: &Options, turns: &mut Turns) -> Result<()> {
+        let warmup = Duration::from_secs_f64(options.warmup);
+        let seconds = Duration::from_secs_f64(options.seconds) / options.turns;
+        match self {
+            Self::Quorate(cluster) => load::run(cluster, level, warmup, seconds, turns).await,
+            Self::Etcd(cluster) => load::run(cluster, level, warmup, seconds, turns).await,
+        }
+    }
+
+    async fn fail_over(&mut self) -> Result<Duration> {
+        match self {
+            Self::Quorate(cluster) => failover::run(cluster).await,
+            Self::Etcd(cluster) => failover::run(cluster).await,
+        }
+    }
+
+    async fn end(self) -> Result<()> {
+        match self {
+            Self::Quorate(cluster) => cluster.end().await,
+            Self::Etcd(cluster) => cluster.end().await,
+        }
+    }
+}
+
+/// Starts three members, and writes every key once.
+async fn filled<T: Target>(target: T, dir: RunDir) -> Result<Box<Cluster<T>>> {
+    let cluster = Cluster::start(target, dir).await?;
+    load::fill(&cluster).await?;
+    Ok(Box::new(cluster))
 }
 
 /// What has been measured so far.
@@ -90,44 +125,41 @@ struct Measured<'a> {
 }
 
 impl Measured<'_> {
-    /// Starts `target`, takes it through every measure, and ends it.
-    async fn take<T: Target>(&mut self, turn: Turn, target: T) -> Result<()> {
-        let Turn {
-            transport,
-            round,
-            dir,
-        } = turn;
-        let options = self.options;
-        let warmup = Duration::from_secs_f64(options.warmup);
-        let seconds = Duration::from_secs_f64(options.seconds);
-        let at = format!(
-            "round {}/{}, {transport}, {}",
-            round + 1,
-            options.rounds,
-            T::SYSTEM
-        );
-        let mut cluster = Cluster::start(target, dir).await?;
-        load::fill(&cluster).await?;
+    /// Takes the sides through every measure in turn, and ends them.
+    async fn take(&mut self, round: Round, mut sides: Vec<(System, Side)>) -> Result<()> {
+        let (options, transport) = (self.options, round.transport);
+        let at = format!("round {}/{}, {transport}", round.number + 1, options.rounds);
         for level in options.levels() {
-            self.progress.doing(format!("{at}: {level}"));
-            let figures = load::run(&cluster, level, warmup, seconds).await?;
-            self.progress
-                .done(&format!("{at}: {level}: {}", report::line(&figures)));
-            self.report.add_level(transport, level, T::SYSTEM, figures);
+            let mut seen: Vec<_> = sides.iter().map(|side| (side, Turns::default())).collect();
+            for _ in 0..options.turns {
+                for ((system, side), turns) in &mut seen {
+                    self.progress.doing(format!("{at}, {system}: {level}"));
+                    let turn = side.load(level, options, turns).await;
+                    turn.with_context(|| format!("{at}, {system}: {level}"))?;
+                }
+            }
+            for (&(system, _), turns) in seen {
+                let figures = turns.result();
+                self.progress
+                    .done(&format!("{at}, {system}: {level}: {}", report::line(&figures)));
+                self.report.add_level(transport, level, system, figures);
+            }
         }
-        for kill in 1..=options.kills_in_round(round) {
-            self.progress.doing(format!(
-                "{at}: leader killed, {kill}/{}",
-                options.kills_in_round(round)
-            ));
-            let took = failover::run(&mut cluster).await?;
-            self.progress.done(&format!(
-                "{at}: leader killed, next write after {} ms",
-                took.as_millis()
-            ));
-            self.report.add_failover(transport, T::SYSTEM, took);
+        let kills = options.kills_in_round(round.number);
+        for kill in 1..=kills {
+            for (system, side) in &mut sides {
+                let doing = format!("{at}, {system}: leader killed");
+                self.progress.doing(format!("{doing}, {kill}/{kills}"));
+                let took = side.fail_over().await.context(doing.clone())?;
+                self.progress
+                    .done(&format!("{doing}, next write after {} ms", took.as_millis()));
+                self.report.add_failover(transport, *system, took);
+            }
         }
-        cluster.end().await
+        for (_, side) in sides {
+            side.end().await?;
+        }
+        Ok(())
     }
 }
 
@@ -152,21 +184,13 @@ impl Programs {
         let quorate = options.quorate.clone().unwrap_or_else(beside_us);
         let mut versions = BTreeMap::new();
         if !options.peer_alone {
-            let version = version(&quorate).await.with_context(|| {
-                format!(
-                    "{} does not run: `cargo build --release` makes it",
-                    quorate.display()
-                )
-            })?;
-            let http = if options.quorate_connections == Sharing::Each {
-                "HTTP/1.1"
-            } else {
-                "HTTP/2"
-            };
-            let spoken = format!("{version} ({http} connections: {})", options.quorate_connections);
+            let spoken = described(&quorate, options.quorate_connections).await?;
             versions.insert(System::Quorate, spoken);
         }
-        if options.peer == Peer::Etcd {
+        if let Some(baseline) = &options.baseline {
+            let spoken = described(baseline, options.quorate_connections).await?;
+            versions.insert(System::Baseline, format!("the baseline, {spoken}"));
+        } else if options.peer == Peer::Etcd {
             match version(&options.etcd).await {
                 Ok(version) => {
                     let spoken = format!("{version} (gRPC connections: {})", options.etcd_connections);
@@ -184,6 +208,41 @@ impl Programs {
         }
         Ok(Self { quorate, versions })
     }
+
+    async fn start(
+        &self,
+        system: System,
+        options: &Options,
+        transport: Transport,
+        dir: RunDir,
+    ) -> Result<Side> {
+        let binary = match (system, &options.baseline) {
+            (System::Etcd, _) => {
+                let etcd = Etcd::prepare(&options.etcd, dir.path(), transport, options.etcd_connections)?;
+                return filled(etcd, dir).await.map(Side::Etcd);
+            }
+            (System::Baseline, Some(baseline)) => baseline,
+            _ => &self.quorate,
+        };
+        let managers = Quorate::prepare(binary, dir.path(), transport, options.quorate_connections).await?;
+        filled(managers, dir).await.map(Side::Quorate)
+    }
+}
+
+/// What a quorate binary says of itself, and how it is spoken to.
+async fn described(binary: &Path, sharing: Sharing) -> Result<String> {
+    let version = version(binary).await.with_context(|| {
+        format!(
+            "{} does not run: `cargo build --release` makes it",
+            binary.display()
+        )
+    })?;
+    let http = if sharing == Sharing::Each {
+        "HTTP/1.1"
+    } else {
+        "HTTP/2"
+    };
+    Ok(format!("{version} ({http} connections: {sharing})"))
 }
 
 /// The `quorate` binary that a build puts beside this one.
