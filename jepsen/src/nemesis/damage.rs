@@ -152,12 +152,13 @@ fn flip(ctx: &NemesisContext, path: &Path, count: usize) -> Result<Value> {
     Ok(json!({"file": path.file_name().map(|name| name.to_string_lossy().into_owned()), "flipped": flipped}))
 }
 
+/// Cuts into what is written, and not only into the zeros that a log's file ends with.
 fn cut(ctx: &NemesisContext, path: &Path) -> Result<Value> {
-    let before = fs::metadata(path)
-        .with_context(|| format!("{} is not there", path.display()))?
-        .len();
-    let most = before.min(256 << 10);
-    let after = before - ctx.chance(|chance| chance.random_range(1..=most));
+    let bytes = fs::read(path).with_context(|| format!("{} cannot be read", path.display()))?;
+    let last = bytes.iter().rposition(|byte| *byte != 0);
+    let written = last.with_context(|| format!("{} has nothing in it", path.display()))? as u64 + 1;
+    let before = bytes.len();
+    let after = written - ctx.chance(|chance| chance.random_range(1..=written.min(256 << 10)));
     let file = fs::File::options()
         .write(true)
         .open(path)

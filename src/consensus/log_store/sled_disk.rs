@@ -4,6 +4,11 @@
 //! write the file's size. [`SledDisk::sync`] therefore follows it with `fdatasync` on our own handle of
 //! sled's file. Sled may also panic on damage: every call is guarded and turns that into an error.
 //!
+//! **The file grows in steps.** A sync of a file that has grown has to write its size, too: one more write, or a commit of the
+//! file system's journal. So zeros are appended ahead of sled, and most syncs find the size as it was. They are appended with
+//! `O_APPEND`, which never overwrites what one of sled's threads has just written. Sled takes zeros for the end of its log, and
+//! fills its last segment with them itself whenever it is opened. A crash may keep any part of them.
+//!
 //! **Creation, and a crash inside it.** Order: lock, empty watermark, sled's files, fsync of all and of
 //! the directory. The log is told that it may acknowledge only after that, and its first act is to
 //! fill the watermark. So an empty watermark proves that nothing was ever acknowledged, and whatever
@@ -22,7 +27,7 @@ use super::watermark::{WatermarkError, WatermarkFile};
 use crate::consensus::durable::{create_dir, sync_dir};
 use std::any::Any;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io;
+use std::io::{self, Seek, SeekFrom, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
@@ -31,6 +36,10 @@ use std::time::{Duration, Instant};
 /// Larger than sled's default, so that a full page of rows (1.6 MB) stays below a quarter of it and
 /// never becomes a blob file.
 const SEGMENT: usize = 8 << 20;
+/// The file's length is made a multiple of this. Segments are one.
+pub(super) const GROWTH: u64 = 256 << 10;
+/// A flush of more bytes than this gains less from the zeros than they cost.
+const SMALL_FLUSH: usize = 32 << 10;
 /// The log is read back rarely; recent entries are in the tail.
 const CACHE: u64 = 32 << 20;
 /// Sled's own fsync and its garbage collection; `None` would turn both off.
@@ -90,11 +99,7 @@ impl SledDisk {
             sled::Error::Io(source) if source.kind() != io::ErrorKind::InvalidData => io(source),
             other => damaged(Damage::Database(other.to_string())),
         })?;
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .open(dir.join("db"))
-            .map_err(io)?;
+        let file = OpenOptions::new().append(true).open(dir.join("db")).map_err(io)?;
         if fresh {
             sync_created(dir, &file).map_err(io)?;
         } else if !planted!(OpeningNotSynced) {
@@ -106,6 +111,15 @@ impl SledDisk {
             watermark: Mutex::new(watermark),
             _lock: lock,
         })
+    }
+
+    /// Appends zeros up to the next step, if sled has written beyond the last one.
+    fn grow(&self) -> io::Result<()> {
+        let mut file = &self.file;
+        let length = file.seek(SeekFrom::End(0))?;
+        // Less than `GROWTH`.
+        let missing = (length.next_multiple_of(GROWTH) - length) as usize;
+        file.write_all(&vec![0; missing])
     }
 
     fn watermark(&self) -> std::sync::MutexGuard<'_, WatermarkFile> {
@@ -152,7 +166,9 @@ impl LogDisk for SledDisk {
 
     fn sync(&self) -> io::Result<()> {
         planted!(SkipFlush => return Ok(()););
-        guard(|| self.db.flush().map(drop))?;
+        if guard(|| self.db.flush())? <= SMALL_FLUSH {
+            self.grow()?;
+        }
         planted!(SkipFsync => return Ok(()););
         self.file.sync_data()
     }

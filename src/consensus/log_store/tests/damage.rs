@@ -1,6 +1,7 @@
 //! Cut and flipped files: refused, or everything that the watermark vouches for is there.
 
 use super::*;
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 
@@ -102,6 +103,25 @@ fn places(length: u64, count: u64) -> impl Iterator<Item = u64> {
 }
 
 #[tokio::test]
+async fn small_appends_seldom_change_the_length_of_the_file_and_its_zeros_hide_none() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = open(dir.path());
+    let mut lengths = BTreeSet::new();
+    for index in 0..600 {
+        store.blocking_append([entry(1, index, 1000)]).await.unwrap();
+        lengths.insert(fs::metadata(dir.path().join("db")).unwrap().len());
+    }
+    let steps = lengths.last().unwrap().div_ceil(sled_disk::GROWTH) as usize;
+    // A large flush leaves the length where it ends, and so does that of sled's own thread.
+    assert!((2..=4 * steps).contains(&lengths.len()), "{lengths:?}");
+    store.close().await;
+    assert_eq!(
+        read(&mut open(dir.path()), 0..999).await,
+        entries(1, 0..600, 1000)
+    );
+}
+
+#[tokio::test]
 async fn a_cut_database_is_refused() {
     let written = written().await;
     let length = size(&written, "db");
@@ -115,9 +135,11 @@ async fn a_cut_database_is_refused() {
             "cut to {at} of {length}"
         );
     }
-    // The last bytes of the file need not be the last of the log: refused, or all is there.
+    // The last bytes before the file's zeros need not be the last of the log: refused, or all is there.
+    let bytes = fs::read(written.dir.path().join("db")).unwrap();
+    let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1;
     for less in [1, 100, 8192, 100_000] {
-        refused(&written, |dir| cut(dir, "db", length - less)).await;
+        refused(&written, |dir| cut(dir, "db", end - less)).await;
     }
     assert!(!refused(&written, |_| {}).await);
 }
