@@ -211,7 +211,10 @@ impl App {
     /// 401 or 403; 429 above the rate; 503 when the token is unknown here and no quorum can say whether it
     /// exists.
     pub async fn authorize(&self, headers: &HeaderMap, action: Action) -> Result<Caller, Problem> {
-        let caller = self.identify(headers, action).await?;
+        let caller = match self.recognize(headers, action) {
+            Some(verdict) => verdict?,
+            None => Box::pin(self.identify(headers, action)).await?,
+        };
         if self.rates().admit(caller.token) {
             return Ok(caller);
         }
@@ -224,10 +227,8 @@ impl App {
         ))
     }
 
+    /// The verdict over a header that is new here.
     async fn identify(&self, headers: &HeaderMap, action: Action) -> Result<Caller, Problem> {
-        if let Some(verdict) = self.recognize(headers, action) {
-            return verdict;
-        }
         let shown = bearer(headers)?;
         if let Some(verdict) = check(&self.consensus().objects(), &shown, action) {
             return verdict.map(|known| self.remember(headers, known));

@@ -41,6 +41,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 /// The calls of this API that programs make most, answered without looking for their route.
 ///
+/// Each request allocates and copies its future, which is as large as the largest way through it. So the ways that are seldom
+/// taken are boxed.
+///
 /// # Errors
 /// The request, when it is another call.
 pub(super) async fn at_once(app: &App, request: Request) -> Result<Response, Request> {
@@ -113,7 +116,7 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
         precondition::for_read(call.headers())?,
     );
     if params.flag("watch")? {
-        return watch::config(app, call.caller.clone(), told, name, &params).await;
+        return Box::pin(watch::config(app, call.caller.clone(), told, name, &params)).await;
     }
     read(&app, &unless, &name, &params).await
 }

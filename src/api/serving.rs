@@ -59,7 +59,7 @@ impl Serve for Api {
         let nobody = Visitor::nobody(&request);
         let response = match configs::at_once(&self.app, request).await {
             Ok(response) => response,
-            Err(request) => http::routed(&self.router, request).await,
+            Err(request) => Box::pin(http::routed(&self.router, request)).await,
         };
         if response.extensions().get::<Relayed>().is_none() {
             self.refusals.note(&self.app, &asked, response.status());

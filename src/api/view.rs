@@ -65,7 +65,7 @@ impl App {
         let wanted = fresh.min_revision.unwrap_or_default();
         let (state, source) = match fresh.consistency {
             Consistency::Linearizable => (reached(self.consensus().read().await?, wanted)?, "quorum"),
-            Consistency::Stale | Consistency::Cached => (self.local(wanted).await?, "local"),
+            Consistency::Stale | Consistency::Cached => (Box::pin(self.local(wanted)).await?, "local"),
         };
         if let Some(miss) = miss {
             cache::fell_back(miss.word());

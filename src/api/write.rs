@@ -66,7 +66,7 @@ impl App {
             problem = problem.header(IDEMPOTENCY_REPLAYED, HeaderValue::from_static("true"));
         }
         if conditional {
-            problem = self.show_current(problem, revision, current).await;
+            problem = Box::pin(self.show_current(problem, revision, current)).await;
         }
         Err(problem)
     }

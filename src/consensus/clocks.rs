@@ -190,7 +190,9 @@ impl Core {
             self.compare_clocks().await;
         }
         let term = self.raft.metrics().borrow_watched().current_term;
-        self.clocks.log_time(term, self.shared.state().now())
+        // Not of a published version: to publish one for each batch would make every write copy what it touches.
+        let last = self.shared.lock().now();
+        self.clocks.log_time(term, last)
     }
 
     /// Asks the other managers what time it is.

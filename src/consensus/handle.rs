@@ -272,7 +272,7 @@ impl Consensus {
             return Ok(());
         }
         // This manager may be a moment behind.
-        let state = self.read().await;
+        let state = Box::pin(self.read()).await;
         let state = state.map_err(|error| ProposeError::NotTaken(error.to_string()))?;
         match state.cluster_version() {
             version if since <= version => Ok(()),

@@ -238,24 +238,16 @@ async fn confirm(core: &Core) -> bool {
 
 /// Ends the process when raft's core has ended: it may do so while everything around it lives on.
 pub(super) async fn run_watch(raft: Raft, fatal: Fatal) {
-    let mut metrics = raft.metrics();
-    loop {
-        let state = metrics.borrow_watched().running_state.clone();
-        match state {
-            Ok(()) => {}
-            Err(openraft::error::Fatal::Stopped) => return,
-            Err(error) => {
-                let why = format!("the raft core ended: {error}");
-                return fatal(match error {
-                    openraft::error::Fatal::StorageError(_) => Halt::Storage(why),
-                    _ => Halt::Consensus(why),
-                });
-            }
-        }
-        if metrics.changed().await.is_err() {
-            // Without a stop the channel only closes when the core is gone.
-            return fatal(Halt::Consensus("the raft core ended without a word".into()));
-        }
+    // These change seldom, and their channel closes with the core. The full metrics would wake this at each of raft's steps.
+    let mut changes = raft.server_metrics();
+    while changes.changed().await.is_ok() {}
+    let ended = raft.metrics().borrow_watched().running_state.clone();
+    let why = |error| format!("the raft core ended: {error}");
+    match ended {
+        Err(openraft::error::Fatal::Stopped) => {}
+        Err(error @ openraft::error::Fatal::StorageError(_)) => fatal(Halt::Storage(why(error))),
+        Err(error) => fatal(Halt::Consensus(why(error))),
+        Ok(()) => fatal(Halt::Consensus("the raft core ended without a word".into())),
     }
 }
 
