@@ -47,6 +47,12 @@ impl Activity {
         [&self.begun, &self.ended, &self.told].map(|count| count.load(Ordering::Relaxed))
     }
 
+    /// Whether any request is under way.
+    pub fn is_answering(&self) -> bool {
+        let [begun, ended, _] = self.so_far();
+        begun != ended
+    }
+
     /// A piece of an answer that lasts was taken.
     pub fn tell(&self) {
         self.told.fetch_add(1, Ordering::Relaxed);

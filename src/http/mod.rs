@@ -12,6 +12,7 @@
 mod activity;
 pub mod body;
 mod close_signal;
+mod gather;
 mod hosts;
 mod listener;
 pub mod messages;

@@ -7,7 +7,7 @@ use std::{
     net::IpAddr,
     pin::{Pin, pin},
     sync::Arc,
-    task::Poll,
+    task::{Poll, ready},
     time::{Duration, Instant},
 };
 
@@ -42,6 +42,7 @@ use super::{
     Code, Problem,
     activity::{Activity, HeadTimer, Noted, UnderWay, Watch},
     close_signal::{CloseMode, CloseSignal, Receiver},
+    gather::Gather,
     hosts::Hosts,
     listener::{Accepted, Listener, Transport},
     proxy::Relayed,
@@ -342,7 +343,17 @@ where
     // it could while the protocol is guessed.
     let ended = if http2 {
         let connection = http2_builder().serve_connection(noted, service);
-        until_closed(connection, &signal, http2::Connection::graceful_shutdown).await
+        let mut served = pin!(until_closed(
+            connection,
+            &signal,
+            http2::Connection::graceful_shutdown
+        ));
+        let mut gather = Gather::default();
+        poll_fn(|context| {
+            ready!(gather.poll_turn(&activity, context));
+            served.as_mut().poll(context)
+        })
+        .await
     } else {
         let connection = http1::Builder::new()
             .timer(HeadTimer(activity))

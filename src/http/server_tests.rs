@@ -1,13 +1,19 @@
 //! Connections against bare sockets.
 
-use std::{net::SocketAddr, os::unix::fs::PermissionsExt};
+use std::{
+    net::SocketAddr,
+    os::unix::fs::PermissionsExt,
+    sync::atomic::{AtomicUsize, Ordering},
+};
 
 use axum::routing::{get, post};
-use futures::stream;
+use futures::{future::try_join_all, stream};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, UnixStream},
+    sync::Barrier,
 };
+use tokio_util::io::InspectWriter;
 
 use super::*;
 use crate::http::UnixSocket;
@@ -324,6 +330,52 @@ async fn a_refusal_over_http2_waits_for_the_body_that_nobody_reads() {
 }
 
 /// Idle connections were closed after the time that a head may take, while clients used them again.
+/// One worker, so that the order is the same each time. A runtime of one thread has another order.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn answers_that_are_ready_together_are_written_together() {
+    const REQUESTS: usize = 40;
+    let writes = Arc::new(AtomicUsize::new(0));
+    let together = Arc::new(Barrier::new(REQUESTS));
+    let counted = Arc::clone(&writes);
+    let answer = move || async move {
+        if together.wait().await.is_leader() {
+            counted.store(0, Ordering::Relaxed);
+        }
+    };
+    let front = Arc::new(Front {
+        service: Router::new().route("/", get(answer)),
+        limits: Limits::default(),
+        acceptor: None,
+        hosts: None,
+        places: Arc::new(Semaphore::new(1)),
+        shutdown: CancellationToken::new(),
+        cut: CancellationToken::new(),
+    });
+    let (client, server) = tokio::io::duplex(1 << 16);
+    let (from_client, to_client) = tokio::io::split(server);
+    let counted = Arc::clone(&writes);
+    let to_client = InspectWriter::new(to_client, move |_| {
+        counted.fetch_add(1, Ordering::Relaxed);
+    });
+    let server = tokio::io::join(from_client, to_client);
+    tokio::spawn(async move { drive(server, None, true, &(), &front).await });
+
+    let client = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(client));
+    let (mut sender, connection) = client.await.unwrap();
+    tokio::spawn(connection);
+    let request = || Request::get("http://x/").body(Body::empty()).unwrap();
+    let answers = try_join_all((0..REQUESTS).map(|_| sender.send_request(request())));
+    assert!(
+        answers
+            .await
+            .unwrap()
+            .iter()
+            .all(|answer| answer.status().is_success())
+    );
+    let writes = writes.load(Ordering::Relaxed);
+    assert!(writes <= REQUESTS / 8, "{writes} writes");
+}
+
 #[tokio::test]
 async fn a_connection_is_used_again_after_more_than_the_time_for_a_head() {
     let running = start(Limits {
