@@ -36,7 +36,7 @@ real:
 	@# Tests wait a lot: there are more of them than processors.
 	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
 		echo "$(CARGO) nextest run"; \
-		NEXTEST_TEST_THREADS=$${NEXTEST_TEST_THREADS:-$$(($$(nproc) * 3 / 2))} \
+		NEXTEST_TEST_THREADS=$${NEXTEST_TEST_THREADS:-$$(($$(nproc) * 5 / 2))} \
 			.ci/cargo nextest run --no-fail-fast $(ARGS); \
 	else \
 		echo "$(CARGO) test (cargo-nextest, which is not installed, gives tests that measure the machine for themselves)"; \

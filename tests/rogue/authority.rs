@@ -107,7 +107,13 @@ async fn the_ca_is_replaced_while_everything_runs() {
     }
     moved(&cluster).await;
     assert!(asked.elapsed() < WORTHLESS, "{:?}", asked.elapsed());
-    assert_eq!((running().await, sessions()), before, "somebody has noticed");
+    let logs = || runners.each_ref().map(|runner| runner.log()).join("\n");
+    assert_eq!(
+        (running().await, sessions()),
+        before,
+        "somebody has noticed:\n{}",
+        logs()
+    );
     // A manager's certificate was made anew at its start only, and ended after a year.
     assert!(ca(&cluster, 0).await.unwrap().manager_ends_at > manager_ends_at);
 

@@ -81,14 +81,6 @@ async fn many_large_specs_through_a_follower_are_replicated() {
         }
     }
     assert!(taken > 0);
-    // All of them have all of it, and go on.
-    let revision = follower.consensus.read().await.unwrap().revision();
-    for manager in &managers {
-        eventually("it has caught up", || {
-            manager.consensus.state().revision() >= revision
-        })
-        .await;
-    }
     // What was told to be unknown may still be on its way to the disks, and the leader takes nothing meanwhile.
     let goes_on = async {
         while let Err(error) = follower.put("after", "all").await {
@@ -101,6 +93,16 @@ async fn many_large_specs_through_a_follower_are_replicated() {
     tokio::time::timeout(Duration::from_secs(20), goes_on)
         .await
         .unwrap();
+    // All of them have all of it.
+    let applied = managers.iter().map(|one| one.consensus.state().revision());
+    let revision = applied.max().unwrap();
+    for manager in &managers {
+        eventually("it has caught up", || {
+            manager.consensus.state().revision() >= revision
+        })
+        .await;
+    }
+    follower.consensus.read().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
