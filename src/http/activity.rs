@@ -86,8 +86,15 @@ impl Drop for UnderWay {
 
 /// A connection that notes when something comes.
 pub(super) struct Noted<T> {
-    pub stream: T,
-    pub activity: Arc<Activity>,
+    stream: T,
+    activity: Arc<Activity>,
+}
+
+impl<T> Noted<T> {
+    pub fn new(stream: T, activity: &Arc<Activity>) -> Self {
+        let activity = Arc::clone(activity);
+        Self { stream, activity }
+    }
 }
 
 impl<T: Read + Unpin> Read for Noted<T> {

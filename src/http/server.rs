@@ -42,7 +42,7 @@ use super::{
     Code, Problem,
     activity::{Activity, HeadTimer, Noted, UnderWay, Watch},
     close_signal::{CloseMode, CloseSignal, Receiver},
-    gather::Gather,
+    gather::{Gather, Unvectored},
     hosts::Hosts,
     listener::{Accepted, Listener, Transport},
     proxy::Relayed,
@@ -325,10 +325,6 @@ where
             Box::pin(async move { Ok::<_, Infallible>(answer(&front, &activity, request).await) })
         })
     };
-    let noted = Noted {
-        stream: TokioIo::new(stream),
-        activity: Arc::clone(&activity),
-    };
     let signal = Arc::new(CloseSignal::default());
     let watch = Watch {
         http2,
@@ -342,6 +338,7 @@ where
     // One protocol for a connection, known before its first byte: a client that sends nothing must not hold it open, as
     // it could while the protocol is guessed.
     let ended = if http2 {
+        let noted = Noted::new(TokioIo::new(Unvectored::new(stream)), &activity);
         let connection = http2_builder().serve_connection(noted, service);
         let mut served = pin!(until_closed(
             connection,
@@ -355,6 +352,7 @@ where
         })
         .await
     } else {
+        let noted = Noted::new(TokioIo::new(stream), &activity);
         let connection = http1::Builder::new()
             .timer(HeadTimer(activity))
             .header_read_timeout(front.limits.head)

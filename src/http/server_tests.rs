@@ -341,6 +341,7 @@ async fn answers_that_are_ready_together_are_written_together() {
         if together.wait().await.is_leader() {
             counted.store(0, Ordering::Relaxed);
         }
+        "x".repeat(300)
     };
     let front = Arc::new(Front {
         service: Router::new().route("/", get(answer)),
@@ -365,13 +366,10 @@ async fn answers_that_are_ready_together_are_written_together() {
     tokio::spawn(connection);
     let request = || Request::get("http://x/").body(Body::empty()).unwrap();
     let answers = try_join_all((0..REQUESTS).map(|_| sender.send_request(request())));
-    assert!(
-        answers
-            .await
-            .unwrap()
-            .iter()
-            .all(|answer| answer.status().is_success())
-    );
+    for answer in answers.await.unwrap() {
+        let body = axum::body::to_bytes(Body::new(answer.into_body()), 300).await;
+        assert_eq!(body.unwrap().len(), 300);
+    }
     let writes = writes.load(Ordering::Relaxed);
     assert!(writes <= REQUESTS / 8, "{writes} writes");
 }
