@@ -16,6 +16,8 @@ const CONSENSUS: i32 = 70;
 const STORAGE: i32 = 74;
 /// Acknowledged operations a second, below which a run proves nothing.
 const LEAST_RATE: f64 = 5.0;
+/// What a leader logs of a follower whose log is shorter than it was.
+const LOST_ENTRIES: &str = "has lost entries that it had acknowledged";
 
 /// The harness's own verdicts.
 pub fn harness(history: &History, events: &Events) -> Vec<Verdict> {
@@ -101,10 +103,16 @@ fn enough(history: &History, events: &Events) -> Verdict {
     )
 }
 
-/// Whether a line tells of a panic of the database over a damaged file. The manager catches it and refuses to start;
-/// the line is printed all the same.
-fn caught(line: &str, planned: &[&str]) -> bool {
-    line.contains("/sled-") && planned.iter().any(|fault| fault.starts_with("damage"))
+/// Whether this is a line that no manager and no runner may log, unless files were damaged.
+pub fn is_alarming(line: &str) -> bool {
+    line.contains("panicked at") || line.contains(LOST_ENTRIES)
+}
+
+/// Whether damaged files explain an alarming line. The database may panic over one: the manager catches that and refuses to
+/// start. And a log may lack entries that are newer than its watermark.
+fn is_explained(line: &str, planned: &[&str]) -> bool {
+    (line.contains("/sled-") || line.contains(LOST_ENTRIES))
+        && planned.iter().any(|fault| fault.starts_with("damage"))
 }
 
 fn ends(events: &Events) -> Verdict {
@@ -115,9 +123,9 @@ fn ends(events: &Events) -> Verdict {
         .collect();
     wrong.extend(
         events
-            .panics
+            .alarming
             .iter()
-            .filter(|line| !caught(line, &events.planned))
+            .filter(|line| !is_explained(line, &events.planned))
             .cloned(),
     );
     let storage_faults = events
@@ -236,7 +244,7 @@ mod tests {
             strikes: Vec::new(),
             exits: Vec::new(),
             recovery: Ok(Duration::from_secs(1)),
-            panics: Vec::new(),
+            alarming: Vec::new(),
             watched: Watched::default(),
             planned: Vec::new(),
             crowded: false,
@@ -262,7 +270,7 @@ mod tests {
     #[test]
     fn a_panic_or_a_late_recovery_is_a_failure() {
         let panicked = Events {
-            panics: vec!["node 1: thread panicked at x".to_owned()],
+            alarming: vec!["node 1: thread panicked at x".to_owned()],
             ..events()
         };
         assert_eq!(ends(&panicked).validity, Validity::Invalid);
@@ -277,7 +285,7 @@ mod tests {
     #[test]
     fn the_database_may_panic_over_damage_and_only_then() {
         let database = Events {
-            panics: vec!["node 1: thread panicked at /r/sled-0.34.7/src/x.rs".to_owned()],
+            alarming: vec!["node 1: thread panicked at /r/sled-0.34.7/src/x.rs".to_owned()],
             planned: vec!["damage-log-bits"],
             ..events()
         };
@@ -288,11 +296,24 @@ mod tests {
         };
         assert_eq!(ends(&undamaged).validity, Validity::Invalid);
         let ours = Events {
-            panics: vec!["node 1: thread panicked at src/node/mod.rs".to_owned()],
+            alarming: vec!["node 1: thread panicked at src/node/mod.rs".to_owned()],
             planned: vec!["damage-log-bits"],
             ..events()
         };
         assert_eq!(ends(&ours).validity, Validity::Invalid);
+    }
+
+    #[test]
+    fn only_damage_may_take_entries_that_were_acknowledged() {
+        let line = "node 1: WARN a manager has lost entries that it had acknowledged; they are sent again";
+        assert!(is_alarming(line));
+        let under = |fault| Events {
+            alarming: vec![line.to_owned()],
+            planned: vec![fault],
+            ..events()
+        };
+        assert!(ends(&under("damage-log-end")).passes());
+        assert_eq!(ends(&under("power-one")).validity, Validity::Invalid);
     }
 
     #[test]

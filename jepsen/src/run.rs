@@ -54,8 +54,8 @@ pub struct Events {
     pub exits: Vec<Exit>,
     /// Why the cluster was not serving in time, or how long it took.
     pub recovery: std::result::Result<Duration, String>,
-    /// Panics and the like, from the managers' logs.
-    pub panics: Vec<String>,
+    /// The lines of the logs that [`judge::is_alarming`] picks.
+    pub alarming: Vec<String>,
     pub watched: Watched,
     pub planned: Vec<&'static str>,
     /// Whether faults of several lanes were about at once.
@@ -271,7 +271,7 @@ impl Test<'_> {
             strikes,
             exits: self.cluster.ended_by_themselves(),
             recovery: recovery.map_err(|why| format!("{why:#}")),
-            panics: self.panics(),
+            alarming: self.alarming_lines(),
             watched: self.cluster.watch.watched(),
             planned,
             crowded,
@@ -365,16 +365,15 @@ impl Test<'_> {
         }
     }
 
-    /// Lines of the logs that no manager and no runner may ever write.
-    fn panics(&self) -> Vec<String> {
-        let mut panics = Vec::new();
+    fn alarming_lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
         for (whose, log) in self.cluster.logs() {
             let log = fs::read(log).unwrap_or_default();
             let log = String::from_utf8_lossy(&log);
-            let bad = log.lines().filter(|line| line.contains("panicked at"));
-            panics.extend(bad.map(|line| format!("{whose}: {line}")));
+            let bad = log.lines().filter(|line| judge::is_alarming(line));
+            lines.extend(bad.map(|line| format!("{whose}: {line}")));
         }
-        panics
+        lines
     }
 
     fn judge(&self, dir: &Path, events: Events) -> Result<Outcome> {

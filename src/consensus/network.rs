@@ -1,10 +1,18 @@
 //! Raft's network: what openraft asks for, carried over the lanes.
 
-use std::{future::Future, io, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream::BoxStream};
 use openraft::{
-    OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2,
+    LogIdOptionExt, OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2,
     error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption, stream_append_sequential},
     raft::{
@@ -72,6 +80,7 @@ impl Network {
             member: member.clone(),
             control: self.peers.control(target, member),
             append,
+            acknowledged: AtomicU64::new(0),
         }
     }
 }
@@ -87,6 +96,8 @@ pub(super) struct Peer {
     /// Where streams of entries go; without it they go one by one over the control lane, as heartbeats do:
     /// raft makes a stream of each, and a connection for each would be made ten times a second.
     append: Option<AppendLane>,
+    /// How many entries of the log the target has acknowledged on `append`. Raft makes a new client for each term.
+    acknowledged: AtomicU64,
 }
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
@@ -128,6 +139,31 @@ impl Peer {
         checked.map_err(|why| NetworkError::from_string(why).into())
     }
 
+    /// Looks at an answer on the append lane before raft does.
+    fn inspect(&self, answer: &StreamAppendResult<TypeConfig>) -> Rpc<()> {
+        match answer {
+            Ok(last) => {
+                self.acknowledged.fetch_max(last.next_index(), Ordering::Relaxed);
+            }
+            Err(StreamAppendError::Conflict(lacked)) => {
+                if lacked.index < self.acknowledged.load(Ordering::Relaxed) {
+                    self.acknowledged.store(0, Ordering::Relaxed);
+                    self.warn_of_loss();
+                }
+            }
+            Err(StreamAppendError::HigherVote(vote)) => self.check(vote)?,
+        }
+        Ok(())
+    }
+
+    /// The fault harness looks for these words.
+    fn warn_of_loss(&self) {
+        tracing::warn!(
+            manager = self.target,
+            "a manager has lost entries that it had acknowledged; they are sent again, but check its disk"
+        );
+    }
+
     async fn ask_for_vote<Q>(&self, question: Q, limit: Duration) -> Rpc<VoteResponse<TypeConfig>>
     where
         Q: Question<Answer = VoteResponse<TypeConfig>>,
@@ -149,8 +185,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         // All the time there is: raft ends the wait by itself.
         let limit = option.hard_ttl();
         let answer = self.ask(RPCTypes::AppendEntries, Heartbeat(rpc), limit).await?;
-        if let AppendEntriesResponse::HigherVote(vote) = &answer {
-            self.check(vote)?;
+        match &answer {
+            AppendEntriesResponse::HigherVote(vote) => self.check(vote)?,
+            // A heartbeat names the last entry that its target has acknowledged.
+            AppendEntriesResponse::Conflict => self.warn_of_loss(),
+            AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {}
         }
         Ok(answer)
     }
@@ -173,9 +212,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             let answers = answers.map_err(|error| Self::unreachable(&error))?;
             let checked = move |answer: io::Result<StreamAppendResult<TypeConfig>>| {
                 let answer = answer.map_err(|error| Self::unreachable(&error))?;
-                if let Err(StreamAppendError::HigherVote(vote)) = &answer {
-                    this.check(vote)?;
-                }
+                this.inspect(&answer)?;
                 Ok(answer)
             };
             Ok(answers.map(checked).boxed())

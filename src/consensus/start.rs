@@ -289,6 +289,10 @@ fn raft_config(settings: &RaftSettings) -> Config {
         // acknowledged, and would give their places in the same term to other entries, which nothing
         // tells apart. Nor does it know what was committed, which reads need.
         enable_leader_restore: Some(false),
+        // A damaged disk may lose entries that are newer than the watermark, and their manager can't tell. The leader sends
+        // them again, as the next leader would anyway. Otherwise it would count that manager as having them, and never
+        // bring it up to date. Simulated disks keep what was synced, so raft goes on asserting that there.
+        allow_log_reversion: Some(!cfg!(feature = "simulation")),
         install_snapshot_timeout: 60_000,
         max_payload_entries: ENTRIES_TOGETHER,
         ..Config::default()

@@ -8,7 +8,8 @@
 //! The record may lag behind (it then vouches for less) but never run ahead of the database:
 //!
 //! - appended: written lazily after the sync, about once a second and on close. It costs the hot
-//!   path nothing; an entry acknowledged in the last second before the damage is not covered.
+//!   path nothing. An entry acknowledged in the last second before the damage is not covered. A
+//!   leader sends it again, but until then this manager votes without it.
 //! - truncated: lowered and durable *before* the rows go. A crash between leaves a low record.
 //! - voted: written after the row's sync and before the acknowledgement, so no acknowledged vote is
 //!   ever uncovered. A crash between leaves a record that vouches for the vote before.

@@ -1,4 +1,4 @@
-//! What must hold while a disk is slow.
+//! What must hold while a disk is slow, or after it has lost something.
 
 use super::*;
 use crate::consensus::log_store::{LogStore, TailLimits};
@@ -78,4 +78,38 @@ async fn a_write_that_is_refused_for_a_slow_disk_says_so() {
         assert!(why.contains("disk has fallen behind"), "{why}");
     }
     disks[slow].go_on();
+}
+
+/// The watermark is written once a second, so a manager can't tell that its disk has lost the entries of the last one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_has_lost_what_it_acknowledged_gets_it_again() {
+    let net = Net::default();
+    let (mut managers, disks) = three_in_memory(&net).await;
+    let at = (leader(&managers) + 1) % 3;
+    let follower = managers.remove(at);
+    let id = follower.consensus.id();
+    let damaged = disks[at].after_power_cut(0);
+    let revision = managers[0].put("k", "lost").await.unwrap();
+    let acknowledged_to = |manager: &Manager| {
+        let metrics = manager.running.core.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let last = metrics.replication.as_ref().and_then(|all| *all.get(&id)?);
+        last.is_some_and(|last| last.index >= revision)
+    };
+    eventually("the follower has acknowledged the write", || {
+        managers.iter().chain([&follower]).any(acknowledged_to)
+    })
+    .await;
+
+    let dir = follower.stop(&net).await;
+    net.disks.lock().unwrap().insert(id, damaged);
+    let peers = (1..=3).map(|id| (id, info(id))).collect();
+    let follower = Manager::start(&net, id, 100 + id, dir, BootstrapMode::Form(peers)).await;
+    eventually("the follower has the write again", || {
+        follower.consensus.state().config("k").is_some()
+    })
+    .await;
+    for manager in &mut managers {
+        assert_eq!(manager.fatal.try_recv().ok(), None);
+    }
 }
