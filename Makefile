@@ -13,10 +13,10 @@ PACKED = $(shell { echo glibc 2.36; getconf GNU_LIBC_VERSION || echo; } | sort -
 
 SIMULATE = RUSTFLAGS="--cfg tokio_unstable" RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/lint \
 	SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) \
-	nice -n 19 $(CARGO) test --profile simulation --package quorate --no-default-features --features simulation \
+	nice -n 10 $(CARGO) test --profile simulation --package quorate --no-default-features --features simulation \
 	--test simulation --locked -- --nocapture $(ARGS)
 
-.PHONY: demo test real simulated static short planted faults simulation jepsen soak measure bench scale build release install fmt image
+.PHONY: demo test inspected real simulated static short planted faults simulation jepsen soak measure bench scale build release install fmt image
 
 ## A cluster that outlives its leader and a container; ARGS=--once to end by itself.
 demo: release
@@ -24,12 +24,16 @@ demo: release
 
 ## Everything that has to hold; nothing is skipped where CI is set.
 test:
-	@.ci/prepare test
+	@.ci/prepare compiler
 	$(CARGO) fmt --all --check
-	.ci/deny
-	$(MAKE) static
-	@# The simulation has a clock of its own, and takes what the others leave of the processors.
+	$(MAKE) --jobs 2 inspected static
+	@# The simulation has a clock of its own, and so it yields the processors to the others.
 	$(MAKE) --jobs 2 --keep-going real simulated
+
+# The tools of the tests, and the licences. Both mostly wait for downloads, and so they go beside the build.
+inspected:
+	@.ci/prepare test
+	.ci/deny
 
 # What runs in real time. The tests that catch planted bugs have just passed without them.
 real:
@@ -44,7 +48,7 @@ real:
 	fi
 	$(MAKE) planted CATCHERS_PASS=$(if $(ARGS),,yes)
 
-# The simulation, with its output in one piece. Its compilers are not held to the two jobs of `make test`.
+# The simulation, with its output in one piece. Its compilers are not held to the jobs of `make test`.
 simulated:
 	@MAKEFLAGS= $(SIMULATE) >target/simulation.log 2>&1; status=$$?; cat target/simulation.log; exit $$status
 
@@ -76,6 +80,7 @@ simulation:
 
 ## What depends on the machine: how soon things are noticed, what streams cost. Leave it alone meanwhile; ROUNDS=5 for more.
 measure:
+	@.ci/prepare compiler
 	@.ci/prepare test
 	.ci/measure $(ROUNDS)
 

@@ -62,7 +62,7 @@ pub struct RunOptions {
     /// Faults, in turn by chance; `none` for none
     #[arg(long, value_delimiter = ',', default_value = "none")]
     pub nemesis: Vec<String>,
-    /// Seconds of load and faults
+    /// Seconds of load and faults; more if a fault has not had its turn by then
     #[arg(long, default_value_t = 60)]
     pub time: u64,
     /// Strikes with each fault so often, however long that takes, in place of `--time`

@@ -70,7 +70,19 @@ pub struct Lane {
     pub strikes: Option<u64>,
 }
 
-/// Strikes until `stop` fires, each fault at least once if there is time, or until each has struck as often as it shall.
+impl Lane {
+    /// The strikes that a run waits for when its time is up, because a busy machine gets less done. A run is only judged
+    /// when each fault has struck alone, or several of them in a crowd.
+    fn least(&self) -> usize {
+        match (self.until_wrong, self.alone) {
+            (true, _) => 0,
+            (false, true) => self.faults.len(),
+            (false, false) => 2,
+        }
+    }
+}
+
+/// Strikes until `stop` fires and enough faults have struck, or until each has struck as often as it shall.
 pub async fn drive(lane: Lane, ctx: Arc<NemesisContext>, stop: CancellationToken) -> Vec<Strike> {
     let mut strikes = Vec::new();
     let mut turn: Vec<Arc<dyn Fault>> = Vec::new();
@@ -88,7 +100,7 @@ pub async fn drive(lane: Lane, ctx: Arc<NemesisContext>, stop: CancellationToken
             .quiet
             .mul_f64(ctx.chance(|chance| chance.random_range(0.7..1.3)));
         tokio::select! {
-            () = stop.cancelled() => return strikes,
+            () = stop.cancelled(), if strikes.len() >= lane.least() => return strikes,
             () = tokio::time::sleep(quiet) => {}
         }
         if let Some(fault) = turn.pop() {
