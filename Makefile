@@ -13,7 +13,7 @@ PACKED = $(shell { echo glibc 2.36; getconf GNU_LIBC_VERSION || echo; } | sort -
 
 SIMULATE = RUSTFLAGS="--cfg tokio_unstable" RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/lint \
 	SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) \
-	nice -n 10 $(CARGO) test --profile simulation --package quorate --no-default-features --features simulation \
+	nice -n 5 $(CARGO) test --profile simulation --package quorate --no-default-features --features simulation \
 	--test simulation --locked -- --nocapture $(ARGS)
 
 .PHONY: demo test inspected real simulated static short planted faults simulation jepsen soak measure bench scale build release install fmt image
