@@ -33,9 +33,11 @@ use super::{Deps, Roster, SessionServer, Streams, heartbeats::DigestEntry};
 use crate::{
     command::{
         AgentCommand, Binding, ClusterCommand, Command, Condition, ContainerCommand, EngineAnswer, Outcome,
-        Reply,
+        Principal, Reply, RequestKey,
     },
-    consensus::{BootstrapMode, Clock, Consensus, Fatal, Options, RaftSettings, Running, Stores},
+    consensus::{
+        BootstrapMode, Clock, Consensus, Fatal, Options, ProposeError, RaftSettings, Running, Stores,
+    },
     model::{
         AgentId, AgentState, Capabilities, Container, ContainerId, Desired, JoinBounds, JoinRole,
         JoinTokenId, KeyPrint, Labels, ManagerId, Millis, PeerInfo, ReplicaId, Resources, Revision, Role,
@@ -187,11 +189,26 @@ impl Bench {
         self.running.stop().await;
     }
 
+    /// A busy machine may not apply a large command within the deadline of a write. It is then repeated under its key.
     async fn propose(&self, command: Command) -> Reply {
-        self.consensus
-            .propose(crate::command::Principal::Manager, None, command)
-            .await
-            .unwrap()
+        let key = RequestKey {
+            principal: TokenId(1),
+            key: rand::random::<u128>().to_string(),
+            fingerprint: 0,
+        };
+        let once = || {
+            self.consensus
+                .propose(Principal::Manager, Some(key.clone()), command.clone())
+        };
+        let answered = async {
+            loop {
+                match once().await {
+                    Err(ProposeError::Unknown(_)) => {}
+                    answer => return answer.unwrap(),
+                }
+            }
+        };
+        timeout(WAIT, answered).await.expect("a command gets no answer")
     }
 
     /// Waits until the state is as wanted, and gives it.

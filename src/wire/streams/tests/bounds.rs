@@ -27,19 +27,21 @@ async fn settled(mux: &Mux) -> usize {
 
 #[tokio::test]
 async fn a_reader_that_does_not_read_holds_up_its_own_stream_only() {
+    // Making these blocks the only thread for seconds, and a connection would take that for silence.
+    let sent = bytes(3, 32 << 20);
+    let expected = sent.clone();
     let limits = Limits::default();
     let (near, far) = pair(64 << 10, limits);
     let (mut slow, unread) = stream(&near, &far).await;
     let writing = tokio::spawn(async move { slow.write_all(&vec![1; 64 << 20]).await });
     let (mut fast, mut read) = stream(&near, &far).await;
-    let size = 32 << 20;
     let sending = tokio::spawn(async move {
-        fast.write_all(&bytes(3, size)).await.unwrap();
+        fast.write_all(&sent).await.unwrap();
         fast.shutdown().await.unwrap();
     });
     let mut got = Vec::new();
     within(read.read_to_end(&mut got)).await.unwrap();
-    assert!(got == bytes(3, size));
+    assert!(got == expected);
     sending.await.unwrap();
     assert!(!writing.is_finished(), "64 MiB are nowhere");
     // Nothing was read, so the window did not grow.
