@@ -30,7 +30,7 @@ test:
 	@# The simulation has a clock of its own, and so it yields the processors to the others.
 	$(MAKE) --jobs 2 --keep-going real simulated
 
-# The tools of the tests, and the licences. Both mostly wait for downloads, and so they go beside the build.
+# The tools of the tests, and the licences. They keep one processor busy at most, and so they go beside the build.
 inspected:
 	@.ci/prepare test
 	.ci/deny
