@@ -164,7 +164,7 @@ impl Runner {
     pub async fn join_as(access: Arc<ManagerAccess>, at: usize, about: Hello) -> Self {
         let name = about.name.clone();
         let joined = Self::try_join(access, at, about).await;
-        joined.unwrap_or_else(|error| panic!("{name}: {error}"))
+        joined.unwrap_or_else(|error| panic!("{name}: {error:?}"))
     }
 
     /// As [`Self::join_as`], unless it is not let in.
