@@ -192,14 +192,41 @@ pub(super) fn sweep(proc: &Path, mark: &Mark) -> usize {
 
 /// Kills all living descendants of this process, once.
 pub(super) fn kill_descendants(proc: &Path) {
-    let parents = parents(proc);
-    let this = [std::process::id().cast_signed()];
-    for pid in parents
-        .keys()
-        .filter(|pid| !is_this(**pid) && descends(&parents, **pid, &this))
-    {
-        end(*pid);
+    for pid in descendants(proc, std::process::id().cast_signed()) {
+        end(pid);
     }
+}
+
+/// The descendants of a process. One may be missed while others begin or end, so the caller looks again.
+///
+/// All keepers of a container ask at the same moment when its lease ends. They follow the kernel's lists of children, because
+/// a look at all processes by each of them would stall the machine. Only a kernel without `CONFIG_PROC_CHILDREN` needs that.
+fn descendants(proc: &Path, root: i32) -> BTreeSet<i32> {
+    let mut found = BTreeSet::new();
+    if proc.join(format!("{root}/task/{root}/children")).exists() {
+        let mut next = vec![root];
+        while let Some(pid) = next.pop() {
+            if found.insert(pid) {
+                next.extend(children(proc, pid));
+            }
+        }
+    } else {
+        let parents = parents(proc);
+        found.extend(parents.keys().filter(|pid| descends(&parents, **pid, &[root])));
+    }
+    found.remove(&root);
+    found
+}
+
+/// The children of all threads of a process. One that has ended has none.
+fn children(proc: &Path, pid: i32) -> Vec<i32> {
+    let threads = fs::read_dir(proc.join(format!("{pid}/task")));
+    let mut children = Vec::new();
+    for thread in threads.into_iter().flatten().flatten() {
+        let list = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+        children.extend(list.split(' ').filter_map(|child| child.parse::<i32>().ok()));
+    }
+    children
 }
 
 fn is_this(pid: i32) -> bool {
@@ -259,6 +286,27 @@ mod tests {
         let parents = BTreeMap::from([(5, 4), (4, 3), (3, 1), (6, 1), (8, 9), (9, 8)]);
         assert!(descends(&parents, 5, &[3]) && descends(&parents, 3, &[3]));
         assert!(!descends(&parents, 6, &[3]) && !descends(&parents, 8, &[3]));
+    }
+
+    /// Each of 600 keepers once read the state of all processes, and nothing else on the machine had its turn for seconds.
+    #[test]
+    fn descendants_are_found_without_a_look_at_all_processes_where_the_kernel_lists_children() {
+        let proc = tempfile::tempdir().unwrap();
+        let write = |path: String, text: String| {
+            let path = proc.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        for (pid, parent) in [(3, 1), (4, 3), (5, 4), (6, 1)] {
+            write(format!("{pid}/stat"), format!("{pid} (sh) S {parent} 1 1"));
+        }
+        assert_eq!(descendants(proc.path(), 3), [4, 5].into());
+
+        // The lists name other processes, which shows what was read. 8 has ended, and 9 closes a ring.
+        for (pid, thread, list) in [(3, 3, "7 8 "), (7, 7, ""), (7, 70, "9 "), (9, 9, "3 ")] {
+            write(format!("{pid}/task/{thread}/children"), list.into());
+        }
+        assert_eq!(descendants(proc.path(), 3), [7, 8, 9].into());
     }
 
     #[test]
