@@ -377,8 +377,8 @@ async fn who_may_not_publish_does_not_write() {
         let _: redis::Value = server.command(&[&user[..], &[channels]].concat()).await;
     };
     allow("resetchannels").await;
-    let client = redis::Client::open(server.url().replace("//", "//mute:word@")).unwrap();
-    let connection = client.get_multiplexed_async_connection().await.unwrap();
+    let connect = || server.connect_to(server.url().replace("//", "//mute:word@"));
+    let connection = connect().await;
     let keys = Keys::new("quorate", "one");
     let begin = async || Writer::begin(connection.clone(), &keys, 1, None).await;
     for _ in 0..2 {
@@ -386,11 +386,11 @@ async fn who_may_not_publish_does_not_write() {
         assert!(refused.to_string().contains("channel"), "{refused}");
     }
     allow("&quorate:*").await;
-    let connection = client.get_multiplexed_async_connection().await.unwrap();
+    let connection = connect().await;
     let mut writer = Writer::begin(connection.clone(), &keys, 1, None).await.unwrap();
     writer.mark(1, 1, b"{}", [0; 4]).await.unwrap();
     allow("resetchannels").await;
-    let connection = client.get_multiplexed_async_connection().await.unwrap();
+    let connection = connect().await;
     let refused = writer.resume(connection, 1).await.unwrap_err();
     assert!(refused.to_string().contains("channel"), "{refused}");
 }

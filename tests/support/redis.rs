@@ -16,12 +16,12 @@ use std::{
 
 use nix::{sys::signal::Signal, unistd::Pid};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use redis::{Client, TlsCertificates};
+use redis::{AsyncConnectionConfig, Client, TlsCertificates, aio::MultiplexedConnection};
 use tempfile::TempDir;
 
 use self::ports::Ports;
 
-/// How long it may take to start on a busy machine.
+/// How long it may take to start, or to answer, on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What clients have to say to the one with TLS.
@@ -147,18 +147,29 @@ impl RedisServer {
         }
     }
 
-    pub async fn connect(&self) -> redis::aio::MultiplexedConnection {
+    pub async fn connect(&self) -> MultiplexedConnection {
+        self.connect_to(self.url()).await
+    }
+
+    /// As [`Self::connect`], with a URL that names another user.
+    pub async fn connect_to(&self, url: String) -> MultiplexedConnection {
         let client = match self.papers {
-            None => Client::open(self.url()),
+            None => Client::open(url),
             Some(_) => {
                 let certificates = TlsCertificates {
                     client_tls: None,
                     root_cert: Some(fs::read(self.ca_file()).unwrap()),
                 };
-                Client::build_with_tls(self.url(), certificates)
+                Client::build_with_tls(url, certificates)
             }
         };
-        client.unwrap().get_multiplexed_async_connection().await.unwrap()
+        // By itself the client waits for a second at most.
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(Some(PATIENCE))
+            .set_response_timeout(Some(PATIENCE));
+        let client = client.unwrap();
+        let connected = client.get_multiplexed_async_connection_with_config(&config);
+        connected.await.unwrap()
     }
 
     /// What a command answers.
