@@ -80,7 +80,7 @@ impl Facilities {
     pub(super) async fn sweep(self: Arc<Self>, container: ContainerId, spared: Vec<i32>) {
         let sweep = move || {
             let mark = Mark::of_container(container).with_users(self.separation.users_in(&self.dirs.agents));
-            stray::sweep(Path::new("/proc"), &mark.sparing(spared))
+            stray::sweep(&mark.sparing(spared))
         };
         if let killed @ 1.. = blocking(sweep).await {
             tracing::warn!(

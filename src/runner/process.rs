@@ -361,7 +361,7 @@ impl Process {
             return status;
         }
         let mark = self.mark.clone();
-        let swept = spawn_blocking(move || stray::sweep(Path::new("/proc"), &mark)).await;
+        let swept = spawn_blocking(move || stray::sweep(&mark)).await;
         if let Ok(killed @ 1..) = swept {
             tracing::warn!(pid = self.pid, killed, "ended what an agent's processes left");
         }

@@ -9,13 +9,16 @@
 //! ([`super::keeper`]), which has the same words on its command line.
 //!
 //! Left out: what cleared its environment *and* lost its keeper to a SIGKILL, where it has no user of its own; and, where
-//! nobody may read environments, all that lost its keeper and has a user that its spec named.
+//! nobody may read environments, all that lost its keeper and has a user that its spec named. What lost its keeper and forks
+//! and exits without pause may be missed, too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     iter::successors,
+    mem,
     path::Path,
+    sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError},
     thread,
     time::{Duration, Instant},
 };
@@ -100,35 +103,111 @@ impl Mark {
     pub(super) fn is_entry(word: &str) -> bool {
         word.starts_with(PREFIX) && word.contains('=')
     }
+}
 
-    /// Whether a process carries it. One that has ended carries nothing.
-    fn is_on(&self, process: &Path) -> bool {
-        let mut words = fs::read(process.join("environ")).unwrap_or_default();
-        if words.is_empty() {
-            words = command_line(process);
+/// What one look at all processes has found.
+#[derive(Debug)]
+struct Census {
+    parents: BTreeMap<i32, i32>,
+    /// The processes that carry each entry that was asked for. An agent may have any number of others.
+    by_entry: BTreeMap<String, BTreeSet<i32>>,
+    by_user: BTreeMap<u32, BTreeSet<i32>>,
+}
+
+impl Census {
+    fn take(proc: &Path, entries: BTreeSet<String>) -> Self {
+        let mut census = Self {
+            parents: parents(proc),
+            by_entry: entries
+                .into_iter()
+                .map(|entry| (entry, BTreeSet::new()))
+                .collect(),
+            by_user: BTreeMap::new(),
+        };
+        for &pid in census.parents.keys() {
+            let process = proc.join(pid.to_string());
+            let words = words(&process);
+            for word in words.split(|b| *b == 0).flat_map(str::from_utf8) {
+                if let Some(carriers) = census.by_entry.get_mut(word) {
+                    carriers.insert(pid);
+                }
+            }
+            if let Some(user) = user(&process) {
+                census.by_user.entry(user).or_default().insert(pid);
+            }
         }
-        self.is_in(&words)
+        census
     }
 
-    /// Whether its words are among these, each of which ends with a zero.
-    fn is_in(&self, words: &[u8]) -> bool {
-        let carried = |one: &String| words.split(|b| *b == 0).any(|word| word == one.as_bytes());
-        self.entries.iter().all(carried)
+    /// The processes that carry all entries of a mark.
+    fn carriers(&self, mark: &Mark) -> BTreeSet<i32> {
+        let each: Option<Vec<_>> = mark
+            .entries
+            .iter()
+            .map(|entry| self.by_entry.get(entry))
+            .collect();
+        let each = each.unwrap_or_default();
+        let fewest = each.iter().copied().min_by_key(|pids| pids.len());
+        let candidates = fewest.into_iter().flatten().copied();
+        candidates
+            .filter(|pid| each.iter().all(|pids| pids.contains(pid)))
+            .collect()
     }
 
-    /// Whether a process is one of its users.
-    fn has_user_of(&self, process: &Path) -> bool {
-        let owner = || user(&fs::read_to_string(process.join("status")).ok()?);
-        !self.users.is_empty() && owner().is_some_and(|owner| self.users.contains(&owner))
+    /// The processes that carry a mark, and those of its users that no other runner keeps.
+    fn marked(&self, proc: &Path, mark: &Mark) -> BTreeSet<i32> {
+        let carriers = self.carriers(mark);
+        let of_users = mark.users.iter().filter_map(|user| self.by_user.get(user));
+        // No agent can pass for another runner's keeper, as that is another user's.
+        let keeps_for_another = |pid: i32| {
+            let process = proc.join(pid.to_string());
+            let is_of_users = || user(&process).is_some_and(|user| mark.users.contains(&user));
+            !carriers.contains(&pid) && is_keeper(&command_line(&process)) && !is_of_users()
+        };
+        let owned = of_users.flatten().copied();
+        let owned = owned.filter(|pid| !line(&self.parents, *pid).any(keeps_for_another));
+        carriers.iter().copied().chain(owned).collect()
     }
+}
 
-    /// Whether this process has a keeper that does not carry it: another runner's. No agent can pass for one, as that is
-    /// another user's.
-    fn is_kept_by_another(&self, proc: &Path, parents: &BTreeMap<i32, i32>, pid: i32) -> bool {
-        line(parents, pid).any(|above| {
-            let process = proc.join(above.to_string());
-            is_keeper(&command_line(&process)) && !self.has_user_of(&process) && !self.is_on(&process)
-        })
+/// Takes one census at a time, for all who wait for one. Otherwise thousands of agents that end together would each read
+/// all processes.
+#[derive(Debug, Default)]
+struct Censuses {
+    next: Mutex<NextCensus>,
+    turn: Mutex<()>,
+}
+
+/// The census that has not begun yet.
+#[derive(Debug, Default)]
+struct NextCensus {
+    /// Those of the marks of all who wait for it.
+    entries: BTreeSet<String>,
+    taken: Arc<OnceLock<Arc<Census>>>,
+}
+
+impl Censuses {
+    /// A census that knows this mark and began after this call did. Blocks.
+    fn fresh(&self, proc: &Path, mark: &Mark) -> Arc<Census> {
+        let next = || self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let taken = {
+            let mut next = next();
+            next.entries.extend(mark.entries.iter().cloned());
+            Arc::clone(&next.taken)
+        };
+        Arc::clone(taken.get_or_init(|| {
+            let _turn = self.turn.lock();
+            let entries = mem::take(&mut *next()).entries;
+            Arc::new(Census::take(proc, entries))
+        }))
+    }
+}
+
+/// The environment of a process, or its command line where that can't be read. Each word ends with a zero.
+fn words(process: &Path) -> Vec<u8> {
+    match fs::read(process.join("environ")) {
+        Ok(words) if !words.is_empty() => words,
+        _ => command_line(process),
     }
 }
 
@@ -142,7 +221,10 @@ fn is_keeper(command_line: &[u8]) -> bool {
 }
 
 /// The real user in `/proc/PID/status`, of which no process can hide its own.
-fn user(status: &str) -> Option<u32> {
+fn user(process: &Path) -> Option<u32> {
+    let status = fs::read(process.join("status")).ok()?;
+    // It has the program's name, which need not be text.
+    let status = String::from_utf8_lossy(&status);
     let line = status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
     line.split_whitespace().next()?.parse().ok()
 }
@@ -150,35 +232,34 @@ fn user(status: &str) -> Option<u32> {
 /// All users that some process is.
 pub(super) fn users(proc: &Path) -> BTreeSet<u32> {
     let all = fs::read_dir(proc).into_iter().flatten().flatten();
-    all.filter_map(|entry| user(&fs::read_to_string(entry.path().join("status")).ok()?))
-        .collect()
+    all.filter_map(|entry| user(&entry.path())).collect()
 }
 
 /// Kills what carries the mark and what descends from it, but not this process, until nothing is left.
 /// Gives how many were killed. Blocks.
-pub(super) fn sweep(proc: &Path, mark: &Mark) -> usize {
+pub(super) fn sweep(mark: &Mark) -> usize {
+    static CENSUSES: LazyLock<Censuses> = LazyLock::new(Censuses::default);
+    let proc = Path::new("/proc");
     let (begin, mut complained, mut all) = (Instant::now(), false, 0);
     loop {
-        let parents = parents(proc);
-        let marked = |pid: &i32| {
-            let process = proc.join(pid.to_string());
-            mark.is_on(&process)
-                || mark.has_user_of(&process) && !mark.is_kept_by_another(proc, &parents, *pid)
-        };
-        let roots: Vec<i32> = parents
-            .keys()
-            .copied()
-            .filter(|pid| !is_this(*pid) && marked(pid) && !descends(&parents, *pid, &mark.spared))
+        let census = CENSUSES.fresh(proc, mark);
+        let parents = &census.parents;
+        let marked = census.marked(proc, mark).into_iter();
+        let roots: Vec<i32> = marked
+            .filter(|pid| !is_this(*pid) && !descends(parents, *pid, &mark.spared))
             .collect();
+        if roots.is_empty() {
+            break;
+        }
         let found = parents
             .keys()
-            .filter(|pid| !is_this(**pid) && descends(&parents, **pid, &roots));
+            .filter(|pid| !is_this(**pid) && descends(parents, **pid, &roots));
         let killed = found.filter(|pid| end(**pid)).count();
         if killed == 0 {
             break;
         }
         all = all.max(killed);
-        if begin.elapsed() > SLOW && !std::mem::replace(&mut complained, true) {
+        if begin.elapsed() > SLOW && !mem::replace(&mut complained, true) {
             tracing::warn!(
                 killed,
                 ?mark,
@@ -192,30 +273,32 @@ pub(super) fn sweep(proc: &Path, mark: &Mark) -> usize {
 
 /// Kills all living descendants of this process, once.
 pub(super) fn kill_descendants(proc: &Path) {
-    for pid in descendants(proc, std::process::id().cast_signed()) {
+    visit_descendants(proc, std::process::id().cast_signed(), |pid| {
         end(pid);
-    }
+    });
 }
 
-/// The descendants of a process. One may be missed while others begin or end, so the caller looks again.
+/// Visits each descendant of a process as soon as its children are known, so that no growing tree holds up the visits. One may
+/// be missed while others begin or end, so the caller looks again.
 ///
 /// All keepers of a container ask at the same moment when its lease ends. They follow the kernel's lists of children, because
 /// a look at all processes by each of them would stall the machine. Only a kernel without `CONFIG_PROC_CHILDREN` needs that.
-fn descendants(proc: &Path, root: i32) -> BTreeSet<i32> {
-    let mut found = BTreeSet::new();
+fn visit_descendants(proc: &Path, root: i32, mut visit: impl FnMut(i32)) {
     if proc.join(format!("{root}/task/{root}/children")).exists() {
-        let mut next = vec![root];
+        let (mut next, mut known) = (children(proc, root), BTreeSet::from([root]));
         while let Some(pid) = next.pop() {
-            if found.insert(pid) {
+            if known.insert(pid) {
                 next.extend(children(proc, pid));
+                visit(pid);
             }
         }
     } else {
         let parents = parents(proc);
-        found.extend(parents.keys().filter(|pid| descends(&parents, **pid, &[root])));
+        let others = parents.keys().copied().filter(|pid| *pid != root);
+        others
+            .filter(|pid| descends(&parents, *pid, &[root]))
+            .for_each(visit);
     }
-    found.remove(&root);
-    found
 }
 
 /// The children of all threads of a process. One that has ended has none.
@@ -267,87 +350,10 @@ fn parent(stat: &str) -> Option<i32> {
     let mut words = rest.split(' ');
     let state = words.next()?;
     let parent = words.next()?.parse().ok()?;
-    (!matches!(state, "Z" | "X")).then_some(parent)
+    // The state is the first thread's, and others may go on without it. Their number is field 20 in proc_pid_stat(5).
+    let threads: u32 = words.nth(15).and_then(|word| word.parse().ok()).unwrap_or(1);
+    (!matches!(state, "Z" | "X") || threads > 1).then_some(parent)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parents_are_read_past_any_name() {
-        assert_eq!(parent("7 (a) S 9) Z 3) S 12 7 7"), Some(12));
-        assert_eq!(parent("7 (sleep) Z 12 7 7"), None);
-        assert_eq!(parent(""), None);
-    }
-
-    #[test]
-    fn descent_goes_over_generations_and_ends_in_rings() {
-        let parents = BTreeMap::from([(5, 4), (4, 3), (3, 1), (6, 1), (8, 9), (9, 8)]);
-        assert!(descends(&parents, 5, &[3]) && descends(&parents, 3, &[3]));
-        assert!(!descends(&parents, 6, &[3]) && !descends(&parents, 8, &[3]));
-    }
-
-    /// Each of 600 keepers once read the state of all processes, and nothing else on the machine had its turn for seconds.
-    #[test]
-    fn descendants_are_found_without_a_look_at_all_processes_where_the_kernel_lists_children() {
-        let proc = tempfile::tempdir().unwrap();
-        let write = |path: String, text: String| {
-            let path = proc.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        };
-        for (pid, parent) in [(3, 1), (4, 3), (5, 4), (6, 1)] {
-            write(format!("{pid}/stat"), format!("{pid} (sh) S {parent} 1 1"));
-        }
-        assert_eq!(descendants(proc.path(), 3), [4, 5].into());
-
-        // The lists name other processes, which shows what was read. 8 has ended, and 9 closes a ring.
-        for (pid, thread, list) in [(3, 3, "7 8 "), (7, 7, ""), (7, 70, "9 "), (9, 9, "3 ")] {
-            write(format!("{pid}/task/{thread}/children"), list.into());
-        }
-        assert_eq!(descendants(proc.path(), 3), [7, 8, 9].into());
-    }
-
-    #[test]
-    fn a_mark_is_whole_entries() {
-        let mark = Mark::of_placement(ContainerId(1), PlacementId(2));
-        let [container, placement] = mark.entries() else {
-            panic!("{mark:?}")
-        };
-        assert!(mark.is_in(format!("A=b\0{placement}\0{container}\0").as_bytes()));
-        assert!(!mark.is_in(format!("{container}\0X{placement}\0").as_bytes()));
-        assert!(!mark.is_in(format!("{container}\0{placement}2\0").as_bytes()));
-        assert!(!mark.is_in(b""));
-        assert!(mark.entries().iter().all(|entry| Mark::is_entry(entry)));
-    }
-
-    #[test]
-    fn whose_environment_says_nothing_is_known_by_its_user_or_its_command_line() {
-        let proc = tempfile::tempdir().unwrap();
-        let process = |pid: i32, environ: &str, cmdline: &str, user: u32| {
-            let dir = proc.path().join(pid.to_string());
-            fs::create_dir(&dir).unwrap();
-            fs::write(dir.join("environ"), environ).unwrap();
-            fs::write(dir.join("cmdline"), cmdline).unwrap();
-            fs::write(dir.join("status"), format!("Name:\tsh\nUid:\t{user}\t0\t0\t0\n")).unwrap();
-            dir
-        };
-        let mark = Mark::of_container(ContainerId(1)).with_users([61_200]);
-        let entry = &mark.entries()[0];
-        assert!(mark.is_on(&process(2, "", &format!("quorate\0runner-exec\0{entry}\0"), 0)));
-        let cleared = process(3, "A=b\0", "sh\0", 61_200);
-        assert!(mark.has_user_of(&cleared) && !mark.is_on(&cleared));
-        assert!(!mark.has_user_of(&process(4, "", "sh\0", 61_201)));
-
-        // Another runner on this machine may have given this user to an agent of its own.
-        let other = "quorate\0runner-exec\0QUORATE_CONTAINER=c-2\0";
-        process(5, "", other, 0);
-        // An agent that lost its keeper, and says that it has another one.
-        process(6, "QUORATE_CONTAINER=c-2\0", other, 61_200);
-        let parents = BTreeMap::from([(2, 1), (3, 2), (5, 1), (7, 5), (6, 1), (8, 6)]);
-        let kept = |pid| mark.is_kept_by_another(proc.path(), &parents, pid);
-        assert_eq!([3, 7, 6, 8].map(kept), [false, true, false, false]);
-        assert_eq!(users(proc.path()), [0, 61_200, 61_201].into());
-    }
-}
+mod tests;
