@@ -114,34 +114,34 @@ pub const CONTAINER_MEMORY: (&str, &str) = (
 
 /// As [`CONTAINER_CPU`], without a label.
 pub const CONTAINERS_UNSHOWN: (&str, &str) = (
-    "quorate_container_figures_unshown",
+    "quorate_container_metrics_unshown",
     "Containers whose metrics are not shown here because there are too many.",
 );
 
-/// The figures of a process under the names that all clients of Prometheus give them, each with its type and its
+/// The metrics of a process under the names that all clients of Prometheus give them, each with its type and its
 /// description. They are read when they are asked for, and one is a counter of fractions, so `node` writes them by itself.
 pub mod process {
     /// A name, a type and a description.
-    pub type Figure = (&'static str, &'static str, &'static str);
+    pub type Metric = (&'static str, &'static str, &'static str);
 
     /// Processor time.
-    pub const CPU: Figure = (
+    pub const CPU: Metric = (
         "process_cpu_seconds_total",
         "counter",
         "User and system time used.",
     );
     /// Memory in use.
-    pub const RESIDENT: Figure = ("process_resident_memory_bytes", "gauge", "Resident memory.");
+    pub const RESIDENT: Metric = ("process_resident_memory_bytes", "gauge", "Resident memory.");
     /// Address space.
-    pub const VIRTUAL: Figure = ("process_virtual_memory_bytes", "gauge", "Virtual memory.");
+    pub const VIRTUAL: Metric = ("process_virtual_memory_bytes", "gauge", "Virtual memory.");
     /// Open files.
-    pub const OPEN_FDS: Figure = ("process_open_fds", "gauge", "Open files, connections among them.");
+    pub const OPEN_FDS: Metric = ("process_open_fds", "gauge", "Open files, connections among them.");
     /// Their limit.
-    pub const MAX_FDS: Figure = ("process_max_fds", "gauge", "How many files may be open.");
+    pub const MAX_FDS: Metric = ("process_max_fds", "gauge", "How many files may be open.");
     /// Threads.
-    pub const THREADS: Figure = ("process_threads", "gauge", "Threads of the system.");
+    pub const THREADS: Metric = ("process_threads", "gauge", "Threads of the system.");
     /// Its start.
-    pub const START: Figure = (
+    pub const START: Metric = (
         "process_start_time_seconds",
         "gauge",
         "When it started, in seconds since 1970.",

@@ -77,7 +77,7 @@ impl Source {
 
 /// A file or a directory that is searched.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct SearchedPath {
     pub source: Source,
     pub path: PathBuf,
 }

@@ -17,7 +17,7 @@ use super::{
     auth::clock,
     call::{self, Origin},
     freshness::READ,
-    hub_figures::OF_OWNER,
+    hub_stats::OF_OWNER,
     parameters::{Fresh, Keyed, OfOwner, Paged},
     types::{DeadLetterView, DeadLettersChanged, DeadLettersRequest, List},
     view::SCAN_AT_MOST,

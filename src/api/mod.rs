@@ -42,7 +42,7 @@ mod headers;
 mod health;
 mod hub;
 mod hub_dead;
-mod hub_figures;
+mod hub_stats;
 mod hub_watch;
 mod join_tokens;
 mod liveness;
@@ -331,7 +331,7 @@ fn routes() -> Routes {
     let routes = events::routes(routes);
     let routes = hub::routes(routes);
     let routes = hub_watch::routes(routes);
-    let routes = hub_figures::routes(routes);
+    let routes = hub_stats::routes(routes);
     let routes = hub_dead::routes(routes);
     ops::routes(routes)
 }

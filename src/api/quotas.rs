@@ -20,7 +20,7 @@ use super::auth::Caller;
 use crate::{
     admission::{Bounds, ConnectionLimits, ConnectionPermit, Handshakes, SourceRates},
     http::{
-        Code, Guest, Limits, Problem,
+        Code, ConnectionGuard, Limits, Problem,
         quota::{Quota, Share},
     },
 };
@@ -182,7 +182,7 @@ impl Visitor {
     }
 }
 
-impl Guest for Visitor {
+impl ConnectionGuard for Visitor {
     async fn shake_hands(
         &self,
         acceptor: &TlsAcceptor,

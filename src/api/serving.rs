@@ -48,7 +48,7 @@ struct Api {
 }
 
 impl Serve for Api {
-    type Guest = Visitor;
+    type Guard = Visitor;
 
     fn let_in(&self, from: Option<IpAddr>) -> Option<Visitor> {
         self.app.quotas().let_in(from)

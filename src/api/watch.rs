@@ -185,7 +185,7 @@ impl<S: Source> Watcher<S> {
 pub(super) async fn config(
     app: App,
     caller: Caller,
-    told: Option<Told>,
+    told: Option<WatchPosition>,
     name: Name,
     params: &Params,
 ) -> Result<Response, Problem> {
@@ -198,20 +198,20 @@ pub(super) async fn config(
 /// What a watcher was told last, as the id of that event: a version, or `gone-` and the revision at which there was no
 /// such config.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct WatchPosition {
     revision: Revision,
     is_gone: bool,
 }
 
 const GONE: &str = "gone-";
 
-impl fmt::Display for Told {
+impl fmt::Display for WatchPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", if self.is_gone { GONE } else { "" }, self.revision)
     }
 }
 
-impl FromStr for Told {
+impl FromStr for WatchPosition {
     type Err = std::num::ParseIntError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -226,18 +226,18 @@ impl FromStr for Told {
 /// The latest value of one config.
 struct Latest {
     name: Name,
-    told: Option<Told>,
+    told: Option<WatchPosition>,
 }
 
 impl Source for Latest {
     fn look(&mut self, state: &State) -> Result<Option<Bytes>, Ended> {
         let config = state.config(&self.name).map(Arc::as_ref);
-        let now = Told {
+        let now = WatchPosition {
             revision: config.map_or(state.revision(), |config| config.version),
             is_gone: config.is_none(),
         };
         // A manager may be behind the one that told the last event.
-        let is_news = |told: Told| now.revision > told.revision && !(now.is_gone && told.is_gone);
+        let is_news = |told: WatchPosition| now.revision > told.revision && !(now.is_gone && told.is_gone);
         if !self.told.is_none_or(is_news) {
             return Ok(None);
         }
@@ -246,7 +246,7 @@ impl Source for Latest {
     }
 }
 
-fn event(name: &Name, config: Option<&Config>, now: Told) -> Option<Bytes> {
+fn event(name: &Name, config: Option<&Config>, now: WatchPosition) -> Option<Bytes> {
     let (kind, value) = match config {
         Some(config) => ("put", ConfigValue::from(config)),
         None => {

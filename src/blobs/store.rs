@@ -25,7 +25,7 @@ const PARTIAL: &str = "partial";
 
 /// A blob that is here.
 #[derive(Debug, Clone, Copy)]
-struct Held {
+struct StoredBlob {
     bytes: u64,
     /// An entry that was stored as of this revision may still come and name it.
     as_of: Revision,
@@ -37,7 +37,7 @@ struct Held {
 pub(super) struct Store {
     dir: PathBuf,
     /// Files get and lose their names under this lock, so that it always says what is there.
-    held: Mutex<BTreeMap<BlobId, Held>>,
+    held: Mutex<BTreeMap<BlobId, StoredBlob>>,
     pub uploads: Uploads,
     pub bytes: AtomicU64,
     pub damaged: AtomicU64,
@@ -70,12 +70,12 @@ impl Store {
                 let entry = entry?;
                 if let Some(id) = entry.file_name().to_str().and_then(|name| name.parse().ok()) {
                     let (bytes, as_of, used) = (entry.metadata()?.len(), 0, Instant::now());
-                    held.insert(id, Held { bytes, as_of, used });
+                    held.insert(id, StoredBlob { bytes, as_of, used });
                 }
             }
             Ok(Arc::new(Self {
                 dir,
-                bytes: AtomicU64::new(held.values().map(|one: &Held| one.bytes).sum()),
+                bytes: AtomicU64::new(held.values().map(|one: &StoredBlob| one.bytes).sum()),
                 held: Mutex::new(held),
                 uploads: Uploads::default(),
                 damaged: AtomicU64::new(0),
@@ -101,7 +101,7 @@ impl Store {
         self.lock().keys().copied().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<BlobId, Held>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<BlobId, StoredBlob>> {
         // Nothing panics while it is held.
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -114,7 +114,7 @@ impl Store {
         let mut held = self.lock();
         fs::rename(path, self.path(blob.id))?;
         let before = held.get(&blob.id).copied();
-        let now = Held {
+        let now = StoredBlob {
             bytes: blob.bytes,
             as_of: before.map_or(as_of, |before| before.as_of.max(as_of)),
             used: Instant::now(),
@@ -187,7 +187,7 @@ impl Store {
         }
     }
 
-    fn note_damage(&self, held: &mut BTreeMap<BlobId, Held>, id: BlobId) -> io::Result<()> {
+    fn note_damage(&self, held: &mut BTreeMap<BlobId, StoredBlob>, id: BlobId) -> io::Result<()> {
         self.damaged.fetch_add(1, Ordering::Relaxed);
         self.changed.notify_one();
         self.remove(held, id)
@@ -213,14 +213,14 @@ impl Store {
     /// Blocks.
     pub(super) fn collect(&self, id: BlobId, collected: Revision, grace: Duration) -> io::Result<bool> {
         let mut held = self.lock();
-        let is_due = |one: &Held| one.as_of < collected && one.used.elapsed() >= grace;
+        let is_due = |one: &StoredBlob| one.as_of < collected && one.used.elapsed() >= grace;
         if !held.get(&id).is_none_or(is_due) {
             return Ok(false);
         }
         self.remove(&mut held, id).map(|()| true)
     }
 
-    fn remove(&self, held: &mut BTreeMap<BlobId, Held>, id: BlobId) -> io::Result<()> {
+    fn remove(&self, held: &mut BTreeMap<BlobId, StoredBlob>, id: BlobId) -> io::Result<()> {
         match fs::remove_file(self.path(id)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

@@ -25,7 +25,7 @@ pub trait Shapes: Send + Sync + 'static {
     fn topology(&self, state: &State, status: &Status) -> Vec<u8>;
     /// What the hub holds, as JSON.
     fn hub(&self, state: &State) -> Vec<u8>;
-    /// The figures of a mailbox, as JSON; `None` for one that is not shown.
+    /// The stats of a mailbox, as JSON; `None` for one that is not shown.
     fn mailbox(&self, state: &State, id: &MailboxId) -> Option<Vec<u8>>;
 }
 

@@ -252,7 +252,7 @@ impl Term<'_> {
                 self.projection.begin_sweep();
             }
             self.projection.sweep_on().await?;
-            self.projection.show_figures(&status).await?;
+            self.projection.show_stats(&status).await?;
         }
         Ok(())
     }

@@ -25,7 +25,7 @@
 //!
 //! A reader takes `json` of a key (`HGET quorate:<id>:agent:a-… json`), or walks a list. While `meta` has no
 //! `revision`, what is there is not complete. Between two marks single objects may be newer than the mark,
-//! never older. Only `topology`, `hub` and `mailboxes` follow the mark, by about a second (`figures`). Messages tell where to look, and may be lost like all of Redis's; `revision` tells what was.
+//! never older. Only `topology`, `hub` and `mailboxes` follow the mark, by about a second (`stats`). Messages tell where to look, and may be lost like all of Redis's; `revision` tells what was.
 //! Only the managers may write below the prefix: what anybody else writes there is overwritten or removed.
 //! Keys are not spread over a Redis Cluster; one Redis, or a primary with replicas, is what this is for.
 //!
@@ -40,7 +40,6 @@
 //!
 //! Left out: configs, tokens and everything secret are never written to Redis.
 
-mod figures;
 mod items;
 mod keys;
 mod lead;
@@ -49,6 +48,7 @@ mod metrics;
 mod projection;
 mod reader;
 mod replies;
+mod stats;
 mod writer;
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::{collections::VecDeque, mem, sync::Arc};
 use redis::aio::MultiplexedConnection;
 
 use super::{
-    figures::Figures,
     items::{Changed, Item, Shapes, Shown, Walk, orphan, stray},
     keys::{Keys, SHOWN},
     metrics::CacheMetrics,
+    stats::Stats,
     writer::{BATCH_BYTES, BATCH_ITEMS, WriteError, Writer},
 };
 use crate::{
@@ -45,7 +45,7 @@ pub(super) struct Projection {
     metrics: CacheMetrics,
     held: Option<RedisContent>,
     sweep: Option<Sweep>,
-    figures: Figures,
+    stats: Stats,
 }
 
 impl Projection {
@@ -56,7 +56,7 @@ impl Projection {
             metrics,
             held: None,
             sweep: None,
-            figures: Figures::default(),
+            stats: Stats::default(),
         }
     }
 
@@ -69,7 +69,7 @@ impl Projection {
     pub fn forget(&mut self) {
         self.held = None;
         self.sweep = None;
-        self.figures.forget();
+        self.stats.forget();
     }
 
     /// Goes on with a new connection, if Redis still shows what it did.
@@ -179,15 +179,15 @@ impl Projection {
     /// Begins to look at everything again, unless it is at it.
     pub fn begin_sweep(&mut self) {
         self.sweep.get_or_insert_default();
-        self.figures.forget();
+        self.stats.forget();
     }
 
-    /// Brings the hub's figures and the topology to the state that Redis shows.
-    pub async fn show_figures(&mut self, status: &Status) -> Result<(), WriteError> {
+    /// Brings the hub's stats and the topology to the state that Redis shows.
+    pub async fn show_stats(&mut self, status: &Status) -> Result<(), WriteError> {
         let Some(held) = &mut self.held else {
             return Ok(());
         };
-        self.figures
+        self.stats
             .write(&mut held.writer, (&held.state, status), &self.shapes)
             .await
     }

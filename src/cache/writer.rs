@@ -11,10 +11,10 @@ use data_encoding::HEXLOWER;
 use redis::{FromRedisValue, Script, ScriptInvocation, Value, aio::MultiplexedConnection};
 
 use super::{
-    figures::Step,
     items::{Content, Item},
     keys::{Keys, SHOWN, after, stamp},
     link::{LinkError, told},
+    stats::Step,
 };
 use crate::model::{ManagerId, ObjectKind, Revision};
 
@@ -40,7 +40,7 @@ script!(BEGIN, "lua/begin.lua");
 script!(RESUME, "lua/resume.lua");
 script!(WRITE, "lua/write.lua");
 script!(MARK, "lua/mark.lua");
-script!(FIGURES, "lua/figures.lua");
+script!(STATS, "lua/stats.lua");
 script!(MEMBERS_OF, "lua/members.lua");
 
 /// Why something was not written.
@@ -179,9 +179,9 @@ impl Writer {
         self.run(&call).await.map(|_| ())
     }
 
-    /// Takes steps towards the figures of a revision.
-    pub async fn figures(&mut self, revision: Revision, steps: &[Step]) -> Result<(), WriteError> {
-        let mut call = FIGURES.key(self.keys.meta());
+    /// Takes steps towards the stats of a revision.
+    pub async fn stats(&mut self, revision: Revision, steps: &[Step]) -> Result<(), WriteError> {
+        let mut call = STATS.key(self.keys.meta());
         call.arg(&self.keys.prefix).arg(&self.word).arg(stamp(revision));
         for (verb, name, json) in steps {
             call.arg(*verb).arg(name).arg(json);

@@ -10,7 +10,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 use tokio::{sync::oneshot, time::timeout};
 
-use super::{Connect, Failure, Global, Noun, names::Kind, output::print};
+use super::{Connect, Failure, Global, Noun, names::NamedKind, output::print};
 use crate::client::{Client, Page};
 
 /// How long a key press waits for the cluster. One manager gets half of it, so that a silent one is passed over.
@@ -79,7 +79,7 @@ async fn names(line: &str) -> Option<Vec<String>> {
     let mut words = words(line, &std::env::var("HOME").unwrap_or_default());
     let begun = words.pop().filter(|word| !word.starts_with('-'))?;
     let matches = parse(words)?;
-    let kind = Kind::at_cursor(&matches)?;
+    let kind = NamedKind::at_cursor(&matches)?;
     let connect = Connect::from_arg_matches(&matches).ok()?;
     // Any manager answers this at once, also without a quorum.
     let stale = Page {
@@ -136,7 +136,7 @@ fn parse(words: Vec<String>) -> Option<ArgMatches> {
     command.ignore_errors(true).try_get_matches_from(words).ok()
 }
 
-impl Kind {
+impl NamedKind {
     /// What the argument names that [`CURSOR`] was taken for.
     fn at_cursor(matches: &ArgMatches) -> Option<Self> {
         let (noun, of_noun) = matches.subcommand()?;

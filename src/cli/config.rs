@@ -10,7 +10,7 @@ use super::{
     container::condition,
     input,
     listing::{Labelled, Listing},
-    names::{Begun, Kind},
+    names::{Begun, NamedKind},
     output::{self, Output, Row, age, bytes as size},
     removal::Removal,
 };
@@ -125,7 +125,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             };
             let remove = async |name: &str, expected| client.delete_config(name, expected).await;
             asked
-                .run(context, Kind::Config, "was deleted", warning, remove)
+                .run(context, NamedKind::Config, "was deleted", warning, remove)
                 .await
         }
         Verb::Watch { name } => watch(client, output, &name).await,
@@ -133,7 +133,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
 }
 
 async fn whole(client: &Client, given: Name) -> Result<Name, Failure> {
-    let whole = Kind::Config.whole(client, &given, Begun::Tell).await?;
+    let whole = NamedKind::Config.whole(client, &given, Begun::Tell).await?;
     Ok(whole.parse().unwrap_or(given))
 }
 

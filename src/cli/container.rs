@@ -11,7 +11,7 @@ use super::{
     drain,
     echo::echoed,
     listing::{Labelled, Listing},
-    names::{Begun, Kind, Names},
+    names::{Begun, NamedKind, Names},
     output::{Row, age, ago, bytes, or_dash, word},
     removal::{self, Removal},
     stats,
@@ -317,7 +317,7 @@ impl Verb {
 pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure> {
     let (client, output) = (&context.client, &context.output);
     if let Some((name, begun)) = verb.one() {
-        *name = Kind::Container.whole(client, name, begun).await?;
+        *name = NamedKind::Container.whole(client, name, begun).await?;
     }
     match verb {
         Verb::Ls(listing) => {
@@ -329,7 +329,9 @@ pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure
         }
         Verb::Get(names) => {
             let act = async |name: &str| show(output, &client.container(name).await?);
-            Kind::Container.each(client, &names.all, Begun::Tell, act).await
+            NamedKind::Container
+                .each(client, &names.all, Begun::Tell, act)
+                .await
         }
         Verb::Stats { name, last } => {
             let since = ago(Duration::from_secs(last));
@@ -364,14 +366,18 @@ pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure
                     &changed,
                 )
             };
-            Kind::Container.each(client, &names.all, Begun::Ask, act).await
+            NamedKind::Container
+                .each(client, &names.all, Begun::Ask, act)
+                .await
         }
         Verb::Uncordon { names, if_version } => {
             let act = async |name: &str| {
                 let changed = client.uncordon_container(name, condition(if_version)).await?;
                 output.changed(&format!("container {name} takes agents again"), &changed)
             };
-            Kind::Container.each(client, &names.all, Begun::Ask, act).await
+            NamedKind::Container
+                .each(client, &names.all, Begun::Ask, act)
+                .await
         }
         Verb::Drain(asked) => drain::drain(context, asked).await,
         Verb::Undrain(which) => drain::undrain(context, which).await,
@@ -401,7 +407,7 @@ pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure
             let warning = async |name: &str| Ok(removal::of_container(&client.container(name).await?));
             let remove = async |name: &str, expected| client.remove_container(name, expected).await;
             asked
-                .run(context, Kind::Container, "was removed", warning, remove)
+                .run(context, NamedKind::Container, "was removed", warning, remove)
                 .await
         }
     }

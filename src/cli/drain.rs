@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use super::{
     Context, Failure,
     migration::LOOK,
-    names::{Begun, Kind},
+    names::{Begun, NamedKind},
     output::{Row, word},
     patience::patiently,
     progress::Lines,
@@ -73,7 +73,10 @@ impl Which {
     /// The whole name of the one container that is meant, if it is one.
     async fn one(&self, client: &Client) -> Result<Option<String>, Failure> {
         let Some(name) = &self.name else { return Ok(None) };
-        Kind::Container.whole(client, name, Begun::Ask).await.map(Some)
+        NamedKind::Container
+            .whole(client, name, Begun::Ask)
+            .await
+            .map(Some)
     }
 }
 

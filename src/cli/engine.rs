@@ -5,7 +5,7 @@ use clap::Subcommand;
 use super::{
     Context, Failure,
     listing::{Labelled, Listing},
-    names::{Begun, Kind, Names},
+    names::{Begun, NamedKind, Names},
     network,
     output::{Row, age, word},
     removal::Removal,
@@ -92,7 +92,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Get(names) => {
             let act = async |name: &str| output.one(&client.engine(name).await?);
-            Kind::Engine.each(client, &names.all, Begun::Tell, act).await
+            NamedKind::Engine.each(client, &names.all, Begun::Tell, act).await
         }
         Verb::Network(verb) => network::run(context, verb).await,
         Verb::Rm(asked) => {
@@ -105,7 +105,13 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             };
             let remove = async |name: &str, expected| client.remove_engine(name, expected).await;
             asked
-                .run(context, Kind::Engine, "is no longer watched", warning, remove)
+                .run(
+                    context,
+                    NamedKind::Engine,
+                    "is no longer watched",
+                    warning,
+                    remove,
+                )
                 .await
         }
     }

@@ -7,7 +7,7 @@ use super::{
     confirm::Sure,
     container::{labels, pair},
     listing::{Labelled, Listing},
-    names::Kind,
+    names::NamedKind,
     output::{Row, end, or_dash, word},
     token::lifetime,
     units::{cpu, size},
@@ -151,7 +151,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 let changed = client.revoke_join_token(id).await?;
                 output.changed(&format!("join token {id} was revoked"), &changed)
             };
-            Kind::JoinToken.each(client, &ids, sure.into(), act).await
+            NamedKind::JoinToken.each(client, &ids, sure.into(), act).await
         }
     }
 }

@@ -27,7 +27,7 @@ pub struct Names {
 
 /// What has names or ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum NamedKind {
     Agent,
     Config,
     Container,
@@ -59,7 +59,7 @@ pub(super) struct Known {
     id: String,
 }
 
-impl Kind {
+impl NamedKind {
     /// What it is called, and the letter and dash that its ids begin with.
     pub fn words(self) -> (&'static str, Option<&'static str>) {
         match self {

@@ -7,7 +7,7 @@ use super::{
     confirm::Sure,
     container::{labels, pair},
     listing::{Labelled, Listing},
-    names::{Begun, Kind},
+    names::{Begun, NamedKind},
     output::{Row, or_dash},
 };
 use crate::{
@@ -123,7 +123,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
     };
     match verb {
         Verb::Ls { engine, listing } => {
-            let engine = Kind::Engine.whole(client, &engine, Begun::Tell).await?;
+            let engine = NamedKind::Engine.whole(client, &engine, Begun::Tell).await?;
             listing
                 .show(output, Labelled::Here, async |page: &Page| {
                     client.networks(&engine, page).await

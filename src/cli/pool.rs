@@ -6,7 +6,7 @@ use super::{
     Context, Failure,
     container::{labels, pair},
     listing::{Labelled, Listing},
-    names::{Begun, Kind, Names},
+    names::{Begun, NamedKind, Names},
     output::{Row, age, or_dash, word},
     removal::Removal,
     units::{cpu, seconds, size},
@@ -158,7 +158,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Get(names) => {
             let act = async |name: &str| output.one(&client.pool(name).await?);
-            Kind::Pool.each(client, &names.all, Begun::Tell, act).await
+            NamedKind::Pool.each(client, &names.all, Begun::Tell, act).await
         }
         Verb::Rm(asked) => {
             let warning = async |name: &str| {
@@ -171,7 +171,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             asked
                 .run(
                     context,
-                    Kind::Pool,
+                    NamedKind::Pool,
                     "will be deleted with its containers",
                     warning,
                     remove,

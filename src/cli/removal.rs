@@ -6,7 +6,7 @@ use super::{
     Context, Failure,
     confirm::Sure,
     container::condition,
-    names::{Kind, Names},
+    names::{NamedKind, Names},
     output::word,
 };
 use crate::{
@@ -34,7 +34,7 @@ impl Removal {
     pub(super) async fn run(
         &self,
         context: &Context,
-        kind: Kind,
+        kind: NamedKind,
         done: &str,
         warning: impl AsyncFn(&str) -> Result<String, Failure>,
         remove: impl AsyncFn(&str, Condition) -> Result<Changed, ClientError>,

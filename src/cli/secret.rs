@@ -9,7 +9,7 @@ use super::{
     container::condition,
     input,
     listing::{Labelled, Listing},
-    names::Kind,
+    names::NamedKind,
     output::{Row, age, or_dash},
     removal::Removal,
 };
@@ -98,7 +98,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             };
             let remove = async |name: &str, expected| client.delete_secret(name, expected).await;
             asked
-                .run(context, Kind::Secret, "is deleted", warning, remove)
+                .run(context, NamedKind::Secret, "is deleted", warning, remove)
                 .await
         }
         Verb::RotateKey => {

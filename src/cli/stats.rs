@@ -11,27 +11,27 @@ use crate::{
     model::Sample,
 };
 
-/// One figure over the time that was asked for.
+/// One metric over the time that was asked for.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Summary {
-    figure: &'static str,
+    metric: &'static str,
     cells: [String; 4],
 }
 
 impl Row for Summary {
     fn head(_: bool) -> Vec<&'static str> {
-        vec!["FIGURE", "MIN", "AVG", "MAX", "LAST"]
+        vec!["METRIC", "MIN", "AVG", "MAX", "LAST"]
     }
 
     fn cells(&self, _: bool) -> Vec<String> {
-        let figure = [self.figure.to_owned()];
-        figure.into_iter().chain(self.cells.clone()).collect()
+        let metric = [self.metric.to_owned()];
+        metric.into_iter().chain(self.cells.clone()).collect()
     }
 }
 
-type Figure = (&'static str, fn(&Sample) -> u64, fn(u64) -> String);
+type SampledMetric = (&'static str, fn(&Sample) -> u64, fn(u64) -> String);
 
-const FIGURES: [Figure; 7] = [
+const METRICS: [SampledMetric; 7] = [
     ("cpu", |s| s.cpu_millis, |n| format!("{n}m")),
     ("memory", |s| s.memory_bytes, bytes),
     ("disk used", |s| s.disk_used_bytes, bytes),
@@ -62,7 +62,7 @@ pub fn tell(output: &Output, stats: &ContainerStats) -> Result<(), Failure> {
 }
 
 fn summed_up(samples: &[SampleView]) -> Vec<Summary> {
-    let of = |(figure, of, show): Figure| {
+    let of = |(metric, of, show): SampledMetric| {
         let values = samples.iter().map(|view| of(&view.sample));
         let sum: u128 = values.clone().map(u128::from).sum();
         // No more than the largest of them; without any there is none of the others either.
@@ -70,11 +70,11 @@ fn summed_up(samples: &[SampleView]) -> Vec<Summary> {
         let (least, most) = (values.clone().min()?, values.max()?);
         let last = of(&samples.last()?.sample);
         Some(Summary {
-            figure,
+            metric,
             cells: [least, mean, most, last].map(show),
         })
     };
-    FIGURES.into_iter().filter_map(of).collect()
+    METRICS.into_iter().filter_map(of).collect()
 }
 
 fn notes(stats: &ContainerStats) -> Vec<String> {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_summed_up() {
+    fn metrics_are_summed_up() {
         let rows = summed_up(&stats(&[100, 400, 250]).samples);
         assert_eq!(rows.len(), 7);
         assert_eq!(rows[0].cells(false), ["cpu", "100m", "250m", "400m", "250m"]);

@@ -6,7 +6,7 @@ use super::{
     Context, Failure,
     confirm::Sure,
     listing::{Labelled, Listing},
-    names::{Kind, Names},
+    names::{NamedKind, Names},
     output::{Row, end, word},
 };
 use crate::{
@@ -123,7 +123,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 let changed = client.revoke_token(id).await?;
                 output.changed(&format!("token {id} was revoked"), &changed)
             };
-            Kind::Token.each(client, &names.all, sure.into(), act).await
+            NamedKind::Token.each(client, &names.all, sure.into(), act).await
         }
     }
 }

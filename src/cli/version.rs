@@ -24,7 +24,7 @@ pub struct Asked {
 
 /// What a manager has said, or why it has not.
 #[derive(Default, Serialize)]
-struct Told {
+struct ManagerVersion {
     endpoint: String,
     id: Option<ManagerId>,
     version: Option<String>,
@@ -32,7 +32,7 @@ struct Told {
     error: Option<String>,
 }
 
-impl Row for Told {
+impl Row for ManagerVersion {
     fn head(_: bool) -> Vec<&'static str> {
         vec!["ENDPOINT", "MANAGER", "VERSION", "CLUSTER VERSION", "ERROR"]
     }
@@ -49,10 +49,10 @@ impl Row for Told {
 }
 
 /// Asks a client's one manager. Its program's version is that of its description of the API.
-async fn ask(client: Client) -> (Told, Option<ClientError>) {
-    let mut told = Told {
+async fn ask(client: Client) -> (ManagerVersion, Option<ClientError>) {
+    let mut told = ManagerVersion {
         endpoint: client.endpoints().concat(),
-        ..Told::default()
+        ..ManagerVersion::default()
     };
     let asked = async {
         let described = client.get("/api/v1/openapi.json").await?.body;

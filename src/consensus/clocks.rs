@@ -92,11 +92,11 @@ impl Carried {
 #[derive(Debug)]
 pub(super) struct Clocks {
     own: Clock,
-    seen: Mutex<Seen>,
+    seen: Mutex<ClockComparison>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct ClockComparison {
     /// What most managers' clocks said when they were last compared.
     agreed: Option<Carried>,
     /// How many milliseconds each clock was ahead of that.
@@ -172,7 +172,7 @@ impl Clocks {
         carried.now()
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
+    fn seen(&self) -> MutexGuard<'_, ClockComparison> {
         // No section panics half-way.
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }

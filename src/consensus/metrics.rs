@@ -144,7 +144,7 @@ const AGENT_STATES: [(AgentState, &str); 10] = [
     (AgentState::Unschedulable, "unschedulable"),
 ];
 
-/// What the figures of objects depend on.
+/// What the metrics of objects depend on.
 const COUNTED: Tables = Tables::of(&[
     ObjectKind::Container,
     ObjectKind::Agent,

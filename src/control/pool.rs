@@ -41,7 +41,7 @@ const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs
 
 /// What is remembered of one container.
 #[derive(Debug, Default)]
-struct Seen {
+struct TrackedContainer {
     /// When its engine first said that it runs.
     started: Option<Instant>,
     /// When its engine was last asked about it.
@@ -54,7 +54,7 @@ struct Seen {
 /// What is remembered of one pool.
 #[derive(Debug)]
 struct Tended {
-    members: BTreeMap<u64, Seen>,
+    members: BTreeMap<u64, TrackedContainer>,
     pauses: Backoff,
     grows_from: Instant,
     swept: Instant,
@@ -250,7 +250,7 @@ impl Tended {
     }
 }
 
-impl Seen {
+impl TrackedContainer {
     /// Why a container that was to stay is of no use.
     fn broken(&self, pool: &Pool, number: u64, record: Option<&Arc<Container>>) -> Option<String> {
         let is_late = self

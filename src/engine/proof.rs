@@ -82,14 +82,14 @@ async fn find(endpoint: &Endpoint, container: &str, proof: &EngineProof) -> Resu
     };
     let found = inside.inspect().await?;
     let path = format!("{}/{}", proof.dir, EngineProof::FILE);
-    let there = match place_of(&found, &path) {
-        Place::Memory => {
+    let there = match location_of(&found, &path) {
+        FileLocation::Memory => {
             let command = ["cat".to_owned(), path];
             let env = Vec::new();
             let command = &command[..];
             inside.run(Run { command, env }).await.map(String::into_bytes)
         }
-        place => match doubt(&inside, &found, place, &path).await {
+        location => match doubt(&inside, &found, location, &path).await {
             // The proof is shorter: what is longer is another.
             Ok(None) => inside.read(&path, 128).await,
             Ok(Some(why)) => return Err(ProofError::Missing(why)),
@@ -121,10 +121,10 @@ fn is_straight(dir: &str) -> bool {
 async fn doubt(
     inside: &Inside,
     found: &Inspection,
-    place: Place<'_>,
+    location: FileLocation<'_>,
     path: &str,
 ) -> Result<Option<&'static str>, CallError> {
-    if let Place::Mounted(mount) = place
+    if let FileLocation::Mounted(mount) = location
         && !is_alone(inside, mount, path).await?
     {
         return Ok(Some("another container may have that directory as well"));
@@ -165,7 +165,7 @@ fn on_machine(mount: &Mount, path: &str) -> Option<PathBuf> {
 
 /// Where in a container a file is.
 #[derive(Debug)]
-enum Place<'a> {
+enum FileLocation<'a> {
     /// In what is its own.
     Own,
     /// In a volume, or in a directory of the engine's machine.
@@ -174,25 +174,25 @@ enum Place<'a> {
     Memory,
 }
 
-fn place_of<'a>(found: &'a Inspection, path: &str) -> Place<'a> {
+fn location_of<'a>(found: &'a Inspection, path: &str) -> FileLocation<'a> {
     let mounts = found.mounts.iter().flatten().filter_map(|mount| {
-        let place = match mount.kind.as_deref() {
-            Some("tmpfs") => Place::Memory,
-            _ => Place::Mounted(mount),
+        let location = match mount.kind.as_deref() {
+            Some("tmpfs") => FileLocation::Memory,
+            _ => FileLocation::Mounted(mount),
         };
-        Some((mount.destination.as_deref()?, place))
+        Some((mount.destination.as_deref()?, location))
     });
     let memory = found
         .host_config
         .iter()
         .flat_map(|host| host.tmpfs.iter().flatten());
-    let memory = memory.map(|(at, _)| (at.as_str(), Place::Memory));
+    let memory = memory.map(|(at, _)| (at.as_str(), FileLocation::Memory));
     // What is mounted deepest is what is seen.
     let holding = mounts
         .chain(memory)
         .filter(|(at, _)| Path::new(path).starts_with(at));
     let deepest = holding.max_by_key(|(at, _)| at.trim_end_matches('/').len());
-    deepest.map_or(Place::Own, |(_, place)| place)
+    deepest.map_or(FileLocation::Own, |(_, location)| location)
 }
 
 #[cfg(test)]

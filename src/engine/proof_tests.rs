@@ -143,10 +143,10 @@ fn the_deepest_mount_is_where_a_file_is() {
         ("/database/f", "its own"),
         ("/f", "its own"),
     ] {
-        let told = match place_of(&found, path) {
-            Place::Own => "its own".into(),
-            Place::Memory => "memory".into(),
-            Place::Mounted(mount) => on_machine(mount, path).unwrap().display().to_string(),
+        let told = match location_of(&found, path) {
+            FileLocation::Own => "its own".into(),
+            FileLocation::Memory => "memory".into(),
+            FileLocation::Mounted(mount) => on_machine(mount, path).unwrap().display().to_string(),
         };
         assert_eq!(told, place, "{path}");
     }

@@ -41,6 +41,6 @@ pub use self::{
     hosts::Hosts,
     listener::{Listener, Transport, UnixSocket},
     problem::{Code, Problem},
-    server::{Guest, Lasting, Limits, PeerAddress, Serve, routed, serve},
+    server::{ConnectionGuard, Lasting, Limits, PeerAddress, Serve, routed, serve},
     splice::splice,
 };

@@ -50,7 +50,7 @@ use super::{
 };
 
 /// A connection that was let in. Each of its requests has it as an extension.
-pub trait Guest: Clone + Send + Sync + 'static {
+pub trait ConnectionGuard: Clone + Send + Sync + 'static {
     /// Shakes hands with the client, when it is its turn.
     fn shake_hands(
         &self,
@@ -66,15 +66,15 @@ pub trait Guest: Clone + Send + Sync + 'static {
     }
 }
 
-impl Guest for () {}
+impl ConnectionGuard for () {}
 
 /// What is served.
 pub trait Serve: Send + Sync + 'static {
     /// What is known of a connection.
-    type Guest: Guest;
+    type Guard: ConnectionGuard;
 
     /// Lets a connection in, or not.
-    fn let_in(&self, from: Option<IpAddr>) -> Option<Self::Guest>;
+    fn let_in(&self, from: Option<IpAddr>) -> Option<Self::Guard>;
 
     /// Answers a request. What is asked for most may be answered here without looking for its route.
     fn answer(&self, request: Request) -> impl Future<Output = Response> + Send;
@@ -86,7 +86,7 @@ pub trait Serve: Send + Sync + 'static {
 }
 
 impl Serve for Router {
-    type Guest = ();
+    type Guard = ();
 
     fn let_in(&self, _from: Option<IpAddr>) -> Option<()> {
         Some(())
@@ -193,7 +193,7 @@ pub async fn serve<S: Serve>(listener: Listener, limits: Limits, service: S, shu
         let Some((stream, from, place)) = accepted else {
             continue;
         };
-        let Some(guest) = front.service.let_in(from) else {
+        let Some(guard) = front.service.let_in(from) else {
             tracing::debug!(?from, "turned a connection away");
             continue;
         };
@@ -202,11 +202,11 @@ pub async fn serve<S: Serve>(listener: Listener, limits: Limits, service: S, shu
             let _place = place;
             let connection = async {
                 match stream {
-                    Accepted::Tcp(stream) => secure(stream, from, &guest, &front).await,
-                    Accepted::Unix(stream) => drive(stream, from, false, &guest, &front).await,
+                    Accepted::Tcp(stream) => secure(stream, from, &guard, &front).await,
+                    Accepted::Unix(stream) => drive(stream, from, false, &guard, &front).await,
                 }
             };
-            guest.stay(connection).await;
+            guard.stay(connection).await;
         });
     }
     drop(listener);
@@ -238,7 +238,7 @@ async fn accept(
     }
 }
 
-async fn secure<S: Serve>(stream: TcpStream, from: Option<IpAddr>, guest: &S::Guest, front: &Arc<Front<S>>) {
+async fn secure<S: Serve>(stream: TcpStream, from: Option<IpAddr>, guard: &S::Guard, front: &Arc<Front<S>>) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(?from, %error, "the connection ended before it began");
         return;
@@ -249,14 +249,14 @@ async fn secure<S: Serve>(stream: TcpStream, from: Option<IpAddr>, guest: &S::Gu
             begun = timeout(front.limits.head, begins_with_http2(&stream)) => begun,
         };
         return match http2 {
-            Ok(Ok(http2)) => drive(stream, from, http2, guest, front).await,
+            Ok(Ok(http2)) => drive(stream, from, http2, guard, front).await,
             Ok(Err(error)) => tracing::debug!(?from, %error, "the connection ended before it began"),
             Err(_) => tracing::debug!(?from, "a connection on which nothing came was closed"),
         };
     };
     let secured = async {
         if begins_with_tls(&stream).await? {
-            return guest.shake_hands(acceptor, stream).await.map(Some);
+            return guard.shake_hands(acceptor, stream).await.map(Some);
         }
         tell_of_tls(stream).await.map(|()| None)
     };
@@ -264,7 +264,7 @@ async fn secure<S: Serve>(stream: TcpStream, from: Option<IpAddr>, guest: &S::Gu
         Ok(Ok(None)) => tracing::debug!(?from, "a client spoke HTTP without TLS, and was told"),
         Ok(Ok(Some(stream))) => {
             let http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-            drive(stream, from, http2, guest, front).await;
+            drive(stream, from, http2, guard, front).await;
         }
         Ok(Err(error)) => tracing::debug!(?from, %error, "a TLS handshake failed"),
         Err(_) => tracing::debug!(?from, "a TLS handshake took too long"),
@@ -307,16 +307,16 @@ async fn tell_of_tls(mut stream: TcpStream) -> std::io::Result<()> {
 #[derive(Debug, Clone, Copy)]
 pub struct Lasting;
 
-async fn drive<S, T>(stream: T, from: Option<IpAddr>, http2: bool, guest: &S::Guest, front: &Arc<Front<S>>)
+async fn drive<S, T>(stream: T, from: Option<IpAddr>, http2: bool, guard: &S::Guard, front: &Arc<Front<S>>)
 where
     S: Serve,
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let activity = Arc::new(Activity::default());
     let service = {
-        let (front, activity, guest) = (Arc::clone(front), Arc::clone(&activity), guest.clone());
+        let (front, activity, guard) = (Arc::clone(front), Arc::clone(&activity), guard.clone());
         service_fn(move |mut request: Request<Incoming>| {
-            request.extensions_mut().insert(guest.clone());
+            request.extensions_mut().insert(guard.clone());
             if let Some(from) = from {
                 request.extensions_mut().insert(PeerAddress(from));
             }

@@ -118,7 +118,7 @@ pub(super) struct AgentApi {
 }
 
 impl Serve for AgentApi {
-    type Guest = ();
+    type Guard = ();
 
     fn let_in(&self, _: Option<IpAddr>) -> Option<()> {
         Some(())
@@ -238,11 +238,11 @@ impl AgentApi {
         Json(json!({"last": self.settle(Wanted::Last)})).into_response()
     }
 
-    /// Takes a wish back, and says whether there was that one. A periodic one is met by a write. The last one is met by being
+    /// Takes a request back, and says whether there was that one. A periodic one is met by a write. The last one is met by being
     /// told: a write that was under way before has not got the last state.
-    fn settle(&self, wish: Wanted) -> bool {
+    fn settle(&self, request: Wanted) -> bool {
         self.wanted
-            .send_if_modified(|wanted| wanted.take_if(|wanted| *wanted == wish).is_some())
+            .send_if_modified(|wanted| wanted.take_if(|wanted| *wanted == request).is_some())
     }
 
     async fn read_checkpoint(&self) -> Result<Response, Problem> {

@@ -67,13 +67,13 @@ impl Reports {
 
 /// What a manager was told of.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub(super) struct SentReports {
     latest: Latest,
     /// Whether there is more to tell.
     pub more: bool,
 }
 
-impl Told {
+impl SentReports {
     /// What `now` has that it was not told, `most` reports at most; from here on it was.
     pub(super) fn next(&mut self, now: &Latest, most: usize) -> Vec<PlacementReport> {
         let told = |report: &Arc<PlacementReport>| {
@@ -124,9 +124,9 @@ mod tests {
     /// A hello with all placements of a full container was larger than a frame, and the runner never had a session.
     #[test]
     fn what_is_too_much_for_one_frame_is_told_in_several_and_once() {
-        let (reports, mut told) = (Reports::new(), Told::default());
+        let (reports, mut told) = (Reports::new(), SentReports::default());
         (0..7).for_each(|n| reports.put(report(n, AgentState::Running)));
-        let next = |told: &mut Told| -> Vec<_> {
+        let next = |told: &mut SentReports| -> Vec<_> {
             let news = told.next(&reports.latest(), 3);
             news.iter().map(|report| report.placement.0).collect()
         };

@@ -28,7 +28,7 @@ use super::{
     moment::Moment,
     pace::{PATIENCE, next_heartbeat},
     renewal::{Due, Issued, Renewal},
-    reports::{Latest, Told},
+    reports::{Latest, SentReports},
     sampler,
     second_opinion::SecondOpinion,
     streams::Invited,
@@ -57,7 +57,7 @@ pub(super) struct Session<'a> {
     counted: Instant,
     reports: watch::Receiver<Latest>,
     /// What the manager was told of.
-    told: Told,
+    told: SentReports,
     /// What the runner finds when it looks at its container.
     found: Found,
     samples: sampler::Latest,
@@ -82,7 +82,7 @@ impl<'a> Session<'a> {
         let address = runner.managers.current().to_owned();
         let mut link = Link::open(&address, tls.clone()).await?;
         let mut reports = runner.reports.watch();
-        let mut told = Told::default();
+        let mut told = SentReports::default();
         let placements = told.next(&reports.borrow_and_update(), LIST_PART);
         let mut found = runner.looking.found.clone();
         let assessment = found.borrow_and_update().as_deref().cloned();

@@ -25,7 +25,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Refusal, proxy::Places};
+use super::{Refusal, proxy::ProxyPermits};
 use crate::{
     budget::{Budget, Pace},
     command::Command,
@@ -89,7 +89,7 @@ pub(super) struct Allowance {
     /// Places for its streams to the hub. It has one, and the one before may still be ending.
     pub hub_streams: Semaphore,
     /// Places for the calls of its agents through the proxy.
-    pub proxy_calls: Places,
+    pub proxy_calls: ProxyPermits,
 }
 
 /// A runner said more than it may, for too long.
@@ -109,7 +109,7 @@ impl Default for Allowance {
             }),
             greetings: Semaphore::new(GREETINGS),
             hub_streams: Semaphore::new(2),
-            proxy_calls: Places::default(),
+            proxy_calls: ProxyPermits::default(),
         }
     }
 }

@@ -46,17 +46,17 @@ const PLACES_OF_ONE: usize = PROXIED_OUT as usize * 3 / 4;
 
 /// Who makes each of the calls of one runner that are under way.
 #[derive(Debug, Default)]
-pub(super) struct Places(Mutex<Vec<PlacementId>>);
+pub(super) struct ProxyPermits(Mutex<Vec<PlacementId>>);
 
 /// One of them, until it is dropped.
-struct Place<'a>(&'a Places, PlacementId);
+struct ProxyPermit<'a>(&'a ProxyPermits, PlacementId);
 
-impl Places {
+impl ProxyPermits {
     fn lock(&self) -> MutexGuard<'_, Vec<PlacementId>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take(&self, placement: PlacementId) -> Result<Place<'_>, ProxyError> {
+    fn take(&self, placement: PlacementId) -> Result<ProxyPermit<'_>, ProxyError> {
         let mut taken = self.lock();
         let own = taken.iter().filter(|one| **one == placement).count();
         if own >= PLACES_OF_ONE || taken.len() >= PROXIED_OUT as usize {
@@ -64,11 +64,11 @@ impl Places {
             return Err(ProxyError::Full(why.into()));
         }
         taken.push(placement);
-        Ok(Place(self, placement))
+        Ok(ProxyPermit(self, placement))
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for ProxyPermit<'_> {
     fn drop(&mut self) {
         let mut taken = self.0.lock();
         if let Some(at) = taken.iter().position(|one| *one == self.1) {

@@ -1,7 +1,7 @@
 //! What runners measured in the last hour, in memory, at the manager that held their sessions.
 //!
 //! A sample never enters the log, and dies with this manager. What was taken stays for its hour also when
-//! the session has moved on, so that several managers may each have a part of it. Figures of sessions that
+//! the session has moved on, so that several managers may each have a part of it. Metrics of sessions that
 //! are open now are shown among the metrics. A manager knows since when it has held a session, and so whether
 //! another one may have a part.
 //!
@@ -250,7 +250,7 @@ impl Samples {
         }
     }
 
-    /// Figures of the containers with open sessions, in the text form of Prometheus, each under what `name_of`
+    /// Metrics of the containers with open sessions, in the text form of Prometheus, each under what `name_of`
     /// calls it now. Containers beyond [`SHOWN`] are only counted: who scrapes many has to ask for each.
     pub fn render(&self, name_of: impl Fn(ContainerId) -> Option<Name>) -> String {
         let held = self.lock();

@@ -127,7 +127,7 @@ fn a_clock_that_is_set_back_does_not_stop_the_samples() {
 }
 
 #[test]
-fn figures_are_shown_while_a_session_is_open_and_not_for_too_many() {
+fn metrics_are_shown_while_a_session_is_open_and_not_for_too_many() {
     let samples = Arc::new(Samples::default());
     let first = samples.open_at(ONE, after(0));
     samples.take_at(ONE, after(0), &using(250, 8192));
@@ -150,7 +150,7 @@ fn figures_are_shown_while_a_session_is_open_and_not_for_too_many() {
         .collect();
     let text = samples.render(name);
     assert_eq!(text.matches("quorate_container_cpu_cores{").count(), SHOWN);
-    assert!(text.ends_with("quorate_container_figures_unshown 7\n"));
+    assert!(text.ends_with("quorate_container_metrics_unshown 7\n"));
     drop(many);
 }
 

@@ -72,7 +72,7 @@ use self::{
     answers::Answers,
     audit::Audit,
     events::Events,
-    hub::{HubHead, Seen},
+    hub::{HubHead, RecentMessageIds},
     index::Index,
     part::{Part, part},
     placement::Placements,
@@ -152,7 +152,7 @@ pub struct State {
     hub: HubHead,
     mailboxes: OrdMap<MailboxId, Arc<Mailbox>>,
     dead_letters: OrdMap<u64, Arc<DeadLetter>>,
-    sent: OrdMap<Sender, Arc<Seen>>,
+    sent: OrdMap<Sender, Arc<RecentMessageIds>>,
     /// What runners were refused. It is kept apart, so that they can't push out what people have done.
     refusals: Audit,
     index: Index,

@@ -15,7 +15,7 @@ pub const COUNT: &str = "quorate example-agent --count --every 100 --evidence /s
 
 /// One line of the evidence.
 #[derive(Debug)]
-pub struct Told {
+pub struct EvidenceLine {
     pub epoch: u64,
     pub what: String,
     pub count: u64,
@@ -62,11 +62,11 @@ impl Stage {
     }
 
     /// What the processes of a replica, such as `x/1`, have told.
-    pub fn told(&self, replica: &str) -> Vec<Told> {
+    pub fn told(&self, replica: &str) -> Vec<EvidenceLine> {
         let text = fs::read_to_string(self.shared().join("evidence")).unwrap();
         let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
         let told = lines.filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-            [name, epoch, what, count] if name == replica => Some(Told {
+            [name, epoch, what, count] if name == replica => Some(EvidenceLine {
                 epoch: epoch.parse().unwrap(),
                 what: what.into(),
                 count: count.parse().unwrap(),
@@ -118,7 +118,7 @@ impl Stage {
     }
 }
 
-pub fn assert_one_copy_and_no_loss(told: &[Told]) {
+pub fn assert_one_copy_and_no_loss(told: &[EvidenceLine]) {
     assert!(told.is_sorted_by_key(|one| one.epoch), "two copies: {told:?}");
     let mut saved = 0;
     for one in told {

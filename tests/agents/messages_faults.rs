@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
-    counting::{Told, unsettled},
+    counting::{EvidenceLine, unsettled},
     stage::Stage,
     support::{Cluster, figures},
 };
@@ -22,7 +22,7 @@ async fn shown(stage: &Stage, line: &str) -> Value {
 }
 
 /// Each number has come, and none before an earlier one. Gives how many came more than once.
-fn assert_in_order_and_marked(told: &[Told], accepted: u64) -> usize {
+fn assert_in_order_and_marked(told: &[EvidenceLine], accepted: u64) -> usize {
     assert!(told.is_sorted_by_key(|one| one.epoch), "two copies have received");
     let (mut highest, mut repeats) = (0, 0);
     for one in told {

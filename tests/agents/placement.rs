@@ -43,7 +43,7 @@ async fn homes(stage: &Stage, replicas: usize, mut fields: Value) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_strategy_and_each_wish_leads_to_other_containers() {
+async fn each_strategy_and_each_preference_leads_to_other_containers() {
     let Some(stage) = unequal().await else {
         return;
     };
@@ -74,15 +74,15 @@ async fn each_strategy_and_each_wish_leads_to_other_containers() {
         assert_eq!(homes(&stage, 2, fields.clone()).await, expected, "{fields}");
     }
 
-    let wishes =
+    let preferences =
         r#"--name picky --label picky=yes --cpu 350 --constraints !spot --set anti_affinity=[{"by":"zone"}]"#;
     let tried = stage
-        .ok(&format!("agent deploy --dry-run {wishes} -- {IDLE}"))
+        .ok(&format!("agent deploy --dry-run {preferences} -- {IDLE}"))
         .await;
     assert!(tried.contains("does not match `!spot`"), "{tried}");
     stage.fails("agent get picky", 3, "not_found").await;
     stage
-        .ok(&format!("agent deploy --replicas 3 {wishes} -- {IDLE}"))
+        .ok(&format!("agent deploy --replicas 3 {preferences} -- {IDLE}"))
         .await;
     stage
         .until("picky", |agent| {

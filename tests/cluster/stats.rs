@@ -9,7 +9,7 @@ use quorate::{
 
 use crate::support::{Cluster, runner::Runner};
 
-const FIGURE: &str = r#"container="box""#;
+const LABEL: &str = r#"container="box""#;
 
 /// What a manager tells, once that is `wanted`: on a busy machine another one may need longer than it is
 /// given, and then is named.
@@ -39,7 +39,7 @@ async fn holder(cluster: &Cluster, managers: &[usize]) -> usize {
             shown.clear();
             for at in managers {
                 let metrics = cluster.client(*at).get("/metrics").await;
-                let shows = metrics.is_ok_and(|text| String::from_utf8_lossy(&text.body).contains(FIGURE));
+                let shows = metrics.is_ok_and(|text| String::from_utf8_lossy(&text.body).contains(LABEL));
                 shown.extend(shows.then_some(*at));
             }
             shown.len() == 1

@@ -213,7 +213,7 @@ pub async fn operate(world: Shared, consensus: Consensus, mut rng: StdRng) {
         let (command, pause) = match prepare(&state) {
             Some(command) => (Some(command), 10),
             None if quiet => (mend(&state, &mut rng), 300),
-            None => (Some(wish(&state, &mut rng)), 3_000),
+            None => (Some(any_change(&state, &mut rng)), 3_000),
         };
         if let Some(command) = command {
             let told = consensus.propose(Principal::Manager, None, command.clone()).await;
@@ -278,7 +278,7 @@ fn put_secret(nonce: [u8; 12]) -> Command {
     })
 }
 
-fn wish(state: &State, rng: &mut StdRng) -> Command {
+fn any_change(state: &State, rng: &mut StdRng) -> Command {
     let name = NAMES[rng.random_range(0..NAMES.len())];
     let Some(id) = state.find_agent(name).map(|agent| agent.id) else {
         let (id, spec) = (AgentId(rng.random()), spec(name, "/bin/true", rng));

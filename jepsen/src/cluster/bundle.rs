@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn founders_know_each_other_and_joiners_a_door() {
+    fn founders_know_each_other_and_joiners_a_join_listener() {
         let at = |last| IpAddr::from([10, 0, 0, last]);
         let founder = JoinMode::Founder {
             peers: vec![(1, at(11)), (2, at(12))],

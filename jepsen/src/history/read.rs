@@ -44,7 +44,7 @@ impl History {
             error,
         };
         let mut lines = BufReader::with_capacity(1 << 18, File::open(path).map_err(of_file)?);
-        let (mut ops, mut order) = (Vec::new(), Order::default());
+        let (mut ops, mut order) = (Vec::new(), SequenceCheck::default());
         let mut text = Vec::new();
         loop {
             text.clear();
@@ -77,14 +77,14 @@ fn parse(line: &[u8]) -> Result<Op, String> {
 
 /// What every history keeps to.
 #[derive(Default)]
-struct Order {
+struct SequenceCheck {
     next: u64,
     time: u64,
     /// What each process has under way, by its name.
     open: HashMap<Process, (String, Option<String>)>,
 }
 
-impl Order {
+impl SequenceCheck {
     fn check(&mut self, op: &Op) -> Result<(), String> {
         if op.index != self.next {
             return Err(format!(

@@ -35,7 +35,7 @@ pub use self::containers::NAME as CONTAINERS;
 pub use self::moves::NAME as MOVES;
 pub use self::pace::Pace;
 pub use self::rollouts::NAME as ROLLOUTS;
-use crate::canary::Place;
+use crate::canary::SearchedPath;
 use crate::checker::Verdict;
 use crate::history::{History, Recorder};
 
@@ -94,7 +94,7 @@ pub struct WorkloadContext {
     /// The binary that is tested, for agents that run it.
     pub product: PathBuf,
     /// Where managers and runners keep files, for workloads that search them.
-    pub places: Vec<Place>,
+    pub places: Vec<SearchedPath>,
 }
 
 /// Something clients do, and how to judge it.

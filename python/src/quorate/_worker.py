@@ -1,7 +1,7 @@
 """The life of an agent: it stands by, resumes, handles messages, saves its state and stops.
 
 One thread runs all of the agent's own functions, one at a time, so a checkpoint never sees half of a handler's work.
-Other threads wait for messages and for the runner's wishes, and hand them to that one. The signs of life have threads of
+Other threads wait for messages and for the runner's requests, and hand them to that one. The signs of life have threads of
 their own, too: a busy handler or a blocked event loop does not hold them up.
 """
 
@@ -192,7 +192,7 @@ class Worker:
                 self._invoke(function)
         self._ledger.advance(self.state)
         if self._has_state or self._snapshot:
-            self._wait_for_wish()
+            self._wait_for_checkpoint_request()
         if self._by_topic:
             known = self._api.subscriptions()
             if new := [topics for topics, _ in self._by_topic if not any(covers(one, topics) for one in known)]:
@@ -219,7 +219,7 @@ class Worker:
             return
         chore()
 
-    def _wait_for_wish(self) -> None:
+    def _wait_for_checkpoint_request(self) -> None:
         self._then(lambda: long_poll(self._runner, "/v1/checkpoint/wanted").json()["last"], self._grant)
 
     def _grant(self, is_last: bool) -> None:
@@ -227,7 +227,7 @@ class Worker:
             self.stop()
         else:
             self._save()
-            self._wait_for_wish()
+            self._wait_for_checkpoint_request()
 
     def _wait_for_messages(self) -> None:
         def take() -> list[Message]:

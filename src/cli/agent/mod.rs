@@ -19,7 +19,7 @@ use super::{
     exec::ExecArgs,
     listing::{Labelled, Listing},
     migration::{self, Migrate},
-    names::{Begun, Kind, Names},
+    names::{Begun, NamedKind, Names},
     removal,
     token::lifetime,
 };
@@ -158,7 +158,7 @@ pub struct How {
 pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure> {
     let (client, output) = (&context.client, &context.output);
     if let Some((name, begun)) = verb.one() {
-        *name = Kind::Agent.whole(client, name, begun).await?;
+        *name = NamedKind::Agent.whole(client, name, begun).await?;
     }
     match verb {
         Verb::Deploy { name, how, spec } => deploy(context, name, how, &spec).await,
@@ -173,7 +173,7 @@ pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure
         }
         Verb::Get(names) => {
             let act = async |name: &str| rows::agent(output, &client.agent(name).await?);
-            Kind::Agent.each(client, &names.all, Begun::Tell, act).await
+            NamedKind::Agent.each(client, &names.all, Begun::Tell, act).await
         }
         Verb::Explain(Which { name }) => {
             let page = Page {
@@ -254,7 +254,7 @@ impl Changes {
             };
             change.make(context, action, sentence).await?
         };
-        Kind::Agent
+        NamedKind::Agent
             .each(client, &self.names.all, sure.map_or(Begun::Ask, Begun::from), act)
             .await
     }

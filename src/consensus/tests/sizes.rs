@@ -106,7 +106,7 @@ async fn many_large_specs_through_a_follower_are_replicated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_could_never_be_replicated_is_refused_at_the_door() {
+async fn what_could_never_be_replicated_is_refused_before_the_log() {
     let net = Net::default();
     let managers = three(&net).await;
     for manager in &managers {

@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use self::mailbox::{Fate, Letter};
-pub(super) use self::seen::Seen;
+pub(super) use self::seen::RecentMessageIds;
 pub use self::{
     mailbox::{Mailbox, Usage},
     party::Correspondent,

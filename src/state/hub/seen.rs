@@ -24,7 +24,7 @@ const KEEP_AT_LEAST: usize = crate::model::hub::MAX_BATCH;
 
 /// The ids of one sender.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::state) struct Seen {
+pub(in crate::state) struct RecentMessageIds {
     /// Log time of the last one.
     last: Millis,
     /// The number of each message, and how many mailboxes took and refused it.
@@ -35,7 +35,7 @@ pub(in crate::state) struct Seen {
 }
 
 impl HubIndex {
-    pub(super) fn note_seen(&mut self, sender: Sender, seen: &Seen) {
+    pub(super) fn note_seen(&mut self, sender: Sender, seen: &RecentMessageIds) {
         self.quiet.insert((seen.last.after(KEEP_FOR), sender));
         self.ids += seen.answers.len();
     }

@@ -39,7 +39,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const FEWEST: usize = 3;
 
 /// A reader tells when it had a message, or why it has failed. The first time that it tells is that of its subscription.
-type Told = mpsc::Sender<Result<Instant>>;
+type ArrivalSender = mpsc::Sender<Result<Instant>>;
 
 pub async fn run(stage: &Stage, options: &Options) -> Result<Figures> {
     let subscribers = options.subscribers;
@@ -71,7 +71,7 @@ pub async fn run(stage: &Stage, options: &Options) -> Result<Figures> {
     Figures::of(None, times)
 }
 
-async fn start_readers(stage: &Stage, count: usize, tell: Told) -> Result<JoinSet<()>> {
+async fn start_readers(stage: &Stage, count: usize, tell: ArrivalSender) -> Result<JoinSet<()>> {
     let mut readers = JoinSet::new();
     for (connection, first) in (0..count).step_by(TOGETHER).enumerate() {
         let clients = stage
@@ -90,7 +90,7 @@ async fn start_readers(stage: &Stage, count: usize, tell: Told) -> Result<JoinSe
 }
 
 /// Makes an inbox, reads it, and deletes it. Gives when it had the last message.
-async fn read(mut client: QuorateClient, inbox: &str, tell: &Told) -> Result<Instant> {
+async fn read(mut client: QuorateClient, inbox: &str, tell: &ArrivalSender) -> Result<Instant> {
     ask::<IgnoredAny>(&mut client, Method::PUT, inbox, &json!({ "subscribe": [TOPIC] })).await?;
     tell.send(Ok(Instant::now())).await?;
     let (receive, ack, mut after) = (format!("{inbox}/receive"), format!("{inbox}/ack"), 0);

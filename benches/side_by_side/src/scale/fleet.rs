@@ -51,9 +51,9 @@ impl RunnerRecord {
 }
 
 /// One runner's place on the board.
-pub struct Slot(Arc<Mutex<RunnerRecord>>);
+pub struct SharedRecord(Arc<Mutex<RunnerRecord>>);
 
-impl Slot {
+impl SharedRecord {
     /// A session was opened with a member.
     pub fn opened(&self, manager: Option<usize>) {
         let mut seen = lock(&self.0);
@@ -101,8 +101,8 @@ pub struct Board {
 
 impl Board {
     /// The place of the runner with this name.
-    pub fn slot(&self, name: String) -> Slot {
-        Slot(lock(&self.slots).entry(name).or_default().clone())
+    pub fn slot(&self, name: String) -> SharedRecord {
+        SharedRecord(lock(&self.slots).entry(name).or_default().clone())
     }
 
     /// A session was not opened, or broke off.

@@ -17,7 +17,7 @@ use tokio::{
 
 use super::{
     container::{hello, name_of, sample},
-    fleet::{Board, Slot},
+    fleet::{Board, SharedRecord},
     ledger::Ledger,
     meter::Meter,
     placements::Placements,
@@ -175,7 +175,7 @@ impl Runner {
         &mut self,
         order: RunnerMode,
         orders: &mut watch::Receiver<RunnerMode>,
-        slot: &Slot,
+        slot: &SharedRecord,
         gate: &mut Option<Arc<Semaphore>>,
     ) -> Over {
         let opened = async {
@@ -209,7 +209,7 @@ impl Runner {
         }
     }
 
-    async fn open(&mut self, slot: &Slot) -> Result<Link, Failure> {
+    async fn open(&mut self, slot: &SharedRecord) -> Result<Link, Failure> {
         let tls = security::session_client(&self.access.trust, Some(&self.leaf))?;
         let mut link = Link::open(self.tour.current(), tls, &self.access.meter).await?;
         self.start.session += 1;
@@ -248,7 +248,7 @@ impl Runner {
         &mut self,
         link: &mut Link,
         orders: &mut watch::Receiver<RunnerMode>,
-        slot: &Slot,
+        slot: &SharedRecord,
     ) -> Over {
         let mut waiting: VecDeque<(u64, Instant)> = VecDeque::new();
         let mut counted = Instant::now();

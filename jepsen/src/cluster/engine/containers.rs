@@ -16,10 +16,10 @@ use super::{DOES_WITHIN, Engine, Guise};
 use crate::history::HARM;
 
 /// The containers that are always there, by name.
-const SEATS: [&str; 3] = ["docked-1", "docked-2", "docked-3"];
+const SLOTS: [&str; 3] = ["docked-1", "docked-2", "docked-3"];
 
 /// Says which of them one is, whatever its name is at the time.
-const SEAT: &str = "jepsen.seat";
+const SLOT: &str = "jepsen.slot";
 
 /// Counts containers, so that each has its own.
 pub(super) const TURN: &str = "turn";
@@ -40,7 +40,7 @@ pub struct EngineContainer {
     /// `running`, `paused`, `exited` and so on.
     pub state: String,
     /// The name it had at first, if it is one of those that are always there.
-    pub seat: String,
+    pub slot: String,
     /// Its label of that name.
     pub turn: String,
 }
@@ -51,7 +51,7 @@ fn told(line: &str) -> Option<EngineContainer> {
         id: columns.next()?,
         name: columns.next()?,
         state: columns.next()?,
-        seat: columns.next()?,
+        slot: columns.next()?,
         turn: columns.next()?,
     })
 }
@@ -70,7 +70,7 @@ impl Engine {
     /// The engine does not tell.
     pub async fn containers(&self) -> Result<Vec<EngineContainer>> {
         let columns = ["{{.ID}}", "{{.Names}}", "{{.State}}"].map(str::to_owned);
-        let labels = [SEAT, TURN].map(|label| format!("{{{{.Label \"{label}\"}}}}"));
+        let labels = [SLOT, TURN].map(|label| format!("{{{{.Label \"{label}\"}}}}"));
         let format = [&columns[..], &labels].concat().join("|");
         let list = ["ps", "--all", "--no-trunc", "--format", &format];
         let mut all: Vec<_> = self.docker(&list).await?.lines().filter_map(told).collect();
@@ -111,7 +111,7 @@ impl Engine {
     /// It is not this engine that answers, or it does not.
     pub async fn run_namesake(&self) -> Result<String> {
         self.make_image(Guise::Emptied).await?;
-        self.run_container(Guise::Emptied, SEATS[0], &["/bin/sleep", "infinity"])
+        self.run_container(Guise::Emptied, SLOTS[0], &["/bin/sleep", "infinity"])
             .await
     }
 
@@ -134,8 +134,8 @@ impl Engine {
             "--label=quorate.enable=true".to_owned(),
             format!("--label={TURN}={turn}"),
         ];
-        if SEATS.contains(&name) {
-            options.push(format!("--label={SEAT}={name}"));
+        if SLOTS.contains(&name) {
+            options.push(format!("--label={SLOT}={name}"));
         }
         // Another engine gives out addresses that are taken.
         if guise != Guise::Itself {
@@ -235,24 +235,24 @@ impl Engine {
     }
 
     /// Puts everything back as it was at first: the engine itself answers, and has one container with a runner for each
-    /// seat, under that name, and no others.
+    /// slot, under that name, and no others.
     ///
     /// # Errors
     /// Something of it can't be done.
     pub async fn put_in_order(&self) -> Result<()> {
         self.answer_as(Guise::Itself).await?;
         let all = self.containers().await?;
-        let (ours, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| !one.seat.is_empty());
+        let (ours, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| !one.slot.is_empty());
         for other in &others {
             self.remove(&other.id).await?;
         }
-        let strayed: Vec<_> = ours.iter().filter(|one| one.name != one.seat).collect();
+        let strayed: Vec<_> = ours.iter().filter(|one| one.name != one.slot).collect();
         // All of them first: the name of one may be another one's.
         for one in &strayed {
-            self.rename(&one.id, &format!("{}-aside", one.seat)).await?;
+            self.rename(&one.id, &format!("{}-aside", one.slot)).await?;
         }
         for one in &strayed {
-            self.rename(&one.id, &one.seat).await?;
+            self.rename(&one.id, &one.slot).await?;
         }
         for one in &ours {
             match one.state.as_str() {
@@ -261,13 +261,13 @@ impl Engine {
                 _ => drop(self.docker(&["start", &one.id]).await?),
             }
         }
-        let taken: BTreeSet<_> = ours.iter().map(|one| one.seat.as_str()).collect();
+        let taken: BTreeSet<_> = ours.iter().map(|one| one.slot.as_str()).collect();
         ensure!(
             taken.len() == ours.len(),
-            "two containers have one seat: {ours:?}"
+            "two containers have one slot: {ours:?}"
         );
-        for seat in SEATS.into_iter().filter(|seat| !taken.contains(seat)) {
-            self.run_runner(seat).await?;
+        for slot in SLOTS.into_iter().filter(|slot| !taken.contains(slot)) {
+            self.run_runner(slot).await?;
         }
         for other in &others {
             self.forget(&other.id).await?;
@@ -281,9 +281,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_without_a_seat_is_told_of_too() {
+    fn a_container_without_a_slot_is_told_of_too() {
         let third = told("ab12|aside|running||4").unwrap();
-        assert_eq!((third.seat.as_str(), third.turn.as_str()), ("", "4"));
+        assert_eq!((third.slot.as_str(), third.turn.as_str()), ("", "4"));
         assert_eq!(told("ab12|docked-1|paused|docked-1|0").unwrap().state, "paused");
         assert_eq!(told(""), None);
     }

@@ -207,6 +207,6 @@ fn differs(one: &EngineContainer, records: &[ContainerView]) -> Option<String> {
             one.name, one.turn, record.name
         ));
     }
-    let away = !one.seat.is_empty() && record.state != ContainerState::Ready;
+    let away = !one.slot.is_empty() && record.state != ContainerState::Ready;
     away.then(|| format!("{} is {:?}: {}", one.name, record.state, record.reason))
 }

@@ -11,7 +11,7 @@ use quorate::client::{Client, ClientError};
 
 use super::calls::failed;
 use super::changes::ROLES;
-use crate::canary::{Place, Searched, Source};
+use crate::canary::{Searched, SearchedPath, Source};
 use crate::history::Notes;
 use crate::workload::attempt::Outcome;
 use crate::workload::client::{Ask, LastRead, WorkloadClient};
@@ -19,9 +19,9 @@ use crate::workload::client::{Ask, LastRead, WorkloadClient};
 type Search = BTreeMap<Source, Searched>;
 
 /// Searches the files of managers and runners.
-pub struct Files<'a>(pub &'a [Place]);
+pub struct Files<'a>(pub &'a [SearchedPath]);
 
-fn files(places: &[Place]) -> io::Result<Search> {
+fn files(places: &[SearchedPath]) -> io::Result<Search> {
     let mut search = Search::new();
     for place in places {
         search.entry(place.source).or_default().add_files(&place.path)?;

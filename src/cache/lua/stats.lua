@@ -1,4 +1,4 @@
--- Writes what is shown at a pace of its own: the hub's figures and the topology.
+-- Writes what is shown at a pace of its own: the hub's stats and the topology.
 -- KEYS: meta. ARGV: prefix, writer, stamp; then of each step a verb, a name and JSON. The verbs:
 --   whole  the key of this name has this JSON
 --   put    the mailbox with this address has it; '' removes the mailbox

@@ -1,4 +1,4 @@
-//! The hub's figures and the topology. They change with each message and each report, so nothing wakes the projection for them:
+//! The hub's stats and the topology. They change with each message and each report, so nothing wakes the projection for them:
 //! they are written with its tick, and less often where that would take more than a tenth of its time.
 
 use std::{mem, sync::Arc};
@@ -19,7 +19,7 @@ use crate::{
 /// The pause after a write is so many times as long as that write.
 const REST: u32 = 9;
 
-/// A verb of `lua/figures.lua`, a name, and JSON.
+/// A verb of `lua/stats.lua`, a name, and JSON.
 pub(super) type Step = (&'static str, String, Vec<u8>);
 
 /// What the topology follows from: the last change of an object, and which managers vote and are well.
@@ -27,13 +27,13 @@ type Sources = (Revision, Vec<(ManagerId, bool, bool)>);
 
 /// What Redis is known to show of them.
 #[derive(Default)]
-pub(super) struct Figures {
+pub(super) struct Stats {
     mailboxes: Option<Arc<State>>,
     topology: Option<Sources>,
     not_before: Option<Instant>,
 }
 
-impl Figures {
+impl Stats {
     /// All is written anew the next time, which also mends what others have changed.
     pub fn forget(&mut self) {
         (self.mailboxes, self.topology) = (None, None);
@@ -148,7 +148,7 @@ impl Steps<'_> {
     async fn write(&mut self) -> Result<(), WriteError> {
         self.bytes = 0;
         self.writer
-            .figures(self.revision, &mem::take(&mut self.waiting))
+            .stats(self.revision, &mem::take(&mut self.waiting))
             .await
     }
 }
