@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     command::{Outcome, Reply},
-    model::{Revision, Tables},
+    model::{Revision, Tables, with_causes},
     state::{SnapshotError, State},
 };
 
@@ -168,8 +168,7 @@ pub(super) fn apply_entry(state: &mut State, membership: &mut StoredMembership, 
 /// Reads and decodes all of a snapshot; blocks.
 pub(super) fn read_state(file: &SnapshotFile) -> io::Result<State> {
     let unusable = |error: SnapshotError| {
-        let why = std::error::Error::source(&error).map_or_else(String::new, |why| format!(": {why}"));
-        let why = format!("a snapshot can't be used: {error}{why}");
+        let why = format!("a snapshot can't be used: {}", with_causes(&error));
         match error {
             SnapshotError::Newer(_) => newer(why),
             _ => io::Error::new(io::ErrorKind::InvalidData, why),

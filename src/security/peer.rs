@@ -87,10 +87,6 @@ impl PeerIdentity {
         };
         let name = only(parsed.subject(), X509Name::iter_common_name)
             .ok_or_else(|| unusable("it has no common name".into()))?;
-        let moment = |at: ASN1Time| {
-            let seconds = u64::try_from(at.timestamp()).unwrap_or(0);
-            SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
-        };
         Ok(PeerIdentity {
             role,
             name: name.to_owned(),
@@ -112,4 +108,9 @@ where
         (Some(value), None) => value.as_str().ok(),
         _ => None,
     }
+}
+
+/// A time in a certificate. One before 1970 is taken as 1970.
+pub(super) fn moment(at: ASN1Time) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(at.timestamp()).unwrap_or(0))
 }

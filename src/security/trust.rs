@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use data_encoding::{BASE64, HEXLOWER};
 use rustls::RootCertStore;
@@ -12,6 +12,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
 
+use super::peer::moment;
 use super::{SecurityError, files};
 
 /// SHA-256 of a CA certificate in DER form; shown as 64 hexadecimal digits.
@@ -129,10 +130,10 @@ impl Trust {
         roots
             .add(certificate.clone())
             .map_err(|error| unusable(error.to_string()))?;
-        let not_after = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
+        let not_after = moment(parsed.validity().not_after);
         Ok(Trust {
             fingerprint: Fingerprint::of(&certificate),
-            not_after: SystemTime::UNIX_EPOCH + Duration::from_secs(not_after),
+            not_after,
             certificate,
             pem,
             roots: Arc::new(roots),

@@ -25,7 +25,10 @@ use super::{
 };
 use crate::{
     admission::{Bounds, ConnectionLimits, ConnectionPermit, Handshakes, SourceRates},
-    model::session::{FromManager, FromRunner, MAX_FRAME_BYTES},
+    model::{
+        session::{FromManager, FromRunner, MAX_FRAME_BYTES},
+        with_causes,
+    },
     security::PeerIdentity,
     state::State,
     wire::{self, WireError},
@@ -196,9 +199,7 @@ async fn connection(
         Err(Greeting::Looked) => return,
         Err(error) => {
             if core.complaints.due(address.ip()) {
-                let cause = std::error::Error::source(&error).map(ToString::to_string);
-                let cause = cause.unwrap_or_default();
-                warn!(%address, %error, cause, "ended a connection to the session port");
+                warn!(%address, error = %with_causes(&error), "ended a connection to the session port");
             }
             return;
         }
