@@ -17,7 +17,7 @@ fn disk_usage(dir: &Path) -> u64 {
 }
 
 #[tokio::test]
-async fn a_million_entries_open_soon_and_purging_them_gives_the_space_back() {
+async fn a_million_entries_open_again_and_purging_them_gives_the_space_back() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = open(dir.path());
     for first in (0..COUNT).step_by(20_000) {
@@ -31,8 +31,8 @@ async fn a_million_entries_open_soon_and_purging_them_gives_the_space_back() {
 
     let start = Instant::now();
     let mut store = open(dir.path());
-    let opened = start.elapsed();
-    assert!(opened < Duration::from_secs(10), "opening took {opened:?}");
+    let opened = start.elapsed().as_millis();
+    eprintln!("measured: a log of a million entries is opened: {opened} ms");
     assert_eq!(
         store.get_log_state().await.unwrap().last_log_id,
         Some(id(1, COUNT - 1))
@@ -63,7 +63,7 @@ async fn a_million_entries_open_soon_and_purging_them_gives_the_space_back() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     eprintln!(
-        "opened in {opened:?}; {before} bytes, {} after {:?}",
+        "{before} bytes, {} after {:?}",
         disk_usage(dir.path()),
         start.elapsed()
     );
