@@ -26,9 +26,8 @@ demo: release
 test:
 	@.ci/prepare compiler
 	$(CARGO) fmt --all --check
-	$(MAKE) --jobs 2 inspected static
-	@# The simulation has a clock of its own, and so it yields the processors to the others.
-	$(MAKE) --jobs 2 --keep-going real simulated
+	@# The simulation has a clock of its own, and so it takes what the others leave of the processors.
+	$(MAKE) --jobs 3 --keep-going real simulated
 
 # The tools of the tests, and the licences. They keep one processor busy at most, and so they go beside the build.
 inspected:
@@ -36,7 +35,7 @@ inspected:
 	.ci/deny
 
 # What runs in real time. The tests that catch planted bugs have just passed without them.
-real:
+real: inspected static
 	@# Tests wait a lot: there are more of them than processors.
 	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
 		echo "$(CARGO) nextest run"; \
@@ -50,13 +49,14 @@ real:
 
 # The simulation, with its output in one piece. Its compilers are not held to the jobs of `make test`.
 simulated:
-	@MAKEFLAGS= $(SIMULATE) >target/simulation.log 2>&1; status=$$?; cat target/simulation.log; exit $$status
+	@mkdir -p target
+	@MAKEFLAGS= MFLAGS= $(SIMULATE) >target/simulation.log 2>&1; status=$$?; cat target/simulation.log; exit $$status
 
 ## The programs as the tests have them, and the one that tests bring into containers.
 static:
 	.ci/cargo build --bins --tests
 	mkdir -p target/static
-	strip --strip-debug -o target/static/quorate target/$(TARGET)/debug/quorate
+	strip -o target/static/quorate target/$(TARGET)/debug/quorate
 
 ## A few fault sets with every workload, against managers built as the tests are.
 short:
@@ -73,8 +73,8 @@ faults:
 	.ci/cargo test --test fuzzed
 	.ci/planted
 
-## The whole cluster on a simulated clock, network and disk; SEEDS=3000 for more, SEED=17 for one. It is built with every
-## optimisation, and so without what it does not run.
+## The whole cluster on a simulated clock, network and disk; SEEDS=3000 for more, SEED=17 for one. It is optimised,
+## and so it is built without what it does not run.
 simulation:
 	$(SIMULATE)
 
