@@ -9,8 +9,8 @@
 //! ([`super::keeper`]), which has the same words on its command line.
 //!
 //! Left out: what cleared its environment *and* lost its keeper to a SIGKILL, where it has no user of its own; and, where
-//! nobody may read environments, all that lost its keeper and has a user that its spec named. What lost its keeper and forks
-//! and exits without pause may be missed, too.
+//! nobody may read environments, all that lost its keeper and has a user that its spec named. If a process without a keeper
+//! forks and exits during a look, its child may be missed, too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -205,10 +205,18 @@ impl Censuses {
 
 /// The environment of a process, or its command line where that can't be read. Each word ends with a zero.
 fn words(process: &Path) -> Vec<u8> {
-    match fs::read(process.join("environ")) {
-        Ok(words) if !words.is_empty() => words,
-        _ => command_line(process),
-    }
+    let of = |thread: &Path| {
+        let files = ["environ", "cmdline"].into_iter();
+        files
+            .flat_map(|file| fs::read(thread.join(file)))
+            .find(|words| !words.is_empty())
+    };
+    // Once the first thread has ended, only the others tell.
+    let of_others = || {
+        let threads = fs::read_dir(process.join("task")).ok()?;
+        threads.flatten().find_map(|thread| of(&thread.path()))
+    };
+    of(process).or_else(of_others).unwrap_or_default()
 }
 
 fn command_line(process: &Path) -> Vec<u8> {

@@ -120,6 +120,17 @@ fn a_name_that_is_no_text_hides_no_process_of_a_user() {
     assert_eq!(marked(proc.path(), &mark), [2].into());
 }
 
+#[test]
+fn the_end_of_the_first_thread_hides_no_mark() {
+    let proc = tempfile::tempdir().unwrap();
+    write_process(proc.path(), (2, 1), "", "", 0);
+    let threads = proc.path().join("2/task");
+    fs::create_dir(&threads).unwrap();
+    write_process(&threads, (2, 1), "", "", 0);
+    write_process(&threads, (3, 1), "QUORATE_LOOK=1\0", "sh\0", 0);
+    assert_eq!(marked(proc.path(), &Mark::of_look(1)), [2].into());
+}
+
 /// A runner that was told to end once read all processes for each of its 2,000 agents.
 #[test]
 fn those_who_wait_share_one_census_and_nobody_gets_an_earlier_one() {
