@@ -10,7 +10,15 @@
 /// Adds handlers to [`Routes`], each at the method and path of its own `#[utoipa::path]`. One by one: together they
 /// would all be at every one of their paths.
 macro_rules! routes {
-    ($routes:ident: $($handler:ident),+) => { $routes$(.routes(utoipa_axum::routes!($handler)))+ };
+    ($routes:ident: $($handler:ident),+) => {
+        $routes$(.routes({
+            // `utoipa_axum` finds the description by the handler's name.
+            let $handler = super::serving::ErasedHandler(|request, app| {
+                axum::handler::Handler::call($handler, request, app)
+            });
+            utoipa_axum::routes!($handler)
+        }))+
+    };
 }
 
 mod agent_changes;

@@ -5,9 +5,11 @@ use std::{net::IpAddr, time::Duration};
 use axum::{
     Router,
     extract::Request,
+    handler::Handler,
     http::{StatusCode, Uri},
     response::Response,
 };
+use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -72,6 +74,18 @@ impl Serve for Api {
 
     fn answered(&self, changes: bool, status: StatusCode, took: Duration) {
         self.metrics.note(changes, status, took);
+    }
+}
+
+/// One type for all handlers, so that the router's layers are compiled once and not for each of a hundred routes.
+#[derive(Clone, Copy)]
+pub(super) struct ErasedHandler(pub fn(Request, App) -> BoxFuture<'static, Response>);
+
+impl Handler<(), App> for ErasedHandler {
+    type Future = BoxFuture<'static, Response>;
+
+    fn call(self, request: Request, app: App) -> Self::Future {
+        self.0(request, app)
     }
 }
 
