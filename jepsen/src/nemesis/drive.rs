@@ -113,15 +113,15 @@ pub async fn drive(lane: Lane, ctx: Arc<NemesisContext>, stop: CancellationToken
     }
 }
 
-/// The leader's term; 0 when there is none.
-async fn term(cluster: &Cluster) -> u64 {
-    let leader = cluster.await_leader(LEADER_WITHIN).await;
+/// The leader's term; 0 when there is none in time.
+async fn term(cluster: &Cluster, within: Duration) -> u64 {
+    let leader = cluster.await_leader(within).await;
     leader.map_or(0, |leader| leader.term)
 }
 
 async fn strike(fault: Arc<dyn Fault>, ctx: &NemesisContext, alone: bool) -> Strike {
     let (cluster, name) = (&ctx.cluster, fault.name());
-    let before = term(cluster).await;
+    let before = term(cluster, LEADER_WITHIN).await;
     cluster
         .recorder
         .nemesis(&format!("start-{name}"), json!({"term": before}));
@@ -152,7 +152,8 @@ async fn strike(fault: Arc<dyn Fault>, ctx: &NemesisContext, alone: bool) -> Str
             }
         },
     };
-    let after = term(cluster).await;
+    // The wait for recovery was a wait for a leader, too.
+    let after = term(cluster, LEADER_WITHIN.saturating_sub(begin.elapsed())).await;
     if let Some(error) = &error {
         eprintln!("    could not be carried out: {error}");
     }
