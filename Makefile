@@ -63,9 +63,10 @@ short:
 	.ci/cargo build --bins --tests
 	target/$(TARGET)/debug/jepsen matrix --quick --store target/jepsen
 
-## The same runs, and then bugs that are planted to see that they are caught.
-planted: short
-	.ci/planted
+## The same runs, and beside them bugs that are planted to see that they are caught.
+planted:
+	.ci/cargo build --bins --tests
+	.ci/planted --matrix
 
 ## Crashes between any two steps, and bugs planted to see that they are caught.
 faults:
