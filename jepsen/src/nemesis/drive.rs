@@ -152,8 +152,9 @@ async fn strike(fault: Arc<dyn Fault>, ctx: &NemesisContext, alone: bool) -> Str
             }
         },
     };
-    // The wait for recovery was a wait for a leader, too.
-    let after = term(cluster, LEADER_WITHIN.saturating_sub(begin.elapsed())).await;
+    // A cluster that did not recover has had its time to find a leader.
+    let is_late = alone && recovered_in.is_none();
+    let after = term(cluster, if is_late { Duration::ZERO } else { LEADER_WITHIN }).await;
     if let Some(error) = &error {
         eprintln!("    could not be carried out: {error}");
     }
