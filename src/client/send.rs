@@ -3,6 +3,7 @@
 use std::{error::Error, io, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use reqwest::{
     Method, Response,
     header::{CONTENT_TYPE, HeaderName, HeaderValue},
@@ -136,9 +137,16 @@ enum Attempt {
     Final(ClientError),
 }
 
+/// A request on its way. It is boxed, so that callers do not compile the HTTP stack again and prove again that it is `Send`.
+type InFlight<'a, T> = BoxFuture<'a, Result<T, ClientError>>;
+
 impl Client {
     /// Sends a request to the managers in turn until one answers it.
-    pub(super) async fn send(&self, request: &Outgoing) -> Result<Response, ClientError> {
+    pub(super) fn send<'a>(&'a self, request: &'a Outgoing) -> InFlight<'a, Response> {
+        Box::pin(self.send_in_turn(request))
+    }
+
+    async fn send_in_turn(&self, request: &Outgoing) -> Result<Response, ClientError> {
         let inner = &self.inner;
         let mut attempts = Attempts::new(inner.limits, inner.endpoints.len());
         let first = inner.preferred.load(Ordering::Relaxed);
@@ -230,7 +238,11 @@ impl Client {
     }
 
     /// Sends a request and takes the whole answer.
-    pub(super) async fn call(&self, request: Outgoing) -> Result<Answer, ClientError> {
+    pub(super) fn call(&self, request: Outgoing) -> InFlight<'_, Answer> {
+        Box::pin(self.send_and_read(request))
+    }
+
+    async fn send_and_read(&self, request: Outgoing) -> Result<Answer, ClientError> {
         let request = if self.inner.keys {
             request
         } else {
