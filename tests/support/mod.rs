@@ -11,6 +11,7 @@ pub mod ports;
 pub mod redis;
 pub mod runner;
 pub mod setup;
+mod signal;
 
 use std::{
     collections::BTreeSet,
@@ -20,7 +21,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use nix::{sys::signal::Signal, unistd::Pid};
+use nix::sys::signal::Signal;
 use quorate::{
     client::{Client, Page},
     model::ContainerState,
@@ -202,10 +203,9 @@ impl Cluster {
         env.extend(value.map(|value| (name, value.to_owned())));
     }
 
-    /// Sends a manager a signal, such as SIGSTOP.
+    /// Sends a manager a signal. After SIGSTOP, it has stopped when this returns.
     pub fn signal(&self, at: usize, signal: Signal) {
-        let pid = Pid::from_raw(i32::try_from(self.pid(at)).unwrap());
-        nix::sys::signal::kill(pid, signal).unwrap();
+        signal::send(self.managers[at].child.as_ref().unwrap(), signal);
     }
 
     pub fn pid(&self, at: usize) -> u32 {

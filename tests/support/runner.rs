@@ -6,12 +6,9 @@ use std::{
     process::{Child, Command, ExitStatus, Stdio},
 };
 
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 
-use super::Cluster;
+use super::{Cluster, signal};
 
 /// A `quorate runner`; it ends with this.
 pub struct Runner {
@@ -81,9 +78,9 @@ impl Runner {
         self.child.wait().unwrap()
     }
 
-    /// Sends it a signal, such as SIGSTOP.
+    /// Sends it a signal. After SIGSTOP, it has stopped when this returns.
     pub fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(i32::try_from(self.child.id()).unwrap()), signal).unwrap();
+        signal::send(&self.child, signal);
     }
 }
 
