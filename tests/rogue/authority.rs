@@ -97,6 +97,10 @@ async fn the_ca_is_replaced_while_everything_runs() {
             .each_ref()
             .map(|runner| runner.log().matches("the session is open").count())
     };
+    // A container is ready before its runner hears that the session is open.
+    cluster
+        .eventually("both runners have a session", async || !sessions().contains(&0))
+        .await;
     let before = (running().await, sessions());
     let manager_ends_at = ca(&cluster, 0).await.unwrap().manager_ends_at;
 
