@@ -6,7 +6,7 @@ from functools import partial
 
 from .release import Entries, Release
 
-FLAG_HELP = re.compile(r"^ {2,6}(?:(-\w), )?(--[\w-]+)(\[=<| <| \[<)?(.*(?:\n {8,}.*)*)", re.M)
+FLAG_HELP = re.compile(r"^ {2,6}(?:(-\w), )?(--[\w-]+)(\[=<| <| \[<)?(.*(?:\n {8,}.*)*)", re.MULTILINE)
 KINDS = {"": "switch", " <": "value", "[=<": "optional value", " [<": "optional value"}
 
 
@@ -36,15 +36,15 @@ def documented(help_text: str) -> Iterator[tuple[str, str]]:
         yield from ((flag, KINDS[takes]) for flag in (short, long) if flag)
         for choices in re.findall(r"\[possible values: (.*?)\]", " ".join(rest.split())):
             yield from ((f"{long}={choice}", "choice") for choice in choices.split(", "))
-    for at, _ in enumerate(re.findall(r"^  [<\[][A-Z]", help_text, re.M), 1):
+    for at, _ in enumerate(re.findall(r"^  [<\[][A-Z]", help_text, re.MULTILINE), 1):
         yield f"<{at}>", "argument"
 
 
 def verbs_and_flags(release: Release) -> Entries:
     """The completion script lists hidden verbs and flags too; the help gives the types."""
     _, script = release.run("completion", "bash")
-    edges = re.findall(r'^ +(quorate\w*),([\w-]+)\)\n +cmd="(\w+)"', script, re.M)
-    options = dict(re.findall(r'^ +(quorate\w*)\)\n +opts="(.*)"', script, re.M))
+    edges = re.findall(r'^ +(quorate\w*),([\w-]+)\)\n +cmd="(\w+)"', script, re.MULTILINE)
+    options = dict(re.findall(r'^ +(quorate\w*)\)\n +opts="(.*)"', script, re.MULTILINE))
     declaration = r'\balias = "([\w-]+)"[^\]]*\]\s*(?:pub\S* )?(\w+):'
     aliases = re.findall(declaration, release.text("src/**/*.rs"))
     entries: Entries = {}

@@ -88,7 +88,7 @@ def deploy(release: Release, api: Api, **more: str) -> dict[str, str]:
     api.call("POST", "agents", spec | {"env": {"OUT": str(out)}})
     lines = eventually("the agent has started", out.read_text)
     eventually("it runs", lambda: api.get(f"agents/{spec['name']}")["state"] == "running")
-    return dict(re.findall(r"^(QUORATE_\w+)=(.*)", lines, re.M))
+    return dict(re.findall(r"^(QUORATE_\w+)=(.*)", lines, re.MULTILINE))
 
 
 def shape(name: str, value: object) -> Iterator[tuple[str, str]]:
@@ -113,7 +113,7 @@ def public_api(release: Release) -> Entries:
 
 def error_codes(release: Release) -> Entries:
     """The description lacks the codes that only the local API uses, so the table is read too."""
-    table = re.findall(r'^ +\w+ = ([A-Z_]+), "(\w+)", "', release.text("src/**/*.rs"), re.M)
+    table = re.findall(r'^ +\w+ = ([A-Z_]+), "(\w+)", "', release.text("src/**/*.rs"), re.MULTILINE)
     statuses = {"PAYLOAD_TOO_LARGE": 413} | {k: int(v) for k, v in HTTPStatus.__members__.items()}
     declared = {code: str(statuses[status]) for status, code in table}
     return declared | openapi.error_codes(description(release))
@@ -155,7 +155,7 @@ def agent_variables(release: Release) -> Entries:
 def metrics(release: Release) -> Entries:
     """Many metrics appear only after their first event, so their table is read too."""
     table = r'^ +(counter|gauge|histogram) \w+ = "(\w+)"'
-    entries = {name: kind for kind, name in re.findall(table, release.text("src/**/*.rs"), re.M)}
+    entries = {name: kind for kind, name in re.findall(table, release.text("src/**/*.rs"), re.MULTILINE)}
     with cluster(release, {}) as api:
         deploy(release, api)
         api.call("POST", "hub/send", MESSAGE)
@@ -167,8 +167,8 @@ def metrics(release: Release) -> Entries:
             return text if all(f"quorate_{name}" in text for name in late) else None
 
         text = eventually("the periodic metrics are shown", scrape)
-    entries.update(re.findall(r"^# TYPE (\w+) (\w+)", text, re.M))
-    for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, re.M):
+    entries.update(re.findall(r"^# TYPE (\w+) (\w+)", text, re.MULTILINE))
+    for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, re.MULTILINE):
         entries.update({f"{name}{{{label}}}": "label" for label in re.findall(r'(\w+)="', labels)})
     return entries
 

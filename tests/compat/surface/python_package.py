@@ -44,9 +44,9 @@ def function(name: str, callee: Callable[..., Any]) -> Pairs:
 def attributes(owner: type) -> Iterator[str]:
     """The attributes that the methods of a class assign."""
     for node in ast.walk(ast.parse(textwrap.dedent(inspect.getsource(owner)))):
-        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
-            if isinstance(node.value, ast.Name) and node.value.id == "self":
-                yield node.attr
+        match node:
+            case ast.Attribute(value=ast.Name(id="self"), ctx=ast.Store(), attr=name):
+                yield name
 
 
 def members(name: str, cls: type) -> Pairs:
@@ -54,7 +54,7 @@ def members(name: str, cls: type) -> Pairs:
     for base in cls.__mro__[1:-1]:
         if not base.__name__.startswith("_"):
             yield f"{name} is a {base.__name__}", "base"
-    protocols = "init call enter exit aenter aexit iter next aiter anext".split()
+    protocols = ["init", "call", "enter", "exit", "aenter", "aexit", "iter", "next", "aiter", "anext"]
     dunders = {f"__{protocol}__" for protocol in protocols}
     for owner in reversed(cls.__mro__):
         if not owner.__module__.startswith("quorate"):
