@@ -3,12 +3,14 @@
 import asyncio
 import atexit
 import os
+import re
 import signal
 import subprocess
 import sys
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from importlib import metadata
 from itertools import islice
 from typing import Any
 from unittest.mock import patch
@@ -237,6 +239,18 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
                 await other.send("topic:py.async", {"n": 1})
                 self.assertEqual((await anext(watch)).payload, {"n": 1})
             self.assertEqual((await anext(aiter(inbox))).payload, {"n": 1})
+
+
+class Metadata(unittest.TestCase):
+    def test_the_version_is_that_of_the_crate(self) -> None:
+        # Python 3.10 has no TOML parser. The first version in the file is that of [package].
+        versions = re.findall(r'^version = "(.+)"$', (PACKAGE.parent / "Cargo.toml").read_text(), re.MULTILINE)
+        self.assertEqual(quorate.__version__, versions[0])
+        self.assertEqual(metadata.version("quorate"), versions[0])
+
+    def test_the_installed_package_includes_the_licence(self) -> None:
+        installed = metadata.distribution("quorate").read_text("licenses/LICENSE")
+        self.assertEqual(installed, (PACKAGE.parent / "LICENSE").read_text())
 
 
 class Outages(unittest.TestCase):

@@ -32,6 +32,8 @@ from ._message import Accepted, Message, Outgoing, current_trace, trace
 from ._stream import Stream
 from ._worker import Agent
 
+__version__ = "0.1.0"
+
 __all__ = [
     "Accepted",
     "Agent",
