@@ -58,6 +58,7 @@
 //! | `admission` | who gets a place at a port, and whose turn it is, before anybody knows who calls | `budget` |
 //! | `peers` | connections between managers: questions and answers, lanes | `model` `wire` |
 //! | `consensus` | raft, log, snapshots; the only user of openraft and sled | `model` `wire` `command` `state` `peers` `telemetry` |
+//! | `legacy` | reads the data directories of release `0d13ebb`, with that release's state machine | `model` `command` `state` `security` `consensus` |
 //! | `blobs` | bytes that are too large for the log: stored on a quorum, fetched, verified, collected | `backoff` `model` `command` `state` `peers` `consensus` |
 //! | `hub` | messages: batches for the log, waiting receivers, transient ones, watchers, topics in JetStream; the only user of async-nats | `model` `command` `state` `peers` `consensus` `blobs` `telemetry` |
 //! | `probe` | what a scan and a runner that has not joined say to each other | `destinations` `model` `wire` `security` |
@@ -67,7 +68,7 @@
 //! | `session` | runners' sessions, the manager's side | `backoff` `budget` `model` `wire` `command` `state` `peers` `consensus` `blobs` `hub` `control` `security` `telemetry` `admission` `http` |
 //! | `http` | serving HTTP, whatever is served: listeners, bounds, bodies, problems, preconditions, pages, rates, the proxy | `model` |
 //! | `api` | the HTTP API; with `http` the only user of axum | `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` |
-//! | `node` | a manager process, put together | `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `api` |
+//! | `node` | a manager process, put together | `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `legacy` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `api` |
 //! | `runner` | the process in a container | `backoff` `budget` `machine` `model` `wire` `config` `probe` `security` `admission` `http` |
 //! | `client` | typed HTTP client | `model` `api` |
 //! | `cli` | nouns and verbs of the command line | `model` `client` `security` |
@@ -119,6 +120,8 @@ pub mod engine;
 pub mod http;
 #[cfg(feature = "program")]
 pub mod hub;
+#[cfg(feature = "program")]
+pub mod legacy;
 #[cfg(feature = "program")]
 pub mod machine;
 #[cfg(feature = "program")]

@@ -90,6 +90,9 @@ fn main() -> ExitCode {
                     asked.sure.agrees_to(what)
                 })
             }
+            Some(cli::OnData::Upgrade(asked)) => {
+                process::upgrade_data(&asked.data_dir, &asked.without, &asked.to)
+            }
             Some(cli::OnData::Restore(asked)) => restore(asked),
             None => {
                 security::install_crypto();

@@ -88,6 +88,8 @@ pub enum Verb {
     /// Join tokens, which let runners and managers in
     #[command(subcommand, visible_alias = "join-tokens")]
     JoinToken(join_token::Verb),
+    /// Converts the data directories of stopped managers of release 0d13ebb, and keeps the originals
+    UpgradeData(UpgradeData),
 }
 
 /// What can be done with the breaker.
@@ -125,6 +127,20 @@ impl Recover {
     pub fn wait(&self) -> Duration {
         Duration::from_secs(self.wait.unwrap_or(0))
     }
+}
+
+/// The data directories to convert.
+#[derive(Debug, Args)]
+pub struct UpgradeData {
+    /// An old data directory, or a copy of it; give one for each manager
+    #[arg(long, value_name = "DIR", required = true)]
+    pub data_dir: Vec<PathBuf>,
+    /// Where to write the new directories, as DIR/manager-ID; must not exist yet
+    #[arg(long, value_name = "DIR")]
+    pub to: PathBuf,
+    /// A manager whose directory is lost or damaged; the others must be a majority
+    #[arg(long, value_name = "ID")]
+    pub without: Vec<ManagerId>,
 }
 
 /// The bundle to make.
@@ -239,7 +255,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         Verb::Ca { verb } => authority::run(context, verb).await,
         Verb::Init(asked) => init(&asked, output),
         // These are taken care of before a client is made.
-        Verb::Recover(_) | Verb::Snapshot(_) => Ok(()),
+        Verb::Recover(_) | Verb::UpgradeData(_) | Verb::Snapshot(_) => Ok(()),
     }
 }
 

@@ -177,6 +177,8 @@ pub enum OnData<'a> {
     Recover(&'a cluster::Recover),
     /// `cluster snapshot restore`.
     Restore(&'a Restore),
+    /// `cluster upgrade-data`.
+    Upgrade(&'a cluster::UpgradeData),
 }
 
 impl Noun {
@@ -184,6 +186,7 @@ impl Noun {
     pub fn on_data(&self) -> Option<OnData<'_>> {
         match self {
             Self::Cluster(cluster::Verb::Recover(asked)) => Some(OnData::Recover(asked)),
+            Self::Cluster(cluster::Verb::UpgradeData(asked)) => Some(OnData::Upgrade(asked)),
             Self::Cluster(cluster::Verb::Snapshot(snapshot::Verb::Restore(asked))) => {
                 Some(OnData::Restore(asked))
             }

@@ -33,6 +33,7 @@ mod reads;
 mod recovery;
 mod room;
 mod runtime;
+mod seed;
 mod snapshot_lane;
 pub mod snapshot_store;
 mod start;

@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Revision, named::named};
+use super::{Container, Revision, named::named};
 
 /// What a start of a runner shows with each session that it asks for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,3 +73,11 @@ pub struct Rival {
 }
 
 named!(Rival, omit & ["from"]);
+
+impl Container {
+    /// Whether its runner joined under release `0d13ebb` and has not connected since. That release recorded neither
+    /// keys nor starts, so the first runner with a valid certificate for this container is admitted, and its key pinned.
+    pub fn is_imported(&self) -> bool {
+        self.enrolled && self.joined_with.is_none() && self.starts.last == 0
+    }
+}

@@ -22,6 +22,7 @@ use crate::{
     command::{ClusterCommand, Condition},
     config::ManagerConfig,
     consensus::BootstrapMode,
+    legacy,
     model::{
         JoinRole, JoinToken, JoinTokenId, Labels, ManagerId, Member, Millis, Name, PeerInfo, Role, Token,
         TokenId, Windows,
@@ -62,6 +63,11 @@ pub enum IdentityError {
     /// Joining.
     #[error("this manager could not join")]
     Join(#[from] JoinError),
+    /// The directory has the format of release `0d13ebb`.
+    #[error(
+        "{0} was written by release 0d13ebb and must be converted; nothing in it was changed. Stop all managers and run \"quorate cluster upgrade-data --data-dir {0} --to NEW_DIR\", with one more --data-dir for each other manager (see docs/upgrading.md)"
+    )]
+    OldFormat(PathBuf),
 }
 
 /// As it is kept.
@@ -321,6 +327,14 @@ fn form(config: &ManagerConfig) -> BootstrapMode {
         })
         .collect();
     BootstrapMode::Form(peers)
+}
+
+/// Refuses a directory of release `0d13ebb` without opening anything in it.
+pub(super) fn refuse_old_format(dir: &Path) -> Result<(), IdentityError> {
+    if legacy::is_manager_dir(dir) {
+        return Err(IdentityError::OldFormat(dir.to_owned()));
+    }
+    Ok(())
 }
 
 /// The manager whose log is in a directory, and its keys.

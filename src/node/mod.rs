@@ -24,6 +24,7 @@ mod recovery;
 mod restore;
 mod rotation;
 mod start;
+mod upgrade;
 mod windows;
 
 use std::{io, path::PathBuf, time::Duration};
@@ -49,6 +50,7 @@ pub use self::{
     join::JoinError,
     recovery::{Recovery, RecoveryError},
     restore::{Restore, RestoreError},
+    upgrade::{UpgradeError, Upgraded, upgrade_data},
 };
 
 /// How long handing over leadership may hold up a stop.
@@ -134,6 +136,8 @@ pub async fn run(
     fatal: Fatal,
     shutdown: CancellationToken,
 ) -> Result<(), NodeError> {
+    // Before anything can write to the directory.
+    identity::refuse_old_format(&config.data_dir)?;
     let started = std::time::SystemTime::now();
     let metrics = std::sync::Arc::new(move || metrics() + &process_metrics::render(started));
     let bounds = Bounds::find(config.api.max_connections)?;

@@ -28,6 +28,9 @@ pub enum RecoveryError {
     /// The directory is not a manager's.
     #[error("this is not the data directory of a manager")]
     Identity(#[from] IdentityError),
+    /// The directory has to be converted first.
+    #[error(transparent)]
+    OldFormat(IdentityError),
     /// The stores can't be opened.
     #[error("nothing can be recovered from this directory now")]
     Stores(#[from] StartError),
@@ -70,6 +73,7 @@ impl Recovery {
     /// # Errors
     /// [`RecoveryError`].
     pub async fn prepare(dir: &Path, force: bool, fatal: Fatal) -> Result<Self, RecoveryError> {
+        identity::refuse_old_format(dir).map_err(RecoveryError::OldFormat)?;
         let (id, keyring) = identity::manager_of(dir)?;
         let remains = Remains::read(Stores::open(dir, fatal).await?).await?;
         let state = &remains.state;

@@ -92,7 +92,8 @@ pub fn of_node(error: &NodeError) -> u8 {
         NodeError::Consensus(error) if error.is_newer() => VERSION,
         NodeError::Identity(IdentityError::LogGone(_))
         | NodeError::Consensus(
-            StartError::Snapshots(_) | StartError::Log(OpenError::Damaged { .. } | OpenError::Io { .. }),
+            StartError::Snapshots(_)
+            | StartError::Log(OpenError::Damaged { .. } | OpenError::Format { .. } | OpenError::Io { .. }),
         ) => STORAGE,
         NodeError::Consensus(StartError::Settings(_)) | NodeError::Cache(_) => USAGE,
         NodeError::Consensus(StartError::Raft(_)) => CONSENSUS,

@@ -14,6 +14,7 @@ pub mod parent;
 mod recover;
 mod signals;
 mod talker;
+mod upgrade;
 
 use std::{future::Future, io, path::Path, sync::Arc};
 
@@ -24,6 +25,7 @@ pub use self::{
     args::{ManagerArgs, RunnerArgs, Settings},
     recover::{Restoring, recover, restore},
     signals::shutdown,
+    upgrade::upgrade_data,
 };
 use crate::{
     config::{Layered, LogFormat, LogsConfig, ManagerConfig, RunnerConfig, Sources},

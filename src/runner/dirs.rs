@@ -20,7 +20,10 @@ use std::{
 use nix::unistd::Uid;
 
 use super::{output::Archive, removal, tether::Ending};
-use crate::{model::PlacementId, security::files::AGENTS_DIR};
+use crate::{
+    model::{AgentId, PlacementId},
+    security::files::AGENTS_DIR,
+};
 
 const SHARED_MEMORY: &str = "/dev/shm";
 
@@ -61,6 +64,7 @@ impl Dirs {
             memory,
             archive: Archive::default(),
         };
+        dirs.warn_of_old_homes();
         let left = placements_in(&dirs.logs)
             .into_iter()
             .filter(|id| !dirs.home(*id).exists());
@@ -71,6 +75,16 @@ impl Dirs {
             .filter(|id| !Ending::has_keeper(&dirs.home(*id)));
         unkept.for_each(|id| dirs.clear_memory(id));
         Ok(dirs)
+    }
+
+    /// Release `0d13ebb` named an agent's working directory after the agent. Those directories are left alone.
+    fn warn_of_old_homes(&self) {
+        for entry in fs::read_dir(&self.agents).into_iter().flatten().flatten() {
+            if entry.file_name().to_string_lossy().parse::<AgentId>().is_ok() {
+                let dir = entry.path();
+                tracing::warn!(dir = %dir.display(), "an agent's files from release 0d13ebb are kept here; the agent now has a new working directory (see docs/upgrading.md)");
+            }
+        }
     }
 
     pub(super) fn home(&self, id: PlacementId) -> PathBuf {

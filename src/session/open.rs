@@ -189,7 +189,8 @@ async fn recognize(
         let state = core.consensus.read().await;
         let state =
             state.map_err(|error| Refusal::for_now(format!("can't look the container up: {error}")))?;
-        if state.runner_pin(id).is_none() {
+        let imported = state.container(id).is_some_and(|known| known.is_imported());
+        if state.runner_pin(id).is_none() && !imported {
             return Err(desired::removed(id));
         }
     }

@@ -52,6 +52,12 @@ where
 }
 
 impl Events {
+    #[cfg(feature = "program")]
+    pub(super) fn imported(events: Vec<Event>, floor: EventId) -> Self {
+        let kept = events.into_iter().map(Arc::new).collect();
+        Self { kept, floor }
+    }
+
     fn push(&mut self, event: Event) {
         self.kept.push_back(Arc::new(event));
     }

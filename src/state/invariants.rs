@@ -220,7 +220,7 @@ impl State {
             ));
         }
         let starts = &container.starts;
-        let held = (starts.last, starts.number) == (container.boot, started);
+        let held = (starts.last, starts.number) == (container.boot, started) || container.is_imported();
         let may_act = !silent && !container.fenced;
         if !(silent || held) || starts.rival.is_some() && !may_act || starts.ended > container.version {
             return violated(format!(

@@ -35,6 +35,8 @@ mod events;
 pub mod fit;
 mod give_way;
 mod hub;
+#[cfg(feature = "program")]
+mod import;
 mod index;
 mod input;
 mod invariants;
@@ -89,6 +91,8 @@ use crate::{
 };
 
 pub use self::audit::AuditRecord;
+#[cfg(feature = "program")]
+pub(crate) use self::import::Import;
 pub use self::invariants::Violation;
 pub use self::quota::{
     MAX_AGENTS, MAX_CONFIG_TOTAL_BYTES, MAX_CONTAINER_TOTAL_BYTES, MAX_CONTAINERS, MAX_ENGINES, MAX_JOINED,

@@ -38,6 +38,15 @@ pub enum OpenError {
         #[source]
         source: RowError,
     },
+    /// Its rows are intact, and in a format of another release.
+    #[error("the log in {} was written by another release of Quorate: keep it, and start this manager with that release or see docs/upgrading.md", .dir.display())]
+    Format {
+        /// The log's directory.
+        dir: PathBuf,
+        /// Which row, and its format.
+        #[source]
+        source: RowError,
+    },
 }
 
 impl OpenError {
@@ -46,6 +55,9 @@ impl OpenError {
         let dir = dir.to_path_buf();
         match error {
             LoadError::Damage(Damage::Row(source @ RowError::Newer(_))) => Self::Newer { dir, source },
+            LoadError::Damage(Damage::Row(source @ (RowError::Format(..) | RowError::UnknownKey(_)))) => {
+                Self::Format { dir, source }
+            }
             LoadError::Damage(source) => Self::Damaged { dir, source },
             LoadError::Io(source) => match source.get_ref().and_then(|why| why.downcast_ref::<RowError>()) {
                 Some(RowError::Newer(row)) => Self::Newer {

@@ -20,6 +20,11 @@ const TRAILER: usize = 8 + 4;
 const MAX_META: u32 = 16 << 20;
 const BUFFER: usize = 1 << 18;
 
+/// An intact snapshot has a format that this release does not read. All formats share the head and the trailer.
+#[derive(Debug, thiserror::Error)]
+#[error("it has format {0}, this version reads format {FORMAT}")]
+pub(super) struct OtherFormat(u32);
+
 /// Writes a whole snapshot.
 pub(in crate::consensus) fn write(
     out: impl Write,
@@ -89,12 +94,6 @@ impl SnapshotFile {
         if head[..8] != *MAGIC {
             return Err(invalid("it is not a snapshot"));
         }
-        let format = u32_at(&head, 8);
-        if format != FORMAT {
-            return Err(invalid(&format!(
-                "it has format {format}, this version reads format {FORMAT}"
-            )));
-        }
         let length = u32_at(&head, 20);
         if length > MAX_META || u64::from(length) + ((HEAD + TRAILER) as u64) > bytes {
             return Err(invalid("its metadata is cut off"));
@@ -111,6 +110,11 @@ impl SnapshotFile {
             aside: None,
         };
         io::copy(&mut this.reader()?, &mut io::sink())?;
+        // Only after the checksum, which tells another release's file from a damaged format number.
+        let format = u32_at(&head, 8);
+        if format != FORMAT {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, OtherFormat(format)));
+        }
         Ok(this)
     }
 

@@ -65,6 +65,15 @@ pub enum SnapshotError {
     /// A received snapshot is not what the sender has. Nothing here changed; it can be sent again.
     #[error("the received snapshot is damaged or incomplete")]
     Received(#[source] io::Error),
+    /// The newest snapshot here is intact, and in a format of another release.
+    #[error("the snapshot {} was written by another release of Quorate: keep it, and start this manager with that release or see docs/upgrading.md", .path.display())]
+    Format {
+        /// The file.
+        path: PathBuf,
+        /// Its format.
+        #[source]
+        source: io::Error,
+    },
 }
 
 /// The snapshots of one manager. Share it in an `Arc`.
@@ -348,7 +357,16 @@ fn open_checked(
         path: dir.join(name),
         source,
     };
-    let snapshot = SnapshotFile::check(file).map_err(damaged)?;
+    let snapshot = SnapshotFile::check(file).map_err(|source| {
+        if source
+            .get_ref()
+            .is_some_and(|why| why.is::<format::OtherFormat>())
+        {
+            let path = dir.join(name);
+            return SnapshotError::Format { path, source };
+        }
+        damaged(source)
+    })?;
     if snapshot.index() != index {
         return Err(damaged(io::Error::new(
             io::ErrorKind::InvalidData,
