@@ -6,6 +6,9 @@
 //! changes of the managers themselves have no such key, and are repeated only when it is certain
 //! that nobody took them.
 //!
+//! It accepts answers of newer managers: unknown fields are skipped, and an unknown state or other enum value is read
+//! as a neutral one, such as `pending`. [`Client::get`] returns an answer as it was sent. Updates keep what was skipped.
+//!
 //! It trusts the CA it is given and nothing else; plain `http://` is for loopback only.
 
 mod agents;
@@ -17,13 +20,16 @@ mod error;
 mod exec;
 mod forward;
 mod hub;
+mod lenient;
 mod liveness;
 mod moving;
 mod networks;
+pub(crate) mod originals;
 mod request_options;
 mod resources;
 mod send;
 mod setup;
+mod updates;
 mod watch;
 
 use std::sync::{Arc, atomic::AtomicUsize};

@@ -8,6 +8,7 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
+use serde_json::json;
 use tokio::task::spawn_blocking;
 
 use super::{
@@ -17,15 +18,16 @@ use super::{
     names::fresh_id,
     parameters::{Expecting, Keyed, Tried},
     quotas,
+    released::Release,
     resource::{self, Named, Resource},
     types::{Changed, Created, DryRun, RollbackRequest, ScaleRequest},
     view::View,
 };
 use crate::{
     command::{AgentCommand, AgentEdit, Command, Condition},
-    http::{Code, Problem, params::DEFAULT_LIMIT, precondition, quota::Share},
+    http::{Code, Problem, body, params::DEFAULT_LIMIT, precondition, quota::Share},
     model::{Agent, AgentId, AgentSpec, Constraints, Desired, Name},
-    plan,
+    plan, state,
 };
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -74,7 +76,18 @@ pub(super) async fn deploy(State(app): State<App>, request: Request) -> Result<R
     ))]
 pub(super) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut change = Change::admit(app, request).await?;
-    let (spec, body) = change.spec().await?;
+    let (mut spec, body) = change.spec().await?;
+    if let Some(release) = Release::of_call(&change.call) {
+        let name: Name = change.call.name_in(Agent::AT)?;
+        let current = |state: &state::State| Some(json!(Agent::of(state, Agent::find(state, &name)?)?.spec));
+        if let Some(whole) = release
+            .complete(&change.app, "AgentSpec", &body, &current)
+            .await?
+        {
+            spec = Arc::new(body::parse(&whole)?);
+            spec.check()?;
+        }
+    }
     change.make(&body, edit(AgentEdit::Update(spec))).await
 }
 

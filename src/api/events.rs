@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::{
     App, Routes,
     parameters::{Fresh, Kind, LastEvent, Paged},
+    released::Release,
     types::{Bookmark, EventView, List, StreamMessage},
     view::View,
     watch::{self, Ended, Source, Watch},
@@ -52,6 +53,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
 struct Wanted {
     kind: Option<ObjectKind>,
     object: Option<Object>,
+    /// A released client gets only the events that it understands.
+    release: Option<Release>,
 }
 
 /// A kind of object that events are about.
@@ -84,6 +87,7 @@ impl Wanted {
                 subject: subject(&name),
                 name,
             }),
+            release: None,
         })
     }
 
@@ -91,7 +95,9 @@ impl Wanted {
         let meant = |object: &Object| {
             object.subject == Some(event.subject) || event.name.as_ref() == Some(&object.name)
         };
-        self.kind.is_none_or(|kind| event.subject.kind() == kind) && self.object.as_ref().is_none_or(meant)
+        self.kind.is_none_or(|kind| event.subject.kind() == kind)
+            && self.object.as_ref().is_none_or(meant)
+            && self.release.is_none_or(|release| release.understands(event))
     }
 }
 
@@ -122,7 +128,10 @@ fn subject(id: &str) -> Option<Subject> {
 pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let params = call.params(ASKED)?;
-    let wanted = Wanted::of(&params)?;
+    let wanted = Wanted {
+        release: Release::of_call(&call),
+        ..Wanted::of(&params)?
+    };
     let after: Option<EventId> = params.parse("after", "an event's id or a revision")?;
     let last = watch::last_event(call.headers())?;
     if !params.flag("watch")? {

@@ -8,28 +8,31 @@ use axum::{
     http::StatusCode,
     response::Response,
 };
+use serde_json::json;
 use tokio::task::spawn_blocking;
 
 use super::{
     App, Routes,
     call::Call,
     parameters::{Keyed, OfInbox, ReplyWithin},
+    released::Release,
     types::{Changed, InboxRequest},
 };
 use crate::{
     command::{Command, HubCommand, Outcome},
     http::{
-        Code, Problem,
+        Code, Problem, body,
         messages::{HubVerb, MAX_BODY_BYTES},
     },
     model::{
         Name,
         hub::{
-            Accepted, AcceptedMessages, HubCall, MAX_SUBSCRIPTIONS, MessageNumbers, MessageView, NackRequest,
-            NewMessage, NewMessages, Party, ReceiveRequest, ReceivedMessages, SettledMessages,
+            Accepted, AcceptedMessages, HubCall, MAX_SUBSCRIPTIONS, MailboxId, MessageNumbers, MessageView,
+            NackRequest, NewMessage, NewMessages, Party, ReceiveRequest, ReceivedMessages, SettledMessages,
         },
     },
     security::Action,
+    state,
 };
 
 const INBOXES: &str = "/api/v1/hub/inboxes/";
@@ -160,15 +163,25 @@ pub(super) async fn ask(State(app): State<App>, request: Request) -> Result<Resp
     ))]
 pub(super) async fn put_inbox(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;
-    let name = call.name_in(INBOXES)?;
+    let name: Name = call.name_in(INBOXES)?;
     call.params(&[])?;
-    let (
-        InboxRequest {
-            subscribe,
-            mailbox: policy,
-        },
-        body,
-    ) = call.json_or_default().await?;
+    let (mut asked, body) = call.json_or_default::<InboxRequest>().await?;
+    if let Some(release) = Release::of_call(&call) {
+        let current = |state: &state::State| {
+            let inbox = state.mailbox(&MailboxId::Inbox(name.clone()))?;
+            Some(json!(InboxRequest {
+                subscribe: inbox.subscriptions().cloned().collect(),
+                mailbox: inbox.policy,
+            }))
+        };
+        if let Some(whole) = release.complete(&app, "InboxRequest", &body, &current).await? {
+            asked = body::parse(&whole)?;
+        }
+    }
+    let InboxRequest {
+        subscribe,
+        mailbox: policy,
+    } = asked;
     policy.check()?;
     // What apply would refuse is kept out of the log.
     if subscribe.len() > MAX_SUBSCRIPTIONS {

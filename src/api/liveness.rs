@@ -5,16 +5,18 @@ use axum::{
     http::StatusCode,
     response::Response,
 };
+use serde_json::json;
 
 use super::{
     App, Routes,
     freshness::READ,
     parameters::{Expecting, Fresh, Keyed, UnlessKnown},
+    released::Release,
     types::{Changed, LivenessView, LivenessWindows},
 };
 use crate::{
     command::{ClusterCommand, Command},
-    http::{Code, Problem, precondition},
+    http::{Code, Problem, body, precondition},
     model::Windows,
     security::Action,
     state,
@@ -58,7 +60,13 @@ pub(super) async fn set(State(app): State<App>, request: Request) -> Result<Resp
     let mut call = app.admit(request, Action::Admin).await?;
     call.params(&[])?;
     let condition = precondition::for_change(call.headers())?;
-    let (asked, body) = call.json::<LivenessWindows>().await?;
+    let (mut asked, body) = call.json::<LivenessWindows>().await?;
+    if let Some(release) = Release::of_call(&call) {
+        let current = |state: &state::State| Some(json!(LivenessView::from(state.liveness()).windows));
+        if let Some(whole) = release.complete(&app, "LivenessWindows", &body, &current).await? {
+            asked = body::parse(&whole)?;
+        }
+    }
     let origin = call.origin(&body)?;
     let windows = Windows::from(&asked);
     let problems = windows.problems().into_iter();

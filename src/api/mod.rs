@@ -70,6 +70,7 @@ mod quotas;
 mod reasons;
 mod rebalance;
 mod refusals;
+mod released;
 mod resource;
 mod roll_call;
 mod secrets;

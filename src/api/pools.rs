@@ -7,16 +7,18 @@ use axum::{
     http::StatusCode,
     response::Response,
 };
+use serde_json::json;
 
 use super::{
     App, Routes,
     parameters::{Expecting, Fresh, Keyed, Paged, UnlessKnown},
+    released::Release,
     resource::{self, Named, Resource},
     types::{Changed, Created, HIDDEN, List, PoolView},
 };
 use crate::{
     command::{Command, Outcome, PoolCommand},
-    http::Problem,
+    http::{Problem, body},
     model::{Name, ObjectKind, Pool, PoolId, PoolSpec, Revision},
     security::Action,
     state,
@@ -136,7 +138,13 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
 pub(super) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Pool::WRITE).await?;
     let (name, condition) = resource::to_change::<Pool>(&call)?;
-    let (spec, body) = call.json::<Arc<PoolSpec>>().await?;
+    let (mut spec, body) = call.json::<Arc<PoolSpec>>().await?;
+    if let Some(release) = Release::of_call(&call) {
+        let current = |state: &state::State| Some(json!(state.find_pool(&name)?.spec));
+        if let Some(whole) = release.complete(&app, "PoolSpec", &body, &current).await? {
+            spec = body::parse(&whole)?;
+        }
+    }
     spec.check()?;
     let update = |id| Command::Pool(PoolCommand::Update { id, spec, condition });
     resource::changed::<Pool>(&app, call.origin(&body)?, &name, StatusCode::OK, update).await

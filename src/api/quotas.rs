@@ -114,6 +114,7 @@ impl Quotas {
             permit,
             handshakes: self.handshakes.clone(),
             share: OnceLock::new(),
+            alpn: OnceLock::new(),
         })))
     }
 
@@ -172,6 +173,8 @@ struct Visit {
     handshakes: Arc<Handshakes>,
     /// What it takes of its caller's connections, once that one is known.
     share: OnceLock<Share>,
+    /// Whether the TLS handshake agreed on an ALPN protocol.
+    alpn: OnceLock<bool>,
 }
 
 impl Visitor {
@@ -179,6 +182,11 @@ impl Visitor {
     pub fn nobody(request: &Request) -> Option<Self> {
         let visitor = request.extensions().get::<Self>()?;
         visitor.0.share.get().is_none().then(|| visitor.clone())
+    }
+
+    /// Whether the client offered an ALPN protocol; `None` without TLS.
+    pub fn used_alpn(&self) -> Option<bool> {
+        self.0.alpn.get().copied()
     }
 }
 
@@ -188,10 +196,14 @@ impl ConnectionGuard for Visitor {
         acceptor: &TlsAcceptor,
         stream: TcpStream,
     ) -> io::Result<TlsStream<TcpStream>> {
-        match &self.0.permit {
-            Some(permit) => self.0.handshakes.accept(permit, acceptor, stream).await,
-            None => acceptor.accept(stream).await,
-        }
+        let secured = match &self.0.permit {
+            Some(permit) => self.0.handshakes.accept(permit, acceptor, stream).await?,
+            None => acceptor.accept(stream).await?,
+        };
+        self.0
+            .alpn
+            .get_or_init(|| secured.get_ref().1.alpn_protocol().is_some());
+        Ok(secured)
     }
 
     async fn stay(&self, connection: impl Future<Output = ()> + Send) {

@@ -13,7 +13,9 @@ use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::{App, Deps, audit, configs, metrics::RequestMetrics, openapi, quotas::Visitor, routes};
+use super::{
+    App, Deps, audit, configs, metrics::RequestMetrics, openapi, quotas::Visitor, released::Release, routes,
+};
 use crate::http::{self, Code, Limits, Listener, Problem, Serve, Transport, proxy::Relayed};
 
 /// Serves the API until `shutdown`, and returns once the requests under way have ended, or were cut
@@ -49,6 +51,22 @@ struct Api {
     refusals: audit::Refusals,
 }
 
+impl Api {
+    /// The router's answer, in a form that the client can parse.
+    async fn routed(&self, mut request: Request) -> Response {
+        let mut released = None;
+        if let Some(release) = Release::of(&request) {
+            request.extensions_mut().insert(release);
+            released = Some((release, request.method().clone(), request.uri().clone()));
+        }
+        let response = http::routed(&self.router, request).await;
+        match released {
+            Some((release, method, uri)) => release.adapt(&self.app, &method, uri.path(), response).await,
+            None => response,
+        }
+    }
+}
+
 impl Serve for Api {
     type Guard = Visitor;
 
@@ -61,7 +79,7 @@ impl Serve for Api {
         let nobody = Visitor::nobody(&request);
         let response = match configs::at_once(&self.app, request).await {
             Ok(response) => response,
-            Err(request) => Box::pin(http::routed(&self.router, request)).await,
+            Err(request) => Box::pin(self.routed(request)).await,
         };
         if response.extensions().get::<Relayed>().is_none() {
             self.refusals.note(&self.app, &asked, response.status());

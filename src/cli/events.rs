@@ -4,12 +4,11 @@ use clap::{
     Args,
     builder::{PossibleValue, PossibleValuesParser, TypedValueParser},
 };
-use serde_json::json;
 
 use super::{
     Context,
     failure::Failure,
-    output::{self, Output, Row, age, moment, or_dash, word},
+    output::{self, Output, Row, age, as_sent, moment, or_dash, word},
 };
 use crate::{
     client::{Client, EventFilter, Page, types::EventView},
@@ -121,15 +120,17 @@ fn print(output: &Output, event: &EventView) -> Result<bool, Failure> {
     if output.is_names() {
         return output::print_on(format!("{}\n", event.id).as_bytes());
     }
+    let sent = as_sent::json(event);
     if !output.is_table() {
-        return output.line(&json!(event));
+        return output.line(&sent);
     }
     let name = event
         .name
         .as_ref()
         .map(|name| format!(" {name}"))
         .unwrap_or_default();
-    let (kind, what) = (event.kind, word(&event.event));
+    let (kind, what) = (word(&sent["kind"]), word(&sent["event"]));
+    let (kind, what) = (escaped(&kind), escaped(&what));
     let line = format!(
         "{} {} {kind}{name} {what}: {}\n",
         moment(event.at),

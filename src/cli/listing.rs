@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Failure,
     format::{bare, path},
-    output::{Output, Row, aligned, all_pages, name_of, print_on},
+    output::{Output, Row, aligned, all_pages, as_sent, name_of, print_on},
     patience::patiently,
 };
 use crate::{
@@ -106,14 +106,14 @@ impl Listing {
     fn chosen<R: Row + Serialize>(&self, mut list: List<R>, labelled: Labelled) -> Result<List<R>, Failure> {
         if let Some(selector) = self.selector.as_ref().filter(|_| labelled == Labelled::Here) {
             list.items.retain(|item| {
-                let item = json!(item);
+                let item = as_sent::json(item);
                 selector.holds(|key| item["labels"][key].as_str())
             });
         }
         if let Some(filter) = &self.filter {
             let unknown = RefCell::new(None);
             list.items.retain(|item| {
-                let cells = item.cells(true);
+                let cells = as_sent::cells(item, true);
                 filter.holds(|key| match column::<R>(key) {
                     Ok(at) => cells.get(at),
                     Err(failure) => {
@@ -157,7 +157,7 @@ fn sort<R: Row + Serialize>(items: &mut [R], by: &str) -> Result<(), Failure> {
     if by.starts_with(['.', '$', '{']) {
         let path =
             path(by.trim_matches(['{', '}'])).map_err(|why| Failure::usage(why, "or name a column"))?;
-        let field = |item: &R| path.query(&json!(item)).first().map(bare);
+        let field = |item: &R| path.query(&as_sent::json(item)).first().map(bare);
         if !items.is_empty() && items.iter().all(|item| field(item).is_none()) {
             return Err(Failure::usage(
                 format!("no object has `{by}`"),
@@ -167,7 +167,7 @@ fn sort<R: Row + Serialize>(items: &mut [R], by: &str) -> Result<(), Failure> {
         items.sort_by_cached_key(|item| field(item).map(rank));
     } else {
         let at = column::<R>(by)?;
-        items.sort_by_cached_key(|item| item.cells(true).into_iter().nth(at).map(rank));
+        items.sort_by_cached_key(|item| as_sent::cells(item, true).into_iter().nth(at).map(rank));
     }
     Ok(())
 }
@@ -211,13 +211,13 @@ impl Shown {
         let mut changed = Vec::new();
         for item in items {
             let now = if output.is_table() {
-                let cells = head.iter().zip(item.cells(output.wide()));
+                let cells = head.iter().zip(as_sent::cells(item, output.wide()));
                 cells
                     .filter(|(column, _)| !BY_TIME.contains(column))
                     .map(|(_, cell)| cell)
                     .collect()
             } else {
-                json!(item)
+                as_sent::json(item)
             };
             let name = name_of(item);
             if before.remove(&name).as_ref() != Some(&now) {
@@ -231,14 +231,14 @@ impl Shown {
                 .then(|| head.iter().map(ToString::to_string).collect());
             let rows = head
                 .into_iter()
-                .chain(changed.iter().map(|item| item.cells(output.wide())));
+                .chain(changed.iter().map(|item| as_sent::cells(*item, output.wide())));
             return self.print(
                 rows.chain(gone.map(|name| vec![name, "gone".to_owned()]))
                     .collect(),
             );
         }
         let gone = gone.map(|name| json!({"name": name, "gone": true}));
-        for value in changed.iter().map(|item| json!(item)).chain(gone) {
+        for value in changed.iter().map(|item| as_sent::json(*item)).chain(gone) {
             if !output.line(&value)? {
                 return Ok(false);
             }

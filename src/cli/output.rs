@@ -1,5 +1,7 @@
 //! Answers as a table for people, or as JSON or YAML for programs.
 
+pub mod as_sent;
+
 use std::{
     io::{self, IsTerminal, Write},
     sync::atomic::{AtomicBool, Ordering},
@@ -14,7 +16,7 @@ pub use super::format::Format;
 use super::{failure::Failure, format::bare};
 use crate::{
     client::{
-        ClientError, Page,
+        ClientError, Page, originals,
         types::{Changed, Created, List, NewToken},
     },
     model::{
@@ -84,9 +86,9 @@ pub fn print_on(bytes: &[u8]) -> Result<bool, Failure> {
     }
 }
 
-fn table<R: Row>(rows: &[R], wide: bool) -> String {
-    let head = R::head(wide).into_iter().map(str::to_owned).collect();
-    aligned([head].into_iter().chain(rows.iter().map(|row| row.cells(wide))))
+fn table(head: &[&str], rows: Vec<Vec<String>>) -> String {
+    let head = head.iter().map(ToString::to_string).collect();
+    aligned([head].into_iter().chain(rows))
 }
 
 /// Cells in columns, a line for each row.
@@ -110,6 +112,7 @@ pub fn name_of<R: Row>(row: &R) -> String {
 
 impl Output {
     pub fn new(format: Format) -> Self {
+        originals::keep();
         Self {
             format,
             headers: true,
@@ -140,8 +143,15 @@ impl Output {
         matches!(self.format, Format::Wide)
     }
 
-    /// A value as data.
+    /// A value as data. An answer is shown as the manager sent it.
     pub fn value<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
+        match as_sent::both(value) {
+            Some((_, sent)) => self.data(&sent),
+            None => self.data(value),
+        }
+    }
+
+    fn data<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
         let unwritable =
             |error: String| Failure::local(format!("the answer can't be shown: {error}"), "try `-o json`");
         match self.format {
@@ -189,11 +199,27 @@ impl Output {
             print(names.concat().as_bytes())
         } else if !self.is_table() {
             self.value(whole)
-        } else if self.headers {
-            print(table(rows, self.wide()).as_bytes())
         } else {
-            print(aligned(rows.iter().map(|row| row.cells(self.wide()))).as_bytes())
+            let cells = rows.iter().map(|row| row.cells(self.wide())).collect();
+            self.table(&R::head(self.wide()), cells, as_sent::both(whole))
         }
+    }
+
+    fn table(
+        &self,
+        head: &[&str],
+        mut rows: Vec<Vec<String>>,
+        answer: Option<(Value, Value)>,
+    ) -> Result<(), Failure> {
+        if let Some((typed, sent)) = answer {
+            as_sent::correct_table(head, &mut rows, &typed, &sent);
+        }
+        let text = if self.headers {
+            table(head, rows)
+        } else {
+            aligned(rows)
+        };
+        print(text.as_bytes())
     }
 
     /// A list.
@@ -350,6 +376,13 @@ mod tests {
             let all = [self.0, self.1].map(str::to_owned);
             all[..if wide { 2 } else { 1 }].to_vec()
         }
+    }
+
+    fn table(rows: &[Pair], wide: bool) -> String {
+        super::table(
+            &Pair::head(wide),
+            rows.iter().map(|row| row.cells(wide)).collect(),
+        )
     }
 
     #[test]

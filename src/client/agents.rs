@@ -2,15 +2,18 @@
 
 use bytes::Bytes;
 use reqwest::Method;
+use serde_json::{Value, json};
 
 use super::{
     Client, ClientError, Condition, Page,
+    lenient::decode,
     resources::at,
     send::Outgoing,
     types::{
         AgentView, Changed, Created, DryRun, Explained, GenerationView, List, RollbackRequest, ScaleRequest,
         SecretView,
     },
+    updates::with_unknown,
 };
 use crate::model::{AgentSpec, Generation};
 
@@ -35,6 +38,8 @@ pub enum AgentAction<'a> {
     Resume,
     /// It is stopped and forgotten.
     Delete,
+    /// Give it another spec, which is sent exactly as it is; see [`Client::agent_with_json`].
+    UpdateJson(&'a Value),
 }
 
 impl AgentAction<'_> {
@@ -43,6 +48,7 @@ impl AgentAction<'_> {
         let post = |verb| Outgoing::write(Method::POST, format!("{path}/{verb}"));
         Ok(condition.on(match self {
             Self::Update(spec) => Outgoing::write(Method::PUT, &path).json(spec)?,
+            Self::UpdateJson(spec) => Outgoing::write(Method::PUT, &path).json(spec)?,
             Self::Scale(replicas) => post("scale").json(&ScaleRequest { replicas })?,
             Self::Rollback(generation) => post("rollback").json(&RollbackRequest { generation })?,
             Self::Restart => post("restart"),
@@ -74,6 +80,33 @@ impl Client {
     /// [`ClientError`].
     pub async fn agent(&self, name: &str) -> Result<AgentView, ClientError> {
         self.json(Outgoing::read(at("agents", name))).await
+    }
+
+    /// An agent and its JSON, which also has the fields and values that only a newer manager knows.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn agent_with_json(&self, name: &str) -> Result<(AgentView, Value), ClientError> {
+        let body = self.get(&at("agents", name)).await?.body;
+        let both = decode(&body).and_then(|agent| Ok((agent, serde_json::from_slice(&body)?)));
+        both.map_err(|error| ClientError::Answer(error.to_string()))
+    }
+
+    /// The request for an action. An update keeps the parts of the current spec that this client does not know.
+    async fn change_request(
+        &self,
+        name: &str,
+        action: AgentAction<'_>,
+        condition: Condition,
+    ) -> Result<Outgoing, ClientError> {
+        let AgentAction::Update(spec) = action else {
+            return action.request(name, condition);
+        };
+        let original = self
+            .original::<AgentView>(Outgoing::read(at("agents", name)))
+            .await?;
+        let spec = with_unknown(json!(spec), original.as_ref(), "/spec");
+        AgentAction::UpdateJson(&spec).request(name, condition)
     }
 
     /// Why each container would or would not get an agent now.
@@ -120,7 +153,8 @@ impl Client {
         action: AgentAction<'_>,
         condition: Condition,
     ) -> Result<Changed, ClientError> {
-        self.json(action.request(name, condition)?).await
+        self.json(self.change_request(name, action, condition).await?)
+            .await
     }
 
     /// What changing an agent would lead to.
@@ -133,8 +167,8 @@ impl Client {
         action: AgentAction<'_>,
         condition: Condition,
     ) -> Result<DryRun, ClientError> {
-        self.json(action.request(name, condition)?.query("dry_run", Some(true)))
-            .await
+        let request = self.change_request(name, action, condition).await?;
+        self.json(request.query("dry_run", Some(true))).await
     }
 
     /// Starts a stopped or failed agent.

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use super::{
     Client, ClientError, Condition, Page,
+    lenient::decode,
     resources::at,
     send::{Outgoing, chain, refused},
     types::{Changed, CheckpointView, List, Received},
@@ -126,9 +127,9 @@ impl Client {
                 ClientError::Unknown(format!("the answer was not understood: {error}"))
             };
             if answer.status != 202 {
-                return serde_json::from_slice(&answer.body).map_err(unread);
+                return decode(&answer.body).map_err(unread);
             }
-            let Received { received, max_part } = serde_json::from_slice(&answer.body).map_err(unread)?;
+            let Received { received, max_part } = decode(&answer.body).map_err(unread)?;
             // Another manager has answered, which has got less.
             stalls += usize::from(received <= offset as u64);
             (offset, size) = (received.min(blob.bytes) as usize, max_part.min(1 << 20));

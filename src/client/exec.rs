@@ -112,9 +112,11 @@ impl ExecReceiver {
                 Message::Binary(bytes) if bytes.starts_with(&[ExecOutput::STDERR]) => {
                     Ok(ExecOutput::Stderr(bytes.slice(1..)))
                 }
-                Message::Text(text) => {
-                    serde_json::from_str(&text).map_err(|error| ClientError::Answer(error.to_string()))
-                }
+                Message::Text(text) => match serde_json::from_str(&text) {
+                    // A kind of message that only a newer manager has.
+                    Err(error) if error.to_string().starts_with("unknown variant") => continue,
+                    read => read.map_err(|error| ClientError::Answer(error.to_string())),
+                },
                 _ => continue,
             };
         }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use reqwest::Method;
+use serde_json::json;
 use smol_str::format_smolstr;
 
 use super::{
@@ -13,6 +14,7 @@ use super::{
         Changed, DeadLetterView, DeadLettersChanged, DeadLettersRequest, HubStats, InboxRequest, List,
         MailboxView, TopicView,
     },
+    updates::with_unknown,
     watch::Feed,
 };
 use crate::model::{
@@ -137,8 +139,21 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn put_inbox(&self, name: &Name, asked: &InboxRequest) -> Result<Changed, ClientError> {
+        let mailboxes = Outgoing::read(at("mailboxes")).query("name", Some(name));
+        let original = self
+            .original::<List<MailboxView>>(mailboxes.query("limit", Some(1000)))
+            .await?;
+        let listed = original
+            .as_ref()
+            .and_then(|original| original.sent["items"].as_array());
+        let address = format!("inbox:{name}");
+        let mut asked = json!(asked);
+        if let Some(index) = listed.and_then(|all| all.iter().position(|one| one["address"] == address)) {
+            let policy = format!("/items/{index}/policy");
+            asked["mailbox"] = with_unknown(asked["mailbox"].take(), original.as_ref(), &policy);
+        }
         let request = Outgoing::write(Method::PUT, at(&format!("inboxes/{name}")));
-        self.json(request.json(asked)?).await
+        self.json(request.json(&asked)?).await
     }
 
     /// Deletes an inbox. What waits in it becomes dead letters.

@@ -1,11 +1,13 @@
 //! How long runners may be silent.
 
 use reqwest::Method;
+use serde_json::json;
 
 use super::{
     Client, ClientError, Condition,
     send::Outgoing,
     types::{Changed, LivenessView, LivenessWindows},
+    updates::with_unknown,
 };
 
 const PATH: &str = "/api/v1/cluster/liveness";
@@ -28,7 +30,9 @@ impl Client {
         windows: &LivenessWindows,
         condition: Condition,
     ) -> Result<Changed, ClientError> {
-        let request = Outgoing::write(Method::PUT, PATH).json(windows)?;
+        let original = self.original::<LivenessView>(Outgoing::read(PATH)).await?;
+        let windows = with_unknown(json!(windows), original.as_ref(), "/windows");
+        let request = Outgoing::write(Method::PUT, PATH).json(&windows)?;
         self.json(condition.on(request)).await
     }
 }

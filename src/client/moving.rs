@@ -1,6 +1,7 @@
 //! Migrations, drains, rebalances and pools.
 
 use reqwest::Method;
+use serde_json::json;
 
 use super::{
     Client, ClientError, Condition, Page,
@@ -10,6 +11,7 @@ use super::{
         Changed, ContainerSelection, Created, DrainManyRequest, DrainRequest, List, MigrateRequest,
         MigrationBegun, MigrationView, PoolView, RebalanceRequest, RebalanceView, Selected,
     },
+    updates::with_unknown,
 };
 use crate::model::PoolSpec;
 
@@ -134,7 +136,10 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn update_pool(&self, spec: &PoolSpec, condition: Condition) -> Result<Changed, ClientError> {
-        self.json(condition.on(Outgoing::write(Method::PUT, at("pools", &spec.name)).json(spec)?))
+        let path = at("pools", &spec.name);
+        let original = self.original::<PoolView>(Outgoing::read(&path)).await?;
+        let spec = with_unknown(json!(spec), original.as_ref(), "/spec");
+        self.json(condition.on(Outgoing::write(Method::PUT, path).json(&spec)?))
             .await
     }
 

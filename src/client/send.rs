@@ -12,7 +12,7 @@ use rustls::{AlertDescription, CertificateError};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Answer, Client, ClientError, Problem, attempts::Attempts};
+use super::{Answer, Client, ClientError, Problem, attempts::Attempts, lenient::decode};
 use crate::model::with_causes;
 
 /// The largest problem that is read: one may show a config of 256 KiB, escaped at worst sixfold.
@@ -279,7 +279,7 @@ impl Client {
     pub(super) async fn json<T: DeserializeOwned>(&self, request: Outgoing) -> Result<T, ClientError> {
         let changes = request.changes();
         let answer = self.call(request).await?;
-        serde_json::from_slice(&answer.body).map_err(|error| {
+        decode(&answer.body).map_err(|error| {
             if changes {
                 ClientError::Unknown(format!("the answer was not understood: {error}"))
             } else {

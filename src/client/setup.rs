@@ -170,6 +170,8 @@ impl ClientBuilder {
             headers.insert(AUTHORIZATION, value);
         }
         let http = reqwest::Client::builder()
+            // Without it, managers take this for a released client that rejects unknown fields.
+            .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
             .use_preconfigured_tls(trust(self.ca.as_deref())?)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())

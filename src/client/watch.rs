@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     Client, ClientError,
+    lenient::decode,
     request_options::EventFilter,
     send::{Outgoing, refused},
     types::{ConfigValue, EventView, LogLine},
@@ -179,7 +180,7 @@ pub(super) struct Message {
 
 impl Message {
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
-        serde_json::from_str(&self.data).map_err(|error| ClientError::Answer(error.to_string()))
+        decode(self.data.as_bytes()).map_err(|error| ClientError::Answer(error.to_string()))
     }
 }
 

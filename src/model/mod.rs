@@ -64,6 +64,8 @@ mod stream;
 pub mod text;
 mod time;
 mod token;
+#[cfg(feature = "program")]
+pub(crate) mod unknown;
 mod versions;
 mod windows;
 

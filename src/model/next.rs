@@ -8,6 +8,11 @@ use utoipa::ToSchema;
 /// The version that they came with.
 pub const SINCE: u16 = 2;
 
+/// Whether this process has to treat a field of an answer as unknown, although it was built with it.
+pub fn is_unknown(field: &str) -> bool {
+    field == "motto" && !plays_next!()
+}
+
 /// A field of a spec. Who does not know it passes over it in what other programs wrote, and refuses it in what
 /// people write.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{
-    find,
+    Replacement,
     spec::{Fields, documents, is_collection},
     wait,
 };
@@ -138,44 +138,46 @@ impl Object {
         }
     }
 
-    /// The same of the object in the cluster, and its version.
-    async fn found(&self, client: &Client) -> Result<Option<(Value, Revision)>, ClientError> {
+    /// The object in the cluster, if it exists, and what is to replace it.
+    async fn found(&self, client: &Client) -> Result<Option<Replacement>, ClientError> {
         match self {
-            Self::Agent(spec) => Ok(find(client, &spec.name)
-                .await?
-                .map(|agent| (json!(agent.spec), agent.version))),
+            Self::Agent(spec) => Replacement::of(client, spec).await,
             Self::Config(Config { name, .. }) => match client.get_config(name, &Page::default()).await {
                 Err(error) if error.code() == Some("not_found") => Ok(None),
                 read => read.map(|read| {
                     let value = std::str::from_utf8(&read.value).ok();
-                    Some((
-                        json!({"name": name, "value": value, "content_type": read.content_type}),
-                        read.version,
-                    ))
+                    Some(Replacement {
+                        current: json!({"name": name, "value": value, "content_type": read.content_type}),
+                        wanted: self.wanted(),
+                        version: read.version,
+                    })
                 }),
             },
         }
     }
 
-    async fn write(&self, client: &Client, exists: bool) -> Result<Revision, ClientError> {
-        Ok(match self {
-            Self::Config(Config {
-                name,
-                value,
-                content_type,
-            }) => {
+    async fn write(&self, client: &Client, found: Option<&Replacement>) -> Result<Revision, ClientError> {
+        Ok(match (self, found) {
+            (
+                Self::Config(Config {
+                    name,
+                    value,
+                    content_type,
+                }),
+                _,
+            ) => {
                 client
                     .put_config(name, content_type, value.clone(), Condition::Any, None)
                     .await?
                     .version
             }
-            Self::Agent(spec) if exists => {
+            (Self::Agent(spec), Some(found)) => {
                 client
-                    .change_agent(&spec.name, AgentAction::Update(spec), Condition::Any)
+                    .change_agent(&spec.name, AgentAction::UpdateJson(&found.wanted), Condition::Any)
                     .await?
                     .revision
             }
-            Self::Agent(spec) => client.deploy_agent(spec).await?.version,
+            (Self::Agent(spec), None) => client.deploy_agent(spec).await?.version,
         })
     }
 }
@@ -186,7 +188,7 @@ pub(in crate::cli) async fn apply(context: &Context, asked: Apply) -> Result<(),
         let (kind, name) = object.called();
         let found = object.found(client).await?;
         let (same, exists) = (
-            found.as_ref().filter(|(found, _)| *found == object.wanted()),
+            found.as_ref().filter(|found| found.current == found.wanted),
             found.is_some(),
         );
         let result = match (same, exists) {
@@ -195,9 +197,9 @@ pub(in crate::cli) async fn apply(context: &Context, asked: Apply) -> Result<(),
             (None, false) => "created",
         };
         let revision = match same {
-            Some((_, version)) => *version,
+            Some(found) => found.version,
             None if asked.dry_run => 0,
-            None => object.write(client, exists).await?,
+            None => object.write(client, found.as_ref()).await?,
         };
         let tense = if asked.dry_run { "would be" } else { "is" };
         let said = json!({"kind": kind, "name": name, "result": result, "dry_run": asked.dry_run});
@@ -222,12 +224,10 @@ pub(in crate::cli) async fn diff(context: &Context, files: Files) -> Result<(), 
         let found = object.found(&context.client).await?;
         let mut fields = BTreeMap::new();
         let new = found.is_none();
-        compare(
-            "",
-            &found.map_or(Value::Null, |(found, _)| found),
-            &object.wanted(),
-            &mut fields,
-        );
+        match found {
+            Some(found) => compare("", &found.current, &found.wanted, &mut fields),
+            None => compare("", &Value::Null, &object.wanted(), &mut fields),
+        }
         if fields.is_empty() {
             continue;
         }

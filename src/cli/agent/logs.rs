@@ -7,12 +7,11 @@ use std::{
 
 use clap::Args;
 use futures::future::try_join_all;
-use serde_json::json;
 
 use crate::{
     cli::{
         Context, Failure,
-        output::{ago, moment, print_on},
+        output::{ago, as_sent, moment, print_on},
         token::lifetime,
     },
     client::{LogFilter, types::LogLine},
@@ -99,7 +98,7 @@ async fn show(context: &Context, asked: &Asked, ordinal: u32, prefix: String) ->
             let time = asked.timestamps.then(|| format!("{} ", moment(line.at)));
             print(line, format!("{prefix}{}", time.unwrap_or_default()))?
         } else {
-            let mut data = json!(line);
+            let mut data = as_sent::json(&line);
             data["replica"] = ordinal.into();
             context.output.line(&data)?
         };

@@ -10,6 +10,7 @@ mod spec;
 mod wait;
 
 use clap::{Args, Subcommand};
+use serde_json::{Value, json};
 
 use self::spec::SpecArgs;
 use super::{
@@ -25,7 +26,10 @@ use super::{
 };
 use crate::{
     client::{AgentAction, Client, ClientError, ExecTarget, Page, types::AgentView},
-    model::{Generation, Name, Revision},
+    model::{
+        AgentSpec, Generation, Name, Revision,
+        unknown::{StandIns, restore},
+    },
 };
 
 /// How often an update is made again on an agent that changed between the read and the write.
@@ -290,12 +294,40 @@ async fn find(client: &Client, name: &str) -> Result<Option<AgentView>, ClientEr
     }
 }
 
+/// A whole spec that is to replace that of an existing agent.
+struct Replacement {
+    /// The agent's spec, as the manager sent it.
+    current: Value,
+    /// The new spec, with the fields of the current one that this program does not know, and so no file can set.
+    wanted: Value,
+    version: Revision,
+}
+
+impl Replacement {
+    /// `None` if there is no such agent.
+    async fn of(client: &Client, spec: &AgentSpec) -> Result<Option<Self>, ClientError> {
+        let (agent, mut sent) = match client.agent_with_json(&spec.name).await {
+            Err(error) if error.code() == Some("not_found") => return Ok(None),
+            found => found?,
+        };
+        let (current, mut wanted) = (sent["spec"].take(), json!(spec));
+        restore(&json!(agent.spec), &current, &mut wanted, StandIns::Literal);
+        Ok(Some(Self {
+            current,
+            wanted,
+            version: agent.version,
+        }))
+    }
+}
+
 async fn deploy(context: &Context, name: Option<Name>, how: How, spec: &SpecArgs) -> Result<(), Failure> {
     let (client, spec) = (&context.client, spec.read()?.named(name)?);
     let name = spec.name.to_string();
-    if how.if_version.is_some() || find(client, &name).await?.is_some() {
+    let replacement = Replacement::of(client, &spec).await?;
+    if how.if_version.is_some() || replacement.is_some() {
+        let wanted = replacement.map_or_else(|| json!(spec), |replacement| replacement.wanted);
         return Change { name, how }
-            .make(context, AgentAction::Update(&spec), "updated")
+            .make(context, AgentAction::UpdateJson(&wanted), "updated")
             .await?;
     }
     if how.dry_run {
@@ -310,14 +342,11 @@ async fn deploy(context: &Context, name: Option<Name>, how: How, spec: &SpecArgs
 async fn update(context: &Context, mut change: Change, spec: &SpecArgs) -> Result<(), Failure> {
     let (fields, expected, mut attempts) = (spec.read()?, change.how.if_version, 1..ATTEMPTS);
     loop {
-        let agent = context.client.agent(&change.name).await?;
+        let (agent, sent) = context.client.agent_with_json(&change.name).await?;
+        let spec = fields.over(&agent.spec, &sent["spec"])?;
         change.how.if_version = expected.or(Some(agent.version));
         match change
-            .make(
-                context,
-                AgentAction::Update(&fields.over(&agent.spec)?),
-                "updated",
-            )
+            .make(context, AgentAction::UpdateJson(&spec), "updated")
             .await
         {
             Err(error) if error.status() == Some(412) && expected.is_none() && attempts.next().is_some() => {}

@@ -200,15 +200,29 @@ impl Fields {
         self.spec(name.map_or_else(|| json!({}), |name| json!({"name": name})))
     }
 
-    /// A spec with these fields changed.
-    pub fn over(&self, spec: &AgentSpec) -> Result<AgentSpec, Failure> {
-        self.spec(json!(spec))
+    /// A spec with these fields changed. `sent` is the same spec as the manager sent it.
+    pub fn over(&self, spec: &AgentSpec, sent: &Value) -> Result<Value, Failure> {
+        let known = json!(spec);
+        if known == *sent {
+            return Ok(json!(self.spec(known)?));
+        }
+        // The fields must be known ones, but only the newer manager can check the whole spec.
+        self.unchecked(known)?;
+        Ok(self.patched(sent.clone()))
     }
 
-    fn spec(&self, mut whole: Value) -> Result<AgentSpec, Failure> {
+    fn patched(&self, mut whole: Value) -> Value {
         self.patches.iter().for_each(|patch| merge(&mut whole, patch));
-        let spec: AgentSpec = serde_path_to_error::deserialize(whole)
-            .map_err(|why| not_a_spec(&self.source, &why.to_string()))?;
+        whole
+    }
+
+    fn unchecked(&self, whole: Value) -> Result<AgentSpec, Failure> {
+        serde_path_to_error::deserialize(self.patched(whole))
+            .map_err(|why| not_a_spec(&self.source, &why.to_string()))
+    }
+
+    fn spec(&self, whole: Value) -> Result<AgentSpec, Failure> {
+        let spec = self.unchecked(whole)?;
         spec.check()
             .map_err(|why| not_a_spec(&self.source, &why.to_string()))?;
         Ok(spec)

@@ -13,7 +13,7 @@ use crate::{
         output::{Row, age, aligned, bytes, moment, or_dash, print, word},
     },
     client::{
-        Page,
+        Page, originals,
         types::{DeadLetterView, DeadLettersRequest, List},
     },
     model::{
@@ -90,7 +90,7 @@ impl Serialize for Shown {
             ..self.0.clone()
         });
         value["message"] = as_value(&self.0.message);
-        value.serialize(to)
+        originals::of(&value).unwrap_or(value).serialize(to)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
         Context, Failure,
         output::{Output, bytes, moment, print_on, word},
     },
-    client::{ClientError, Watched},
+    client::{ClientError, Watched, originals},
     model::{
         Name,
         hub::{MessageKind, MessageView, ReceiveRequest, TopicPattern},
@@ -136,7 +136,8 @@ pub(super) fn payload(message: &MessageView) -> Cow<'_, str> {
 
 /// It as data. JSON that can't be taken apart, because it is too deep or has too large a number, is shown as text.
 pub(super) fn as_value(message: &MessageView) -> Value {
-    serde_json::to_value(message).unwrap_or_else(|_| {
+    let typed = serde_json::to_value(message).map(|typed| originals::of(&typed).unwrap_or(typed));
+    typed.unwrap_or_else(|_| {
         let text = Some(payload(message).into_owned());
         json!(MessageView {
             text,
