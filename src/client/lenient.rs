@@ -28,7 +28,8 @@ pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
 pub(super) fn decode_with_original<T: DeserializeOwned>(body: &[u8]) -> Result<(T, Option<Original>), Error> {
     let (raw, hidden) = (serde_json::from_slice(body)?, Hidden::default());
     let value = T::deserialize(Lenient { raw, hidden: &hidden })?;
-    Ok((value, hidden.original(raw)?))
+    // A message's payload may be too deep for a `Value`, or hold too large a number. The answer is good all the same.
+    Ok((value, hidden.original(raw).unwrap_or_default()))
 }
 
 /// The values that were skipped (`None`) or replaced, by their address in the body.

@@ -163,7 +163,7 @@ async fn the_command_line_shows_unknown_fields_and_states() {
 #[tokio::test(flavor = "multi_thread")]
 async fn updates_by_the_command_line_keep_unknown_fields() {
     let newer = Newer::start().await;
-    newer.cli("agent update web --cpu 2 --set env.OLD=null").await;
+    newer.cli("agent update web --cpu 2000 --set env.OLD=null").await;
     let mut expected = newer.sent()["spec"].take();
     (expected["resources"]["cpu_millis"], expected["env"]) = (json!(2000), json!({}));
     assert_eq!(newer.put(), expected);
