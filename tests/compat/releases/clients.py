@@ -1,0 +1,155 @@
+"""Runs the command line and the Python package of each release against a cluster of the new binary."""
+
+import json
+import shlex
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import builds
+import objects
+from cluster import Cluster, temporary_cluster
+from harness import HERE, Failure, capture, progress, require, until
+
+# Commands by the release that introduced them, each with a text that its output must contain. A release runs its own
+# commands and those of all earlier releases, in this order.
+COMMANDS: dict[str, list[tuple[str, str]]] = {
+    "0d13ebb": [
+        ("cluster status", "127.0.0.1"),
+        ("cluster health", ""),
+        ("cluster managers", "127.0.0.1"),
+        ("cluster topology", "featured"),
+        ("cluster breaker", ""),
+        ("cluster join-token create --uses 1 --expires 1h", "qjt_"),
+        ("cluster join-token ls", "runner"),
+        ("token create reader-{release} --role viewer", ""),
+        ("token ls", "reader-{release}"),
+        ("config put greeting --value hello", ""),
+        ("config get greeting", "hello"),
+        ("config ls", "settings"),
+        ("config rm greeting", ""),
+        ("container ls -o wide", "runner-2"),
+        ("container get runner-1 -o yaml", "ready"),
+        ("container stats runner-1", ""),
+        ("container cordon runner-1 --reason test", ""),
+        ("container uncordon runner-1", ""),
+        ("container register spare --label zone=z", ""),
+        ("container ls -l zone=z", "spare"),
+        ("container rm spare", ""),
+        ("discovery candidates", ""),
+        ("engine ls", ""),
+        ("agent ls", "featured"),
+        ("agent ls -o wide", "waiting"),
+        ("agent ls -l tier=web -o yaml", "featured"),
+        ("agent explain waiting", "runner-1"),
+        ("events -n 1000", "featured"),
+        ("events --kind agent --object paused -o json", "paused"),
+    ],
+    "ccbb41c": [
+        ("version", ""),
+        ("cluster ca", ""),
+        ("cluster liveness", ""),
+        ("cluster audit", "featured"),
+        ("cluster rebalance --dry-run", ""),
+        ("cluster finalize", ""),
+        ("secret put other-key content", ""),
+        ("secret ls", "api-key"),
+        ("secret rm other-key", ""),
+        ("pool ls", ""),
+        ("container label runner-1 --label rack=1", ""),
+        ("container echo runner-1 --bytes 64KiB", ""),
+        ("agent logs featured --replica 1", "started"),
+        ("agent exec featured -- /bin/echo inside", "inside"),
+        ("agent run --rm -- /bin/echo done", "done"),
+        ("agent update featured --env MODE=test --wait", ""),
+        ("agent history featured", ""),
+        ("agent rollback featured --wait", ""),
+        ("agent scale waiting 2", ""),
+        ("agent checkpoint ls paused", "7 B"),
+        ("agent checkpoint get paused", "content"),
+        ("agent deploy --name mover --wait -- /bin/sleep 100000", ""),
+        ("agent migrate mover", ""),
+        ("migration ls", "mover"),
+        ("agent rm mover", ""),
+        ("hub send topic:shop.sold two", ""),
+        ("hub mailbox", "audit"),
+        ("hub topics", "shop.>"),
+        ("hub stats", ""),
+        ("hub dead-letters ls", ""),
+    ],
+}
+
+
+def check_command(cluster: Cluster, binary: Path, line: str, expected: str) -> None:
+    output = cluster.cli(binary, *shlex.split(line))
+    require(expected in output, f"`quorate {line}` did not print {expected!r}:\n{output}")
+
+
+def check_every_agent(cluster: Cluster, binary: Path) -> None:
+    """The release lists every agent, and shows each one."""
+    names = sorted(agent["name"] for agent in cluster.items("agents"))
+    listed = sorted(agent["name"] for agent in json.loads(cluster.cli(binary, "agent", "ls", "-o", "json"))["items"])
+    require(listed == names, f"`quorate agent ls` lists {listed}, but the cluster has {names}")
+    for name in names:
+        check_command(cluster, binary, f"agent get {name}", name)
+
+
+def check_lifecycle(cluster: Cluster, binary: Path) -> None:
+    """The release deploys, stops, starts and removes an agent."""
+    name = f"from-{binary.name}"
+    cluster.cli(binary, "agent", "deploy", "--name", name, "--", "/bin/sleep", "100000")
+    objects.wait_for_state(cluster, name, "running")
+    for verb, state in (("stop", "stopped"), ("start", "running")):
+        cluster.cli(binary, "agent", verb, name)
+        objects.wait_for_state(cluster, name, state)
+    cluster.cli(binary, "agent", "rm", name)
+    until(f"agent {name} is removed", lambda: all(agent["name"] != name for agent in cluster.items("agents")))
+
+
+def check_python(cluster: Cluster, package: Path) -> None:
+    """`-S` hides installed packages, so that only the release's `quorate` can be imported."""
+    env = cluster.client_environment() | {"PYTHONPATH": str(package)}
+    capture([sys.executable, "-S", "-B", HERE / "python" / "operator_program.py"], env=env, cwd=cluster.directory)
+
+
+def check_release(cluster: Cluster, release: str, binary: Path) -> list[str]:
+    """Runs all checks of one release, also after one has failed, and returns the failures."""
+    failures: list[str] = []
+
+    @contextmanager
+    def collected() -> Iterator[None]:
+        try:
+            yield
+        except Failure as failure:
+            failures.append(f"{release}: {failure}")
+
+    commands = [command for earlier in builds.releases_up_to(release) for command in COMMANDS[earlier]]
+    progress(f"command line of {release}: {len(commands)} commands, every agent, and the life cycle of one")
+    for line, expected in commands:
+        with collected():
+            check_command(cluster, binary, line.format(release=release), expected.format(release=release))
+    for check in (check_every_agent, check_lifecycle):
+        with collected():
+            check(cluster, binary)
+    package = builds.source(release) / "python" / "src"
+    if package.exists():
+        progress(f"Python package of {release}: an operator's program and an agent")
+        with collected():
+            check_python(cluster, package)
+    return failures
+
+
+def run(new: Path) -> None:
+    binaries = {release: builds.binary(release) for release in builds.RELEASES}
+    with temporary_cluster() as cluster:
+        progress("starting a new cluster with agents that use newer features")
+        new = cluster.add_binary("new", new)
+        # The Python agent reads the interpreter and the checkout, which another user may not be allowed to do.
+        cluster.start(new, runner_settings=["agents.separation=privileges"])
+        objects.populate(cluster, new, objects.SPECS.glob("*.yaml"))
+        failures = []
+        for release, binary in binaries.items():
+            failures += check_release(cluster, release, cluster.add_binary(release, binary))
+        cluster.require_alive()
+        require(not failures, "released clients do not work with the new cluster:\n" + "\n".join(failures))

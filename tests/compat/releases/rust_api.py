@@ -1,0 +1,68 @@
+"""Checks that no public Rust item of a release was removed or changed.
+
+A finding is one line: the name of a lint, a colon, and the item. `exceptions/<release>.txt` lists the findings that are
+accepted. Any other finding fails the step, and so does an exception that is no longer needed.
+"""
+
+import re
+import subprocess
+from pathlib import Path
+
+import builds
+import signatures
+from harness import HERE, ROOT, progress, require
+
+# Added fields and variants are allowed. An added variant renumbers the later ones, and may end the enum's cast to an integer.
+ALLOWED_LINTS = {
+    "constructible_struct_adds_field",
+    "constructible_struct_adds_private_field",
+    "enum_discriminants_undefined_non_unit_variant",
+    "enum_no_repr_variant_discriminant_changed",
+    "enum_struct_variant_field_added",
+    "enum_tuple_variant_field_added",
+    "enum_variant_added",
+}
+
+FAILURE = re.compile(r"^--- failure (\w+):.*?^Failed in:\n((?:  [^\n]*\n?)+)", re.MULTILINE | re.DOTALL)
+LOCATION = re.compile(r",? (?:previously )?(?:in file|in|at) \S+:\d+")
+
+
+def semver_findings(baseline: Path, current: Path) -> dict[str, str]:
+    """Returns each finding of cargo-semver-checks with its source location, which is not part of the finding."""
+    command: list[str | Path] = [builds.semver_checks(), "semver-checks", "--release-type=minor", "--color=never"]
+    command += ["--baseline-rustdoc", baseline, "--current-rustdoc", current]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    failures = FAILURE.findall(done.stdout)
+    # The exit code is the same for findings and for errors, so the summary must agree with what was parsed.
+    summary = re.search(r"Checked .* (\d+) pass(?:, (\d+) fail)?", done.stderr)
+    require(
+        summary and int(summary[1]) > 0 and int(summary[2] or 0) == len(failures),
+        f"cargo-semver-checks did not give a readable result. If it does not support the rustdoc format of this toolchain, "
+        f"raise SEMVER_CHECKS_VERSION in {HERE / 'builds.py'}.\n{done.stdout}{done.stderr}",
+    )
+    findings = {}
+    for lint, lines in failures:
+        if lint not in ALLOWED_LINTS:
+            for line in lines.splitlines():
+                findings[f"{lint}: {LOCATION.sub('', line).strip()}"] = "".join(LOCATION.findall(line)).strip(", ")
+    return findings
+
+
+def check_release(release: str, current: Path) -> list[str]:
+    baseline = builds.release_rustdoc(release)
+    progress(f"comparing with {release}")
+    findings = semver_findings(baseline, current)
+    findings |= {f"type_changed: {path}": change for path, change in signatures.changes(baseline, current).items()}
+    file = HERE / "exceptions" / f"{release}.txt"
+    lines = file.read_text().splitlines() if file.exists() else []
+    exceptions = {line for line in lines if line and not line.startswith("#")}
+    progress(f"  {len(findings)} findings, {len(exceptions)} exceptions")
+    problems = [f"{release}: {finding} ({findings[finding]})" for finding in sorted(findings.keys() - exceptions)]
+    return problems + [f"{file.relative_to(ROOT)}: remove the unused `{line}`" for line in sorted(exceptions - findings.keys())]
+
+
+def run() -> None:
+    current = builds.current_rustdoc()
+    problems = [problem for release in builds.RELEASES for problem in check_release(release, current)]
+    advice = "the public Rust API differs from a release; restore each item, or keep its old name as a #[deprecated] alias"
+    require(not problems, "\n".join([f"{advice}:", *problems]))

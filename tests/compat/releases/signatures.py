@@ -1,0 +1,136 @@
+"""Finds public Rust items whose types have changed, which cargo-semver-checks does not look for.
+
+It compares the types of fields, parameters, results, constants and type aliases in two files of rustdoc JSON. Lifetimes and
+the bounds of named type parameters are ignored. Removed items are left to cargo-semver-checks.
+"""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+Item = dict[str, Any]
+
+
+def variant_of(value: Item) -> tuple[str, Any]:
+    """Splits the JSON of a Rust enum into the variant's name and its content."""
+    return next(iter(value.items()))
+
+
+class Crate:
+    """The public items of a crate by path. A path of a plain type alias leads to the type that it stands for."""
+
+    def __init__(self, rustdoc: Path) -> None:
+        document = json.loads(rustdoc.read_text())
+        self._index: dict[int, Item] = {item["id"]: item for item in document["index"].values()}
+        self._names = {int(key): summary["path"][-1] for key, summary in document["paths"].items()}
+        self.items = dict(self._exports(self._index[document["root"]], ""))
+
+    def _exports(self, module: Item, prefix: str) -> Iterator[tuple[str, Item]]:
+        for item in (self._index[one] for one in module["inner"]["module"]["items"]):
+            if item["visibility"] != "public" or "doc(hidden)" in str(item["attrs"]) and not item["deprecation"]:
+                continue
+            name, use = item["name"], item["inner"].get("use")
+            if use:
+                if use["id"] not in self._index:
+                    continue
+                name, item = use["name"], self._index[use["id"]]
+            if "module" in item["inner"]:
+                yield from self._exports(item, prefix if use and use["is_glob"] else f"{prefix}{name}::")
+            else:
+                yield prefix + name, self._behind_alias(item)
+
+    def _behind_alias(self, item: Item) -> Item:
+        path = item["inner"].get("type_alias", {}).get("type", {}).get("resolved_path")
+        if path and path["id"] in self._index and not path["args"]:
+            return self._behind_alias(self._index[path["id"]])
+        return item
+
+    def use_names_of(self, older: "Crate") -> None:
+        """Calls each type by its name in an older crate, so that a rename with an alias is not a change."""
+        for path in sorted(self.items.keys() & older.items.keys()):
+            self._names[self.items[path]["id"]] = older.items[path]["name"]
+
+    def signatures(self, path: str, item: Item) -> Iterator[tuple[str, str]]:
+        """Yields the path and the type of an item, or of each of its members."""
+        kind, inner = variant_of(item["inner"])
+        if kind == "function":
+            yield path, ("async " if inner["header"]["is_async"] else "") + self._function(inner["sig"])
+        elif kind == "struct_field":
+            yield path, self._type(inner)
+        elif kind in ("constant", "assoc_const", "static", "type_alias"):
+            yield path, self._type(inner["type"])
+        elif kind in ("struct", "enum", "variant", "trait"):
+            for member in self._members(inner):
+                # Only the fields of a struct can be private here.
+                if kind != "struct" or member["visibility"] == "public":
+                    yield from self.signatures(f"{path}::{member['name']}", member)
+
+    def _members(self, inner: Item) -> list[Item]:
+        members = [*inner.get("variants", []), *inner.get("items", [])]
+        if isinstance(inner.get("kind"), dict):
+            shape, fields = variant_of(inner["kind"])
+            members += fields if shape == "tuple" else fields["fields"]
+        for block in (self._index[one]["inner"]["impl"] for one in inner.get("impls", [])):
+            if block["trait"] is None:
+                members += [one for one in block["items"] if self._index[one]["visibility"] == "public"]
+        return [self._index[member] for member in members if member in self._index]
+
+    def _function(self, signature: Item) -> str:
+        inputs = ", ".join(self._type(type_) for _, type_ in signature["inputs"])
+        return f"fn({inputs})" + (f" -> {self._type(signature['output'])}" if signature["output"] else "")
+
+    def _type(self, type_: Item | str) -> str:
+        if isinstance(type_, str):
+            return "_"
+        kind, inner = variant_of(type_)
+        match kind:
+            case "resolved_path":
+                return self._path(inner)
+            case "borrowed_ref" | "raw_pointer":
+                pointer = "&" if kind == "borrowed_ref" else "*"
+                return f"{pointer}{'mut ' if inner['is_mutable'] else ''}{self._type(inner['type'])}"
+            case "tuple":
+                return f"({', '.join(map(self._type, inner))})"
+            case "slice":
+                return f"[{self._type(inner)}]"
+            case "array":
+                return f"[{self._type(inner['type'])}; {inner['len']}]"
+            case "impl_trait":
+                return "impl " + " + ".join(self._path(one["trait_bound"]["trait"]) for one in inner if "trait_bound" in one)
+            case "dyn_trait":
+                return "dyn " + " + ".join(self._path(one["trait"]) for one in inner["traits"])
+            case "function_pointer":
+                return self._function(inner["sig"])
+            case "qualified_path":
+                return f"{self._type(inner['self_type'])}::{inner['name']}"
+            case _:
+                return str(inner)
+
+    def _path(self, path: Item) -> str:
+        alias = self._index.get(path["id"], {}).get("inner", {}).get("type_alias")
+        if alias and not alias["generics"]["params"]:
+            return self._type(alias["type"])
+        name: str = self._names.get(path["id"], path["path"].rpartition("::")[2])
+        if not isinstance(path["args"], dict):
+            return name
+        kind, args = variant_of(path["args"])
+        if kind == "parenthesized":
+            return name + self._function({"inputs": enumerate(args["inputs"]), "output": args["output"]}).removeprefix("fn")
+        types = [self._type(one["type"]) for one in args["args"] if "type" in one]
+        equal = [one for one in args["constraints"] if "type" in one["binding"].get("equality", {})]
+        types += [f"{one['name']} = {self._type(one['binding']['equality']['type'])}" for one in equal]
+        return f"{name}<{', '.join(types)}>" if types else name
+
+
+def changes(baseline: Path, current: Path) -> dict[str, str]:
+    """Returns a description of each changed type, by the path of its item in the baseline."""
+    old, new = Crate(baseline), Crate(current)
+    new.use_names_of(old)
+    found = {}
+    for path in old.items.keys() & new.items.keys():
+        now = dict(new.signatures(path, new.items[path]))
+        for member, before in old.signatures(path, old.items[path]):
+            if now.get(member, before) != before:
+                found[member] = f"was `{before}`, is `{now[member]}`"
+    return found

@@ -1,0 +1,165 @@
+"""Upgrades a cluster of a release under load, goes back, goes forward again, and finalizes.
+
+Each manager opens the log and the snapshot that the other version wrote. The first one of a round also stays down until the
+others have purged the entries that it lacks, so that it needs a snapshot from a leader of the other version.
+"""
+
+import json
+import signal
+from pathlib import Path
+
+import builds
+import objects
+from cluster import MANAGERS, RUNNERS, Cluster, temporary_cluster
+from harness import progress, require, until
+from load import Load
+
+# The releases whose managers can share a cluster with newer ones. Data of 0d13ebb is migrated offline instead.
+UPGRADABLE = builds.RELEASES[1:]
+
+SNAPSHOT_EVERY = 100
+# Managers purge their logs only in batches of this many entries: `purge_batch_size` in `src/consensus/start.rs`.
+PURGE_BATCH = 1024
+MANAGER_SETTINGS = [f"raft.snapshot_every={SNAPSHOT_EVERY}", "raft.keep_logs=1", "logs.level=info,openraft=info"]
+
+# What openraft logs when a follower installs a snapshot. Managers have no metric or event for it.
+SNAPSHOT_INSTALLED = b"install_full_snapshot"
+
+
+class Upgrade:
+    """A cluster under load, and what must stay the same in it."""
+
+    def __init__(self, cluster: Cluster, old: Path) -> None:
+        self.cluster = cluster
+        self.load = Load(cluster)
+        self._old = old
+        self._starts = cluster.directory / "starts"
+        self._deploy_witnesses()
+        self._agents = [agent["name"] for agent in cluster.items("agents")]
+        self._before = self._observe()
+
+    def _deploy_witnesses(self) -> None:
+        """Deploys an agent on each runner that records every start of its process, independently of the managers."""
+        self._starts.mkdir()
+        self._starts.chmod(0o777)
+        for runner in RUNNERS:
+            script = f'echo $$ >> "{self._starts}/{runner}"; exec sleep 100000'
+            options = ["--name", f"on-{runner}", "--constraints", f"runner={runner}", "--wait"]
+            self.cluster.cli(self._old, "agent", "deploy", *options, "--", "/bin/sh", "-c", script)
+        until("each agent has recorded its start", lambda: all((self._starts / one).stat().st_size for one in RUNNERS))
+
+    def _observe(self) -> dict[str, object]:
+        seen: dict[str, object] = {}
+        for name in self._agents:
+            agent = self.cluster.get(f"agents/{name}")
+            placed = [one for one in agent["replicas"] if one["placement"]]
+            fields = ("placement", "container", "epoch", "generation", "restarts", "state")
+            seen[f"the replicas of agent {name}"] = [{field: one[field] for field in fields} for one in placed]
+        for runner in RUNNERS:
+            pids = (self._starts / runner).read_text().split()
+            seen[f"the processes of agent on-{runner}"] = {pid: Path("/proc", pid).exists() for pid in pids}
+        seen["the checkpoint of agent paused"] = self.cluster.cli(self._old, "agent", "checkpoint", "get", "paused")
+        seen["the secrets"] = [(one["name"], one["version"]) for one in self.cluster.items("secrets")]
+        seen["the waiting messages"] = {
+            one["address"]: one["waiting"] for one in self.cluster.items("hub/mailboxes") if one["waiting"]
+        }
+        return seen
+
+    def verify(self) -> None:
+        self.cluster.require_alive()
+        self.load.verify()
+        for what, now in self._observe().items():
+            require(now == self._before[what], f"{what} changed from {self._before[what]} to {now}")
+
+    def _make_leader(self, manager: int) -> None:
+        def leads() -> bool:
+            if self.cluster.request(manager, "GET", "cluster/status")["leader"] == manager:
+                return True
+            self.cluster.cli(self._old, "cluster", "transfer", "--to", str(manager))
+            return False
+
+        until(f"manager {manager} leads", leads)
+
+    def _newest_snapshot(self, manager: int) -> int:
+        files = (self.cluster.managers[manager].data / "snapshots").glob("snapshot-*")
+        return max((int(file.name.removeprefix("snapshot-")) for file in files), default=0)
+
+    def _outrun(self, stopped: int) -> None:
+        """Waits until the other managers have purged entries that the stopped one lacks."""
+        others = [other for other in MANAGERS if other != stopped]
+        beyond = self.cluster.get("cluster/status", others[0])["revision"] + PURGE_BATCH + 2 * SNAPSHOT_EVERY
+        self.load.wait_for_more(PURGE_BATCH)
+        until("the other managers have newer snapshots", lambda: min(map(self._newest_snapshot, others)) > beyond)
+
+    def replace_manager(self, manager: int, binary: Path) -> None:
+        """The next manager becomes the leader. So within a round, every manager but the first is stopped while it leads."""
+        process, leader = self.cluster.managers[manager], manager % len(MANAGERS) + 1
+        code = process.stop()
+        require(code == 0, f"{process.name} exited with code {code} on SIGTERM; see {process.log}")
+        self._make_leader(leader)
+        self.load.wait_for_more(20)
+        if manager == MANAGERS[0]:
+            self._outrun(manager)
+
+        logged = process.log.stat().st_size
+        process.start(binary)
+        self.cluster.wait_healthy()
+        installed = SNAPSHOT_INSTALLED in process.log.read_bytes()[logged:]
+        require(installed or manager != MANAGERS[0], f"{process.name} caught up without logging a snapshot; see {process.log}")
+        progress(f"  {process.name} runs {binary.name}, and caught up through {'a snapshot' if installed else 'the log'}")
+
+    def replace_runner(self, runner: str, binary: Path) -> None:
+        process = self.cluster.runners[runner]
+        process.install(binary)
+        process.send(signal.SIGUSR2)
+        until(f"{runner} runs {binary.name}", lambda: process.runs(binary))
+        exec_in_agent = ("agent", "exec", f"on-{runner}", "--", "/bin/echo", "reached")
+        until(f"{runner} has taken over its agent", lambda: "reached" in self.cluster.cli(self._old, *exec_in_agent))
+        self.cluster.cli(self._old, "agent", "run", "--rm", "--constraints", f"runner={runner}", "--", "/bin/true")
+        progress(f"  {runner} runs {binary.name}, and has started a job")
+
+    def roll(self, binary: Path) -> None:
+        """Replaces one runner before the managers and one after them, so that each version's runner meets the other's managers."""
+        first, last = RUNNERS
+        self.replace_runner(first, binary)
+        for manager in MANAGERS:
+            self.replace_manager(manager, binary)
+            self.load.wait_for_more(20)
+            self.verify()
+        self.replace_runner(last, binary)
+        self.verify()
+
+    def finalize(self, new: Path) -> None:
+        """Finalizes, uses every feature, and restarts each manager on the result."""
+        answer = json.loads(until("the cluster is finalized", lambda: self.cluster.cli(new, "cluster", "finalize", "-o", "json")))
+        spoken = {manager["version"] for manager in self.cluster.get("cluster/status")["managers"]}
+        require(spoken == {answer["version"]}, f"the cluster has version {answer['version']}, but its managers speak {spoken}")
+        progress(f"  the cluster version was {answer['before']}, and is {answer['version']}")
+        objects.apply(self.cluster, new, objects.SPECS.glob("*.yaml"))
+        for manager in MANAGERS:
+            self.replace_manager(manager, new)
+
+
+def upgrade_from(release: str, new: Path) -> None:
+    old = builds.binary(release)
+    with temporary_cluster() as cluster:
+        progress(f"starting a cluster of {release}")
+        old, new = cluster.add_binary(release, old), cluster.add_binary("new", new)
+        cluster.start(old, MANAGER_SETTINGS)
+        specs = [spec for spec in objects.SPECS.glob("*.yaml") if spec.stem in builds.releases_up_to(release)]
+        objects.populate(cluster, old, specs)
+        upgrade = Upgrade(cluster, old)
+        with upgrade.load.running():
+            upgrade.load.wait_for_more(2 * SNAPSHOT_EVERY)
+            for title, binary in (("upgrading", new), ("going back", old), ("upgrading again", new)):
+                progress(title)
+                upgrade.roll(binary)
+            progress("finalizing")
+            upgrade.finalize(new)
+        upgrade.verify()
+        progress(f"all {len(upgrade.load.acknowledged)} acknowledged writes are on every manager, and no agent was restarted")
+
+
+def run(new: Path) -> None:
+    for release in UPGRADABLE:
+        upgrade_from(release, new)
