@@ -35,6 +35,7 @@ mod checkpoints;
 mod cluster;
 mod configs;
 mod containers;
+mod deprecated;
 mod discovery;
 mod drains;
 mod echo;
@@ -91,6 +92,7 @@ use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 use utoipa_axum::router::OpenApiRouter;
 
+pub use self::deprecated::*;
 use self::{auth::Confirm, metrics::ReadMetrics, quotas::Quotas, roll_call::RollCall, verified::Verified};
 pub use self::{peer_queries::PeerQueries, serving::serve, shapes::ApiShapes};
 pub use crate::http::{Hosts, Limits, Transport};

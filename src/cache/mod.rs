@@ -40,6 +40,7 @@
 //!
 //! Left out: configs, tokens and everything secret are never written to Redis.
 
+mod deprecated;
 mod items;
 mod keys;
 mod lead;
@@ -60,6 +61,7 @@ use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 pub use self::{
+    deprecated::*,
     items::Shapes,
     keys::order_of,
     link::{Settings, SettingsError},

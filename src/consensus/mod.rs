@@ -13,6 +13,7 @@ mod append;
 mod bootstrap;
 mod clocks;
 mod core;
+mod deprecated;
 mod durable;
 mod error;
 mod fetching;
@@ -55,6 +56,7 @@ pub(crate) use self::tables::TableWatches;
 pub use self::{
     bootstrap::BootstrapMode,
     clocks::Clock,
+    deprecated::*,
     error::{MembershipError, ProposeError, ReadError},
     handle::{Consensus, DEADLINE, Leadership, MAX_PROPOSAL_BYTES, ManagerStatus, Status},
     questions::AskFetching,

@@ -56,6 +56,10 @@ pub struct AdoptionRequest {
     pub program: Arc<Program>,
 }
 
+/// The former name of [`AdoptionRequest`].
+#[deprecated(note = "use `engine::adopt::AdoptionRequest`")]
+pub type Order = AdoptionRequest;
+
 /// What was found.
 #[derive(Debug)]
 pub enum Standing {

@@ -19,6 +19,7 @@ mod config;
 mod constraints;
 mod container;
 mod container_labels;
+mod deprecated;
 #[cfg(feature = "program")]
 pub mod digest;
 mod discovery;
@@ -87,6 +88,7 @@ pub use config::*;
 pub use constraints::*;
 pub use container::*;
 pub use container_labels::*;
+pub use deprecated::*;
 pub use discovery::*;
 pub use engine::*;
 pub use event::*;

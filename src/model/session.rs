@@ -310,3 +310,7 @@ pub struct Assignment {
     /// Whether it shall run; otherwise it is to be stopped and reported.
     pub run: bool,
 }
+
+/// The former name of [`PlacementReport`].
+#[deprecated(note = "use `model::session::PlacementReport`")]
+pub type AgentReport = PlacementReport;

@@ -9,6 +9,7 @@
 mod breaker;
 mod choice;
 mod class;
+mod deprecated;
 mod drain;
 mod dry_run;
 mod explain;
@@ -25,6 +26,7 @@ mod waits;
 
 pub use self::{
     breaker::{Quiet, Tally, tally},
+    deprecated::*,
     drain::{drains, handovers, target},
     dry_run::dry_run,
     explain::{Verdict, explain},

@@ -42,6 +42,7 @@
 
 mod answer;
 mod connect;
+mod deprecated;
 mod dial;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -55,6 +56,7 @@ use std::{io, time::Duration};
 
 pub use self::{
     answer::{Host, Invitation, answer},
+    deprecated::*,
     dial::{Opened, ProbeResult, Prober},
 };
 use crate::{model::Versions, security::SecurityError, wire::WireError};

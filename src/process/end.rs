@@ -113,3 +113,9 @@ pub fn of_runner(error: &RunnerError) -> u8 {
 pub fn while_doing(what: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{what}: {error}"))
 }
+
+/// The former name of [`with_causes`].
+#[deprecated(note = "use `model::with_causes`")]
+pub fn chain(error: &dyn Error) -> String {
+    with_causes(error)
+}

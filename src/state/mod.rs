@@ -27,6 +27,7 @@ mod container;
 mod container_index;
 mod cordon;
 mod cut_off;
+mod deprecated;
 mod discovery;
 mod drain;
 mod engine;
