@@ -50,7 +50,7 @@ COMMANDS: dict[str, list[tuple[str, str]]] = {
         ("version", ""),
         ("cluster ca", ""),
         ("cluster liveness", ""),
-        ("cluster audit", "featured"),
+        ("cluster audit", "containers.cordon"),
         ("cluster rebalance --dry-run", ""),
         ("cluster finalize", ""),
         ("secret put other-key content", ""),

@@ -1,7 +1,8 @@
 """Checks that no public Rust item of a release was removed or changed.
 
-A finding is one line: the name of a lint, a colon, and the item. `exceptions/<release>.txt` lists the findings that are
-accepted. Any other finding fails the step, and so does an exception that is no longer needed.
+A finding is the path of an item that was removed or has another type, or any other failure of cargo-semver-checks as
+`lint: message`. `exceptions/<release>.txt` lists the accepted findings. Any other finding fails the step, and so does an
+exception that is no longer needed.
 """
 
 import re
@@ -48,11 +49,22 @@ def semver_findings(baseline: Path, current: Path) -> dict[str, str]:
     return findings
 
 
+def is_about(finding: str, path: str) -> bool:
+    """Whether a finding of cargo-semver-checks names an item. It writes members as `T::m`, `T.m` or `field m of struct T`."""
+    text = finding.partition(": ")[2]
+    *parents, name = path.removesuffix("()").split("::")
+    if parents and parents[-1][0].isupper():
+        return {parents[-1], name} <= set(re.findall(r"\w+", text))
+    return text == name or f"quorate::{path.removesuffix('()')}" in text.split()
+
+
 def check_release(release: str, current: Path) -> list[str]:
     baseline = builds.release_rustdoc(release)
     progress(f"comparing with {release}")
-    findings = semver_findings(baseline, current)
-    findings |= {f"type_changed: {path}": change for path, change in signatures.changes(baseline, current).items()}
+    changed = signatures.changes(baseline, current)
+    lints = semver_findings(baseline, current)
+    # Both checks find removed items. Each is reported, and excepted, once by its path.
+    findings = changed | {one: place for one, place in lints.items() if not any(is_about(one, path) for path in changed)}
     file = HERE / "exceptions" / f"{release}.txt"
     lines = file.read_text().splitlines() if file.exists() else []
     exceptions = {line for line in lines if line and not line.startswith("#")}

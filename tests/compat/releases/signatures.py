@@ -1,7 +1,7 @@
-"""Finds public Rust items whose types have changed, which cargo-semver-checks does not look for.
+"""Finds public Rust items that were removed or have another type. cargo-semver-checks does not compare types.
 
 It compares the types of fields, parameters, results, constants and type aliases in two files of rustdoc JSON. Lifetimes and
-the bounds of named type parameters are ignored. Removed items are left to cargo-semver-checks.
+the bounds of named type parameters are ignored.
 """
 
 import json
@@ -46,21 +46,26 @@ class Crate:
             return self._behind_alias(self._index[path["id"]])
         return item
 
-    def use_names_of(self, older: "Crate") -> None:
-        """Calls each type by its name in an older crate, so that a rename with an alias is not a change."""
-        for path in sorted(self.items.keys() & older.items.keys()):
-            self._names[self.items[path]["id"]] = older.items[path]["name"]
+    def use_names_of(self, newer: "Crate") -> None:
+        """Calls each type by its name in a newer crate, so that a rename with an alias is not a change."""
+        for path in sorted(self.items.keys() & newer.items.keys()):
+            self._names[self.items[path]["id"]] = newer.items[path]["name"]
 
     def signatures(self, path: str, item: Item) -> Iterator[tuple[str, str]]:
-        """Yields the path and the type of an item, or of each of its members."""
+        """Yields the path and the type of an item, and of each of its members."""
         kind, inner = variant_of(item["inner"])
         if kind == "function":
-            yield path, ("async " if inner["header"]["is_async"] else "") + self._function(inner["sig"])
+            # The parentheses tell a method from a field of the same name.
+            yield f"{path}()", ("async " if inner["header"]["is_async"] else "") + self._function(inner["sig"])
         elif kind == "struct_field":
             yield path, self._type(inner)
+        elif kind in ("constant", "assoc_const") and "array" in inner["type"]:
+            # A list such as `ObjectKind::ALL` grows with each added variant.
+            yield path, f"[{self._type(inner['type']['array']['type'])}; _]"
         elif kind in ("constant", "assoc_const", "static", "type_alias"):
             yield path, self._type(inner["type"])
         elif kind in ("struct", "enum", "variant", "trait"):
+            yield path, kind
             for member in self._members(inner):
                 # Only the fields of a struct can be private here.
                 if kind != "struct" or member["visibility"] == "public":
@@ -124,13 +129,16 @@ class Crate:
 
 
 def changes(baseline: Path, current: Path) -> dict[str, str]:
-    """Returns a description of each changed type, by the path of its item in the baseline."""
+    """Returns what was removed or has another type, by its path in the baseline. Members of a removed item are left out."""
     old, new = Crate(baseline), Crate(current)
-    new.use_names_of(old)
+    old.use_names_of(new)
     found = {}
-    for path in old.items.keys() & new.items.keys():
-        now = dict(new.signatures(path, new.items[path]))
-        for member, before in old.signatures(path, old.items[path]):
-            if now.get(member, before) != before:
-                found[member] = f"was `{before}`, is `{now[member]}`"
+    for path, item in old.items.items():
+        now = dict(new.signatures(path, new.items[path])) if path in new.items else {}
+        for member, before in old.signatures(path, item):
+            if member in now:
+                if now[member] != before:
+                    found[member] = f"was `{before}`, is `{now[member]}`"
+            elif member in (path, f"{path}()") or member.rpartition("::")[0] in now:
+                found[member] = "was removed"
     return found
