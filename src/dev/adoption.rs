@@ -43,7 +43,10 @@ pub(super) enum NoAdoption {
          `quorate runner` in it"
     )]
     NoBridge,
-    #[error("this program is not static, and would not run in them; `make install` installs one that is")]
+    #[error(
+        "this program is not static, so it cannot be copied into containers; use the binary of a release, or run \
+         `make install PROFILE=quick` in a clone of the repository"
+    )]
     NotStatic,
 }
 

@@ -26,7 +26,9 @@ pub enum ProgramError {
     #[error("it is no 64-bit Linux program")]
     Unknown,
     /// It would need libraries that a container need not have.
-    #[error("it is not static: build one with `make release`, which leaves it in dist/quorate")]
+    #[error(
+        "it is not static: use the binary of a release, or run `make release` in a clone of the repository and use dist/quorate"
+    )]
     Dynamic,
 }
 
