@@ -47,8 +47,9 @@
 //! | `budget` | what somebody else may cause: so much a second | |
 //! | `destinations` | where a manager may dial for somebody else | |
 //! | `machine` | what the machine gives this process: open files, threads, memory, disk | |
+//! | `task` | spawns boxed tasks, to save compile time | |
 //! | `model` | typed ids and the objects | |
-//! | `wire` | frames over a connection, and many streams over one | |
+//! | `wire` | frames over a connection, and many streams over one | `task` |
 //! | `command` | commands, outcomes, rejections | `model` |
 //! | `state` | pure: apply, the filters of placement, indexes, events, invariants | `model` `command` |
 //! | `plan` | pure: placement, strategies, verdicts on health, mass silence | `model` `command` `state` |
@@ -56,24 +57,24 @@
 //! | `security` | CA, certificates, tokens, roles, sealed backups | `model` `wire` |
 //! | `telemetry` | logs, and every metric's name | `model` `config` |
 //! | `admission` | who gets a place at a port, and whose turn it is, before anybody knows who calls | `budget` |
-//! | `peers` | connections between managers: questions and answers, lanes | `model` `wire` |
-//! | `consensus` | raft, log, snapshots; the only user of openraft and sled | `model` `wire` `command` `state` `peers` `telemetry` |
+//! | `peers` | connections between managers: questions and answers, lanes | `task` `model` `wire` |
+//! | `consensus` | raft, log, snapshots; the only user of openraft and sled | `task` `model` `wire` `command` `state` `peers` `telemetry` |
 //! | `legacy` | reads the data directories of release `0d13ebb`, with that release's state machine | `model` `command` `state` `security` `consensus` |
-//! | `blobs` | bytes that are too large for the log: stored on a quorum, fetched, verified, collected | `backoff` `model` `command` `state` `peers` `consensus` |
-//! | `hub` | messages: batches for the log, waiting receivers, transient ones, watchers, topics in JetStream; the only user of async-nats | `model` `command` `state` `peers` `consensus` `blobs` `telemetry` |
+//! | `blobs` | bytes that are too large for the log: stored on a quorum, fetched, verified, collected | `task` `backoff` `model` `command` `state` `peers` `consensus` |
+//! | `hub` | messages: batches for the log, waiting receivers, transient ones, watchers, topics in JetStream; the only user of async-nats | `task` `model` `command` `state` `peers` `consensus` `blobs` `telemetry` |
 //! | `probe` | what a scan and a runner that has not joined say to each other | `destinations` `model` `wire` `security` |
-//! | `engine` | the only user of bollard | `backoff` `budget` `destinations` `model` `wire` `security` |
-//! | `cache` | the projection to Redis, and reads from it; the only user of redis | `backoff` `model` `command` `state` `consensus` `telemetry` |
-//! | `control` | the leader's loops | `backoff` `budget` `model` `command` `state` `plan` `peers` `consensus` `engine` `probe` `telemetry` |
-//! | `session` | runners' sessions, the manager's side | `backoff` `budget` `model` `wire` `command` `state` `peers` `consensus` `blobs` `hub` `control` `security` `telemetry` `admission` `http` |
-//! | `http` | serving HTTP, whatever is served: listeners, bounds, bodies, problems, preconditions, pages, rates, the proxy | `model` |
-//! | `api` | the HTTP API; with `http` the only user of axum | `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` |
-//! | `node` | a manager process, put together | `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `legacy` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `api` |
-//! | `runner` | the process in a container | `backoff` `budget` `machine` `model` `wire` `config` `probe` `security` `admission` `http` |
+//! | `engine` | the only user of bollard | `task` `backoff` `budget` `destinations` `model` `wire` `security` |
+//! | `cache` | the projection to Redis, and reads from it; the only user of redis | `task` `backoff` `model` `command` `state` `consensus` `telemetry` |
+//! | `control` | the leader's loops | `task` `backoff` `budget` `model` `command` `state` `plan` `peers` `consensus` `engine` `probe` `telemetry` |
+//! | `session` | runners' sessions, the manager's side | `task` `backoff` `budget` `model` `wire` `command` `state` `peers` `consensus` `blobs` `hub` `control` `security` `telemetry` `admission` `http` |
+//! | `http` | serving HTTP, whatever is served: listeners, bounds, bodies, problems, preconditions, pages, rates, the proxy | `task` `model` |
+//! | `api` | the HTTP API; with `http` the only user of axum | `task` `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` |
+//! | `node` | a manager process, put together | `task` `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `legacy` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `api` |
+//! | `runner` | the process in a container | `task` `backoff` `budget` `machine` `model` `wire` `config` `probe` `security` `admission` `http` |
 //! | `client` | typed HTTP client | `model` `api` |
 //! | `cli` | nouns and verbs of the command line | `model` `client` `security` |
-//! | `process` | from arguments to a running process and its exit code | `machine` `model` `config` `security` `telemetry` `consensus` `node` `runner` |
-//! | `dev` | a cluster on one machine, and its demonstration | `backoff` `model` `config` `security` `engine` `client` `process` |
+//! | `process` | from arguments to a running process and its exit code | `task` `machine` `model` `config` `security` `telemetry` `consensus` `node` `runner` |
+//! | `dev` | a cluster on one machine, and its demonstration | `task` `backoff` `model` `config` `security` `engine` `client` `process` |
 
 #![forbid(unsafe_code)]
 
@@ -92,6 +93,7 @@ pub mod model;
 pub mod peers;
 pub mod plan;
 pub mod state;
+mod task;
 pub mod telemetry;
 pub mod wire;
 

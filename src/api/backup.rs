@@ -27,6 +27,7 @@ use crate::{
         backup::{MAGIC, Manifest, Piece},
     },
     state,
+    task::spawn_boxed,
 };
 
 /// For the client to take the next piece. Meanwhile nobody else can save, and blobs are not collected.
@@ -63,7 +64,7 @@ pub(super) async fn save(State(app): State<App>, request: Request) -> Result<Res
         return Err(busy("has not got the keys of the new CA yet"));
     }
     let (pieces, mut sent) = mpsc::channel(4);
-    tokio::spawn(async move {
+    spawn_boxed(async move {
         let out = Pieces(pieces);
         if let Err(error) = write(&app, state, &out).await {
             // Where it is the client that has gone, nobody is left to tell.

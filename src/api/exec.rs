@@ -40,6 +40,7 @@ use crate::{
         StreamService,
     },
     security::Action,
+    task::spawn_boxed,
     wire::{FramedReader, streams::Stream, write_frame},
 };
 
@@ -116,7 +117,7 @@ async fn open(
         .await?;
     audited.await?;
     let caller = call.caller.clone();
-    tokio::spawn(async move {
+    spawn_boxed(async move {
         let _place = place;
         if let Some(socket) = socket.await {
             relay(&app, &caller, socket, stream).await;

@@ -14,6 +14,7 @@ use crate::{
     consensus::AskFetching,
     model::{Blob, ManagerId, Revision, with_causes},
     peers::{Lane, Question, QuestionId},
+    task::spawn_boxed,
 };
 
 /// Blobs that a manager fetches at a time.
@@ -98,7 +99,7 @@ impl Blobs {
         // Tasks of their own: those that are not waited for go on.
         let ask = |id: ManagerId| {
             let peers = self.peers.clone();
-            tokio::spawn(async move {
+            spawn_boxed(async move {
                 (
                     id,
                     peers.ask_on(Lane::BLOBS, id, &Keep { blob, as_of }, limit).await,

@@ -16,10 +16,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::{sync::Notify, task::spawn_blocking, time::Instant};
+use tokio::{sync::Notify, time::Instant};
 
 use super::{PART, upload::Uploads};
-use crate::model::{Blob, BlobId, Revision, digest};
+use crate::{
+    model::{Blob, BlobId, Revision, digest},
+    task::run_blocking,
+};
 
 const PARTIAL: &str = "partial";
 
@@ -49,7 +52,7 @@ pub(super) struct Store {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    spawn_blocking(work).await.map_err(io::Error::other)?
+    run_blocking(work).await.map_err(io::Error::other)?
 }
 
 fn sync_dir(dir: &Path) -> io::Result<()> {

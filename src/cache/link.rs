@@ -20,7 +20,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use super::replies::Bounded;
-use crate::model::text::written;
+use crate::{model::text::written, task::spawn_boxed};
 
 /// How long a connection may take until Redis has answered on it.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -98,7 +98,7 @@ impl Link {
             let (mut connection, driver) =
                 MultiplexedConnection::new_with_config(settings, stream, config).await?;
             // Ends with the last copy of the connection.
-            tokio::spawn(driver);
+            spawn_boxed(driver);
             redis::cmd("PING").query_async::<()>(&mut connection).await?;
             Ok::<_, RedisError>(connection)
         };

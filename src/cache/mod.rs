@@ -69,7 +69,7 @@ pub use self::{
     reader::{Found, Miss, Reader},
 };
 use self::{lead::Leading, link::Link, metrics::CacheMetrics};
-use crate::{consensus::Consensus, model::Revision};
+use crate::{consensus::Consensus, model::Revision, task::SpawnBoxed};
 
 /// How the projection of one manager stands.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -144,10 +144,10 @@ impl Cache {
         };
         let mut tasks = JoinSet::new();
         let end = shutdown.clone();
-        tasks.spawn(async move {
+        tasks.spawn_boxed(async move {
             end.run_until_cancelled(keep).await;
         });
-        tasks.spawn(async move {
+        tasks.spawn_boxed(async move {
             shutdown.run_until_cancelled(leading.run()).await;
         });
         Ok(Self { reader, tasks })

@@ -28,6 +28,7 @@ use super::{
 use crate::{
     model::{ManagerId, Member},
     peers::{BoxedStream, Channel, Lane, Peers, io_error},
+    task::spawn_boxed,
     wire::{FramedReader, FramedWriter},
 };
 
@@ -107,7 +108,7 @@ impl AppendLane {
             reader,
             under_way,
             due,
-            writer: Abort(tokio::spawn(send(input, writer, sent))),
+            writer: Abort(spawn_boxed(send(input, writer, sent))),
             idle: self.idle.clone(),
         });
         Ok(stream::unfold(state, |state| async move {

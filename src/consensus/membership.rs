@@ -31,6 +31,7 @@ use crate::{
     model::{ManagerId, Member},
     peers::{AskError, Members, Standing},
     state::State,
+    task::spawn_boxed,
 };
 
 /// A change of the membership needs two commits; a slow disk is given time for them.
@@ -46,7 +47,7 @@ const TEND_EVERY: Duration = Duration::from_millis(500);
 pub(super) async fn run(core: Arc<Core>, mut queue: mpsc::Receiver<MembershipCall>) {
     while let Some((request, answer)) = queue.recv().await {
         let core = core.clone();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let result = route(&core, request).await;
             let _ = answer.send(result);
         });
@@ -122,7 +123,7 @@ impl Core {
         &self,
         change: impl Future<Output = RaftResult<T>> + Send + 'static,
     ) -> Result<(), MembershipError> {
-        match tokio::time::timeout(CHANGE, tokio::spawn(change)).await {
+        match tokio::time::timeout(CHANGE, spawn_boxed(change)).await {
             Ok(Ok(result)) => result.map(|_| ()).map_err(into_error),
             Ok(Err(error)) => Err(MembershipError::Unconfirmed(error.to_string())),
             Err(_) => Err(MembershipError::Unconfirmed(format!(

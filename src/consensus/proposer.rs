@@ -29,6 +29,7 @@ use super::{
 use crate::{
     command::{Proposal, Reply, RequestKey},
     peers::AskError,
+    task::spawn_boxed,
 };
 
 /// Proposals that travel together at most.
@@ -81,7 +82,7 @@ pub(super) async fn run(core: Arc<Core>, mut queue: mpsc::UnboundedReceiver<Pend
         let mut place = (!matches!(core.route(), Route::Here)).then_some(place);
         for batch in by_bytes(mem::take(&mut waiting)) {
             let (core, place) = (core.clone(), place.take());
-            tokio::spawn(async move {
+            spawn_boxed(async move {
                 carry(&core, batch).await;
                 drop(place);
             });

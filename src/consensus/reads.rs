@@ -26,7 +26,10 @@ use super::{
     questions::ReadIndex,
     types::{TypeConfig, Vote},
 };
-use crate::model::{ManagerId, Revision};
+use crate::{
+    model::{ManagerId, Revision},
+    task::spawn_boxed,
+};
 
 /// What the way to the leader and back may add to a round.
 const MARGIN: Duration = Duration::from_millis(100);
@@ -109,7 +112,7 @@ pub(super) fn confirmed(
 pub(super) async fn run_confirmations(core: Arc<Core>, mut queue: mpsc::Receiver<ReadWaiter>) {
     while let Some(answer) = queue.recv().await {
         let core = core.clone();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let confirmed = core.read_index(DEADLINE).await.map_err(ReadError::NoQuorum);
             // Nobody waits any more: the connection of whoever asked has ended.
             let _ = answer.send(confirmed);

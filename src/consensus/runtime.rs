@@ -16,7 +16,7 @@ mod chosen {
 
     /// Does work that blocks where it holds nobody up.
     pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-        tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+        crate::task::run_blocking(work).await.map_err(io::Error::other)
     }
 }
 

@@ -37,6 +37,7 @@ use crate::{
     command::ClusterCommand,
     model::{PeerInfo, whole_millis},
     peers::Peers,
+    task::spawn_boxed,
 };
 
 /// Raft's time and space.
@@ -169,7 +170,7 @@ impl Running {
     /// Minds from now on what `gauge` shows to be left of disk and memory. `data_dir` is that of the stores.
     pub fn mind_room(&mut self, data_dir: PathBuf, gauge: Gauge) {
         let minding = room::run(self.core.clone(), data_dir, gauge);
-        self.tasks.push(tokio::spawn(minding));
+        self.tasks.push(spawn_boxed(minding));
     }
 
     /// Stops. Leadership should be handed over before, by [`Consensus::transfer_leadership`].
@@ -250,22 +251,22 @@ impl Consensus {
         register(&core);
         let handle = Self { shared };
         let tasks = vec![
-            tokio::spawn(proposer::run(core.clone(), queues.proposals)),
-            tokio::spawn(reads::run(core.clone(), queues.reads)),
-            tokio::spawn(reads::run_confirmations(core.clone(), queues.confirmations)),
-            tokio::spawn(membership::run(core.clone(), queues.membership)),
-            tokio::spawn(membership::tend(core.clone())),
-            tokio::spawn(async move { peers.keep_open().await }),
-            tokio::spawn(status::run(core.clone())),
-            tokio::spawn(status::run_leadership(core.clone())),
-            tokio::spawn(status::run_watch(core.raft.clone(), fatal.clone())),
-            tokio::spawn(bootstrap::run(core.clone(), first, info, fatal)),
-            tokio::spawn(bootstrap::found(handle.clone(), bootstrap)),
-            tokio::spawn(show_objects(handle.clone())),
-            tokio::spawn(clocks::run(core.clone())),
-            tokio::spawn(step_down::run(core.clone())),
-            tokio::spawn(trim::run(core.clone(), settings.snapshot_every)),
-            tokio::spawn(ticks::run(core.clone(), settings)),
+            spawn_boxed(proposer::run(core.clone(), queues.proposals)),
+            spawn_boxed(reads::run(core.clone(), queues.reads)),
+            spawn_boxed(reads::run_confirmations(core.clone(), queues.confirmations)),
+            spawn_boxed(membership::run(core.clone(), queues.membership)),
+            spawn_boxed(membership::tend(core.clone())),
+            spawn_boxed(async move { peers.keep_open().await }),
+            spawn_boxed(status::run(core.clone())),
+            spawn_boxed(status::run_leadership(core.clone())),
+            spawn_boxed(status::run_watch(core.raft.clone(), fatal.clone())),
+            spawn_boxed(bootstrap::run(core.clone(), first, info, fatal)),
+            spawn_boxed(bootstrap::found(handle.clone(), bootstrap)),
+            spawn_boxed(show_objects(handle.clone())),
+            spawn_boxed(clocks::run(core.clone())),
+            spawn_boxed(step_down::run(core.clone())),
+            spawn_boxed(trim::run(core.clone(), settings.snapshot_every)),
+            spawn_boxed(ticks::run(core.clone(), settings)),
         ];
         Ok((handle, Running { core, tasks }))
     }

@@ -39,6 +39,7 @@ use crate::{
         SecretHash, Selector, text::foreign,
     },
     state::MAX_TOKENS,
+    task::SpawnBoxed,
     telemetry::ADOPTIONS,
 };
 
@@ -114,7 +115,7 @@ pub(super) async fn run<R: Replica>(
                 container,
                 term,
             };
-            queue.work.spawn(attempt.run_out(engine));
+            queue.work.spawn_boxed(attempt.run_out(engine));
         }
         tokio::select! {
             Some(Ok((id, end))) = queue.work.join_next() => queue.ended(id, end),

@@ -14,7 +14,11 @@ use super::{
     adopt_sightings::Sightings,
     agent_loops, discover, forget, migrate, pool, scan,
 };
-use crate::{consensus::Leadership, engine::EngineAccess};
+use crate::{
+    consensus::Leadership,
+    engine::EngineAccess,
+    task::{SpawnBoxed, spawn_boxed},
+};
 
 /// How long after a loop's panic all of them start again.
 const AFTER_PANIC: Duration = Duration::from_secs(1);
@@ -50,7 +54,7 @@ impl Controller {
     /// Follows the leadership of `replica` until `shutdown`.
     pub fn start<R: Replica>(replica: R, deps: Deps, shutdown: CancellationToken) -> Self {
         let follow = follow(replica, deps);
-        let task = tokio::spawn(async move {
+        let task = spawn_boxed(async move {
             shutdown.run_until_cancelled(follow).await;
         });
         Self { task }
@@ -75,14 +79,14 @@ async fn follow<R: Replica>(replica: R, deps: Deps) {
         if let Some(Leadership { term }) = led {
             tracing::info!(term, "leading: the control loops start");
             for one in agent_loops(&replica, &deps.table, term) {
-                loops.spawn(one);
+                loops.spawn_boxed(one);
             }
-            loops.spawn(forget::run(replica.clone(), deps.forget_stopped));
-            loops.spawn(migrate::run(replica.clone(), deps.rebalancing));
+            loops.spawn_boxed(forget::run(replica.clone(), deps.forget_stopped));
+            loops.spawn_boxed(migrate::run(replica.clone(), deps.rebalancing));
             let (access, adopter) = (deps.engines.clone(), deps.adopter.clone());
-            loops.spawn(pool::run(replica.clone(), access, adopter, deps.unseal.clone()));
+            loops.spawn_boxed(pool::run(replica.clone(), access, adopter, deps.unseal.clone()));
             let sightings = Arc::<Sightings>::default();
-            loops.spawn(discover::run(
+            loops.spawn_boxed(discover::run(
                 replica.clone(),
                 deps.trips.clone(),
                 deps.engines.clone(),
@@ -90,9 +94,9 @@ async fn follow<R: Replica>(replica: R, deps: Deps) {
             ));
             if let Some(adopter) = &deps.adopter {
                 let (access, adopter) = (deps.engines.clone(), adopter.clone());
-                loops.spawn(adopt::run(replica.clone(), access, adopter, sightings, term));
+                loops.spawn_boxed(adopt::run(replica.clone(), access, adopter, sightings, term));
             }
-            loops.spawn(scan::run(replica.clone(), deps.scanning.clone(), term));
+            loops.spawn_boxed(scan::run(replica.clone(), deps.scanning.clone(), term));
         }
         loop {
             tokio::select! {

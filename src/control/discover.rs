@@ -31,6 +31,7 @@ use crate::{
         Container, Engine, EngineId, EngineState, Found, FoundState, HealthStatus, Networks, ObjectKind,
         Revision, Tables,
     },
+    task::SpawnBoxed,
 };
 
 /// The set of engines is looked at this often at most, and at least.
@@ -87,7 +88,7 @@ pub(super) async fn run<R: Replica>(
                     trips: trips.clone(),
                     engine: engine.id,
                 };
-                task.spawn(watch(replica.clone(), endpoint.clone(), trips, sightings.clone()));
+                task.spawn_boxed(watch(replica.clone(), endpoint.clone(), trips, sightings.clone()));
                 (endpoint, task)
             });
         }
@@ -102,7 +103,7 @@ async fn watch<R: Replica>(replica: R, endpoint: Endpoint, trips: Noted, sightin
     let (tell, mut news) = mpsc::channel(256);
     let (ask, asks) = mpsc::channel(ASKS);
     let mut watcher = JoinSet::new();
-    watcher.spawn(engine::watch(endpoint, tell, asks));
+    watcher.spawn_boxed(engine::watch(endpoint, tell, asks));
     let mut scribe = Scribe {
         replica,
         engine: trips.engine,

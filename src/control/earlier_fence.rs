@@ -9,6 +9,7 @@ use super::Replica;
 use crate::{
     command::{ClusterCommand, Command, Loop},
     model::{Liveness, Revision},
+    task::SpawnBoxed,
 };
 
 /// What the leader remembers between its looks.
@@ -26,7 +27,7 @@ impl Waiting {
         // Not a clock that was read before this state.
         let due = self.due(liveness, term, Instant::now());
         if let Some(change) = due.filter(|_| self.proposing.is_empty()) {
-            self.proposing.spawn(propose(replica.clone(), change));
+            self.proposing.spawn_boxed(propose(replica.clone(), change));
         }
     }
 

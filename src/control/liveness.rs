@@ -32,6 +32,7 @@ use crate::{
     peers::{Question, QuestionId},
     plan::{self, Judgement, Quiet, Tally},
     state::State,
+    task::SpawnBoxed,
 };
 
 /// How often the loop looks.
@@ -356,14 +357,14 @@ pub(super) async fn run<R: Replica>(replica: R, table: Arc<LivenessTable>, term:
         let Look { verdicts, tally } = watched.look(&state, &table, &windows, !breaking.is_empty(), now);
         let change = breaker.look(state.breaker(), &tally, &windows.mass, term, now);
         if let Some(change) = change.filter(|_| breaking.is_empty()) {
-            breaking.spawn(breaker::propose(replica.clone(), change));
+            breaking.spawn_boxed(breaker::propose(replica.clone(), change));
         }
         for (container, judgement) in verdicts {
             if in_flight.len() == IN_FLIGHT {
                 break;
             }
             if in_flight.insert(container.id) {
-                proposing.spawn(propose(replica.clone(), term, container, judgement));
+                proposing.spawn_boxed(propose(replica.clone(), term, container, judgement));
             }
         }
     }

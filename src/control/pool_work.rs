@@ -9,6 +9,7 @@ use crate::{
     engine::{Endpoint, EngineAccess, PoolEngine, PoolError, RegistryLogin},
     model::{EngineId, Name, Pool, PoolId},
     state::State,
+    task::SpawnBoxed,
 };
 
 /// Calls to one engine at a time.
@@ -85,7 +86,7 @@ impl Work {
             login.ok_or_else(|| format!("secret `{name}` does not exist, or does not hold `USER:PASSWORD`"))
         });
         let (id, pool, state) = (pool.id, pool.clone(), state.clone());
-        let task = self.running.spawn(async move {
+        let task = self.running.spawn_boxed(async move {
             let Some((name, endpoint)) = endpoint else {
                 // Nobody can reach it any more. What is left there is the operator's, who has removed the engine.
                 return match job {

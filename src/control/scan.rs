@@ -25,6 +25,7 @@ use crate::{
     },
     probe::{ProbeError, ProbeResult, Prober},
     state::{MAX_CANDIDATES, MAX_FINDINGS, State},
+    task::SpawnBoxed,
 };
 
 /// Places looked at at a time. Those that answer nothing take two seconds each.
@@ -272,7 +273,7 @@ impl<'a, R: Replica> Run<'a, R> {
             while self.visits.len() < AT_ONCE && places.peek().is_some() && pace.take(Instant::now()) {
                 let Some(place) = places.next() else { break };
                 let visit = visit(self.replica.clone(), prober.clone(), place);
-                self.under_way.insert(self.visits.spawn(visit).id(), place);
+                self.under_way.insert(self.visits.spawn_boxed(visit).id(), place);
             }
             if places.peek().is_none() && self.visits.is_empty() {
                 return;

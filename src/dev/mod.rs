@@ -43,6 +43,7 @@ use crate::{
     model::Selector,
     process::{block_on, end, parent, shutdown},
     security,
+    task::SpawnBoxed,
 };
 
 /// `quorate dev`.
@@ -125,11 +126,11 @@ async fn cluster(dir: &Arc<DataDir>, args: &DevArgs, shutdown: &CancellationToke
     let mut managers = JoinSet::new();
     for number in dir.members() {
         let client = ready::client(dir, [dir.endpoint(number)], Duration::ZERO)?;
-        managers.spawn(child(ProcessKind::Manager, number, Some(client), &managers_end).keep_running());
+        managers.spawn_boxed(child(ProcessKind::Manager, number, Some(client), &managers_end).keep_running());
     }
     let mut runners = JoinSet::new();
     for number in 1..=dir.runners() {
-        runners.spawn(child(ProcessKind::Runner, number, None, &runners_end).keep_running());
+        runners.spawn_boxed(child(ProcessKind::Runner, number, None, &runners_end).keep_running());
     }
     let served = tokio::select! {
         served = serve(dir, args.pool) => served,

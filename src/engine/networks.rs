@@ -17,7 +17,10 @@ use super::{
     connection::{Connection, MOST, count_labels, limited},
     fault::CallError,
 };
-use crate::model::{Labels, NetworkName, text::foreign};
+use crate::{
+    model::{Labels, NetworkName, text::foreign},
+    task::spawn_boxed,
+};
 
 /// The longest that reaching an engine may take; with the call itself it is below what an API request may take.
 const REACH: Duration = Duration::from_secs(3);
@@ -268,7 +271,7 @@ impl EngineAccess {
     {
         let begun = self.calls.begin(&endpoint.url);
         let begun = begun.ok_or(EngineCallError::Overloaded)?;
-        let running = tokio::spawn(async move {
+        let running = spawn_boxed(async move {
             let _begun = begun;
             let opened = timeout(REACH, Connection::open(&endpoint)).await;
             // Nothing but its version was asked for so far.

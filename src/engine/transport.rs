@@ -43,6 +43,7 @@ use crate::{
     destinations::{Destinations, DialError},
     model::EngineUrl,
     security::engine_client,
+    task::spawn_boxed,
     wire,
 };
 
@@ -142,7 +143,7 @@ impl Way {
             .await
             .map_err(|error| unsent(NotSent::Broken(error.into())))?;
         // Ends once the answer was read, or whoever reads it is gone.
-        tokio::spawn(connection.with_upgrades());
+        spawn_boxed(connection.with_upgrades());
         let path = request.uri().path_and_query().cloned();
         *request.uri_mut() = path.map_or_else(Default::default, Into::into);
         let host = match &route {

@@ -34,7 +34,10 @@ use super::{
     proxy_rules::{self as rules, text},
     splice,
 };
-use crate::model::{ProxyChoice, ProxyError, ProxyPeer, with_causes};
+use crate::{
+    model::{ProxyChoice, ProxyError, ProxyPeer, with_causes},
+    task::spawn_boxed,
+};
 
 /// The longest that the head of an answer may take, in seconds. The server cuts a connection off on which nothing is answered for 150.
 const LONGEST_WAIT: u64 = 120;
@@ -178,7 +181,7 @@ impl Tunnel {
         peer: &ProxyPeer,
         until: impl Future<Output = ()> + Send + 'static,
     ) -> Response {
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             tokio::select! {
                 () = until => {}
                 () = join(self.0, connection) => {}
@@ -212,7 +215,7 @@ pub fn vouched(target: impl Connection, caller: &str, over: CancellationToken) -
         .auto_date_header(false)
         .serve_connection(TokioIo::new(far), service)
         .with_upgrades();
-    tokio::spawn(over.run_until_cancelled_owned(served));
+    spawn_boxed(over.run_until_cancelled_owned(served));
     near
 }
 
@@ -255,7 +258,7 @@ async fn exchange(
     let (mut sender, driven) = shaken.await.map_err(broken)?;
     let over = CancellationToken::new();
     let (guard, ended) = (over.clone().drop_guard(), over.clone());
-    tokio::spawn(async move {
+    spawn_boxed(async move {
         let driven = async {
             // Its errors come with the answer or its body, which may be read for longer than this lasts.
             let _ = driven.with_upgrades().await;
@@ -310,7 +313,7 @@ fn switch(
         return Err(Problem::new(Code::OutcomeUnknown, why));
     };
     let target = hyper::upgrade::on(&mut response);
-    tokio::spawn(over.run_until_cancelled_owned(async move {
+    spawn_boxed(over.run_until_cancelled_owned(async move {
         let _guard = guard;
         if let Ok(target) = target.await {
             join(caller, TokioIo::new(target)).await;

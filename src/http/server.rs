@@ -48,6 +48,7 @@ use super::{
     proxy::Relayed,
     unread,
 };
+use crate::task::{SpawnBoxed, spawn_boxed};
 
 /// A connection that was let in. Each of its requests has it as an extension.
 pub trait ConnectionGuard: Clone + Send + Sync + 'static {
@@ -198,7 +199,7 @@ pub async fn serve<S: Serve>(listener: Listener, limits: Limits, service: S, shu
             continue;
         };
         let front = Arc::clone(&front);
-        connections.spawn(async move {
+        connections.spawn_boxed(async move {
             let _place = place;
             let connection = async {
                 match stream {
@@ -334,7 +335,7 @@ where
         signal: Arc::clone(&signal),
     };
     let watched = watch.run(front.cut.clone(), front.shutdown.clone());
-    let _watcher = AbortOnDropHandle::new(tokio::spawn(watched));
+    let _watcher = AbortOnDropHandle::new(spawn_boxed(watched));
     // One protocol for a connection, known before its first byte: a client that sends nothing must not hold it open, as
     // it could while the protocol is guessed.
     let ended = if http2 {

@@ -24,6 +24,7 @@ use crate::{
         hub::{Address, MailboxId, Message},
     },
     peers::{Lane, Peers, Question, QuestionId},
+    task::spawn_boxed,
     telemetry::HUB_TRANSIENT_DROPPED,
 };
 
@@ -98,7 +99,7 @@ impl Relays {
         }
         let relay = all.entry(to).or_insert_with(|| {
             let (parcels, queue) = mpsc::unbounded_channel();
-            tokio::spawn(carry(self.peers.clone(), to, queue));
+            spawn_boxed(carry(self.peers.clone(), to, queue));
             let room = Arc::new(Semaphore::new(QUEUE_BYTES));
             Relay { parcels, room }
         });

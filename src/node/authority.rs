@@ -12,7 +12,7 @@ use std::{
 
 use metrics::gauge;
 use serde::{Deserialize, Serialize};
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -22,6 +22,7 @@ use crate::{
     model::{ManagerId, ObjectKind, Revision, Tables, with_causes},
     peers::{Lane, Peers, Question, QuestionId},
     security::{Credentials, Fingerprint, Keyring, Leaf, SecurityError},
+    task::run_blocking,
     telemetry::CERTIFICATE_END,
 };
 
@@ -72,7 +73,7 @@ pub(super) fn answer(peers: &Peers, keyring: &Arc<Keyring>, consensus: &Consensu
 pub(super) async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, SecurityError> + Send + 'static,
 ) -> Result<T, String> {
-    match spawn_blocking(work).await {
+    match run_blocking(work).await {
         Ok(done) => done.map_err(|error| with_causes(&error)),
         // The process is ending.
         Err(error) => Err(error.to_string()),

@@ -42,6 +42,7 @@ use crate::{
     control::{self, Controller},
     security::SecurityError,
     session::SessionServer,
+    task::SpawnBoxed,
     telemetry,
 };
 
@@ -150,20 +151,20 @@ pub async fn run(
 
     let tasks = TaskTracker::new();
     let peers_end = CancellationToken::new();
-    tasks.spawn(base.serve_peers(ports.peers, peers_end.clone())?);
-    tasks.spawn(base.announce_tokens());
-    tasks.spawn(base.tell_key());
-    tasks.spawn(base.follow_authority());
-    tasks.spawn(base.rotate_authority());
-    tasks.spawn(base.compare_windows());
-    tasks.spawn(base.tell_outages());
-    tasks.spawn(
+    tasks.spawn_boxed(base.serve_peers(ports.peers, peers_end.clone())?);
+    tasks.spawn_boxed(base.announce_tokens());
+    tasks.spawn_boxed(base.tell_key());
+    tasks.spawn_boxed(base.follow_authority());
+    tasks.spawn_boxed(base.rotate_authority());
+    tasks.spawn_boxed(base.compare_windows());
+    tasks.spawn_boxed(base.tell_outages());
+    tasks.spawn_boxed(
         shutdown
             .clone()
             .run_until_cancelled_owned(base.blobs.clone().tend()),
     );
     // Until the very end: calls under way wait for its answers.
-    tasks.spawn(
+    tasks.spawn_boxed(
         peers_end
             .clone()
             .run_until_cancelled_owned(base.hub.clone().run()),
@@ -171,7 +172,7 @@ pub async fn run(
     let controller = base.start_loops(program);
     let sessions = base.serve_sessions(ports.sessions)?;
     let cache = base.start_cache()?;
-    let api = tasks.spawn(base.serve_api(ports.api, metrics, cache.as_ref())?);
+    let api = tasks.spawn_boxed(base.serve_api(ports.api, metrics, cache.as_ref())?);
     info!(manager = base.id(), name = %base.config.name, api = %me.api, peers = %me.peer, sessions = %me.session, "started");
 
     shutdown.cancelled().await;

@@ -18,6 +18,7 @@ use crate::{
     model::{ManagerId, ShutOut},
     peers::{BoxedStream, Dial, Peers},
     security::{self, PeerIdentity},
+    task::SpawnBoxed,
     wire,
 };
 
@@ -137,7 +138,7 @@ impl Port {
                 continue;
             };
             let (port, end) = (self.clone(), end.clone());
-            connections.spawn(async move {
+            connections.spawn_boxed(async move {
                 end.run_until_cancelled(port.serve(stream, from, permit)).await;
             });
         }

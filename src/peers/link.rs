@@ -32,6 +32,7 @@ use super::{
 };
 use crate::{
     model::{ManagerId, Member, whole_millis},
+    task::spawn_boxed,
     wire::{FramedReader, FramedWriter},
 };
 
@@ -105,7 +106,7 @@ impl Link {
             received,
             trip: AtomicU64::new(0),
             version: AtomicU16::new(0),
-            task: tokio::spawn(driver.run(queue)),
+            task: spawn_boxed(driver.run(queue)),
         }
     }
 
@@ -245,7 +246,7 @@ impl Driver {
         let (stream, _) = self.dialer.open(lane, target, info, Some(*incarnation)).await?;
         let Channel { reader, writer } = stream.into();
         let waiting: Waiting = Arc::new(Mutex::new(Some(Waiters::default())));
-        let reader = tokio::spawn(receive(reader, waiting.clone(), self.received.clone()));
+        let reader = spawn_boxed(receive(reader, waiting.clone(), self.received.clone()));
         Ok(Connection {
             writer,
             waiting,

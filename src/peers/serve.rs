@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     model::ManagerId,
+    task::{SpawnBoxed, spawn_boxed},
     wire::{FramedWriter, WireError},
 };
 
@@ -79,7 +80,7 @@ impl Peers {
         let Channel { mut reader, writer } = stream.into();
         let (done, answers) = mpsc::channel(AT_A_TIME);
         let places = Arc::new(Semaphore::new(AT_A_TIME));
-        let mut writing = tokio::spawn(write_answers(writer, answers));
+        let mut writing = spawn_boxed(write_answers(writer, answers));
         let mut working = JoinSet::new();
         let mut transit = Transit::start();
         let mut dismissed = pin!(self.dismissed(caller));
@@ -128,7 +129,7 @@ impl Peers {
                 break;
             }
             let (peers, done) = (self.clone(), done.clone());
-            working.spawn(async move {
+            working.spawn_boxed(async move {
                 let services = &peers.shared.services;
                 let answer = services.serve(caller.lane, caller.from, id, body).await;
                 let _ = done.send((number, answer)).await;

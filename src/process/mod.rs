@@ -30,6 +30,7 @@ pub use self::{
 use crate::{
     config::{Layered, LogFormat, LogsConfig, ManagerConfig, RunnerConfig, Sources},
     machine, node, runner, security,
+    task::spawn_boxed,
     telemetry::{self, Metrics},
 };
 
@@ -87,7 +88,7 @@ fn run_manager(config: ManagerConfig) -> u8 {
     };
     let manager = async {
         let shutdown = shutdown()?;
-        tokio::spawn(metrics.clone().upkeep());
+        spawn_boxed(metrics.clone().upkeep());
         let render = Arc::new(move || metrics.render());
         let ran = counting_repeats(node::run(config, render, Arc::new(end::halt), shutdown)).await;
         Ok(ran.map_or_else(|error| end::failed(&error, end::of_node(&error)), |()| end::OK))
@@ -115,7 +116,7 @@ fn run_runner(config: RunnerConfig) -> u8 {
 
 /// Does `work`, and tells meanwhile and at its end what the log has left out.
 async fn counting_repeats<T>(work: impl Future<Output = T>) -> T {
-    tokio::spawn(telemetry::repeats().clone().sum_up());
+    spawn_boxed(telemetry::repeats().clone().sum_up());
     let done = work.await;
     telemetry::repeats().flush();
     done

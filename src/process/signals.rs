@@ -10,6 +10,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::end::say;
+use crate::task::spawn_boxed;
 
 /// By convention, 128 and the number of the signal.
 const BY_SIGNAL: i32 = 128;
@@ -26,7 +27,7 @@ pub fn shutdown() -> io::Result<CancellationToken> {
     let mut hangup = (!ignored).then(|| signal(SignalKind::hangup())).transpose()?;
     let token = CancellationToken::new();
     let told = token.clone();
-    tokio::spawn(async move {
+    spawn_boxed(async move {
         loop {
             let kind = tokio::select! {
                 _ = terminate.recv() => SignalKind::terminate(),
@@ -54,7 +55,7 @@ pub fn shutdown() -> io::Result<CancellationToken> {
 pub(super) fn upgrade_on_request() -> io::Result<()> {
     let (mut asked, program) = (signal(SignalKind::user_defined2())?, env::current_exe()?);
     // A failed `exec` gives SIGPIPE its default back, so only a program that is seen to run is tried.
-    tokio::spawn(async move {
+    spawn_boxed(async move {
         while asked.recv().await.is_some() {
             let error = match tokio::process::Command::new(&program)
                 .arg("--version")

@@ -19,6 +19,7 @@ use crate::{
         RunnerCall,
         hub::{HubAnswer, HubCall, HubError, HubErrorKind, HubFrame, MAX_HUB_FRAME_BYTES, Stamp},
     },
+    task::spawn_boxed,
     wire::{FramedReader, FramedWriter, WireError, streams::Stream},
 };
 
@@ -97,7 +98,7 @@ impl HubLink {
         let stream = uplink.open(&RunnerCall::Hub).await;
         let stream = stream.map_err(|why| HubErrorKind::Unavailable.because(why))?;
         let (frames, queue) = mpsc::unbounded_channel();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             if let Err(error) = carry(stream, queue).await {
                 tracing::debug!(%error, "the stream to the hub has ended");
             }

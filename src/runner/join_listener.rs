@@ -25,6 +25,7 @@ use crate::{
     config::{Address, RunnerConfig},
     probe::{self, Host, Invitation, ProbeError},
     security::{self, Fingerprint, JoinToken},
+    task::SpawnBoxed,
 };
 
 /// Connections at a time: whoever scans has one.
@@ -88,7 +89,7 @@ impl JoinListener {
         }
         let (invite, invitations) = mpsc::channel(proving::AT_ONCE);
         let mut accepting = JoinSet::new();
-        accepting.spawn(accept(listener, acceptor, Arc::new(host), invite));
+        accepting.spawn_boxed(accept(listener, acceptor, Arc::new(host), invite));
         Ok(Some(Self {
             invitations,
             _accepting: accepting,
@@ -255,7 +256,7 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, host: Arc<Host>, i
                 }
                 let Some(permit) = permit else { continue };
                 let (acceptor, host, bring) = (acceptor.clone(), host.clone(), bring.clone());
-                talks.spawn(async move {
+                talks.spawn_boxed(async move {
                     let talk = talk(stream, acceptor, &host, &permit, &bring);
                     // A connection that was replaced is not worth a log line.
                     let ended = permit.stay(talk).await.unwrap_or(Ok(()));

@@ -6,6 +6,7 @@ use tokio::time::timeout;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::reports::{Latest, Reports};
+use crate::task::spawn_boxed;
 
 /// When the runner asks for a drain, and when it stops what is left.
 pub(super) struct Leaving {
@@ -28,7 +29,7 @@ impl Leaving {
         }
         let (drains, stops, mut reports) = (shutdown.clone(), CancellationToken::new(), reports.watch());
         let stop = stops.clone();
-        let waiting = tokio::spawn(async move {
+        let waiting = spawn_boxed(async move {
             shutdown.cancelled().await;
             tracing::info!(?within, "this runner ends once its replicas have moved away");
             if timeout(within, reports.wait_for(Latest::is_empty)).await.is_err() {

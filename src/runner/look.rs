@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::{assess, interpreters::Interpreters, process::Spawner, separation::Separation};
-use crate::model::Assessment;
+use crate::{model::Assessment, task::spawn_boxed};
 
 /// The latest assessment; none before the first look.
 pub(super) type Found = watch::Receiver<Option<Arc<Assessment>>>;
@@ -50,7 +50,7 @@ impl Looks {
     /// Begins to look. Must be called inside a runtime.
     pub(super) fn start(self) -> Looking {
         let (sender, found) = watch::channel(None);
-        let task = tokio::spawn(self.run(sender));
+        let task = spawn_boxed(self.run(sender));
         Looking { found, task }
     }
 

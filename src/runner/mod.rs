@@ -82,7 +82,7 @@ use std::{
 };
 
 use tokio::{
-    task::{JoinError, spawn_blocking},
+    task::JoinError,
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
@@ -114,6 +114,7 @@ use crate::{
         with_causes,
     },
     security::{JoinToken, files},
+    task::run_blocking,
 };
 
 /// The longest grace of an agent when the runner is to end. Docker kills a container 10 s after it told
@@ -161,7 +162,7 @@ pub async fn run_with_shim(
 
 /// Does what may wait for a file system, where that holds up no worker of the runtime.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match spawn_blocking(work).await.map_err(JoinError::try_into_panic) {
+    match run_blocking(work).await.map_err(JoinError::try_into_panic) {
         Ok(done) => done,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime is ending, and this task with it.

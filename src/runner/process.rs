@@ -45,7 +45,7 @@ use super::{
     stray::{self, Mark},
     tether::{self, NewTether},
 };
-use crate::model::ProcessSignal;
+use crate::{model::ProcessSignal, task::spawn_boxed};
 
 /// How long a keeper may take to end what it was told to kill; then it is killed too, and the runner
 /// looks for what is left.
@@ -148,7 +148,7 @@ impl Spawner {
                 spawner.reap_orphans();
             }
         };
-        (std::process::id() == 1).then(|| AbortOnDropHandle::new(tokio::spawn(reaping)))
+        (std::process::id() == 1).then(|| AbortOnDropHandle::new(spawn_boxed(reaping)))
     }
 
     /// Reaps children that nobody waits for: orphans that were handed to this process because it is the

@@ -10,6 +10,7 @@ use super::{error::SessionError, second_opinion::SecondOpinion};
 use crate::{
     model::ContainerId,
     security::{KeyRequest, Trust},
+    task::spawn_boxed,
 };
 
 /// After a request for a certificate that came to nothing.
@@ -54,7 +55,7 @@ impl Renewal {
             request,
             at,
             asked: false,
-            against: AbortOnDropHandle::new(tokio::spawn(opinion.clone().against())),
+            against: AbortOnDropHandle::new(spawn_boxed(opinion.clone().against())),
             opinion,
             issued: None,
         }
@@ -91,7 +92,7 @@ impl Renewal {
     pub(super) fn kept(&mut self, next: Instant, ca: &Trust, tls: Arc<ClientConfig>) {
         self.at = next;
         (self.opinion.trusted, self.opinion.tls) = (ca.fingerprint(), tls);
-        self.against = AbortOnDropHandle::new(tokio::spawn(self.opinion.clone().against()));
+        self.against = AbortOnDropHandle::new(spawn_boxed(self.opinion.clone().against()));
     }
 
     /// One has come. Whether to keep it is known a little later.
@@ -102,7 +103,7 @@ impl Renewal {
         // Another CA may sign by now.
         let ca = Trust::of_chain(&chain)?;
         let (opinion, given) = (self.opinion.clone(), ca.clone());
-        let looking = tokio::spawn(async move { opinion.trusts(&given).await });
+        let looking = spawn_boxed(async move { opinion.trusts(&given).await });
         let issued = Issued { container, ca, chain };
         self.issued = Some((issued, AbortOnDropHandle::new(looking)));
         Ok(())

@@ -20,7 +20,10 @@ use super::{
     assess::{self, number},
     pace,
 };
-use crate::model::{Sample, whole_millis};
+use crate::{
+    model::{Sample, whole_millis},
+    task::spawn_boxed,
+};
 
 /// In `/proc`, processor time is told in hundredths of a second whatever the kernel counts in (`USER_HZ`).
 const NANOS_A_TICK: u64 = 10_000_000;
@@ -49,7 +52,7 @@ impl Sampling {
     /// inside a runtime.
     pub(super) fn start(root: PathBuf, dir: PathBuf) -> Self {
         let (sender, latest) = watch::channel(None);
-        let task = tokio::spawn(run(root, dir, sender));
+        let task = spawn_boxed(run(root, dir, sender));
         Self { latest, task }
     }
 }

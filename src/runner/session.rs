@@ -40,6 +40,7 @@ use crate::{
         session::{FromManager, FromRunner, LIST_PART, spoken},
     },
     security,
+    task::spawn_boxed,
 };
 
 /// Heartbeats that wait for their acknowledgement; more than come within any patience.
@@ -209,7 +210,7 @@ impl<'a> Session<'a> {
     /// Heartbeats go on while agents use their grace: managers must not take the container for lost.
     fn begin_to_stop(&mut self) {
         if let Some(mut supervisor) = self.runner.supervisor.take() {
-            self.stopping = Some(tokio::spawn(
+            self.stopping = Some(spawn_boxed(
                 async move { supervisor.stop_all_within(GRACE).await },
             ));
         }

@@ -31,6 +31,7 @@ use crate::{
         session::{FromManager, FromRunner, MAX_FRAME_BYTES},
         with_causes,
     },
+    task::{SpawnBoxed, spawn_boxed},
     wire::{
         self, WireError,
         streams::{Limits, Mux, Role, Stream},
@@ -69,7 +70,7 @@ pub(super) struct Invited {
 impl Invited {
     /// Connects, and serves streams until the connection ends or this is dropped.
     pub(super) fn follow(self) -> AbortOnDropHandle<()> {
-        AbortOnDropHandle::new(tokio::spawn(async move {
+        AbortOnDropHandle::new(spawn_boxed(async move {
             match self.connect().await {
                 Ok(stream) => {
                     serve(
@@ -115,7 +116,7 @@ async fn serve(mux: Mux, container: ContainerId, facilities: Arc<Facilities>) {
     loop {
         tokio::select! {
             opened = mux.accept::<StreamHeader>() => match opened {
-                Ok((header, stream)) => drop(serving.spawn(one(header, stream, container, facilities.clone()))),
+                Ok((header, stream)) => drop(serving.spawn_boxed(one(header, stream, container, facilities.clone()))),
                 Err(over) => return tracing::debug!("{over}"),
             },
             Some(_) = serving.join_next() => {}

@@ -19,7 +19,10 @@ use super::{
     process::Process,
     record::{Earlier, Record},
 };
-use crate::model::{ContainerId, Handover, PlacementId, PlacementRole, ReplicaId, Revision};
+use crate::{
+    model::{ContainerId, Handover, PlacementId, PlacementRole, ReplicaId, Revision},
+    task::spawn_boxed,
+};
 
 /// Gives orders to one task a placement.
 pub(super) struct Supervisor {
@@ -115,7 +118,7 @@ impl Supervisor {
             // Managers have given it up while no runner was here, and may have placed its replica elsewhere.
             let replica = earlier.as_ref().map(|earlier| earlier.record.replica);
             let vacated = self.context.facilities.clone().vacate(id);
-            let task = tokio::spawn(async {
+            let task = spawn_boxed(async {
                 join_all(earlier.map(Earlier::kill)).await;
                 vacated.await;
             });
@@ -174,7 +177,7 @@ impl Supervisor {
             orders: receiver,
             context: self.context.clone(),
         };
-        let task = tokio::spawn(actor.run(
+        let task = spawn_boxed(actor.run(
             before.map(|ending| ending.task).collect(),
             self.left.remove(&id).flatten(),
         ));

@@ -31,6 +31,7 @@ use crate::{
     },
     security::PeerIdentity,
     state::State,
+    task::SpawnBoxed,
     wire::{self, WireError},
 };
 
@@ -173,7 +174,7 @@ async fn accept(
             continue;
         };
         let (port, core) = (port.clone(), core.clone());
-        tasks.spawn(async move {
+        tasks.spawn_boxed(async move {
             connection(stream, address, &port, &core, permit).await;
             drop(place);
         });

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::roster::Handle;
-use crate::{control::liveness::Counted, model::ContainerId};
+use crate::{control::liveness::Counted, model::ContainerId, task::SpawnBoxed};
 
 /// Between digests. A heartbeat after a quiet time goes at once.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -78,7 +78,7 @@ impl Heartbeats {
                     let beats = mem::take(&mut *self.lock());
                     let heartbeats = beats.values().map(|b| (b.session.container, b.session.boot, b.seq));
                     let sent = send(heartbeats.collect());
-                    under_way.spawn(async move { (sent.await, beats) });
+                    under_way.spawn_boxed(async move { (sent.await, beats) });
                 }
                 Some(ended) = under_way.join_next() => {
                     // A task that was lost takes its heartbeats along; the next second brings others.

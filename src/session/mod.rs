@@ -80,7 +80,7 @@ pub use self::{
 use self::{allowance::Allowances, fan_in::FanIn, heartbeats::Heartbeats};
 use crate::{
     admission::Complaints, blobs::Blobs, consensus::Consensus, hub::Hub, model::session::FromManager,
-    peers::Peers, security::Keyring,
+    peers::Peers, security::Keyring, task::SpawnBoxed,
 };
 
 /// What sessions stand on.
@@ -171,17 +171,17 @@ impl SessionServer {
         });
         let tasks = TaskTracker::new();
         let acceptor = TlsAcceptor::from(tls);
-        tasks.spawn(accept::run(
+        tasks.spawn_boxed(accept::run(
             listeners,
             acceptor,
             core.clone(),
             connections,
             tasks.clone(),
         ));
-        tasks.spawn(fan_out(core.clone()));
+        tasks.spawn_boxed(fan_out(core.clone()));
         let spreading = spread::run(core.clone(), peers);
-        tasks.spawn(core.shutdown.clone().run_until_cancelled_owned(spreading));
-        tasks.spawn(count_heartbeats(core, fan_in));
+        tasks.spawn_boxed(core.shutdown.clone().run_until_cancelled_owned(spreading));
+        tasks.spawn_boxed(count_heartbeats(core, fan_in));
         tasks.close();
         Self { tasks }
     }

@@ -32,6 +32,7 @@ use crate::{
     consensus::ReadError,
     model::{ContainerId, KeyPrint, Revision, session::Hello},
     security::{Fingerprint, PeerIdentity},
+    task::SpawnBoxed,
 };
 
 /// For all of it. A runner waits a little longer.
@@ -116,7 +117,7 @@ pub(super) async fn serve(
     };
     let sampled = core.samples.open(id);
     let mut finding = JoinSet::new();
-    finding.spawn(place::find(core.clone(), author.clone(), id, boot, proof));
+    finding.spawn_boxed(place::find(core.clone(), author.clone(), id, boot, proof));
     let end = Session::new(core, handle, author, terms, channel).run().await;
     drop((entered, sampled, finding));
     tracing::info!(container = %id, %name, %address, "a session is over: {end}");

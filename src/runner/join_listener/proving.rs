@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use super::super::{error::SessionError, link::Pinned};
-use crate::{probe::Invitation, security::JoinToken};
+use crate::{probe::Invitation, security::JoinToken, task::SpawnBoxed};
 
 /// For all managers of an invitation together.
 pub(super) const PROVE: Duration = Duration::from_secs(3);
@@ -56,7 +56,7 @@ impl Proving {
         if let Some(at) = same.or(full.then_some(0)) {
             self.waiting.remove(at).1.abort();
         }
-        let task = self.tasks.spawn(async move {
+        let task = self.tasks.spawn_boxed(async move {
             let proven = timeout(PROVE, prove(invitation)).await;
             proven.ok().flatten().ok_or(Unproven { source })
         });

@@ -17,6 +17,7 @@ use super::{ANSWER_BYTES, OpenError, Streams, answer, open_on};
 use crate::{
     model::{ManagerId, StreamAnswer, StreamHeader},
     peers::{BoxedStream, Lane, Peers},
+    task::SpawnBoxed,
     wire::{
         self, WireError,
         streams::{Limits, Mux, Role, Stream},
@@ -142,7 +143,7 @@ impl Streams {
                     Ok(_) if !self.managers.is_member(from) => {
                         return mux.close("this manager is no member of the cluster any more");
                     }
-                    Ok((header, stream)) => drop(serving.spawn(self.clone().pass(header, stream))),
+                    Ok((header, stream)) => drop(serving.spawn_boxed(self.clone().pass(header, stream))),
                     Err(over) => return tracing::debug!(manager = from, "{over}"),
                 },
                 Some(_) = serving.join_next() => {}

@@ -45,10 +45,12 @@ use tokio::{
 };
 
 use self::{frame::Why, table::Table};
+
 pub use self::{
     frame::{MAX_HEADER_BYTES, Violation},
     stream::Stream,
 };
+use crate::task::spawn_boxed;
 
 /// Which side of a connection this is. Both may open streams; their ids are odd here and even there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -186,7 +188,7 @@ impl Mux {
             changed: Notify::new(),
             gone: Notify::new(),
         });
-        tokio::spawn(driver::run(io, shared.clone(), limits));
+        spawn_boxed(driver::run(io, shared.clone(), limits));
         Self { shared }
     }
 
