@@ -4,7 +4,7 @@ CARGO ?= cargo
 ARGS ?=
 PREFIX ?= $(HOME)/.local
 # The build that `make install` installs: release or quick.
-PROFILE ?= release
+PROFILE = release
 
 # With an explicit target, RUSTFLAGS do not apply to build scripts and procedural macros, which can't be static.
 TARGET := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')

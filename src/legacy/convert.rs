@@ -164,6 +164,8 @@ fn spec(old: &old::AgentSpec) -> serde_json::Result<AgentSpec> {
         "command": old.command,
         "args": old.args,
         "env": old.env,
+        // That release passed only `PATH` on from the container's environment.
+        "clean_env": true,
         "working_dir": old.working_dir,
         "labels": old.labels.0,
         "resources": resources(old.resources),

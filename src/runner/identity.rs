@@ -230,7 +230,7 @@ mod tests {
 
         std::fs::write(dir.path().join(FILE), "{").unwrap();
         let error = Identity::load(dir.path()).unwrap_err().to_string();
-        assert!(error.contains(FILE) && error.contains("remove it"), "{error}");
+        assert!(error.contains(FILE) && error.contains("move it aside"), "{error}");
     }
 
     #[test]

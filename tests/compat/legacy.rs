@@ -162,6 +162,7 @@ impl Old {
             view
         });
         self.assert_list("/agents", agents);
+        assert!(state.agents(None).all(|agent| agent.spec.clean_env));
         let events = state.events(None).unwrap().into_iter().map(
             |it| json!({"id": it.id, "at": it.at, "name": it.name, "event": it.what, "reason": it.reason}),
         );

@@ -38,8 +38,8 @@ pub enum OpenError {
         #[source]
         source: RowError,
     },
-    /// Its rows are intact, and in a format of another release.
-    #[error("the log in {} was written by another release of Quorate: keep it, and start this manager with that release or see docs/upgrading.md", .dir.display())]
+    /// Its rows have a format or a key that this release does not write.
+    #[error("the log in {} has a format that this release does not know, and may come from another release: keep it, and start this manager with that release or see docs/upgrading.md", .dir.display())]
     Format {
         /// The log's directory.
         dir: PathBuf,
