@@ -89,16 +89,14 @@ pub(super) enum Release {
     First,
     /// `ccbb41c`.
     Second,
-    /// One of the two. It is treated as the second, but fields that the first does not know are left out while they
-    /// have their default values, which the second fills in again.
-    Either,
 }
 
 impl Release {
     /// Recognises a released client.
     ///
     /// Both send the same headers: `Accept: */*`, and neither `User-Agent` nor `Accept-Encoding`. They differ only in
-    /// the TLS handshake, where the first offers no ALPN protocol. A proxy hides that, and so does plain HTTP.
+    /// the TLS handshake, where the first offers no ALPN protocol. A proxy or plain HTTP hides that, and the
+    /// client is then taken for the second: any bare `reqwest` program looks the same, and must keep that release's fields.
     pub fn of(request: &Request) -> Option<Self> {
         let headers = request.headers();
         if headers.contains_key(header::USER_AGENT)
@@ -110,10 +108,10 @@ impl Release {
         }
         let is_direct = headers.keys().all(|name| FIRST_HEADERS.contains(&name.as_str()));
         let alpn = request.extensions().get::<Visitor>().and_then(Visitor::used_alpn);
-        Some(match alpn.filter(|_| is_direct) {
-            Some(false) => Self::First,
-            Some(true) => Self::Second,
-            None => Self::Either,
+        Some(if is_direct && alpn == Some(false) {
+            Self::First
+        } else {
+            Self::Second
         })
     }
 
@@ -125,13 +123,12 @@ impl Release {
     }
 
     fn plan(self, app: &App) -> &'static Plan {
-        static PLANS: [OnceLock<Plan>; 3] = [const { OnceLock::new() }; 3];
+        static PLANS: [OnceLock<Plan>; 2] = [const { OnceLock::new() }; 2];
         PLANS[self as usize].get_or_init(|| {
             let api: Value = serde_json::from_slice(&app.openapi()).unwrap_or_default();
             match self {
-                Self::First => Plan::new(&api, &FIRST, None),
-                Self::Second => Plan::new(&api, &SECOND, None),
-                Self::Either => Plan::new(&api, &SECOND, Some(&FIRST)),
+                Self::First => Plan::new(&api, &FIRST),
+                Self::Second => Plan::new(&api, &SECOND),
             }
         })
     }
@@ -186,9 +183,7 @@ impl Release {
         sent: &[u8],
         current: &(dyn Fn(&State) -> Option<Value> + Sync),
     ) -> Result<Option<Vec<u8>>, Problem> {
-        // The defaults that `Either` is not shown are fields that it may set.
-        let release = if self == Self::Either { Self::Second } else { self };
-        let Some(shape) = release.plan(app).of_schema(schema) else {
+        let Some(shape) = self.plan(app).of_schema(schema) else {
             return Ok(None);
         };
         let view = Box::pin(app.view(&Params::default())).await?;

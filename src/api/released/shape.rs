@@ -3,13 +3,10 @@
 use std::collections::BTreeMap;
 
 use axum::http::{Method, StatusCode};
-use serde_json::{Value, json, value::RawValue};
+use serde_json::{Value, value::RawValue};
 
 use super::Rules;
-use crate::{
-    http::body,
-    model::{AgentSpec, unknown::stand_in},
-};
+use crate::model::unknown::stand_in;
 
 /// The schemas of the data in streams, which OpenAPI cannot express.
 const STREAMS: [(&str, &str); 3] = [
@@ -28,8 +25,6 @@ pub(super) enum Shape {
     Enum(&'static str, &'static [&'static str]),
     /// An object that may have only these fields.
     Only(&'static [&'static str]),
-    /// An object whose fields are left out while they have these values.
-    Defaults(Value),
     /// A map with at most so many entries.
     Limit(usize),
     /// An object, by the shapes of its fields.
@@ -58,13 +53,8 @@ impl Shape {
                     .filter(|value| !known.contains(value))?;
                 stand_in(kind, value, known).map(|other| format!("\"{other}\""))
             }
-            Self::Only(known) => retain(json, &|_, field, _| known.contains(&field)),
-            Self::Defaults(defaults) => retain(json, &|_, field, value| {
-                defaults
-                    .get(field)
-                    .is_none_or(|default| serde_json::from_str::<Value>(value).ok().as_ref() != Some(default))
-            }),
-            Self::Limit(most) => retain(json, &|at, _, _| at < *most),
+            Self::Only(known) => retain(json, &|_, field| known.contains(&field)),
+            Self::Limit(most) => retain(json, &|at, _| at < *most),
             Self::Fields(shapes) => reduce_members(json, &|field| shapes.get(field)),
             Self::Each(shape) if json.starts_with('[') => {
                 let elements: Vec<&RawValue> = serde_json::from_str(json).ok()?;
@@ -93,12 +83,12 @@ fn member(field: &str, value: &str) -> String {
     format!("{}:{value}", Value::from(field))
 }
 
-/// An object with the members that `keeps` accepts by position, name and value; `None` if that is all of them.
-fn retain(json: &str, keeps: &dyn Fn(usize, &str, &str) -> bool) -> Option<String> {
+/// An object with the members that `keeps` accepts by position and name; `None` if that is all of them.
+fn retain(json: &str, keeps: &dyn Fn(usize, &str) -> bool) -> Option<String> {
     let all = members(json)?;
     let kept: Vec<_> = (0..)
         .zip(&all)
-        .filter(|(at, (field, value))| keeps(*at, field, value.get()))
+        .filter(|(at, (field, _))| keeps(*at, field))
         .map(|(_, (field, value))| member(field, value.get()))
         .collect();
     (kept.len() < all.len()).then(|| format!("{{{}}}", kept.join(",")))
@@ -123,15 +113,10 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Compares the OpenAPI description with a release's rules. Fields that `older` does not know are left out while
-    /// they have their defaults.
-    pub fn new(api: &Value, rules: &'static Rules, older: Option<&'static Rules>) -> Self {
+    /// Compares the OpenAPI description with a release's rules.
+    pub fn new(api: &Value, rules: &'static Rules) -> Self {
         let schemas = &api["components"]["schemas"];
-        let comparison = Comparison {
-            schemas,
-            rules,
-            older,
-        };
+        let comparison = Comparison { schemas, rules };
         let mut plan = Self::default();
         for (name, _) in entries(schemas) {
             plan.schemas
@@ -188,7 +173,6 @@ fn elements(array: &Value) -> impl Iterator<Item = &Value> {
 struct Comparison<'a> {
     schemas: &'a Value,
     rules: &'static Rules,
-    older: Option<&'static Rules>,
 }
 
 impl Comparison<'_> {
@@ -203,7 +187,6 @@ impl Comparison<'_> {
         let mut shapes = Vec::new();
         shapes.extend(rules.objects.get(name).map(|known| Shape::Only(known)));
         shapes.extend(self.shape(name, schema, depth));
-        shapes.extend(self.defaults(name));
         Shape::all(shapes)
     }
 
@@ -228,22 +211,5 @@ impl Comparison<'_> {
             .collect();
         shapes.extend((!fields.is_empty()).then_some(Shape::Fields(fields)));
         Shape::all(shapes)
-    }
-
-    /// The defaults of the fields that the older release does not know.
-    fn defaults(&self, name: &str) -> Option<Shape> {
-        let known = self.older?.objects.get(name)?;
-        let spec = json!(body::parse::<AgentSpec>(br#"{"name": "a", "command": "a"}"#).ok()?);
-        let all = match name {
-            "AgentSpec" => &spec,
-            "Resources" => &spec["resources"],
-            _ => return None,
-        };
-        let newer = entries(all).filter(|(field, _)| !known.contains(&field.as_str()));
-        Some(Shape::Defaults(
-            newer
-                .map(|(field, value)| (field.clone(), value.clone()))
-                .collect(),
-        ))
     }
 }

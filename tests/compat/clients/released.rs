@@ -153,19 +153,13 @@ async fn other_clients_get_full_answers() {
 
 /// Through a proxy, as over plain HTTP, the two releases look the same.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_of_either_release_loses_only_defaults() {
+async fn a_client_that_may_be_of_either_release_keeps_the_fields_of_the_second() {
     let cluster = Cluster::start(1).await;
-    deploy(&cluster, spec("web")).await;
     deploy(&cluster, json!({"name": "plain", "command": "true"})).await;
-    let proxied =
-        async |path| json_of(request(&cluster, FIRST, Method::GET, path).header("via", "1.1 proxy")).await;
-    assert_eq!(fields(&proxied("agents/plain").await["spec"]), FIRST_SPEC);
-    let typed =
-        |mut agent: Value| serde_json::from_value::<quorate::model::AgentSpec>(agent["spec"].take()).unwrap();
-    assert_eq!(
-        typed(proxied("agents/web").await),
-        typed(get(&cluster, "agents/web").await)
-    );
+    let proxied = request(&cluster, FIRST, Method::GET, "agents/plain").header("via", "1.1 proxy");
+    let spec = json_of(proxied).await["spec"].take();
+    assert_eq!(spec["replicas"], 1);
+    assert_eq!(spec, get_as(&cluster, SECOND, "agents/plain").await["spec"]);
 }
 
 /// The rules name schemas. After one was renamed they would no longer apply to it.
