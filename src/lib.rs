@@ -49,7 +49,7 @@
 //! | `machine` | what the machine gives this process: open files, threads, memory, disk | |
 //! | `task` | spawns boxed tasks, to save compile time | |
 //! | `model` | typed ids and the objects | |
-//! | `wire` | frames over a connection, and many streams over one | `task` |
+//! | `wire` | frames over a connection, and many streams over one | |
 //! | `command` | commands, outcomes, rejections | `model` |
 //! | `state` | pure: apply, the filters of placement, indexes, events, invariants | `model` `command` |
 //! | `plan` | pure: placement, strategies, verdicts on health, mass silence | `model` `command` `state` |
@@ -67,7 +67,7 @@
 //! | `cache` | the projection to Redis, and reads from it; the only user of redis | `task` `backoff` `model` `command` `state` `consensus` `telemetry` |
 //! | `control` | the leader's loops | `task` `backoff` `budget` `model` `command` `state` `plan` `peers` `consensus` `engine` `probe` `telemetry` |
 //! | `session` | runners' sessions, the manager's side | `task` `backoff` `budget` `model` `wire` `command` `state` `peers` `consensus` `blobs` `hub` `control` `security` `telemetry` `admission` `http` |
-//! | `http` | serving HTTP, whatever is served: listeners, bounds, bodies, problems, preconditions, pages, rates, the proxy | `task` `model` |
+//! | `http` | serving HTTP, whatever is served: listeners, bounds, bodies, problems, preconditions, pages, rates, the proxy | `model` |
 //! | `api` | the HTTP API; with `http` the only user of axum | `task` `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` |
 //! | `node` | a manager process, put together | `task` `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `legacy` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `api` |
 //! | `runner` | the process in a container | `task` `backoff` `budget` `machine` `model` `wire` `config` `probe` `security` `admission` `http` |
@@ -93,7 +93,7 @@ pub mod model;
 pub mod peers;
 pub mod plan;
 pub mod state;
-mod task;
+pub mod task;
 pub mod telemetry;
 pub mod wire;
 

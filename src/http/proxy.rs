@@ -34,10 +34,7 @@ use super::{
     proxy_rules::{self as rules, text},
     splice,
 };
-use crate::{
-    model::{ProxyChoice, ProxyError, ProxyPeer, with_causes},
-    task::spawn_boxed,
-};
+use crate::model::{ProxyChoice, ProxyError, ProxyPeer, with_causes};
 
 /// The longest that the head of an answer may take, in seconds. The server cuts a connection off on which nothing is answered for 150.
 const LONGEST_WAIT: u64 = 120;
@@ -181,7 +178,7 @@ impl Tunnel {
         peer: &ProxyPeer,
         until: impl Future<Output = ()> + Send + 'static,
     ) -> Response {
-        spawn_boxed(async move {
+        tokio::spawn(async move {
             tokio::select! {
                 () = until => {}
                 () = join(self.0, connection) => {}
@@ -215,7 +212,7 @@ pub fn vouched(target: impl Connection, caller: &str, over: CancellationToken) -
         .auto_date_header(false)
         .serve_connection(TokioIo::new(far), service)
         .with_upgrades();
-    spawn_boxed(over.run_until_cancelled_owned(served));
+    tokio::spawn(over.run_until_cancelled_owned(served));
     near
 }
 
@@ -258,7 +255,7 @@ async fn exchange(
     let (mut sender, driven) = shaken.await.map_err(broken)?;
     let over = CancellationToken::new();
     let (guard, ended) = (over.clone().drop_guard(), over.clone());
-    spawn_boxed(async move {
+    tokio::spawn(async move {
         let driven = async {
             // Its errors come with the answer or its body, which may be read for longer than this lasts.
             let _ = driven.with_upgrades().await;
@@ -313,7 +310,7 @@ fn switch(
         return Err(Problem::new(Code::OutcomeUnknown, why));
     };
     let target = hyper::upgrade::on(&mut response);
-    spawn_boxed(over.run_until_cancelled_owned(async move {
+    tokio::spawn(over.run_until_cancelled_owned(async move {
         let _guard = guard;
         if let Ok(target) = target.await {
             join(caller, TokioIo::new(target)).await;

@@ -48,7 +48,6 @@ use super::{
     proxy::Relayed,
     unread,
 };
-use crate::task::{SpawnBoxed, spawn_boxed};
 
 /// A connection that was let in. Each of its requests has it as an extension.
 pub trait ConnectionGuard: Clone + Send + Sync + 'static {
@@ -199,7 +198,7 @@ pub async fn serve<S: Serve>(listener: Listener, limits: Limits, service: S, shu
             continue;
         };
         let front = Arc::clone(&front);
-        connections.spawn_boxed(async move {
+        connections.spawn(async move {
             let _place = place;
             let connection = async {
                 match stream {
@@ -335,7 +334,7 @@ where
         signal: Arc::clone(&signal),
     };
     let watched = watch.run(front.cut.clone(), front.shutdown.clone());
-    let _watcher = AbortOnDropHandle::new(spawn_boxed(watched));
+    let _watcher = AbortOnDropHandle::new(tokio::spawn(watched));
     // One protocol for a connection, known before its first byte: a client that sends nothing must not hold it open, as
     // it could while the protocol is guessed.
     let ended = if http2 {

@@ -45,12 +45,10 @@ use tokio::{
 };
 
 use self::{frame::Why, table::Table};
-
 pub use self::{
     frame::{MAX_HEADER_BYTES, Violation},
     stream::Stream,
 };
-use crate::task::spawn_boxed;
 
 /// Which side of a connection this is. Both may open streams; their ids are odd here and even there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -188,7 +186,7 @@ impl Mux {
             changed: Notify::new(),
             gone: Notify::new(),
         });
-        spawn_boxed(driver::run(io, shared.clone(), limits));
+        tokio::spawn(driver::run(io, shared.clone(), limits));
         Self { shared }
     }
 
