@@ -11,6 +11,10 @@ use super::{Bridge, Filter, Host, LinkEnd, Links, Shape, permitted};
 use crate::cluster::ledger::Ledger;
 
 const PORT: u16 = 5000;
+/// A link is silent if nothing arrives for this long, which includes one retransmission.
+const SILENT: Duration = Duration::from_millis(1500);
+/// The timeout of steps that must succeed. A lost ARP request or SYN is sent again only after a second.
+const PATIENCE: Duration = Duration::from_secs(20);
 
 async fn net(nodes: u64) -> Option<Arc<Bridge>> {
     if let Err(why) = permitted().await {
@@ -46,9 +50,9 @@ fn echo(host: &Host) {
 }
 
 fn dial(to: Ipv4Addr) -> std::io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&(to, PORT).into(), Duration::from_millis(500))?;
+    let stream = TcpStream::connect_timeout(&(to, PORT).into(), PATIENCE)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(Duration::from_millis(1500)))?;
+    stream.set_read_timeout(Some(PATIENCE))?;
     Ok(stream)
 }
 
@@ -58,6 +62,14 @@ fn ask(stream: &mut TcpStream) -> std::io::Result<Duration> {
     stream.write_all(b"x")?;
     stream.read_exact(&mut [0])?;
     Ok(begin.elapsed())
+}
+
+/// Whether a byte gets no answer.
+fn is_silent(stream: &mut TcpStream) -> bool {
+    stream.set_read_timeout(Some(SILENT)).unwrap();
+    let answer = ask(stream);
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    answer.is_err()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -70,7 +82,7 @@ async fn a_cut_link_is_silent_in_the_directions_that_were_cut_and_counts() {
     let mut stream = inside(&one, move || dial(to).unwrap());
     ask(&mut stream).unwrap();
     filter.cut(&[(LinkEnd::Node(1), LinkEnd::Node(2))]).await.unwrap();
-    assert!(ask(&mut stream).is_err());
+    assert!(is_silent(&mut stream));
     let blocked = filter.blocked().await.unwrap();
     assert!(blocked[0].count > 0, "{blocked:?}");
     // Others, and clients, are not concerned.
@@ -79,9 +91,24 @@ async fn a_cut_link_is_silent_in_the_directions_that_were_cut_and_counts() {
     let mut fresh = inside(&one, move || dial(to).unwrap());
     ask(&mut fresh).unwrap();
     filter.cut(&[(LinkEnd::Node(2), from_clients)]).await.unwrap();
-    assert!(dial(to).is_err());
+    assert!(TcpStream::connect_timeout(&(to, PORT).into(), SILENT).is_err());
     filter.mend(&[(LinkEnd::Node(2), from_clients)]).await.unwrap();
     ask(&mut dial(to).unwrap()).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_is_made_although_its_first_packet_was_dropped() {
+    let Some(net) = net(2).await else { return };
+    let (one, two) = (net.hosts[0].clone(), net.hosts[1].clone());
+    echo(&two);
+    let filter = Filter::new(Arc::clone(&net));
+    filter.cut(&[(LinkEnd::Node(1), LinkEnd::Node(2))]).await.unwrap();
+    let dialing = tokio::task::spawn_blocking(move || inside(&one, move || dial(two.address)));
+    while filter.blocked().await.unwrap()[0].count == 0 {
+        assert!(!dialing.is_finished(), "no packet was dropped");
+    }
+    filter.mend_all().await.unwrap();
+    ask(&mut dialing.await.unwrap().unwrap()).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,7 +142,7 @@ async fn a_bad_link_delays_and_loses_packets_of_connections_that_exist() {
     };
     links.shape(&[(1, 2)], lossy).await.unwrap();
     let mut stream = tokio::task::spawn_blocking(move || {
-        assert!(ask(&mut stream).is_err());
+        assert!(is_silent(&mut stream));
         stream
     })
     .await
