@@ -29,7 +29,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
 
 /// A group of tasks with the output `T`.
 pub(crate) trait SpawnBoxed<T> {
-    /// What the group's own `spawn` returns.
+    /// The return type of the group's own `spawn`.
     type Handle;
 
     /// Like the group's own `spawn`.

@@ -23,9 +23,9 @@ static KEPT: OnceLock<Mutex<Kept>> = OnceLock::new();
 /// An answer with fields or values that this program does not know.
 #[derive(Debug)]
 pub(super) struct Original {
-    /// What its type holds.
+    /// The JSON without the fields and values that this client does not know.
     pub reduced: Value,
-    /// What the manager sent.
+    /// The JSON as the manager sent it.
     pub sent: Value,
 }
 
@@ -105,7 +105,7 @@ pub(super) fn forget(answer: &RawValue) {
     }
 }
 
-/// What the manager sent for the JSON of a typed answer, of a list or of one of its objects, if that was more.
+/// Returns the original JSON of a typed response, list or list item, if the manager sent more than the type holds.
 pub(crate) fn of(typed: &Value) -> Option<Value> {
     if !any() {
         return None;

@@ -46,7 +46,7 @@ pub fn stand_in(kind: &str, value: &str, known: &[&'static str]) -> Option<&'sta
         .or(known.first().copied())
 }
 
-/// What a stand-in in an edited document means.
+/// How to interpret a stand-in in an edited document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StandIns {
     /// The document was derived from the reduced one, so a stand-in means "unchanged".

@@ -36,7 +36,7 @@ pub enum UpgradeError {
     Write(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// What an upgrade has written.
+/// The result of an upgrade.
 #[derive(Debug)]
 pub struct Upgraded {
     /// The state that all new directories hold.

@@ -85,7 +85,7 @@ impl Identity {
         let unusable = |reason: String| SecurityError::Content {
             path: path.clone(),
             reason: format!(
-                "{reason}; if a newer release wrote it, start the runner with that release; if it is damaged, move it aside to join anew"
+                "{reason}; if a newer release wrote it, start the runner with that release; if it is damaged, move it aside to join as a new container"
             ),
         };
         let kept: Kept = serde_json::from_str(&files::read(&path)?).map_err(|e| unusable(e.to_string()))?;

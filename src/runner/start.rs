@@ -92,7 +92,7 @@ impl ThisStart {
         let kept = if file.exists() {
             serde_json::from_str(&files::read(&file)?).map_err(|error| SecurityError::Content {
                 path: file.clone(),
-                reason: format!("{error}; if a newer release wrote it, start the runner with that release; if it is damaged, move the directory aside to join anew"),
+                reason: format!("{error}; if a newer release wrote it, start the runner with that release; if it is damaged, move the directory aside to join as a new container"),
             })?
         } else {
             Kept::default()

@@ -48,7 +48,7 @@ const FIRST_HEADERS: [&str; 9] = [
 static FIRST: LazyLock<Rules> = LazyLock::new(|| Rules::parse(include_str!("0d13ebb.txt")));
 static SECOND: LazyLock<Rules> = LazyLock::new(|| Rules::parse(include_str!("ccbb41c.txt")));
 
-/// What the client of one release is strict about, by the names of OpenAPI schemas.
+/// The fields and values that the client of one release accepts, by OpenAPI schema name.
 #[derive(Debug, Default)]
 struct Rules {
     /// All fields of the objects that may have no others.

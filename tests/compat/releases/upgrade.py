@@ -22,7 +22,7 @@ SNAPSHOT_EVERY = 100
 PURGE_BATCH = 1024
 MANAGER_SETTINGS = [f"raft.snapshot_every={SNAPSHOT_EVERY}", "raft.keep_logs=1", "logs.level=info,openraft=info"]
 
-# What openraft logs when a follower installs a snapshot. Managers have no metric or event for it.
+# openraft logs this when a follower installs a snapshot. Managers have no metric or event for it.
 SNAPSHOT_INSTALLED = b"install_full_snapshot"
 
 

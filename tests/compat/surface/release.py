@@ -1,4 +1,4 @@
-"""What a surface is read from."""
+"""The sources from which a public surface is read."""
 
 import subprocess
 from collections.abc import Mapping
@@ -18,7 +18,7 @@ class Release:
     binary: str
     source: Path
     scratch: Path
-    # What earlier releases had. Hidden aliases are listed nowhere, so these are tried one by one.
+    # The entries of earlier releases. Hidden aliases are listed nowhere, so these are tried one by one.
     recorded: Entries
 
     def run(self, *words: str, env: Mapping[str, str] | None = None) -> tuple[int, str]:
