@@ -50,10 +50,7 @@ pub fn state(old: apply::State, manager: ManagerId) -> io::Result<Import> {
         }));
     }
     for it in old.engines.values() {
-        new.engines.push(carry!(it => Engine {
-            id, name, url, state, reason, version, added_at;
-            own_id: None, manager: None
-        }));
+        new.engines.push(engine(it)?);
     }
     for it in old.scans.into_values() {
         new.scans.push(carry!(it => Scan {
@@ -83,6 +80,19 @@ pub fn member(old: &old::Member) -> Member {
 fn breaker(old: &old::Breaker) -> Breaker {
     let silence = |it: &old::MassSilence| carry!(it => MassSilence { silent, fleet, since, reason, at });
     carry!(old => Breaker { settled, version; open: old.open.as_ref().map(silence) })
+}
+
+fn engine(old: &old::Engine) -> io::Result<Engine> {
+    let text = old.url.0.to_string_lossy();
+    let url = text.parse().map_err(|_| {
+        let name = &old.name;
+        invalid(format!(
+            "engine \"{name}\" has an address that is no longer valid ({text:?}); remove it with the old release first"
+        ))
+    })?;
+    Ok(
+        carry!(old => Engine { id, name, state, reason, version, added_at; url: url, own_id: None, manager: None }),
+    )
 }
 
 fn resources(old: old::Resources) -> Resources {
@@ -191,4 +201,33 @@ fn placement(old: &old::Agent, id: PlacementId, now: Millis) -> Option<Placement
         leaving: false,
         displaced: None
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stored_engine(url: &str) -> old::Engine {
+        let id = old::EngineId(1);
+        let fields = (
+            id,
+            "build",
+            url,
+            old::EngineState::Connected,
+            "",
+            7_u64,
+            1_000_u64,
+        );
+        postcard::from_bytes(&postcard::to_stdvec(&fields).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn an_engine_address_that_is_no_longer_valid_is_refused_with_the_engines_name() {
+        let valid = engine(&stored_engine("unix:///run/docker.sock")).unwrap();
+        assert_eq!(valid.url.to_string(), "unix:///run/docker.sock");
+        let error = engine(&stored_engine("unix:///run/docker.sock\u{200b}")).unwrap_err();
+        let expected =
+            r#"engine "build" has an address that is no longer valid ("unix:///run/docker.sock\u{200b}")"#;
+        assert!(error.to_string().starts_with(expected), "{error}");
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! Types whose stored form has not changed, or has only gained variants at the end, are today's.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc};
 
 use serde::Deserialize;
 
@@ -10,9 +10,9 @@ pub use super::labels::{Labels, Selector};
 use crate::model as today;
 pub use crate::model::{
     AgentId, AgentState, ContainerId, ContainerState, Desired, DisconnectPolicy, EngineId, EngineRef,
-    EngineState, EngineUrl, Event, EventId, EventType, FindingKind, FoundState, HealthStatus, JoinRole,
-    JoinTokenId, ManagerId, Millis, Name, Networks, RestartPolicy, Revision, Role, ScanCount, ScanId,
-    ScanPlan, ScanState, SecretHash, Strategy, Subject, TokenId,
+    EngineState, Event, EventId, EventType, FindingKind, FoundState, HealthStatus, JoinRole, JoinTokenId,
+    ManagerId, Millis, Name, Networks, RestartPolicy, Revision, Role, ScanCount, ScanId, ScanPlan, ScanState,
+    SecretHash, Strategy, Subject, TokenId,
 };
 
 #[derive(Deserialize)]
@@ -73,6 +73,10 @@ pub struct MassSilence {
     pub reason: String,
     pub at: Millis,
 }
+
+/// Not validated, because the old release accepted more characters. It compared the addresses of sockets as paths.
+#[derive(Clone, PartialEq, Deserialize)]
+pub struct EngineUrl(pub PathBuf);
 
 #[derive(Clone, PartialEq, Deserialize)]
 pub struct Engine {

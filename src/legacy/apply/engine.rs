@@ -26,7 +26,7 @@ impl State {
                     return exists(name.to_string());
                 }
                 if let Some(other) = self.engines.values().find(|e| e.url == *url) {
-                    return exists(format!("{} ({url})", other.name));
+                    return exists(format!("{} ({})", other.name, url.0.display()));
                 }
                 let engine = Engine {
                     id: *id,
