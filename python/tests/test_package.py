@@ -191,6 +191,20 @@ class Operators(unittest.TestCase):
         until("it has failed", lambda: client.agent("py-broken")["state"] == "failed")
         self.assertRaises(quorate.RolloutFailed, client.deploy, broken, wait=PATIENCE)
 
+    def test_a_deployment_fails_for_a_late_crash_a_failing_job_and_a_newer_spec(self) -> None:
+        crash = {"name": "py-crash", "command": "sh", "args": ["-c", "sleep 2; exit 3"], "update": {"settle_seconds": 60}}
+        self.assertRaisesRegex(quorate.RolloutFailed, "restarted", client.deploy, crash, wait=PATIENCE)
+        job = {**crash, "name": "py-late", "kind": "job", "restart": "never"}
+        self.assertRaisesRegex(quorate.RolloutFailed, "has failed", client.deploy, job, wait=PATIENCE)
+        unready = {"name": "py-unready", "command": "sleep", "args": ["1000"], "health": {"kind": "ready"}}
+        with ThreadPoolExecutor() as pool:
+            waiting = pool.submit(client.deploy, unready, wait=PATIENCE)
+            until("it is checked", lambda: any(a["name"] == "py-unready" and "check" in a["reason"] for a in client.agents()))
+            client.deploy({**unready, "health": None})
+            self.assertRaisesRegex(quorate.RolloutFailed, "another spec", waiting.result)
+        for name in ("py-crash", "py-late", "py-unready"):
+            client.remove(name)
+
     def test_what_is_too_large_is_refused_at_once(self) -> None:
         self.assertRaises(quorate.TooLarge, client.send, "py-echo", bytes((8 << 20) + 1))
         self.assertRaises(quorate.TooLarge, client.put_config, "py-large", bytes(20 << 20))

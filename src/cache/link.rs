@@ -20,7 +20,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use super::replies::Bounded;
-use crate::{model::text::written, task::spawn_boxed};
+use crate::{model::text::read_text, task::spawn_boxed};
 
 /// How long a connection may take until Redis has answered on it.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -141,7 +141,7 @@ fn tls(ca_file: Option<&PathBuf>) -> Result<TlsConnector, SettingsError> {
                 path: path.clone(),
                 source,
             };
-            let pem = std::fs::read(path).and_then(|bytes| written(bytes).map_err(io::Error::other));
+            let pem = std::fs::File::open(path).and_then(read_text);
             let pem = pem.map_err(unreadable)?;
             let certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
             let certificates = certificates.map_err(|error| unreadable(io::Error::other(error)))?;

@@ -6,13 +6,10 @@ use clap::Subcommand;
 
 use super::{
     Context, Failure,
+    destination::Destination,
     output::{Row, end, or_dash, print_lines},
 };
-use crate::{
-    client::types::CaView,
-    model::with_causes,
-    security::files::{self, Access},
-};
+use crate::{client::types::CaView, security::files::Access};
 
 /// What can be done with the CA.
 #[derive(Debug, Subcommand)]
@@ -21,7 +18,7 @@ pub enum Verb {
     Rotate,
     /// Writes the CA's certificate to a file, for clients that check managers by it
     Save {
-        /// Which file
+        /// The file; `-` is standard output
         file: PathBuf,
     },
 }
@@ -48,12 +45,11 @@ pub(super) async fn run(context: &Context, verb: Option<Verb>) -> Result<(), Fai
         None => output.one(&client.ca().await?.ca),
         Some(Verb::Save { file }) => {
             let shown = client.ca().await?;
-            files::write(&file, shown.certificate.as_bytes(), Access::Public).map_err(|error| {
-                Failure::local(
-                    with_causes(&error),
-                    "give another path, or look at its permissions",
-                )
-            })?;
+            let destination = Destination::open(&file)?;
+            destination.write(&file, shown.certificate.as_bytes(), Access::Public)?;
+            if destination.is_stdout() {
+                return Ok(());
+            }
             let sentence = format!(
                 "the certificate of CA {} is in {}",
                 shown.ca.fingerprint,

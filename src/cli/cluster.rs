@@ -12,6 +12,7 @@ use super::{
     Context, Failure, audit, authority,
     confirm::Sure,
     container::condition,
+    destination::Destination,
     drain, join_token,
     listing::{Labelled, Listing},
     liveness, managers,
@@ -23,10 +24,7 @@ use super::{
 use crate::{
     client::types::{BreakerView, CacheView, Check, ClusterStatus, Finalized},
     model::{ManagerId, Revision, with_causes},
-    security::{
-        Bundle, CA_CERT_FILE, SecurityError,
-        files::{self, Access},
-    },
+    security::{Bundle, CA_CERT_FILE, SecurityError, files::Access},
 };
 
 /// What can be done with the cluster.
@@ -152,7 +150,7 @@ pub struct Init {
     /// Leaves a bundle that is there already as it is
     #[arg(long)]
     keep: bool,
-    /// Also writes the runners' join token to this file, for machines that must not have the rest
+    /// Also writes the runners' join token to this file, for machines that must not have the rest; `-` is standard output
     #[arg(long, value_name = "FILE")]
     join_token_to: Option<PathBuf>,
 }
@@ -341,7 +339,11 @@ pub(super) fn init(asked: &Init, output: &Output) -> Result<(), Failure> {
     let bundle = bundle.map_err(failed)?;
     if let Some(file) = &asked.join_token_to {
         let token = format!("{}\n", bundle.join);
-        files::write(file, token.as_bytes(), Access::Secret).map_err(failed)?;
+        let destination = Destination::open(file)?;
+        destination.write(file, token.as_bytes(), Access::Secret)?;
+        if destination.is_stdout() {
+            return Ok(());
+        }
     }
     let dir = out.display();
     let sentence = format!(

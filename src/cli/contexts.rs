@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::failure::Failure;
 use crate::{
-    model::{Name, text::written},
+    model::{Name, text::read_text},
     security::files::{self, Access},
 };
 
@@ -76,12 +76,11 @@ impl Contexts {
                 "mend it, or remove it and use `quorate login` again",
             )
         };
-        let bytes = match fs::read(path) {
-            Ok(bytes) => bytes,
+        let text = match fs::File::open(path).and_then(read_text) {
+            Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(refused(error.to_string())),
         };
-        let text = written(bytes).map_err(|error| refused(error.to_string()))?;
         // Only the message: the usual picture of the line might show a token.
         toml::from_str(&text).map_err(|error| refused(error.message().to_owned()))
     }

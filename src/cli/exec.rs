@@ -16,7 +16,7 @@ use tokio::{
     sync::mpsc,
 };
 
-use super::Failure;
+use super::{Failure, interrupt};
 use crate::{
     client::{Client, ExecReceiver, ExecTarget},
     model::{ExecInput, ExecOutput, ProcessSignal, TerminalSize, text::escaped_text},
@@ -83,7 +83,7 @@ impl ExecArgs {
                 }
             };
             if written.is_err() {
-                return Failure::exit(by_signal(SignalKind::pipe()));
+                return Failure::exit(interrupt::exit_code(SignalKind::pipe()));
             }
         }
     }
@@ -121,13 +121,9 @@ async fn pass_signals(inputs: &mpsc::Sender<ExecInput>) -> io::Result<u8> {
         // Behind input that the command does not take, a signal would never arrive.
         let stuck = inputs.try_send(input).is_err();
         if let Some(kind) = kind.filter(|_| std::mem::replace(&mut passed, true) || stuck) {
-            return Ok(by_signal(kind));
+            return Ok(interrupt::exit_code(kind));
         }
     }
-}
-
-fn by_signal(kind: SignalKind) -> u8 {
-    128 + kind.as_raw_value() as u8
 }
 
 fn size() -> TerminalSize {

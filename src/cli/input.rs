@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::failure::Failure;
-use crate::model::text::written;
+use crate::model::text::read_text;
 
 /// How a file is called where something is wrong with it.
 pub(super) fn called(path: &Path) -> String {
@@ -20,24 +20,24 @@ pub(super) fn called(path: &Path) -> String {
 
 /// What stands in a file, byte for byte, but for what is behind the first `most` bytes.
 pub(super) fn bytes(path: &Path, most: u64) -> Result<Vec<u8>, Failure> {
-    read(path, most).map_err(|error| unreadable(path, &error.to_string()))
+    let mut bytes = Vec::new();
+    let read = open(path).and_then(|file| file.take(most).read_to_end(&mut bytes));
+    read.map_err(|error| unreadable(path, &error.to_string()))?;
+    Ok(bytes)
 }
 
 /// What a person wrote into a file. `what` says what it is for.
 pub(super) fn text(path: &Path, what: &str) -> Result<String, Failure> {
-    let text = read(path, u64::MAX).map_err(|error| error.to_string());
-    let text = text.and_then(|bytes| written(bytes).map_err(|error| error.to_string()));
+    let text = open(path).and_then(read_text);
     text.map_err(|why| unreadable(path, &format!("{why}; it is to hold {what}")))
 }
 
-fn read(path: &Path, most: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
+fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     if path == Path::new("-") {
-        io::stdin().take(most).read_to_end(&mut bytes)?;
+        Ok(Box::new(io::stdin()))
     } else {
-        File::open(path)?.take(most).read_to_end(&mut bytes)?;
+        Ok(Box::new(File::open(path)?))
     }
-    Ok(bytes)
 }
 
 fn unreadable(path: &Path, why: &str) -> Failure {

@@ -3,6 +3,7 @@
 pub mod as_sent;
 
 use std::{
+    collections::BTreeMap,
     io::{self, IsTerminal, Write},
     sync::atomic::{AtomicBool, Ordering},
     time::{Duration, SystemTime},
@@ -10,7 +11,10 @@ use std::{
 
 use comfy_table::{Table, presets::NOTHING};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::{
+    Value, json,
+    value::{RawValue, to_raw_value},
+};
 
 pub use super::format::Format;
 use super::{failure::Failure, format::bare};
@@ -162,7 +166,10 @@ impl Output {
                 if self.begun.swap(true, Ordering::Relaxed) {
                     print(b"---\n")?;
                 }
-                let yaml = serde_yaml_ng::to_string(value).map_err(|error| unwritable(error.to_string()))?;
+                // Each value stays on one line, where `grep` finds it.
+                let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
+                let yaml = serde_saphyr::to_string_with_options(value, options);
+                let yaml = yaml.map_err(|error| unwritable(error.to_string()))?;
                 if yaml.lines().all(is_plain) {
                     return print(yaml.as_bytes());
                 }
@@ -187,6 +194,30 @@ impl Output {
             },
             _ => print_json_on(&value.to_string()),
         }
+    }
+
+    /// Prints an object whose member `name` is `raw`. In JSON output its numbers keep all their digits, which a [`Value`] would round.
+    /// Returns `None` for the other formats.
+    pub fn exact(
+        &self,
+        object: &Value,
+        name: &str,
+        raw: &RawValue,
+        one_line: bool,
+    ) -> Option<Result<bool, Failure>> {
+        if !matches!(self.format, Format::Json | Format::JsonLines) || object.get(name).is_none() {
+            return None;
+        }
+        let mut members = BTreeMap::new();
+        for (key, value) in object.as_object()? {
+            members.insert(key.as_str(), to_raw_value(value).ok()?);
+        }
+        members.insert(name, raw.to_owned());
+        let json = match self.format {
+            Format::Json if !one_line => serde_json::to_string_pretty(&members),
+            _ => serde_json::to_string(&members),
+        };
+        Some(print_json_on(&json.ok()?))
     }
 
     /// Objects as a table or by their names, or `whole` as data.

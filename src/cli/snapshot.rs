@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::{BufWriter, Write},
+    io::{BufWriter, IsTerminal, Write},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -13,6 +13,7 @@ use zeroize::Zeroizing;
 use super::{
     Context, Failure,
     confirm::Sure,
+    destination::Destination,
     input,
     output::{Output, age, aligned, bytes, print},
     progress,
@@ -39,7 +40,7 @@ pub enum Verb {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("seal").required(true).args(["passphrase_file", "recipient"])))]
 pub struct Save {
-    /// The file; one that is there is replaced once the new one is whole
+    /// The file, which is replaced only when the new one is complete; `-` is standard output
     file: PathBuf,
     /// A file with the passphrase to seal it with; `-` is standard input
     #[arg(long, value_name = "FILE")]
@@ -176,28 +177,62 @@ pub(super) async fn save(context: &Context, asked: &Save) -> Result<(), Failure>
         Some(file) => Seal::with_passphrase(&secret(file, "a passphrase")?),
         None => Seal::for_recipients(&asked.recipient),
     };
-    let (seal, mut partial) = (seal.map_err(unusable)?, asked.file.clone().into_os_string());
+    let (seal, client) = (seal.map_err(unusable)?, &context.client);
+    let destination = Destination::open(&asked.file)?;
+    let manifest = match &destination {
+        Destination::File(path) => save_to_file(client, seal, path).await?,
+        Destination::Stream(stream) | Destination::Stdout(stream) => {
+            if stream.is_terminal() {
+                let next = "name a file, or redirect standard output";
+                return Err(Failure::usage("a backup is not written to a terminal", next));
+            }
+            let next = "discard what was written, and try again";
+            download(client, seal, stream, |error| not_saved(&asked.file, &error, next)).await?
+        }
+    };
+    if destination.is_stdout() {
+        return Ok(());
+    }
+    show(&manifest, &context.output)
+}
+
+fn not_saved(path: &Path, error: &BackupError, next: &str) -> Failure {
+    Failure::local(
+        format!("{} was not saved: {}", path.display(), with_causes(error)),
+        next,
+    )
+}
+
+/// Downloads to a temporary file beside `path`, and renames that when it is complete and synced.
+async fn save_to_file(client: &Client, seal: Seal, path: &Path) -> Result<Manifest, Failure> {
+    let failed =
+        |error: BackupError| not_saved(path, &error, "a file that was there is as it was; try again");
+    let mut partial = path.as_os_str().to_owned();
     partial.push(format!(".{:08x}.partial", rand::random::<u32>()));
-    let saved = download(&context.client, seal, (partial.as_ref(), &asked.file)).await;
+    let file = File::create_new(&partial).map_err(|error| failed(error.into()))?;
+    let saved = download(client, seal, &file, failed).await.and_then(|manifest| {
+        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+        file.sync_all()
+            .and_then(|()| fs::rename(&partial, path))
+            .and_then(|()| File::open(dir.unwrap_or(".".as_ref()))?.sync_all())
+            .map_err(|error| failed(error.into()))?;
+        Ok(manifest)
+    });
     if saved.is_err() {
-        // It may never have been made.
+        // The first error is the one to report.
         let _ = fs::remove_file(&partial);
     }
-    show(&saved?, &context.output)
+    saved
 }
 
 async fn download(
     client: &Client,
     seal: Seal,
-    (partial, whole): (&Path, &Path),
+    file: &File,
+    failed: impl Fn(BackupError) -> Failure + Copy,
 ) -> Result<Manifest, Failure> {
-    let failed = |error: BackupError| {
-        let what = format!("{} was not saved: {}", whole.display(), with_causes(&error));
-        Failure::local(what, "a file that was there is as it was; try again")
-    };
     let unwritten = |error: std::io::Error| failed(error.into());
-    let file = File::create_new(partial).map_err(unwritten)?;
-    let mut sealing = seal.around(BufWriter::new(&file)).map_err(unwritten)?;
+    let mut sealing = seal.around(BufWriter::new(file)).map_err(unwritten)?;
     let (mut download, mut check, bar) = (client.snapshot().await?, Check::default(), progress::of_bytes(0));
     while let Some(part) = download.next().await? {
         check.take(&part, &mut |_| Ok(())).map_err(failed)?;
@@ -211,16 +246,6 @@ async fn download(
         );
     }
     let manifest = check.finish().map_err(failed)?;
-    let dir = whole
-        .parent()
-        .filter(|dir| !dir.as_os_str().is_empty())
-        .unwrap_or(".".as_ref());
-    let kept = sealing
-        .finish()
-        .and_then(|mut rest| rest.flush())
-        .and_then(|()| file.sync_all());
-    let kept = kept
-        .and_then(|()| fs::rename(partial, whole))
-        .and_then(|()| File::open(dir)?.sync_all());
-    kept.map(|()| manifest).map_err(unwritten)
+    let flushed = sealing.finish().and_then(|mut rest| rest.flush());
+    flushed.map(|()| manifest).map_err(unwritten)
 }

@@ -60,19 +60,25 @@ pub enum Holder {
 /// Seconds out of `90`, `90s`, `30m`, `12h` or `7d`.
 pub(super) fn lifetime(text: &str) -> Result<u64, String> {
     let refused = || format!("`{text}` is not a time: write it like 90s, 30m, 12h or 7d");
-    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let number: u64 = number.parse().map_err(|_| refused())?;
-    let factor = match unit {
-        "" | "s" => 1,
-        "m" => 60,
-        "h" => 3600,
-        "d" => 86_400,
-        _ => return Err(refused()),
-    };
-    number
-        .checked_mul(factor)
-        .filter(|seconds| *seconds > 0)
+    if let Ok(seconds @ 1..) = text.parse::<u64>() {
+        return Ok(seconds);
+    }
+    // Each unit occurs at most once, and the larger ones come first: `1h30m`.
+    let (mut rest, mut total) = (text, 0_u64);
+    for (unit, factor) in [('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)] {
+        if let Some((number, after)) = rest.split_once(unit) {
+            let seconds = number
+                .parse::<u64>()
+                .ok()
+                .and_then(|number| number.checked_mul(factor));
+            total = seconds
+                .and_then(|seconds| total.checked_add(seconds))
+                .ok_or_else(refused)?;
+            rest = after;
+        }
+    }
+    Some(total)
+        .filter(|total| rest.is_empty() && *total > 0)
         .ok_or_else(refused)
 }
 
@@ -140,10 +146,23 @@ mod tests {
             ("30m", 1800),
             ("12h", 43_200),
             ("7d", 604_800),
+            ("1h30m", 5400),
+            ("1m0s", 60),
         ] {
             assert_eq!(lifetime(text), Ok(seconds));
         }
-        for bad in ["", "0", "0h", "h", "1w", "-1h", "1h30m", "99999999999999999999d"] {
+        for bad in [
+            "",
+            "0",
+            "0h",
+            "h",
+            "1w",
+            "-1h",
+            "30m1h",
+            "1m30",
+            "500ms",
+            "99999999999999999999d",
+        ] {
             assert!(lifetime(bad).is_err(), "{bad}");
         }
     }

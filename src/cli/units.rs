@@ -4,23 +4,33 @@ use serde_json::Value;
 
 use super::token::lifetime;
 
-/// A size such as `64MiB` or `64Mi`, or a number of bytes.
+/// A size such as `64MiB`, `1.5Gi` or `512m`, or a number of bytes. Every unit is a power of 1024, as in Docker.
 pub(super) fn size(text: &str) -> Result<u64, String> {
-    const UNITS: [(&str, u32); 4] = [("Ti", 40), ("Gi", 30), ("Mi", 20), ("Ki", 10)];
-    let short = text.strip_suffix('B').unwrap_or(text);
-    let (number, shift) = UNITS
-        .iter()
-        .find_map(|(unit, shift)| Some((short.strip_suffix(unit)?, *shift)))
-        .unwrap_or((short, 0));
-    let number: Option<u64> = number.trim_end().parse().ok();
-    number
-        .and_then(|number| number.checked_mul(1 << shift))
-        .ok_or_else(|| format!("`{text}` is no size: write it as 1000, 64KiB, 64MiB or 1GiB"))
+    let lower = text.to_ascii_lowercase();
+    let (number, unit) = lower.split_at(lower.find(char::is_alphabetic).unwrap_or(lower.len()));
+    let factor: Option<u64> = match unit.strip_suffix('b').unwrap_or(unit) {
+        "" => Some(1),
+        "k" | "ki" => Some(1 << 10),
+        "m" | "mi" => Some(1 << 20),
+        "g" | "gi" => Some(1 << 30),
+        "t" | "ti" => Some(1 << 40),
+        _ => None,
+    };
+    let number = number.trim_end();
+    let bytes = factor.and_then(|factor| match number.parse::<u64>() {
+        Ok(whole) => whole.checked_mul(factor),
+        Err(_) => {
+            let bytes = number.parse::<f64>().ok()? * factor as f64;
+            (factor > 1 && (0.0..u64::MAX as f64).contains(&bytes)).then_some(bytes.ceil() as u64)
+        }
+    });
+    bytes.ok_or_else(|| format!("`{text}` is no size: write it as 1000, 64KiB, 64MiB or 1GiB"))
 }
 
-/// Thousandths of a core out of `500m` or `1.5cores`. A bare number is thousandths, as in the API.
+/// Thousandths of a core out of `500m`, `1.5cores` or `0.5`. A bare whole number is thousandths, as in the API.
 pub(super) fn cpu(text: &str) -> Result<u64, String> {
-    let millis = match text.strip_suffix("cores").or_else(|| text.strip_suffix("core")) {
+    let cores = text.strip_suffix("cores").or_else(|| text.strip_suffix("core"));
+    let millis = match cores.or(Some(text).filter(|text| text.contains('.'))) {
         Some(cores) => {
             let cores = cores.trim_end().parse::<f64>().ok();
             let cores = cores.filter(|cores| *cores == 0.0 || (0.001..1e9).contains(cores));
@@ -48,7 +58,7 @@ type Field = (
     fn(&str) -> Result<u64, String>,
 );
 
-const FIELDS: [Field; 12] = [
+const FIELDS: [Field; 14] = [
     ("/resources", "cpu", "cpu_millis", cpu),
     ("/resources", "memory", "memory_bytes", size),
     ("", "stop_grace", "stop_grace_seconds", seconds),
@@ -61,6 +71,8 @@ const FIELDS: [Field; 12] = [
     ("/update", "deadline", "deadline_seconds", seconds),
     ("/checkpoint", "every", "every_seconds", seconds),
     ("/checkpoint", "keep_for", "keep_seconds", seconds),
+    ("/mailbox", "ack", "ack_seconds", seconds),
+    ("/mailbox", "max", "max_bytes", size),
 ];
 
 /// Turns `memory = "256MiB"` and the like in a part of a spec into what the API takes.
@@ -69,8 +81,14 @@ pub(super) fn in_spec(spec: &mut Value) -> Result<(), String> {
         let Some(fields) = spec.pointer_mut(place).and_then(Value::as_object_mut) else {
             continue;
         };
-        if let Some(value) = fields.remove(short) {
-            if value.is_number() || value.as_str().is_some_and(|text| text.parse::<f64>().is_ok()) {
+        if let Some(mut value) = fields.remove(short) {
+            if value.is_number() {
+                value = value.to_string().into();
+            }
+            // `cpu: 0.5` can only mean cores, but `cpu: 2` could be cores or thousandths.
+            let lacks_unit =
+                |text: &str| text.parse::<f64>().is_ok() && !(short == "cpu" && text.contains('.'));
+            if value.as_str().is_some_and(lacks_unit) {
                 return Err(format!("`{short}` has no unit: give it one, or call it `{long}`"));
             }
             if fields.insert(long.to_owned(), value).is_some() {
@@ -98,10 +116,23 @@ mod tests {
             ("7B", 7),
             ("64KiB", 65_536),
             ("2 GiB", 2 << 30),
+            ("1.5Gi", 3 << 29),
+            ("512m", 512 << 20),
+            ("1MB", 1 << 20),
         ] {
             assert_eq!(size(text), Ok(expected), "{text}");
         }
-        for text in ["", "MiB", "1MB", "-1", "1.5GiB", "99999999999GiB"] {
+        for text in [
+            "",
+            "MiB",
+            "1XB",
+            "-1",
+            "-1.5g",
+            "1.5",
+            "1e3",
+            "1é",
+            "99999999999GiB",
+        ] {
             assert!(size(text).unwrap_err().contains("is no size"), "{text}");
         }
     }

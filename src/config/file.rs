@@ -1,14 +1,14 @@
 //! A configuration file: its values, and the lines they stand on.
 
+use std::fs;
 use std::path::Path;
-use std::{fs, io};
 
 use toml::de::{DeArray, DeTable, DeValue};
 use toml::{Table, Value};
 
 use super::error::{ConfigError, Origin};
 use super::schema::{Node, Schema, node};
-use crate::model::text::written;
+use crate::model::text::read_text;
 
 /// What a file says about one key.
 pub(super) enum Found {
@@ -29,7 +29,7 @@ pub(super) enum Found {
 /// # Errors
 /// `Read`, `Syntax`.
 pub(super) fn read(path: &Path, schema: &Schema) -> Result<Vec<Found>, ConfigError> {
-    let text = fs::read(path).and_then(|bytes| written(bytes).map_err(io::Error::other));
+    let text = fs::File::open(path).and_then(read_text);
     let text = text.map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,

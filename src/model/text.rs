@@ -5,7 +5,14 @@
 //! somebody else's table. Such a text is refused where a person gives it, made plain where a program does ([`foreign`]),
 //! and escaped wherever it is shown: [`escaped`] in tables and logs, [`escaped_json`] in JSON.
 
-use std::{borrow::Cow, ops::RangeInclusive};
+use std::{
+    borrow::Cow,
+    io::{self, Read},
+    ops::RangeInclusive,
+};
+
+/// The size limit of a file that is read as text: a spec, a configuration, a token or a certificate.
+const MAX_TEXT_FILE_BYTES: u64 = 64 << 20;
 
 /// Why bytes are no text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -145,6 +152,20 @@ pub fn written(bytes: Vec<u8>) -> Result<String, NotText> {
         [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
         _ => String::from_utf8(bytes).map_err(|_| NotText),
     }
+}
+
+/// Reads a text file and decodes it as [`written`] does.
+///
+/// # Errors
+/// The reader's errors, and an error for more than 64 MiB or for bytes that are not text.
+pub fn read_text(reader: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    reader.take(MAX_TEXT_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_TEXT_FILE_BYTES {
+        let limit = MAX_TEXT_FILE_BYTES >> 20;
+        return Err(io::Error::other(format!("it is larger than {limit} MiB")));
+    }
+    written(bytes).map_err(io::Error::other)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use super::NodeError;
 use crate::{
     config::{HubConfig, TopicsConfig},
     hub::{NatsLogin, NatsSettings, NatsStreams},
+    model::text::read_text,
     security::Keyring,
 };
 
@@ -34,10 +35,12 @@ fn settings(topics: &TopicsConfig) -> Result<NatsSettings, NodeError> {
 }
 
 fn login(user: &str, file: &Path) -> Result<NatsLogin, NodeError> {
-    let text = fs::read_to_string(file).map_err(|source| NodeError::NatsPassword {
-        path: file.to_owned(),
-        source,
-    })?;
+    let text = fs::File::open(file)
+        .and_then(read_text)
+        .map_err(|source| NodeError::NatsPassword {
+            path: file.to_owned(),
+            source,
+        })?;
     let password = Zeroizing::new(text).trim_end_matches(['\r', '\n']).to_owned();
     Ok((user.to_owned(), Zeroizing::new(password)))
 }

@@ -16,7 +16,7 @@ use crate::{
     model::{
         KeyPrint, ManagerId, PeerInfo,
         session::{FromManager, FromRunner, MAX_FRAME_BYTES, spoken},
-        text::written,
+        text::read_text,
     },
     security::{self, SecurityError, files},
     wire::{self, WireError},
@@ -77,8 +77,7 @@ pub(super) struct Admitted {
 /// Asks the configured managers in turn.
 pub(super) async fn ask(config: &BootstrapConfig, joiner: Joiner) -> Result<Admitted, JoinError> {
     let path = config.join_token_file.clone().unwrap_or_default();
-    let token = fs::read(&path).and_then(|bytes| {
-        let text = written(bytes).map_err(io::Error::other)?;
+    let token = fs::File::open(&path).and_then(read_text).and_then(|text| {
         text.trim()
             .parse::<security::JoinToken>()
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))

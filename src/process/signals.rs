@@ -4,13 +4,13 @@
 //! shell and from the kernel, so that it never counts as the second. Where it was ignored when the process began, as
 //! `nohup` has it, it stays so.
 
-use std::{env, fs, io, os::unix::process::CommandExt, process};
+use std::{env, io, os::unix::process::CommandExt, process};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::end::say;
-use crate::task::spawn_boxed;
+use crate::{machine::ignores_hangup, task::spawn_boxed};
 
 /// By convention, 128 and the number of the signal.
 const BY_SIGNAL: i32 = 128;
@@ -23,7 +23,7 @@ pub fn shutdown() -> io::Result<CancellationToken> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     // Before the next line would change it.
-    let ignored = fs::read_to_string("/proc/self/status").is_ok_and(|status| ignores_hangup(&status));
+    let ignored = ignores_hangup();
     let mut hangup = (!ignored).then(|| signal(SignalKind::hangup())).transpose()?;
     let token = CancellationToken::new();
     let told = token.clone();
@@ -78,34 +78,5 @@ async fn hung_up(hangup: &mut Option<Signal>) {
     match hangup {
         Some(hangup) => drop(hangup.recv().await),
         None => std::future::pending().await,
-    }
-}
-
-/// Whether a process ignores SIGHUP, the first signal of the mask in what `/proc/<pid>/status` says.
-fn ignores_hangup(status: &str) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.is_some_and(|mask| {
-        mask.trim_end()
-            .ends_with(['1', '3', '5', '7', '9', 'b', 'd', 'f'])
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nohup_is_seen_in_the_mask_of_ignored_signals() {
-        let status =
-            |mask| format!("Name:\tquorate\nSigBlk:\t0000000000000001\nSigIgn:\t{mask}\nSigCgt:\t01\n");
-        for (mask, ignored) in [
-            ("0000000000000001", true),
-            ("0000000000001007", true),
-            ("0000000000001000", false),
-            ("000000000000000e", false),
-        ] {
-            assert_eq!(ignores_hangup(&status(mask)), ignored, "{mask}");
-        }
-        assert!(!ignores_hangup(""));
     }
 }

@@ -15,7 +15,7 @@ use nix::unistd::Uid;
 use zeroize::Zeroizing;
 
 use super::SecurityError;
-use crate::model::text::written;
+use crate::model::text::read_text;
 
 /// Where a runner's agents have their files, in its data directory: they may make links as they like.
 pub const AGENTS_DIR: &str = "agents";
@@ -46,12 +46,12 @@ pub fn write(path: &Path, content: &[u8], access: Access) -> Result<(), Security
     })
 }
 
-/// The text in `path`, which a person may have written: see [`written`].
+/// The text in `path`, which a person may have written: see [`read_text`].
 ///
 /// # Errors
 /// `Read`, also where the file holds no text.
 pub fn read(path: &Path) -> Result<String, SecurityError> {
-    let text = fs::read(path).and_then(|bytes| written(bytes).map_err(io::Error::other));
+    let text = fs::File::open(path).and_then(read_text);
     text.map_err(|source| SecurityError::read(path, source))
 }
 

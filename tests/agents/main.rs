@@ -27,3 +27,4 @@ mod supervision;
 #[path = "../support/mod.rs"]
 mod support;
 mod updates;
+mod waits;

@@ -11,6 +11,7 @@ mod daemon;
 mod docker;
 mod engines;
 mod everyday;
+mod files;
 mod hub;
 mod hub_input;
 mod hub_readers;

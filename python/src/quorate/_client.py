@@ -8,12 +8,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from ._connect import File, to_managers
-from ._errors import NotFound, RolloutFailed
+from ._errors import NotFound
 from ._http import JSON, Call, Transport, encode, segment
 from ._hub import ROUND_SECONDS, Mailbox, Sender
 from ._message import Message
 from ._stream import Stream
 from ._threads import pause
+from ._wait import Deployment
 
 API = "/api/v1/"
 HUB = API + "hub/"
@@ -117,19 +118,20 @@ class Client(Sender):
         return dict(self.api("GET", f"agents/{segment(name)}"))
 
     def deploy(self, spec: Mapping[str, Any], *, wait: float = 0) -> Object:
-        """Makes an agent, or replaces its spec. It waits for `wait` seconds at most until all replicas run that spec."""
+        """Makes an agent, or replaces its spec. Waits up to `wait` seconds until a service has settled or a job has ended."""
         name, deadline = spec["name"], time.monotonic() + wait
         try:
             change = self.api("PUT", f"agents/{segment(name)}", dict(spec))["revision"]
         except NotFound:
             change = self.api("POST", "agents", dict(spec))["version"]
-        while True:
-            agent = self.agent(name)
-            if not wait or _is_rolled_out(agent, change):
-                return agent
+        agent = self.agent(name)
+        deployment = Deployment(change, agent)
+        while wait and not deployment.is_done(agent, time.monotonic()):
             if time.monotonic() >= deadline:
                 raise TimeoutError(f"agent {name} does not run after {wait} s, and the change goes on: {agent['reason']}")
             pause(0.1)
+            agent = self.agent(name)
+        return agent
 
     def remove(self, name: str) -> None:
         """Stops an agent, and forgets it with its checkpoints."""
@@ -195,15 +197,3 @@ class Client(Sender):
 
     def _change_dead_letters(self, verb: str, numbers: Sequence[int], all: bool, name: str | None) -> int:
         return int(self.api("POST", f"hub/dead-letters/{verb}", {"numbers": numbers, "all": all, "name": name})["count"])
-
-
-def _is_rolled_out(agent: Object, change: int) -> bool:
-    """Whether the change of that revision is done. Raises `RolloutFailed` when it will not be."""
-    rollout = agent["rollout"] or {"state": "done"}
-    if rollout["state"] == "paused" or rollout["state"] in ("reverting", "reverted") and rollout["began"] >= change:
-        raise RolloutFailed("rollout_failed", f"the update of agent {agent['name']} has failed: {rollout['reason']}")
-    if rollout["state"] in ("rolling", "reverting"):
-        return False
-    if agent["state"] in ("failed", "crash_loop"):
-        raise RolloutFailed("rollout_failed", f"agent {agent['name']} has failed: {agent['reason']}")
-    return all(replica["state"] in ("running", "stopped", "paused") for replica in agent["replicas"])

@@ -9,12 +9,14 @@ use std::{
 };
 
 use clap::Args;
+use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{
-    Replacement,
-    spec::{Fields, documents, is_collection},
+    Replacement, documents,
+    goal::Goal,
+    spec::{Fields, is_collection},
     wait,
 };
 use crate::{
@@ -22,6 +24,9 @@ use crate::{
     client::{AgentAction, Client, ClientError, Condition, Page},
     model::{AgentSpec, MAX_CONFIG_BYTES, Name, Revision},
 };
+
+/// How many agents `--wait` polls at a time.
+const CONCURRENT_WAITS: usize = 32;
 
 /// Which files.
 #[derive(Debug, Args)]
@@ -82,10 +87,15 @@ impl Files {
                 Failure::usage(format!("{source} can't be used: {}", why.trim_end()), next)
             };
             let mut agents = Vec::new();
-            for document in documents(path, &input::text(path, "agents and configs")?).map_err(wrong)? {
+            let text = input::text(path, "agents and configs")?;
+            for mut document in documents::parse(path, &text).map_err(wrong)? {
                 if !is_collection(&document) {
                     agents.push(document);
                     continue;
+                }
+                if let Some(lists) = document.as_object_mut() {
+                    // In YAML, `configs:` without entries is null.
+                    lists.retain(|_, list| !list.is_null());
                 }
                 let several: Collection =
                     serde_path_to_error::deserialize(document).map_err(|why| wrong(why.to_string()))?;
@@ -103,7 +113,7 @@ impl Files {
                 all.extend(several.configs.into_iter().map(Object::Config));
             }
             for (number, agent) in (1..).zip(agents) {
-                let fields = Fields::of(vec![agent], format!("agent {number} of {source}"))?;
+                let fields = Fields::of(agent, format!("agent {number} of {source}"))?;
                 all.push(Object::Agent(Box::new(fields.named(None)?)));
             }
         }
@@ -207,13 +217,15 @@ pub(in crate::cli) async fn apply(context: &Context, asked: Apply) -> Result<(),
             .output
             .said(&format!("{kind} {name} {tense} {result}"), &said)?;
         if let Object::Agent(spec) = object {
-            agents.push((spec.name, revision));
+            let goal = Goal::of(AgentAction::Update(&spec), revision).running();
+            agents.push((spec.name, goal));
         }
     }
-    for (name, revision) in agents {
-        wait::until_done(client, &name, revision, asked.wait).await?;
-    }
-    Ok(())
+    stream::iter(agents)
+        .map(|(name, goal)| async move { wait::until_done(client, &name, goal, asked.wait).await })
+        .buffer_unordered(CONCURRENT_WAITS)
+        .try_collect()
+        .await
 }
 
 /// Ends with 1 if anything differs, as `diff` does.

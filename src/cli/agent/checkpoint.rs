@@ -9,14 +9,15 @@ use crate::{
         Context, Failure,
         confirm::Sure,
         container::condition,
+        destination::Destination,
         input,
         listing::{Labelled, Listing},
         output::{Row, age, all_pages, bytes, or_dash, print_raw},
         progress,
     },
     client::{Page, types::CheckpointView},
-    model::{MAX_BLOB_BYTES, Revision, with_causes},
-    security::files::{self, Access},
+    model::{MAX_BLOB_BYTES, Revision},
+    security::files::Access,
 };
 
 /// What can be done with checkpoints.
@@ -40,7 +41,7 @@ pub enum Verb {
         /// Which replica's latest
         #[arg(long, default_value_t = 1, conflicts_with = "which")]
         replica: u32,
-        /// The file
+        /// The file; `-` is standard output
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
@@ -120,8 +121,11 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 .read_checkpoint(&name, which, move |bytes| bar.set_position(bytes))
                 .await?;
             let Some(out) = out else { return print_raw(&read) };
-            let unwritten = |error| Failure::local(with_causes(&error), "check the path and its permissions");
-            files::write(&out, &read, Access::Secret).map_err(unwritten)?;
+            let destination = Destination::open(&out)?;
+            if destination.is_stdout() {
+                return print_raw(&read);
+            }
+            destination.write(&out, &read, Access::Secret)?;
             output.said(
                 &format!("checkpoint {} is in {}", which.version, out.display()),
                 which,

@@ -1,10 +1,10 @@
 //! `quorate agent run`: a job from its deployment to its exit code. The job does not depend on this process.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use clap::Args;
 use serde_json::json;
-use tokio::{signal::ctrl_c, time::sleep};
+use tokio::{signal::unix::SignalKind, time::sleep};
 
 use super::{
     find, logs,
@@ -14,15 +14,13 @@ use super::{
 use crate::{
     cli::{
         Context, Failure,
+        interrupt::{self, Interrupts},
         patience::{self, patiently},
         token::lifetime,
     },
     client::{AgentAction, Client, Condition},
     model::{AgentKind, AgentSpec, AgentState, Desired, Name, text::escaped},
 };
-
-/// As a shell has it for Ctrl-C.
-const INTERRUPTED: u8 = 130;
 
 /// What to run.
 #[derive(Debug, Args)]
@@ -56,17 +54,48 @@ pub(super) async fn run(context: &Context, asked: Run) -> Result<(), Failure> {
             .or_else(|| format!("run-{:08x}", rand::random::<u32>()).parse().ok()),
     )?;
     let (client, name) = (&context.client, &spec.name);
-    launch(client, &spec).await?;
-    let (ended, interrupted) = tokio::select! {
-        ended = attend(context, name) => (ended, false),
-        Ok(()) = ctrl_c() => (Failure::exit(INTERRUPTED), true),
+    // Caught before the job exists, so that no signal leaves it running.
+    let mut interrupts = Interrupts::catch()
+        .map_err(|error| Failure::local(format!("cannot handle signals: {error}"), "nothing was started"))?;
+    let mut launching = pin!(launch(client, &spec));
+    let early = tokio::select! {
+        launched = &mut launching => launched.map(|()| None)?,
+        signal = interrupts.next() => Some(signal),
     };
-    if asked.rm {
-        client.delete_agent(name, Condition::Any).await?;
-    } else if interrupted {
-        client.stop_agent(name, Condition::Any).await?;
-    }
+    let (ended, interrupted) = if let Some(signal) = early {
+        unless_interrupted(&mut interrupts, name, launching).await?;
+        (Failure::exit(interrupt::exit_code(signal)), true)
+    } else {
+        tokio::select! {
+            ended = attend(context, name) => (ended, false),
+            signal = interrupts.next() => (Failure::exit(interrupt::exit_code(signal)), true),
+        }
+    };
+    let clean_up = async {
+        if asked.rm {
+            client.delete_agent(name, Condition::Any).await?;
+        } else if interrupted {
+            client.stop_agent(name, Condition::Any).await?;
+        }
+        Ok(())
+    };
+    unless_interrupted(&mut interrupts, name, clean_up).await?;
     ended
+}
+
+/// Finishes a step, unless the user presses Ctrl-C. Other signals are ignored: a closed terminal and `timeout` each send two.
+async fn unless_interrupted(
+    interrupts: &mut Interrupts,
+    name: &str,
+    step: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    tokio::select! {
+        done = step => done,
+        () = async { while interrupts.next().await != SignalKind::interrupt() {} } => {
+            let next = format!("`quorate agent rm {name}` stops and removes it");
+            Err(Failure::local(format!("interrupted: job {name} may still be running"), next))
+        }
+    }
 }
 
 /// Deploys the job, or has the one of its name run once more.

@@ -2,7 +2,12 @@
 
 pub(super) mod apply;
 mod checkpoint;
+mod documents;
+#[cfg(test)]
+mod file_tests;
+mod forms;
 mod forward;
+mod goal;
 mod job;
 mod logs;
 mod rows;
@@ -12,7 +17,7 @@ mod wait;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use self::spec::SpecArgs;
+use self::{goal::Goal, spec::SpecArgs};
 use super::{
     Context, Failure,
     confirm::Sure,
@@ -272,6 +277,17 @@ impl Change {
         action: AgentAction<'_>,
         sentence: &str,
     ) -> Result<Result<(), Failure>, ClientError> {
+        self.make_with(context, action, sentence, |goal| goal).await
+    }
+
+    /// As [`Self::make`]. `demand` adds to what `--wait` waits for.
+    async fn make_with(
+        &self,
+        context: &Context,
+        action: AgentAction<'_>,
+        sentence: &str,
+        demand: fn(Goal) -> Goal,
+    ) -> Result<Result<(), Failure>, ClientError> {
         let (Self { name, how }, Context { client, output }) = (self, context);
         let condition = condition(how.if_version);
         if how.dry_run {
@@ -282,7 +298,8 @@ impl Change {
         }
         let changed = client.change_agent(name, action, condition).await?;
         let shown = output.changed(&format!("agent {name} will be {sentence}"), &changed);
-        Ok(shown.and(wait::until_done(client, name, changed.revision, how.wait).await))
+        let goal = demand(Goal::of(action, changed.revision));
+        Ok(shown.and(wait::until_done(client, name, goal, how.wait).await))
     }
 }
 
@@ -327,7 +344,12 @@ async fn deploy(context: &Context, name: Option<Name>, how: How, spec: &SpecArgs
     if how.if_version.is_some() || replacement.is_some() {
         let wanted = replacement.map_or_else(|| json!(spec), |replacement| replacement.wanted);
         return Change { name, how }
-            .make(context, AgentAction::UpdateJson(&wanted), "updated")
+            .make_with(
+                context,
+                AgentAction::UpdateJson(&wanted),
+                "updated",
+                Goal::running,
+            )
             .await?;
     }
     if how.dry_run {
@@ -335,7 +357,8 @@ async fn deploy(context: &Context, name: Option<Name>, how: How, spec: &SpecArgs
     }
     let created = client.deploy_agent(&spec).await?;
     context.output.created("agent", &created)?;
-    wait::until_done(client, &created.id, created.version, how.wait).await
+    let goal = Goal::of(AgentAction::Update(&spec), created.version).running();
+    wait::until_done(client, &created.id, goal, how.wait).await
 }
 
 /// Changes the spec that it has read and no other, so that two updates at once both take effect.

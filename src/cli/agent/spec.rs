@@ -1,19 +1,19 @@
 //! A spec as people give it: a file in TOML, YAML or JSON, options, or both. Options count more than the file.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::{documents, forms};
 use crate::{
     cli::{
         Failure,
         container::pair,
         input,
-        units::{self, cpu, seconds, size},
+        units::{cpu, seconds, size},
     },
-    model::{AgentSpec, Constraints, Name, unknown_field, unknown_variant},
+    model::{AgentSpec, Constraints, Name, text::escaped, unknown_field, unknown_variant},
 };
 
 const STRATEGIES: [&str; 6] = [
@@ -105,6 +105,8 @@ pub struct Fields {
     pub patches: Vec<Value>,
     /// Where they come from, for errors.
     source: String,
+    /// Shown if the fields are used as a whole spec. In an update, a null removes a variable on purpose.
+    warnings: Vec<String>,
 }
 
 impl SpecArgs {
@@ -114,23 +116,31 @@ impl SpecArgs {
             .file
             .as_deref()
             .map_or_else(|| "the command line".into(), input::called);
-        let mut patches = Vec::new();
+        let mut from_file = json!({});
         if let Some(path) = &self.file {
             let text = input::text(path, "an agent's spec")?;
-            patches = documents(path, &text).map_err(|why| not_a_spec(&source, &why))?;
-            if patches.len() > 1 || patches.iter().any(is_collection) {
+            let mut all = documents::parse(path, &text).map_err(|why| not_a_spec(&source, &why))?;
+            if all.len() > 1 || all.iter().any(is_collection) {
                 let what = format!("{source} holds several objects");
                 return Err(Failure::usage(what, "give it to `quorate apply -f`"));
             }
+            from_file = all.remove(0);
         }
+        let mut fields = Fields::of(from_file, source)?;
         let given = self.options().into_iter().filter(|(_, value)| !value.is_null());
-        patches.extend(given.map(|(field, value)| nested(field, value)));
+        fields
+            .patches
+            .extend(given.map(|(field, value)| nested(field, value)));
         for (field, text) in &self.set {
-            let value = serde_yaml_ng::from_str(text)
-                .map_err(|why| not_a_spec(&format!("`--set {field}`"), &why.to_string()))?;
-            patches.push(nested(field, value));
+            let invalid = |why: String| not_a_spec(&format!("`--set {field}`"), &why);
+            let mut patch = nested(field, documents::parse_field(field, text).map_err(invalid)?);
+            // Splitting it would replace the `args` that the file or the agent has.
+            if !patch["command"].is_string() {
+                forms::normalize(&mut patch).map_err(invalid)?;
+            }
+            fields.patches.push(patch);
         }
-        Fields::of(patches, source)
+        Ok(fields)
     }
 
     /// Null for those that were left out.
@@ -186,17 +196,21 @@ impl SpecArgs {
 }
 
 impl Fields {
-    /// Fields as people write them, with units.
-    pub fn of(mut patches: Vec<Value>, source: String) -> Result<Self, Failure> {
-        patches
-            .iter_mut()
-            .try_for_each(units::in_spec)
-            .map_err(|why| not_a_spec(&source, &why))?;
-        Ok(Self { patches, source })
+    /// The fields of one document, in any form that [`forms`] accepts.
+    pub fn of(mut document: Value, source: String) -> Result<Self, Failure> {
+        forms::normalize(&mut document).map_err(|why| not_a_spec(&source, &why))?;
+        Ok(Self {
+            warnings: forms::warnings(&document),
+            patches: vec![document],
+            source,
+        })
     }
 
     /// The spec of these fields alone. It gets the name if they have none.
     pub fn named(&self, name: Option<Name>) -> Result<AgentSpec, Failure> {
+        for warning in &self.warnings {
+            eprintln!("warning: {}", escaped(&format!("{}: {warning}", self.source)));
+        }
         self.spec(name.map_or_else(|| json!({}), |name| json!({"name": name})))
     }
 
@@ -227,38 +241,6 @@ impl Fields {
             .map_err(|why| not_a_spec(&self.source, &why.to_string()))?;
         Ok(spec)
     }
-}
-
-/// The documents of a file, read by its ending, or else by how its first field is written. A list is several documents.
-pub(super) fn documents(path: &Path, text: &str) -> Result<Vec<Value>, String> {
-    let said = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let sign = said.flat_map(str::chars).find(|sign| "{=:".contains(*sign));
-    let known = path
-        .extension()
-        .and_then(|ending| ending.to_str())
-        .filter(|ending| ["toml", "json", "yaml", "yml"].contains(ending));
-    let all: Result<Vec<Value>, String> = match (known, sign) {
-        (Some("json"), _) | (None, Some('{')) => {
-            let each = serde_json::Deserializer::from_str(text).into_iter();
-            each.map(|one| one.map_err(|why| why.to_string())).collect()
-        }
-        (Some("yaml" | "yml"), _) | (None, Some(':')) => {
-            let each = serde_yaml_ng::Deserializer::from_str(text);
-            each.map(|one| Value::deserialize(one).map_err(|why| why.to_string()))
-                .collect()
-        }
-        _ => toml::from_str(text)
-            .map(|one| vec![one])
-            .map_err(|why| why.to_string()),
-    };
-    let all = all?.into_iter().flat_map(|one| match one {
-        Value::Array(several) => several,
-        Value::Null => Vec::new(),
-        one => vec![one],
-    });
-    Some(all.collect::<Vec<_>>())
-        .filter(|all| !all.is_empty() && all.iter().all(Value::is_object))
-        .ok_or_else(|| "it has no fields".into())
 }
 
 /// Whether a document lists `agents`, or `configs` with their values, in place of being an agent's spec.
@@ -360,12 +342,17 @@ mod tests {
         ]);
         assert_eq!(spec(&["-f", path.to_str().unwrap()]), by_options);
         assert!(read(&["--name", "a"]).is_err());
+        let renamed = spec(&["-f", path.to_str().unwrap(), "--set", "command=my sh"]);
+        assert_eq!(
+            (renamed.command.as_str(), &renamed.args),
+            ("my sh", &by_options.args)
+        );
         // Without a telling name, as on standard input.
         let path = dir.path().join("agent");
         let texts = [
             toml::to_string(&by_options).unwrap(),
             serde_json::to_string(&by_options).unwrap(),
-            serde_yaml_ng::to_string(&by_options).unwrap(),
+            serde_saphyr::to_string(&by_options).unwrap(),
         ];
         for text in texts {
             fs::write(&path, &text).unwrap();

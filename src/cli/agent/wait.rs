@@ -4,23 +4,20 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::find;
+use super::{find, goal::Goal};
 use crate::{
     cli::{Failure, output::word, patience::patiently},
     client::{
         Client, Page,
         types::{AgentView, PoolState, ReplicaView},
     },
-    model::{AgentState, Desired, Revision, RolloutState, text::escaped},
+    model::{AgentState, text::escaped},
 };
 
 pub(super) const LOOK: Duration = Duration::from_millis(200);
 
 /// How long no container must fit before that is the answer: the leader may be about to displace somebody.
 const HOPELESS: Duration = Duration::from_secs(3);
-
-/// How long replicas without a health check must stay running: one that crashes at once is running for a moment, too.
-const STEADY: Duration = Duration::from_secs(1);
 
 /// How long a look may take when the time to wait is over.
 const LAST_LOOK: Duration = Duration::from_secs(5);
@@ -37,16 +34,15 @@ async fn look(client: &Client, name: &str, left: Duration) -> Result<Option<Agen
     Ok(found.map_err(late)??)
 }
 
-/// Waits for the change that was made at a revision, for so many seconds; without any not at all.
+/// Waits up to `seconds` for a change to take effect. Without `seconds` it returns at once.
 pub(super) async fn until_done(
     client: &Client,
     name: &str,
-    change: Revision,
+    mut goal: Goal,
     seconds: Option<u64>,
 ) -> Result<(), Failure> {
     let Some(seconds) = seconds else { return Ok(()) };
     let (began, mut shown, mut room) = (Instant::now(), BTreeMap::new(), RoomWatch::default());
-    let mut changed = began;
     let left = || Duration::from_secs(seconds).saturating_sub(began.elapsed());
     while let Some(agent) = look(client, name, left()).await? {
         for replica in &agent.replicas {
@@ -54,12 +50,11 @@ pub(super) async fn until_done(
             if shown.get(&replica.ordinal) != Some(&line) {
                 eprintln!("{}", escaped(&line));
                 shown.insert(replica.ordinal, line);
-                changed = Instant::now();
             }
         }
-        if is_done(&agent, change)? && (agent.counts.running == 0 || changed.elapsed() >= STEADY) {
+        if goal.is_reached(&agent, began.elapsed())? {
             eprintln!("done after {:.1} s", began.elapsed().as_secs_f64());
-            break;
+            return Ok(());
         }
         room.check(client, &agent).await?;
         if began.elapsed().as_secs() >= seconds {
@@ -74,7 +69,7 @@ pub(super) async fn until_done(
         }
         sleep(LOOK).await;
     }
-    Ok(())
+    goal.after_removal(name)
 }
 
 /// How a replica is. The first generation is not named: there is no other one to tell it from.
@@ -83,35 +78,6 @@ fn progress(agent: &AgentView, replica: &ReplicaView) -> String {
     let runs = runs.map_or_else(String::new, |generation| format!(" (generation {generation})"));
     let (name, ordinal, state) = (&agent.name, replica.ordinal, word(&replica.state));
     format!("{name}/{ordinal} {state}{runs}: {}", replica.reason)
-}
-
-fn is_done(agent: &AgentView, change: Revision) -> Result<bool, Failure> {
-    let name = &agent.name;
-    if agent.desired != Desired::Running {
-        return Ok(agent.replicas.iter().all(|replica| replica.placement.is_none()));
-    }
-    if let Some(rollout) = &agent.rollout {
-        let next = match rollout.state {
-            RolloutState::Paused => Some(format!(
-                "update it again, or use `quorate agent rollback {name}` or `quorate agent resume {name}`"
-            )),
-            RolloutState::Reverting | RolloutState::Reverted if rollout.began >= change => Some(format!(
-                "the spec from before comes back; `quorate agent logs {name} --previous` shows the output"
-            )),
-            RolloutState::Rolling | RolloutState::Reverting => return Ok(false),
-            RolloutState::Done | RolloutState::Reverted => None,
-        };
-        next.map_or(Ok(()), |next| Err(Failure::local(&rollout.reason, next)))?;
-    }
-    if matches!(agent.state, AgentState::Failed | AgentState::CrashLoop) {
-        let next = format!("`quorate agent logs {name}` shows its output");
-        return Err(Failure::local(
-            format!("agent {name} has failed: {}", agent.reason),
-            next,
-        ));
-    }
-    let done = |replica: &ReplicaView| matches!(replica.state, AgentState::Running | AgentState::Stopped);
-    Ok(agent.replicas.iter().all(done))
 }
 
 /// Finds out when a replica fits nowhere.

@@ -1,5 +1,7 @@
 //! `quorate hub dead-letters`.
 
+use std::collections::BTreeSet;
+
 use clap::{ArgGroup, Args, Subcommand};
 use serde::{Serialize, Serializer};
 use serde_json::json;
@@ -68,6 +70,13 @@ pub struct Which {
     /// With --all: only those of the agent or the inbox with this name
     #[arg(long, conflicts_with = "numbers")]
     name: Option<Name>,
+}
+
+impl Which {
+    /// How many different numbers were given.
+    fn named(&self) -> u64 {
+        BTreeSet::from_iter(&self.numbers).len() as u64
+    }
 }
 
 impl From<Which> for DeadLettersRequest {
@@ -180,11 +189,13 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             dead => output.one(&Shown(dead)),
         },
         Verb::Resend(which) => {
+            let named = which.named();
             let done = client.resend_dead_letters(&which.into()).await?;
             output.said(
                 &format!("dead letters that are sent again: {}", done.count),
                 &done,
-            )
+            )?;
+            expect_all(named, done.count, "sent again")
         }
         Verb::Purge { which, sure } => {
             let whose = match (&which.name, which.all) {
@@ -194,8 +205,20 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             };
             sure.warn(&format!("{whose} will be removed, and can't be sent again."))
                 .await?;
+            let named = which.named();
             let done = client.purge_dead_letters(&which.into()).await?;
-            output.said(&format!("dead letters that are purged: {}", done.count), &done)
+            output.said(&format!("dead letters that are purged: {}", done.count), &done)?;
+            expect_all(named, done.count, "purged")
         }
     }
+}
+
+/// The API skips a number that is no dead letter, and reports only how many it handled.
+fn expect_all(named: u64, handled: u64, what: &str) -> Result<(), Failure> {
+    if handled >= named {
+        return Ok(());
+    }
+    Err(Failure::missing(format!(
+        "{handled} of {named} dead letters were {what}; `quorate hub dead-letters ls` lists those that exist"
+    )))
 }

@@ -252,7 +252,12 @@ pub(super) async fn request(context: &Context, asked: Request) -> Result<(), Fai
     let replied = reply_to(context, &message, asked.wait).await;
     let reply = replied.map_err(|error| failure(error, &message))?;
     if !context.output.is_table() {
-        return context.output.value(&as_value(&reply));
+        let (output, value) = (&context.output, as_value(&reply));
+        let exact = reply
+            .json
+            .as_ref()
+            .and_then(|raw| output.exact(&value, "json", raw, false));
+        return exact.map_or_else(|| output.value(&value), |printed| printed.map(drop));
     }
     match (&reply.base64, payload(&reply)) {
         (Some(encoded), _) => print_raw(&BASE64.decode(encoded.as_bytes()).unwrap_or_default()),

@@ -170,7 +170,12 @@ fn print(output: &Output, message: &MessageView) -> Result<bool, Failure> {
     if output.is_table() {
         print_on(format!("{}\n", line(message)).as_bytes())
     } else {
-        output.line(&as_value(message))
+        let value = as_value(message);
+        let exact = message
+            .json
+            .as_ref()
+            .and_then(|raw| output.exact(&value, "json", raw, true));
+        exact.unwrap_or_else(|| output.line(&value))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use data_encoding::BASE64;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use smol_str::SmolStr;
 use utoipa::ToSchema;
@@ -29,7 +29,11 @@ pub struct NewMessage {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
     /// A payload of JSON.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "even_null",
+        skip_serializing_if = "Option::is_none"
+    )]
     #[schema(value_type = Option<serde_json::Value>)]
     pub json: Option<Box<RawValue>>,
     /// A payload of any bytes.
@@ -66,6 +70,11 @@ pub struct NewMessage {
     pub receipts: bool,
 }
 
+/// Reads `"json": null` as the payload `null`, where serde would read it as an absent field.
+fn even_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Box::<RawValue>::deserialize(from).map(Some)
+}
+
 impl NewMessage {
     /// A durable message without a payload.
     pub fn to(to: Address) -> Self {
@@ -92,7 +101,10 @@ impl NewMessage {
     /// As [`Post::check`].
     pub fn into_post(self, made_up: impl FnOnce() -> SmolStr) -> Result<Post, HubError> {
         let invalid = |why| HubErrorKind::Invalid.because(why);
-        let (form, payload) = match (self.text, self.json, self.base64) {
+        // Generated clients send the fields that they do not use as null.
+        let has_other = self.text.is_some() || self.base64.is_some();
+        let json = self.json.filter(|json| !(has_other && json.get() == "null"));
+        let (form, payload) = match (self.text, json, self.base64) {
             (None, None, None) => (PayloadForm::Bytes, Bytes::new()),
             (Some(text), None, None) => (PayloadForm::Text, text.into()),
             // A line end in JSON is only ever space between its parts.
@@ -192,7 +204,11 @@ pub struct MessageView {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
     /// A payload of JSON.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "even_null",
+        skip_serializing_if = "Option::is_none"
+    )]
     #[schema(value_type = Option<serde_json::Value>)]
     pub json: Option<Box<RawValue>>,
     /// A payload of any bytes.

@@ -1,0 +1,180 @@
+//! What `--wait` waits for. A wait succeeds only if its own change took effect and is still in effect.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use serde::Deserialize;
+
+use crate::{
+    cli::{Failure, output::word},
+    client::{
+        AgentAction,
+        types::{AgentView, ReplicaView},
+    },
+    model::{AgentId, AgentKind, AgentSpec, AgentState, Desired, Revision, RolloutState},
+};
+
+/// A replica that crashes at once is running for a moment, too.
+const MIN_SETTLE: Duration = Duration::from_secs(1);
+
+/// The state that a change asked for. A field that the change leaves open is taken from the first view of the agent.
+pub(super) struct Goal {
+    /// The revision of the change.
+    change: Revision,
+    id: Option<AgentId>,
+    spec: Option<Arc<AgentSpec>>,
+    desired: Option<Desired>,
+    /// Set only by `scale`. Another change still succeeds if the agent is scaled meanwhile.
+    replicas: Option<u32>,
+    /// How long into the wait each process was first seen running, by its replica, epoch and restart count.
+    running_since: BTreeMap<(u32, (Revision, u32)), Duration>,
+}
+
+impl Goal {
+    pub(super) fn of(action: AgentAction<'_>, change: Revision) -> Self {
+        let (mut spec, mut desired, mut replicas) = (None, None, None);
+        match action {
+            AgentAction::Update(wanted) => spec = Some(wanted.clone()),
+            // This fails for a spec with fields of a newer manager.
+            AgentAction::UpdateJson(wanted) => spec = <AgentSpec as Deserialize>::deserialize(wanted).ok(),
+            AgentAction::Scale(count) => replicas = Some(count),
+            AgentAction::Rollback(_) => {}
+            AgentAction::Restart | AgentAction::Start | AgentAction::Resume => {
+                desired = Some(Desired::Running)
+            }
+            AgentAction::Stop => desired = Some(Desired::Stopped),
+            AgentAction::Pause => desired = Some(Desired::Paused),
+            AgentAction::Delete => desired = Some(Desired::Removed),
+        }
+        Self {
+            change,
+            id: None,
+            spec: spec.map(Arc::new),
+            desired,
+            replicas,
+            running_since: BTreeMap::new(),
+        }
+    }
+
+    /// Also requires that the agent runs, as `deploy` and `apply` do.
+    pub(super) fn running(self) -> Self {
+        let desired = Some(Desired::Running);
+        Self { desired, ..self }
+    }
+
+    /// The result of the wait when the agent no longer exists.
+    pub(super) fn after_removal(&self, name: &str) -> Result<(), Failure> {
+        match self.desired {
+            Some(Desired::Running) | None => Err(overtaken(name, "removed")),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Whether the change is done. `now` is the time since the wait began.
+    ///
+    /// # Errors
+    /// When the change has failed, or another change has undone it.
+    pub(super) fn is_reached(&mut self, agent: &AgentView, now: Duration) -> Result<bool, Failure> {
+        let name = &agent.name;
+        if *self.id.get_or_insert(agent.id) != agent.id {
+            return self.after_removal(name).map(|()| true);
+        }
+        match (*self.desired.get_or_insert(agent.desired), agent.desired) {
+            (Desired::Running, Desired::Running) => {}
+            (Desired::Running, Desired::Removed) => return Err(overtaken(name, "removed")),
+            (Desired::Running, desired) => {
+                let what = format!("agent {name} is {}, so it does not run", word(&desired));
+                return Err(Failure::local(what, format!("run `quorate agent start {name}`")));
+            }
+            // A removed agent cannot be started again, so this is a new one with the same name.
+            (Desired::Removed, desired) => return Ok(desired != Desired::Removed),
+            (_, Desired::Running) => return Err(overtaken(name, "started")),
+            _ => return Ok(agent.replicas.iter().all(|replica| replica.placement.is_none())),
+        }
+        self.check_rollout(agent)?;
+        let spec = self.spec.get_or_insert_with(|| Arc::clone(&agent.spec));
+        if !spec.runs_as(&agent.spec) {
+            return Err(overtaken(name, "given another spec"));
+        }
+        if self.replicas.is_some_and(|count| count != agent.spec.replicas) {
+            return Err(overtaken(name, "scaled again"));
+        }
+        match &agent.rollout {
+            Some(rollout) if rollout.state.is_under_way() => Ok(false),
+            _ => self.are_replicas_ready(agent, now),
+        }
+    }
+
+    fn check_rollout(&self, agent: &AgentView) -> Result<(), Failure> {
+        let (name, Some(rollout)) = (&agent.name, &agent.rollout) else {
+            return Ok(());
+        };
+        let next = match rollout.state {
+            RolloutState::Paused => format!(
+                "update it again, or use `quorate agent rollback {name}` or `quorate agent resume {name}`"
+            ),
+            RolloutState::Reverting | RolloutState::Reverted if rollout.began > self.change => {
+                format!(
+                    "the spec from before comes back; `quorate agent logs {name} --previous` shows the output"
+                )
+            }
+            _ => return Ok(()),
+        };
+        Err(Failure::local(&rollout.reason, next))
+    }
+
+    /// A job is done when it has ended. A new replica of a service must run for `update.settle_seconds`, as in a roll-out.
+    fn are_replicas_ready(&mut self, agent: &AgentView, now: Duration) -> Result<bool, Failure> {
+        let name = &agent.name;
+        let failed = |reason: &str, option: &str| {
+            let next = format!("`quorate agent logs {name}{option}` shows its output");
+            Err(Failure::local(format!("agent {name} has failed: {reason}"), next))
+        };
+        if matches!(agent.state, AgentState::Failed | AgentState::CrashLoop) {
+            return failed(&agent.reason, "");
+        }
+        if agent.spec.kind == AgentKind::Job {
+            return Ok(agent.replicas.iter().all(|one| one.state == AgentState::Stopped));
+        }
+        let change = self.change;
+        let rolled_out = agent
+            .rollout
+            .as_ref()
+            .is_some_and(|one| one.began >= change && one.state == RolloutState::Done);
+        let is_new = |replica: &ReplicaView| !rolled_out && replica.epoch >= change;
+        let settle =
+            Duration::from_secs(agent.spec.update.unwrap_or_default().settle_seconds.into()).max(MIN_SETTLE);
+        let mut ready = true;
+        for replica in &agent.replicas {
+            if is_new(replica) && replica.restarts > 0 {
+                let reason = format!("replica {} was restarted: {}", replica.ordinal, replica.reason);
+                return failed(&reason, " --previous");
+            }
+            // One that an earlier change started may be between two crashes.
+            let needed = if is_new(replica) || replica.restarts > 0 {
+                settle
+            } else {
+                MIN_SETTLE
+            };
+            ready &= match replica.state {
+                AgentState::Running => {
+                    let process = (replica.epoch, replica.restarts);
+                    now.saturating_sub(
+                        *self
+                            .running_since
+                            .entry((replica.ordinal, process))
+                            .or_insert(now),
+                    ) >= needed
+                }
+                state => state == AgentState::Stopped,
+            };
+        }
+        Ok(ready)
+    }
+}
+
+fn overtaken(name: &str, how: &str) -> Failure {
+    Failure::local(
+        format!("agent {name} was {how} before this change was done"),
+        "`quorate events` shows what happened",
+    )
+}

@@ -1,0 +1,116 @@
+//! Exit codes of `--wait` and `agent run`.
+
+use std::process::Stdio;
+
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use serde_json::json;
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    process::Child,
+};
+
+use crate::stage::{IDLE, Stage};
+
+/// Starts a command, and returns once it has printed its first line.
+async fn begin(stage: &Stage, line: &str) -> Child {
+    let mut command = stage.command(line);
+    let mut child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut first = String::new();
+    BufReader::new(child.stdout.as_mut().unwrap())
+        .read_line(&mut first)
+        .await
+        .unwrap();
+    assert!(!first.is_empty(), "{line}: {:?}", child.wait_with_output().await);
+    child
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_fails_when_another_change_undoes_its_own() {
+    let Some(stage) = Stage::with(&["a"]).await else {
+        return;
+    };
+    for (name, other, expected) in [
+        ("one", "rollback", "was given another spec"),
+        ("two", "stop", "two is stopped"),
+        ("three", "rm", "was removed"),
+    ] {
+        stage
+            .deploy(name, IDLE, json!({"update": {"settle_seconds": 0}}))
+            .await;
+        stage.running(name).await;
+        // The new replica never reports that it is ready.
+        let waiting = begin(
+            &stage,
+            &format!("agent deploy --name {name} --set health.kind=ready --wait -- {IDLE}"),
+        )
+        .await;
+        stage.ok(&format!("agent {other} {name}")).await;
+        let output = waiting.wait_with_output().await.unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(1) && said.contains(expected),
+            "{other}: {output:?}"
+        );
+    }
+    let again = format!("agent deploy --name two --wait -- {IDLE}");
+    stage.fails(&again, 1, "quorate agent start two").await;
+    stage.ok("agent update two --env A=1 --wait").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_sees_a_late_crash_and_the_end_of_a_job() {
+    let Some(stage) = Stage::with(&["a"]).await else {
+        return;
+    };
+    let crash = "agent deploy --name crash --set update.settle=1m --wait -- sleep 3; exit 1";
+    let failing = "agent deploy --name failing --set kind=job --restart never --wait -- sleep 3; exit 3";
+    let good = "agent deploy --name good --set kind=job --wait -- sleep 3";
+    tokio::join!(
+        stage.fails(crash, 1, "replica 1 was restarted"),
+        stage.fails(failing, 1, "agent failing has failed"),
+        stage.ok(good),
+    );
+    // A retry changes nothing, and must not take the time between two crashes for success.
+    let retry = stage.fed(&crash.replace("--wait", "--wait=8s"), b"").await;
+    assert_eq!(retry.status.code(), Some(1), "{retry:?}");
+    assert_eq!(
+        stage
+            .ok("agent get good -o jsonpath=.replicas[0].exit_code")
+            .await,
+        "0\n"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_signal_to_run_removes_its_job() {
+    let Some(stage) = Stage::with(&["a"]).await else {
+        return;
+    };
+    let mut signals = vec![Signal::SIGTERM];
+    // Under `nohup` the command inherits that SIGHUP is ignored.
+    signals.extend((!quorate::machine::ignores_hangup()).then_some(Signal::SIGHUP));
+    for signal in signals {
+        let name = signal.as_str().to_lowercase();
+        let mut run = begin(
+            &stage,
+            &format!("agent run --rm --name {name} -- echo up; exec sleep 1000"),
+        )
+        .await;
+        kill(Pid::from_raw(run.id().unwrap() as i32), signal).unwrap();
+        assert_eq!(run.wait().await.unwrap().code(), Some(128 + signal as i32));
+        let desired = stage
+            .fed(&format!("agent get {name} -o jsonpath=.desired"), b"")
+            .await;
+        assert!(
+            desired.stdout == b"removed\n" || desired.status.code() == Some(3),
+            "{desired:?}"
+        );
+    }
+}
