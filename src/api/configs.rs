@@ -23,6 +23,7 @@ use crate::{
         Code, Problem,
         params::{Paging, Params},
         precondition::{self, Unless},
+        semantics,
     },
     model::{Config, MAX_CONFIG_BYTES, MAX_CONTENT_TYPE_BYTES, Name, Revision},
     security::Action,
@@ -133,13 +134,9 @@ async fn read(app: &App, unless: &Unless, name: &Name, params: &Params) -> Resul
     } else {
         let mut response = Response::new(Body::from(config.value.clone()));
         let headers = response.headers_mut();
-        headers.reserve(6);
+        headers.reserve(8);
         headers.insert(header::CONTENT_TYPE, kind(&config.content_type));
-        // A browser must not make a page out of what someone stored.
-        headers.insert(
-            header::X_CONTENT_TYPE_OPTIONS,
-            HeaderValue::from_static("nosniff"),
-        );
+        semantics::sandbox(headers);
         response
     };
     let etag = precondition::etag(config.version);

@@ -7,7 +7,7 @@ use axum::{
     extract::Request,
     handler::Handler,
     http::{StatusCode, Uri},
-    response::Response,
+    response::{IntoResponse, Response},
 };
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     App, Deps, audit, configs, metrics::RequestMetrics, openapi, quotas::Visitor, released::Release, routes,
 };
-use crate::http::{self, Code, Limits, Listener, Problem, Serve, Transport, proxy::Relayed};
+use crate::http::{self, Code, Limits, Listener, Problem, Serve, Transport, proxy::Relayed, semantics};
 
 /// Serves the API until `shutdown`, and returns once the requests under way have ended, or were cut
 /// off after `limits.drain`.
@@ -77,9 +77,12 @@ impl Serve for Api {
     async fn answer(&self, request: Request) -> Response {
         let asked = audit::Asked::of(&request);
         let nobody = Visitor::nobody(&request);
-        let response = match configs::at_once(&self.app, request).await {
-            Ok(response) => response,
-            Err(request) => Box::pin(self.routed(request)).await,
+        let response = match semantics::check_head(&request) {
+            Err(problem) => problem.into_response(),
+            Ok(()) => match configs::at_once(&self.app, request).await {
+                Ok(response) => response,
+                Err(request) => Box::pin(self.routed(request)).await,
+            },
         };
         if response.extensions().get::<Relayed>().is_none() {
             self.refusals.note(&self.app, &asked, response.status());

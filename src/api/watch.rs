@@ -127,7 +127,6 @@ pub(super) fn event_stream(view: &View, events: impl Stream<Item = Bytes> + Send
         header::CONTENT_TYPE,
         HeaderValue::from_static("text/event-stream"),
     );
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(QUORATE_REVISION, view.state.revision().into());
     view.stamp(&mut response);
     response.extensions_mut().insert(Lasting);

@@ -34,7 +34,7 @@ fn no_room() -> Problem {
 /// refused before it is read whole. What has arrived takes `room`, which stays taken until that is dropped.
 ///
 /// # Errors
-/// `too_large`, `body_timeout`, `no_room`, or `invalid_request` when it breaks off.
+/// `too_large`, `body_timeout`, `no_room`, `unsupported_media_type`, or `invalid_request` when it breaks off.
 pub async fn read(
     headers: &HeaderMap,
     body: Body,
@@ -42,6 +42,7 @@ pub async fn read(
     within: Duration,
     room: &mut Share,
 ) -> Result<Bytes, Problem> {
+    expect_identity(headers)?;
     let told = headers.get(header::CONTENT_LENGTH).and_then(|l| l.to_str().ok());
     let told = told.and_then(|l| l.parse::<u64>().ok());
     if told.is_some_and(|told| told > limit as u64) {
@@ -50,6 +51,19 @@ pub async fn read(
     timeout(within, collect(body.into_data_stream(), limit, room))
         .await
         .map_err(|_| Problem::new(Code::BodyTimeout, "the body stopped arriving: send it again"))?
+}
+
+/// Rejects a compressed body, which would be stored as it is and served later without its `Content-Encoding`.
+///
+/// # Errors
+/// `unsupported_media_type`.
+pub fn expect_identity(headers: &HeaderMap) -> Result<(), Problem> {
+    let mut codings = headers.get_all(header::CONTENT_ENCODING).iter();
+    if codings.all(|coding| coding.is_empty() || coding.as_bytes().eq_ignore_ascii_case(b"identity")) {
+        return Ok(());
+    }
+    let detail = "`Content-Encoding` is not supported: send the body uncompressed, or omit the header to store these bytes";
+    Err(Problem::new(Code::UnsupportedMediaType, detail))
 }
 
 async fn collect(mut chunks: BodyDataStream, limit: usize, room: &mut Share) -> Result<Bytes, Problem> {

@@ -24,6 +24,7 @@ pub mod proxy;
 mod proxy_rules;
 pub mod quota;
 pub mod rate;
+pub mod semantics;
 mod server;
 mod splice;
 mod unread;

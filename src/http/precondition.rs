@@ -61,6 +61,11 @@ fn tags(headers: &HeaderMap, name: &HeaderName, weak: bool) -> Result<Option<Tag
             continue;
         }
         loop {
+            // A list may have empty elements (RFC 9110, section 5.6.1.2), but one without any tag is a mistake.
+            rest = rest.trim_start_matches([',', ' ', '\t']);
+            if rest.is_empty() && seen > 0 {
+                break;
+            }
             let is_weak = rest.starts_with("W/");
             let quoted = rest.strip_prefix("W/").unwrap_or(rest).strip_prefix('"');
             let (tag, after) = quoted
@@ -211,6 +216,7 @@ mod tests {
                 vec![(IF_MATCH, "\"7\""), (IF_MATCH, "\"9\"")],
                 Condition::Version(vec![7, 9]),
             ),
+            (vec![(IF_MATCH, ", \"7\",,")], Condition::Version(vec![7])),
             (vec![(IF_MATCH, "W/\"7\"")], Condition::Version(vec![])),
             (
                 vec![(IF_MATCH, "\"a,b\", \"07\", \"+7\", \"7\"")],
@@ -231,7 +237,7 @@ mod tests {
             vec![(IF_MATCH, "")],
             vec![(IF_MATCH, "\"7")],
             vec![(IF_MATCH, "\"7\" \"8\"")],
-            vec![(IF_MATCH, "\"7\",")],
+            vec![(IF_MATCH, ",")],
             vec![(IF_MATCH, "*, \"7\"")],
             vec![(IF_MATCH, "*"), (IF_MATCH, "\"7\"")],
             vec![(IF_MATCH, "\u{e9}")],

@@ -110,7 +110,9 @@ impl Outbound {
             ("x-forwarded-proto", Some(text(scheme))),
             (rules::PREFIX, Some(text(&prefix))),
         ];
+        let received = head.version;
         let upgrade = rules::reframe(&mut head, &body)?;
+        rules::add_via(&mut head.headers, received);
         head.headers.remove(header::AUTHORIZATION);
         rules::replace_claims(&mut head.headers, ours);
         head.uri = rest;
@@ -140,9 +142,8 @@ impl Outbound {
         peer: &ProxyPeer,
         until: impl Future<Output = ()> + Send + 'static,
     ) -> Result<Response, Problem> {
-        let host = peer
-            .port
-            .map_or("localhost".into(), |port| format!("localhost:{port}"));
+        // A Unix socket has no port, but servers such as the MCP SDK for Python accept `localhost` only with one.
+        let host = format!("localhost:{}", peer.port.unwrap_or(80));
         self.request.headers_mut().insert(header::HOST, text(&host));
         let path = self.request.uri().path().to_owned();
         let mut response = exchange(self.request, self.upgrade, connection, self.wait, until).await?;
@@ -340,7 +341,8 @@ fn late(wait: Duration) -> Problem {
 
 fn broken(error: hyper::Error) -> Problem {
     let cause = with_causes(&error);
-    if error.is_user() {
+    // hyper also counts a connection task that was dropped, which is how a call is cut off, among the errors of its user.
+    if std::error::Error::source(&error).is_some_and(|source| source.is::<axum::Error>()) {
         return Problem::new(
             Code::InvalidRequest,
             format!("the request's body broke off: {cause}"),

@@ -11,7 +11,7 @@ use axum::{
 };
 use hyper::{body::Body as _, upgrade::OnUpgrade};
 
-use super::{Code, Problem};
+use super::{Code, Problem, semantics::sandbox};
 use crate::model::ProxyPeer;
 
 pub(super) const CALLER: &str = "quorate-caller";
@@ -58,7 +58,6 @@ const OF_THE_ORIGIN: &[&str] = &[
     "access-control-",
     "alt-svc",
     "clear-site-data",
-    "link",
     "nel",
     "refresh",
     "report-to",
@@ -236,6 +235,20 @@ pub(super) fn replace_claims<const N: usize>(
     }
 }
 
+/// Adds this proxy to `Via` (RFC 9110, section 7.6.3), in one line, because many servers read only one.
+pub(super) fn add_via(headers: &mut HeaderMap, received: Version) {
+    let ours: &[u8] = match received {
+        Version::HTTP_10 => b"1.0 quorate",
+        Version::HTTP_2 => b"2 quorate",
+        _ => b"1.1 quorate",
+    };
+    let earlier = headers.get_all(header::VIA).iter().map(HeaderValue::as_bytes);
+    let all = earlier.chain([ours]).collect::<Vec<_>>().join(&b", "[..]);
+    if let Ok(all) = HeaderValue::from_bytes(&all) {
+        headers.insert(header::VIA, all);
+    }
+}
+
 /// The headers of an answer whose body has this length, for another connection; none if the body can't be read.
 pub(super) fn answer_headers(
     mut headers: HeaderMap,
@@ -258,9 +271,7 @@ pub(super) fn answer_headers(
 /// Keeps an answer to `path` from acting beyond `prefix`. The target was called as `host`.
 pub(super) fn confine(headers: &mut HeaderMap, prefix: &str, path: &str, host: &str) {
     remove(headers, OF_THE_ORIGIN);
-    let policy = text("sandbox; default-src 'none'; frame-ancestors 'none'");
-    headers.insert(header::CONTENT_SECURITY_POLICY, policy);
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, text("nosniff"));
+    sandbox(headers);
     // A client follows a redirection within the origin with its token, and with the same method and body.
     if let Some(location) = headers.remove(header::LOCATION) {
         match location
@@ -272,14 +283,41 @@ pub(super) fn confine(headers: &mut HeaderMap, prefix: &str, path: &str, host: &
             None => headers.insert("quorate-location", location),
         };
     }
+    let links: Vec<_> = headers.get_all(header::LINK).iter().cloned().collect();
+    headers.remove(header::LINK);
+    for link in links {
+        let rewritten = link.to_str().ok();
+        match rewritten.and_then(|link| rewrite_links(link, |to| within(to, prefix, path, host))) {
+            Some(below) => headers.append(header::LINK, text(&below)),
+            None => headers.append("quorate-link", link),
+        };
+    }
+}
+
+/// Rewrites each `<URI>` in a `Link` header (RFC 8288). `None` if one of them cannot be rewritten.
+fn rewrite_links(mut rest: &str, rewrite: impl Fn(&str) -> Option<String>) -> Option<String> {
+    let mut rewritten = String::new();
+    while let Some((before, after)) = rest.split_once('<') {
+        // A `<` in a quoted parameter must not hide the start of the next link.
+        let (to, after) = after.split_once('>').filter(|(to, _)| !to.contains(['<', '"']))?;
+        rewritten += &format!("{before}<{}>", rewrite(to)?);
+        rest = after;
+    }
+    Some(rewritten + rest)
+}
+
+/// The path of an absolute URL of the target. A server that trusts `X-Forwarded-Proto` writes `https`, and may leave out port 80.
+fn own_path<'a>(url: &'a str, host: &str) -> Option<&'a str> {
+    let rest = url
+        .strip_prefix("http://")
+        .or_else(|| url.strip_prefix("https://"))?;
+    let (authority, path) = rest.split_at(rest.find('/')?);
+    (authority == host || Some(authority) == host.strip_suffix(":80")).then_some(path)
 }
 
 /// A place of the target, as the caller reaches it.
 fn within(to: &str, prefix: &str, path: &str, host: &str) -> Option<String> {
-    let own = to
-        .strip_prefix("http://")
-        .and_then(|rest| rest.strip_prefix(host));
-    let to = own.filter(|rest| rest.starts_with('/')).unwrap_or(to);
+    let to = own_path(to, host).unwrap_or(to);
     let place = to.split(['?', '#']).next()?;
     let has_scheme = place.split('/').next()?.contains(':');
     if has_scheme || to.starts_with("//") || climbs(place) || !to.bytes().all(|byte| byte.is_ascii_graphic())

@@ -113,6 +113,7 @@ fn nothing_that_a_caller_claims_is_passed_on() {
         ("cookie", "a=1"),
         ("cookie", "b=2"),
         ("traceparent", "00-1-2-01"),
+        ("via", "1.1 front"),
     ];
     let sent = get("/", &claimed).unwrap().by("token:ops");
     assert_eq!(
@@ -129,6 +130,7 @@ fn nothing_that_a_caller_claims_is_passed_on() {
         "quorate-caller: token:ops",
         "quorate-hops: 4",
         "traceparent: 00-1-2-01",
+        "via: 1.1 front, 1.1 quorate",
         "x-forwarded-for: 10.0.0.7",
         "x-forwarded-host: manager",
         "x-forwarded-prefix: /v1/agents/web",
@@ -240,6 +242,8 @@ fn a_redirection_stays_with_its_target() {
         ("c?d=:", "/a/c?d=:"),
         ("?d", "/a/b?d"),
         ("http://localhost:80/c", "/c"),
+        ("https://localhost:80/c", "/c"),
+        ("http://localhost/c", "/c"),
         ("/v1/agents/web/c", "/c"),
         ("/v1/agents/web-2/c", "/v1/agents/web-2/c"),
     ] {
@@ -252,10 +256,58 @@ fn a_redirection_stays_with_its_target() {
         "//manager/api",
         "https://manager/api",
         "http://localhost:80.evil/",
+        "http://localhost:81/",
+        "https://localhost//manager/api",
         "/v1/agents/web/../x",
     ] {
         assert_eq!(followed(out), None, "{out}");
     }
+}
+
+#[test]
+fn links_are_rewritten_or_renamed_as_redirections_are() {
+    let confined = |link: &str| {
+        let mut headers = HeaderMap::from_iter([(header::LINK, text(link))]);
+        rules::confine(&mut headers, AT, "/a/b", "localhost:80");
+        let mut kept = lines(&headers);
+        kept.retain(|line| line.contains("link"));
+        kept.join("\n")
+    };
+    assert_eq!(
+        confined(r#"</items?page=2>; rel="next", <http://localhost/items>; rel=first"#),
+        format!(r#"link: <{AT}/items?page=2>; rel="next", <{AT}/items>; rel=first"#)
+    );
+    for out in [
+        "</a>, <https://other/>; rel=preload",
+        "<../../stop>",
+        r#"</a>;title="<",</api>"#,
+        "</a",
+    ] {
+        assert_eq!(confined(out), format!("quorate-link: {out}"));
+    }
+}
+
+#[tokio::test]
+async fn a_call_that_is_cut_off_has_an_unknown_outcome() {
+    let ((near, mut far), end, peer) = (duplex(4096), CancellationToken::new(), peer());
+    let target = async {
+        read_until(&mut far, "\r\n\r\n").await;
+        end.cancel();
+    };
+    let call = get("/", &[])
+        .unwrap()
+        .send(near, &peer, end.clone().cancelled_owned());
+    assert_eq!(
+        tokio::join!(call, target).0.unwrap_err().code(),
+        Code::OutcomeUnknown
+    );
+
+    let broken = Body::from_stream(stream::iter([Err::<&str, _>(io::Error::other("gone"))]));
+    let (near, _far) = duplex(4096);
+    let call = outbound("POST", "/", &[], broken)
+        .unwrap()
+        .send(near, &peer, pending());
+    assert_eq!(call.await.unwrap_err().code(), Code::InvalidRequest);
 }
 
 #[tokio::test(start_paused = true)]

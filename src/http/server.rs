@@ -46,7 +46,7 @@ use super::{
     hosts::Hosts,
     listener::{Accepted, Listener, Transport},
     proxy::Relayed,
-    unread,
+    semantics, unread,
 };
 
 /// A connection that was let in. Each of its requests has it as an extension.
@@ -419,6 +419,7 @@ async fn answer<S: Serve>(
     };
     let took = started.elapsed();
     rest.throw_away().await;
+    semantics::finish(&mut response);
     if activity.is_closing() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(header::CONNECTION, close);

@@ -45,9 +45,19 @@ async fn start(limits: Limits) -> Running {
         lasts(Body::from_stream(pieces))
     };
     let hanging = async || stream::pending::<()>().collect::<Vec<_>>().await;
+    // As the proxy does, it still holds the body when its response is sent.
+    let early = async |body: Body| {
+        tokio::spawn(async move {
+            sleep(Duration::from_millis(100)).await;
+            drop(body);
+        });
+        StatusCode::PAYLOAD_TOO_LARGE
+    };
     let router = Router::new()
         .route("/", get(async || "hello"))
         .route("/body", post(async |body: String| body))
+        .route("/unchanged", get(async || StatusCode::NOT_MODIFIED))
+        .route("/early", post(early))
         .route("/lasting", get(lasting))
         .route("/flood", get(flood))
         .route("/hanging", get(async move || drop(hanging().await)));
@@ -94,6 +104,33 @@ async fn silence_half_a_head_and_garbage_are_closed() {
     assert!(garbage.is_empty() || garbage.contains("400"), "{garbage}");
     let whole = exchange(&running, "GET / HTTP/1.1\r\nHost: x\r\n\r\n").await;
     assert!(whole.ends_with("hello"), "{whole}");
+}
+
+#[tokio::test]
+async fn an_early_response_reaches_a_client_that_sends_its_whole_body_first() {
+    let running = start(Limits::default()).await;
+    let body = "x".repeat(32 << 20);
+    let head = format!(
+        "POST /early HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}",
+        body.len()
+    );
+    let answer = exchange(&running, &format!("{head}\r\n\r\n{body}")).await;
+    assert!(answer.starts_with("HTTP/1.1 413"), "{answer}");
+}
+
+#[tokio::test]
+async fn a_304_over_http2_has_no_length_and_is_not_stored() {
+    let running = start(Limits::default()).await;
+    let stream = TokioIo::new(TcpStream::connect(running.address).await.unwrap());
+    let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream)
+        .await
+        .unwrap();
+    tokio::spawn(connection);
+    let request = Request::get("http://x/unchanged").body(Body::empty()).unwrap();
+    let response = sender.send_request(request).await.unwrap();
+    assert_eq!(response.status(), StatusCode::NOT_MODIFIED);
+    assert_eq!(response.headers().get(header::CONTENT_LENGTH), None);
+    assert_eq!(response.headers()[header::CACHE_CONTROL], "no-store");
 }
 
 #[tokio::test]

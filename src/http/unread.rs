@@ -4,6 +4,9 @@
 //! client that is still sending would see a broken connection and not the answer; over HTTP/2 some do even when all of
 //! the body is under way already. So the rest is read first, and thrown away: within bounds, for whoever sends on and
 //! on is not worth waiting for.
+//!
+//! An agent behind the proxy may respond while the proxy still holds the body. That response is sent at once, and the rest
+//! of the body is read afterwards (RFC 9112, section 9.6).
 
 use std::{
     pin::Pin,
@@ -25,6 +28,9 @@ const THROW_AWAY_BYTES: usize = 4 << 20;
 
 /// How long that may take.
 const THROW_AWAY: Duration = Duration::from_secs(1);
+
+/// How long the rest is read after an early response of an agent. Only callers with a token get that far.
+const LINGER: Duration = Duration::from_secs(30);
 
 /// Where the rest of a request's body comes back to.
 pub(super) struct Rest<B>(Option<oneshot::Receiver<B>>);
@@ -55,25 +61,33 @@ where
     (Body::new(lent), Rest(Some(rest)))
 }
 
-impl<B: HttpBody + Unpin> Rest<B> {
-    /// Reads what nobody wanted. Does nothing while somebody still has the body.
+impl<B: HttpBody<Data = Bytes> + Unpin + Send + 'static> Rest<B> {
+    /// Discards the unread part of the body: now, or in the background if a handler still holds it.
     pub async fn throw_away(self) {
-        let Some(Ok(Some(mut body))) = self.0.map(|mut rest| rest.try_recv()) else {
-            return;
-        };
-        let all = async {
-            let mut left = THROW_AWAY_BYTES;
-            while let Some(Ok(frame)) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-                let size = frame.data_ref().map_or(0, bytes::Buf::remaining);
-                match left.checked_sub(size) {
-                    Some(rest) => left = rest,
-                    None => return,
+        let Some(mut rest) = self.0 else { return };
+        match rest.try_recv() {
+            Ok(Some(body)) => discard(body, THROW_AWAY_BYTES, THROW_AWAY).await,
+            Ok(None) => drop(tokio::spawn(async move {
+                if let Ok(body) = rest.await {
+                    discard(body, usize::MAX, LINGER).await;
                 }
-            }
-        };
-        // Late or broken, the answer is the same.
-        let _ = timeout(THROW_AWAY, all).await;
+            })),
+            Err(oneshot::Canceled) => {}
+        }
     }
+}
+
+async fn discard<B: HttpBody<Data = Bytes> + Unpin>(mut body: B, mut left: usize, within: Duration) {
+    let all = async {
+        while let Some(Ok(frame)) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+            match left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) {
+                Some(rest) => left = rest,
+                None => return,
+            }
+        }
+    };
+    // Late or broken, the answer is the same.
+    let _ = timeout(within, all).await;
 }
 
 impl<B> Drop for Lent<B> {

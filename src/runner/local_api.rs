@@ -266,6 +266,7 @@ impl AgentApi {
                 "this process stands by: wait in `GET /v1/active` first",
             ));
         }
+        http::body::expect_identity(request.headers())?;
         let length = request.headers().get(header::CONTENT_LENGTH);
         let announced = length.and_then(|length| length.to_str().ok()?.parse().ok());
         if let Some(announced) = announced.filter(|bytes| *bytes > 0) {

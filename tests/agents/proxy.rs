@@ -333,7 +333,7 @@ async fn a_socket_stands_for_a_port(stage: &Stage, caller: &Caller, target: &Tar
     std::os::unix::fs::chown(&path, Some(user), None).unwrap();
     let accepted = async { target.serve(listener.accept().await.unwrap().0) };
     let answer = tokio::join!(caller.get(AT, &[]), timeout(PATIENCE, accepted)).0;
-    assert_eq!(answer.seen()["host"], "localhost");
+    assert_eq!(answer.seen()["host"], "localhost:80");
 }
 
 async fn the_policy_holds(stage: &Stage, caller: &Caller) {

@@ -29,6 +29,8 @@ async fn a_value_comes_back_as_it_was_with_its_version() {
         ("image/x", put.header("etag"))
     );
     assert_eq!(got.header("quorate-source"), "quorum");
+    assert_eq!(got.header("cache-control"), "no-store");
+    assert!(got.header("content-security-policy").starts_with("sandbox"));
     let tag = put.header("etag").to_owned();
     let same = http
         .send("GET", "/api/v1/configs/a", &[("if-none-match", &tag)], "")

@@ -43,6 +43,8 @@ async fn bad_input_is_refused_with_a_code_and_without_effect() {
         ("PUT", "/api/v1/configs/a", &[("if-match", "\"7\"")], "x", 412, "precondition_failed"),
         ("PUT", "/api/v1/configs/a", &[("idempotency-key", "a b")], "x", 400, "invalid_idempotency_key"),
         ("PUT", "/api/v1/configs/a", &[("content-type", "text")], "x", 415, "unsupported_media_type"),
+        ("PUT", "/api/v1/configs/a", &[("content-encoding", "gzip")], "x", 415, "unsupported_media_type"),
+        ("PUT", "/api/v1/configs/a", &[("if-match", "\"7\",")], "x", 412, "precondition_failed"),
         ("PUT", "/api/v1/configs/a?x=1", &[], "x", 400, "invalid_parameter"),
         ("GET", "/api/v1/configs?limit=0", &[], "", 400, "invalid_parameter"),
         ("GET", "/api/v1/configs?selector=a", &[], "", 400, "invalid_parameter"),
