@@ -104,10 +104,7 @@ pub(super) fn of_summary(summary: Summary) -> Option<(String, Option<Found>)> {
     let Some(state) = state_of(&word, FoundState::NotRunning) else {
         return Some((container, None));
     };
-    let name = summary
-        .names
-        .and_then(|names| names.into_iter().next())
-        .unwrap_or_default();
+    let name = own_name(summary.names);
     let detail = summary.status.filter(|status| !status.is_empty()).unwrap_or(word);
     let image = summary.image.unwrap_or_default();
     // A paused container's words leave its health out.
@@ -220,6 +217,15 @@ fn is_enabled(labels: &BTreeMap<String, String>) -> bool {
     wanted.is_some_and(|(key, value)| labels.get(key).is_some_and(|found| found == value))
 }
 
+/// A container's own name. A list also has the aliases that `docker run --link` gives it, such as `/web/database`.
+pub(super) fn own_name(names: Option<Vec<String>>) -> String {
+    let own = names
+        .into_iter()
+        .flatten()
+        .min_by_key(|name| name.matches('/').count());
+    own.unwrap_or_default()
+}
+
 /// An engine's name for a container made to fit our rule for names.
 fn fitting(theirs: &str, container: &str) -> Name {
     let kept: String = theirs
@@ -297,6 +303,15 @@ mod tests {
         assert_eq!(found.name.as_str(), "web");
         let labels: Vec<_> = found.labels.iter().collect();
         assert_eq!(labels, [("quorate.enable", "true"), ("zone", "a")]);
+    }
+
+    #[test]
+    fn the_alias_of_a_link_is_not_the_name() {
+        let json = serde_json::json!({
+            "Id": "ab12", "Names": ["/app/database", "/db"], "State": "running", "Labels": {"quorate.enable": "true"},
+        });
+        let (_, found) = of_summary(serde_json::from_value(json).unwrap()).unwrap();
+        assert_eq!(found.unwrap().name.as_str(), "db");
     }
 
     /// Whoever was stopped on purpose was `lost`, as if somebody missed it.

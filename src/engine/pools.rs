@@ -7,6 +7,7 @@ use std::{collections::HashMap, time::Duration};
 
 use bollard::{
     auth::DockerCredentials,
+    errors::Error as Bollard,
     models::{ContainerCreateBody, HostConfig},
     query_parameters::{
         CreateContainerOptionsBuilder, CreateImageOptionsBuilder, RemoveContainerOptionsBuilder,
@@ -61,6 +62,18 @@ impl From<CallError> for PoolError {
             CallError::Refused { words, .. } if words.contains("no space left") => Self::Full,
             _ => Self::Engine(words),
         }
+    }
+}
+
+/// Once a pull has begun, the engine reports an error inside the body of its 200.
+fn pull_error(error: Bollard) -> PoolError {
+    match error {
+        Bollard::DockerStreamError { error } if error.contains("no space left") => PoolError::Full,
+        Bollard::DockerStreamError { .. } => PoolError::NoImage,
+        error => match CallError::from(error) {
+            CallError::Refused { words, .. } if !words.contains("no space left") => PoolError::NoImage,
+            other => other.into(),
+        },
     }
 }
 
@@ -154,11 +167,7 @@ impl PoolEngine {
             .docker
             .create_image(Some(options), None, credentials);
         let pulled = timeout(PULL, progress.try_for_each(async |_| Ok(()))).await;
-        let pulled = pulled.map_err(|_| CallError::TimedOut)?.map_err(CallError::from);
-        pulled.map_err(|error| match PoolError::from(error) {
-            PoolError::Full => PoolError::Full,
-            _ => PoolError::NoImage,
-        })
+        pulled.map_err(|_| CallError::TimedOut)?.map_err(pull_error)
     }
 
     async fn list(&self, pool: PoolId, name: Option<&str>) -> Result<Vec<Listed>, CallError> {
@@ -168,7 +177,7 @@ impl PoolEngine {
             let is_ours = one
                 .labels
                 .is_some_and(|labels| labels.get(POOL_LABEL) == Some(&owner));
-            let called = one.names.into_iter().flatten().next().unwrap_or_default();
+            let called = super::found::own_name(one.names);
             let called = called.trim_start_matches('/');
             let id = one
                 .id
@@ -293,6 +302,23 @@ fn body(pool: &Pool, image: &str) -> ContainerCreateBody {
 
 #[cfg(test)]
 mod tests {
+    use super::{Bollard, PoolError, pull_error};
+
+    #[test]
+    fn a_failed_pull_reports_its_cause() {
+        let streamed = |error: &str| pull_error(Bollard::DockerStreamError { error: error.into() });
+        assert!(matches!(
+            streamed("write /var/lib/docker: no space left on device"),
+            PoolError::Full
+        ));
+        assert!(matches!(streamed("manifest unknown"), PoolError::NoImage));
+        let err = std::io::ErrorKind::ConnectionReset.into();
+        assert!(matches!(
+            pull_error(Bollard::IOError { err }),
+            PoolError::Engine(_)
+        ));
+    }
+
     #[test]
     fn a_port_is_no_tag() {
         for (image, repository) in [

@@ -2,7 +2,11 @@
 
 use std::{fs, path::Path, thread};
 
-use nix::sys::statvfs::statvfs;
+use nix::{
+    sched::{CpuSet, sched_getaffinity},
+    sys::statvfs::statvfs,
+    unistd::Pid,
+};
 
 pub(super) use crate::machine::{disk, memory_limit, memory_of_machine};
 use crate::model::{Capabilities, Resources};
@@ -18,18 +22,31 @@ pub(super) fn capabilities() -> Capabilities {
 /// The limits of the container's control group, or what the machine has, whichever is less. `root` is
 /// `/` but in tests.
 pub(super) fn resources(root: &Path) -> Resources {
-    let machine_cpu = u64::try_from(processors()).unwrap_or(1).saturating_mul(1000);
+    let millis = |processors| u64::try_from(processors).unwrap_or(1).saturating_mul(1000);
+    // `processors` also sees the quota of a parent group. That is the lower one if it is lower by a whole processor.
+    let own_quota = cpu_limit(root).map(|limit| limit.min(millis(allowed_processors())));
+    let whole = millis(processors());
     let machine_memory = memory_of_machine(root).unwrap_or(0);
     Resources {
-        cpu_millis: cpu_limit(root).map_or(machine_cpu, |limit| limit.min(machine_cpu)),
+        cpu_millis: own_quota.filter(|quota| *quota < whole + 1000).unwrap_or(whole),
         memory_bytes: memory_limit(root).map_or(machine_memory, |limit| limit.min(machine_memory)),
         gpus: super::look::gpu_count(root),
     }
 }
 
-/// Processors that this process may run on.
+/// Processors that this process may run on, within the quota of its control group, rounded down.
 pub(super) fn processors() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Processors in this process's affinity mask, whatever its quota is.
+fn allowed_processors() -> usize {
+    let allowed = |mask: CpuSet| {
+        (0..CpuSet::count())
+            .filter(|cpu| mask.is_set(*cpu) == Ok(true))
+            .count()
+    };
+    sched_getaffinity(Pid::from_raw(0)).map_or_else(|_| processors(), allowed)
 }
 
 /// What is in use on the disk that `dir` is on, in bytes. Blocks.
@@ -72,14 +89,16 @@ pub(super) fn engine_container(root: &Path) -> Option<String> {
         let mut fields = line.split(' ').skip(3);
         let (source, point) = (fields.next()?, fields.next()?);
         let engines = matches!(point, "/etc/hostname" | "/etc/hosts" | "/etc/resolv.conf");
-        let (_, rest) = source.split_once("/containers/").filter(|_| engines)?;
+        let (_, rest) = source.rsplit_once("containers/").filter(|_| engines)?;
         id_at_start(rest)
     });
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let from_group = groups.lines().find_map(|line| {
-        let (_, last) = line.rsplit_once('/')?;
-        let engines = line.contains("docker");
-        id_at_start(last.strip_prefix("docker-").unwrap_or(last)).filter(|_| engines)
+        // Podman's group is `libpod-<id>.scope`, and crun adds `/container` below it.
+        let (_, last) = line.strip_suffix("/container").unwrap_or(line).rsplit_once('/')?;
+        let engines = line.contains("docker") || line.contains("libpod");
+        let id = last.strip_prefix("docker-").or(last.strip_prefix("libpod-"));
+        id_at_start(id.unwrap_or(last)).filter(|_| engines)
     });
     from_group.or(from_mount)
 }
@@ -149,6 +168,32 @@ pub(super) mod tests {
         }
         assert_eq!(engine_container(free.path()), None);
         assert_eq!(engine_container(v1_free.path()), Some(id));
+    }
+
+    #[test]
+    fn the_id_of_a_podman_container_is_found() {
+        let id = "0f".repeat(32);
+        let source = format!("/var/lib/containers/storage/overlay-containers/{id}/userdata/hostname");
+        for (file, text) in [
+            (
+                "proc/self/mountinfo",
+                format!("600 1 254:1 {source} /etc/hostname rw - ext4 /dev/vda1 rw\n"),
+            ),
+            (
+                "proc/self/cgroup",
+                format!("0::/machine.slice/libpod-{id}.scope\n"),
+            ),
+            (
+                "proc/self/cgroup",
+                format!("0::/machine.slice/libpod-{id}.scope/container\n"),
+            ),
+        ] {
+            assert_eq!(
+                engine_container(root(&[(file, &text)]).path()).as_ref(),
+                Some(&id),
+                "{text}"
+            );
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use nix::{
     sys::{
         prctl::set_no_new_privs,
         resource::{Resource, getrlimit, rlim_t, setrlimit},
-        stat::{Mode, umask},
+        stat::{Mode, fstat, umask},
     },
     unistd::{Gid, Uid, fchown, setgroups, setresgid, setresuid},
 };
@@ -136,6 +136,11 @@ impl Confinement {
             for output in [io::stdout().as_fd(), io::stderr().as_fd()] {
                 fchown(output, Some(Uid::from_raw(user.user)), None)
                     .map_err(failed("hand over its output"))?;
+            }
+            // And `/dev/stdin`, if that is a pipe. It may also be /dev/null, which belongs to everybody.
+            if fstat(io::stdin()).is_ok_and(|input| input.st_mode & libc::S_IFMT == libc::S_IFIFO) {
+                fchown(io::stdin(), Some(Uid::from_raw(user.user)), None)
+                    .map_err(failed("hand over its input"))?;
             }
             limit(Resource::RLIMIT_NPROC, PROCESSES)?;
         }

@@ -1,10 +1,9 @@
 //! Whether an agent is well, and whether it gets on.
 
-use std::{future::pending, io, net::Ipv4Addr, path::PathBuf, time::Duration};
+use std::{future::pending, io, path::PathBuf, time::Duration};
 
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt, copy, sink},
-    net::TcpStream,
     sync::watch,
     time::{Instant, sleep, timeout},
 };
@@ -14,6 +13,7 @@ use super::{
     output::last_written,
     process::{Launch, Spawner, Wiring},
     program::ending,
+    proxy::to_loopback,
 };
 use crate::model::{CheckKind, HealthCheck, text::foreign};
 
@@ -110,7 +110,7 @@ impl Checker<'_> {
     }
 
     async fn dial(&self) -> io::Result<()> {
-        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.check.port)).await?;
+        let mut stream = to_loopback(self.check.port).await?;
         if self.check.kind == CheckKind::Tcp {
             return Ok(());
         }

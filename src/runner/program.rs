@@ -32,6 +32,9 @@ pub(super) struct Who {
     pub epoch: Revision,
 }
 
+/// The variables with the name of an agent's user.
+const USER_VARIABLES: [&str; 2] = ["USER", "LOGNAME"];
+
 /// What a container gives its agents, as its runner has it.
 pub(super) struct Inherited {
     env: Vec<(String, OsString)>,
@@ -85,6 +88,21 @@ impl Inherited {
         launch.env.retain(|(key, _)| !spec.clean_env || key == "PATH");
         if place.confinement.user.is_some() || launch.variable("HOME").is_none() {
             launch.env.push(("HOME".into(), place.dir.into()));
+        }
+        if let Some(account) = place.confinement.user {
+            // The container's values name the runner's user. Programs look a numeric `user` up in /etc/passwd themselves.
+            launch
+                .env
+                .retain(|(key, _)| !USER_VARIABLES.contains(&key.as_str()));
+            let name = spec
+                .user
+                .clone()
+                .unwrap_or_else(|| format!("agent-{}", account.user));
+            if name.parse::<u32>().is_err() {
+                launch
+                    .env
+                    .extend(USER_VARIABLES.map(|key| (key.to_owned(), name.as_str().into())));
+            }
         }
         launch
             .env

@@ -274,14 +274,19 @@ impl Proxy {
     }
 }
 
+/// Connects to 127.0.0.1, or else to ::1: a server that listens on `localhost` may have bound either.
+pub(super) async fn to_loopback(port: u16) -> std::io::Result<TcpStream> {
+    match TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await {
+        Ok(stream) => Ok(stream),
+        Err(error) => TcpStream::connect((Ipv6Addr::LOCALHOST, port))
+            .await
+            .map_err(|_| error),
+    }
+}
+
 async fn to_port(port: u16) -> Result<Socket, ProxyError> {
     let connected = async {
-        let stream = match TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await {
-            Ok(stream) => stream,
-            Err(error) => TcpStream::connect((Ipv6Addr::LOCALHOST, port))
-                .await
-                .map_err(|_| error)?,
-        };
+        let stream = to_loopback(port).await?;
         stream.set_nodelay(true).map(|()| Either::Left(stream))
     };
     let connected = timeout(CONNECT, connected)

@@ -9,6 +9,18 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_check_reaches_a_server_on_the_ipv6_loopback() {
+    let Some(stage) = Stage::with(&["a"]).await else {
+        return;
+    };
+    let port = Ports::take(1);
+    let health = json!({"kind": "tcp", "port": port.first, "interval_seconds": 1});
+    let script = format!("exec httpd -f -p [::1]:{}", port.first);
+    stage.deploy("six", &script, json!({"health": health})).await;
+    stage.running("six").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_kind_of_check_lets_an_agent_run_and_ends_it() {
     let Some(stage) = Stage::with(&["a"]).await else {
         return;

@@ -34,6 +34,24 @@ async fn a_command_runs_as_its_agent_from_any_manager_and_ends_with_its_client()
             .await,
         "1234 web\n"
     );
+    let piped = stage
+        .fed(
+            "agent exec -i web -- echo $USER $LOGNAME; cat /dev/stdin",
+            b"input",
+        )
+        .await;
+    assert_eq!(
+        String::from_utf8_lossy(&piped.stdout),
+        "app app\ninput",
+        "{piped:?}"
+    );
+    let own = stage.ok("agent run --rm -- echo $USER agent-$(id -u)").await;
+    assert!(
+        own.trim()
+            .split_once(' ')
+            .is_some_and(|(name, expected)| name == expected),
+        "{own}"
+    );
     assert_eq!(
         stage
             .ok("container exec a -- echo $(id -u) $QUORATE_JOIN_TOKEN")

@@ -115,3 +115,15 @@ async fn control_groups_limit_cpu_memory_and_processes_and_go_with_their_agent()
         .eventually("the agents' groups are gone", gone)
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_container_with_a_fraction_of_a_processor_can_host_all_of_it() {
+    let Some(mut stage) = Stage::with(&[]).await else {
+        return;
+    };
+    stage.add("a", "--cpus 1.5").await;
+    assert_eq!(
+        stage.ok("agent run --rm --cpu 1500m -- echo fits").await,
+        "fits\n"
+    );
+}
