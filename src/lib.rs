@@ -72,7 +72,7 @@
 //! | `node` | a manager process, put together | `task` `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `legacy` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `api` |
 //! | `runner` | the process in a container | `task` `backoff` `budget` `machine` `model` `wire` `config` `probe` `security` `admission` `http` |
 //! | `client` | typed HTTP client | `model` `api` |
-//! | `cli` | nouns and verbs of the command line | `machine` `model` `client` `security` |
+//! | `cli` | nouns and verbs of the command line | `model` `client` `security` |
 //! | `process` | from arguments to a running process and its exit code | `task` `machine` `model` `config` `security` `telemetry` `consensus` `node` `runner` |
 //! | `dev` | a cluster on one machine, and its demonstration | `task` `backoff` `model` `config` `security` `engine` `client` `process` |
 

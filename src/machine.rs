@@ -152,20 +152,6 @@ fn least(root: &Path, controller: &str, v2: &str, v1: &str) -> Option<u64> {
     found(mounted.clone(), &own(""), v2).or_else(|| found(mounted.join(controller), &own(controller), v1))
 }
 
-/// Whether this process ignores SIGHUP, as it does under `nohup`. Ask before installing a handler for it.
-pub fn ignores_hangup() -> bool {
-    fs::read_to_string("/proc/self/status").is_ok_and(|status| mask_has_hangup(&status))
-}
-
-/// SIGHUP is the lowest bit of the hexadecimal mask `SigIgn`.
-fn mask_has_hangup(status: &str) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.is_some_and(|mask| {
-        mask.trim_end()
-            .ends_with(['1', '3', '5', '7', '9', 'b', 'd', 'f'])
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -215,20 +201,5 @@ mod tests {
         let (size, free) = disk(root).unwrap();
         assert!(free <= size);
         assert!(raise_open_files().unwrap() > 0);
-    }
-
-    #[test]
-    fn nohup_is_seen_in_the_mask_of_ignored_signals() {
-        let status =
-            |mask| format!("Name:\tquorate\nSigBlk:\t0000000000000001\nSigIgn:\t{mask}\nSigCgt:\t01\n");
-        for (mask, ignored) in [
-            ("0000000000000001", true),
-            ("0000000000001007", true),
-            ("0000000000001000", false),
-            ("000000000000000e", false),
-        ] {
-            assert_eq!(mask_has_hangup(&status(mask)), ignored, "{mask}");
-        }
-        assert!(!mask_has_hangup(""));
     }
 }

@@ -1,10 +1,10 @@
 //! The signals that end a command which has something to clean up first.
 
-use std::{future::pending, io};
+use std::{fs, future::pending, io};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::machine::ignores_hangup;
+use crate::model::hangup;
 
 /// Catches SIGINT, SIGTERM and SIGHUP. Under `nohup`, SIGHUP stays ignored.
 pub(super) struct Interrupts {
@@ -15,12 +15,12 @@ pub(super) struct Interrupts {
 
 impl Interrupts {
     pub(super) fn catch() -> io::Result<Self> {
+        // Read before a handler is installed, which would change it.
+        let nohup = fs::read_to_string("/proc/self/status").is_ok_and(|status| hangup::is_ignored(&status));
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
-            hangup: (!ignores_hangup())
-                .then(|| signal(SignalKind::hangup()))
-                .transpose()?,
+            hangup: (!nohup).then(|| signal(SignalKind::hangup())).transpose()?,
         })
     }
 

@@ -28,6 +28,7 @@ mod event;
 mod exec;
 #[cfg(test)]
 pub(crate) mod golden;
+pub mod hangup;
 mod health;
 pub mod hub;
 mod id;

@@ -4,13 +4,13 @@
 //! shell and from the kernel, so that it never counts as the second. Where it was ignored when the process began, as
 //! `nohup` has it, it stays so.
 
-use std::{env, io, os::unix::process::CommandExt, process};
+use std::{env, fs, io, os::unix::process::CommandExt, process};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::end::say;
-use crate::{machine::ignores_hangup, task::spawn_boxed};
+use crate::{model::hangup, task::spawn_boxed};
 
 /// By convention, 128 and the number of the signal.
 const BY_SIGNAL: i32 = 128;
@@ -23,7 +23,7 @@ pub fn shutdown() -> io::Result<CancellationToken> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     // Before the next line would change it.
-    let ignored = ignores_hangup();
+    let ignored = fs::read_to_string("/proc/self/status").is_ok_and(|status| hangup::is_ignored(&status));
     let mut hangup = (!ignored).then(|| signal(SignalKind::hangup())).transpose()?;
     let token = CancellationToken::new();
     let told = token.clone();
