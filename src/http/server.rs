@@ -418,7 +418,11 @@ async fn answer<S: Serve>(
         None => front.service.answer(Request::from_parts(parts, body)).await,
     };
     let took = started.elapsed();
-    rest.throw_away().await;
+    let relayed = response.extensions().get::<Relayed>().is_some();
+    match relayed {
+        true => rest.linger(),
+        false => rest.throw_away().await,
+    }
     semantics::finish(&mut response);
     if activity.is_closing() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         let close = HeaderValue::from_static("close");
@@ -434,7 +438,7 @@ async fn answer<S: Serve>(
             Body::from_stream(data)
         });
     }
-    if response.extensions().get::<Relayed>().is_none() {
+    if !relayed {
         front.service.answered(changes, response.status(), took);
     }
     response

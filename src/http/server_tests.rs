@@ -45,13 +45,15 @@ async fn start(limits: Limits) -> Running {
         lasts(Body::from_stream(pieces))
     };
     let hanging = async || stream::pending::<()>().collect::<Vec<_>>().await;
-    // As the proxy does, it still holds the body when its response is sent.
-    let early = async |body: Body| {
-        tokio::spawn(async move {
-            sleep(Duration::from_millis(100)).await;
-            drop(body);
-        });
-        StatusCode::PAYLOAD_TOO_LARGE
+    // The proxy may release the body before or after the response is sent.
+    let early = async |request: Request| {
+        if request.uri().query() == Some("held") {
+            tokio::spawn(async move {
+                sleep(Duration::from_millis(100)).await;
+                drop(request);
+            });
+        }
+        (StatusCode::PAYLOAD_TOO_LARGE, axum::Extension(Relayed))
     };
     let router = Router::new()
         .route("/", get(async || "hello"))
@@ -110,12 +112,14 @@ async fn silence_half_a_head_and_garbage_are_closed() {
 async fn an_early_response_reaches_a_client_that_sends_its_whole_body_first() {
     let running = start(Limits::default()).await;
     let body = "x".repeat(32 << 20);
-    let head = format!(
-        "POST /early HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}",
-        body.len()
-    );
-    let answer = exchange(&running, &format!("{head}\r\n\r\n{body}")).await;
-    assert!(answer.starts_with("HTTP/1.1 413"), "{answer}");
+    for path in ["/early", "/early?held"] {
+        let head = format!(
+            "POST {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}",
+            body.len()
+        );
+        let answer = exchange(&running, &format!("{head}\r\n\r\n{body}")).await;
+        assert!(answer.starts_with("HTTP/1.1 413"), "{answer}");
+    }
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@
 //! the body is under way already. So the rest is read first, and thrown away: within bounds, for whoever sends on and
 //! on is not worth waiting for.
 //!
-//! An agent behind the proxy may respond while the proxy still holds the body. That response is sent at once, and the rest
+//! An agent behind the proxy may respond before it has read a body of any size. That response is sent at once, and the rest
 //! of the body is read afterwards (RFC 9112, section 9.6).
 
 use std::{
@@ -62,18 +62,21 @@ where
 }
 
 impl<B: HttpBody<Data = Bytes> + Unpin + Send + 'static> Rest<B> {
-    /// Discards the unread part of the body: now, or in the background if a handler still holds it.
+    /// Discards the unread part of the body. Does nothing while a handler still holds it.
     pub async fn throw_away(self) {
-        let Some(mut rest) = self.0 else { return };
-        match rest.try_recv() {
-            Ok(Some(body)) => discard(body, THROW_AWAY_BYTES, THROW_AWAY).await,
-            Ok(None) => drop(tokio::spawn(async move {
-                if let Ok(body) = rest.await {
-                    discard(body, usize::MAX, LINGER).await;
-                }
-            })),
-            Err(oneshot::Canceled) => {}
+        if let Some(Ok(Some(body))) = self.0.map(|mut rest| rest.try_recv()) {
+            discard(body, THROW_AWAY_BYTES, THROW_AWAY).await;
         }
+    }
+
+    /// Discards the unread part of the body in the background, once the proxy has released it.
+    pub fn linger(self) {
+        let Some(rest) = self.0 else { return };
+        tokio::spawn(async move {
+            if let Ok(body) = rest.await {
+                discard(body, usize::MAX, LINGER).await;
+            }
+        });
     }
 }
 

@@ -12,7 +12,7 @@ use std::{
 };
 
 /// The size limit of a file that is read as text: a spec, a configuration, a token or a certificate.
-const MAX_TEXT_FILE_BYTES: u64 = 64 << 20;
+const MAX_TEXT_FILE_BYTES: u64 = 32 << 20;
 
 /// Why bytes are no text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -157,7 +157,7 @@ pub fn written(bytes: Vec<u8>) -> Result<String, NotText> {
 /// Reads a text file and decodes it as [`written`] does.
 ///
 /// # Errors
-/// The reader's errors, and an error for more than 64 MiB or for bytes that are not text.
+/// The reader's errors, and an error for more than 32 MiB or for bytes that are not text.
 pub fn read_text(reader: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
     reader.take(MAX_TEXT_FILE_BYTES + 1).read_to_end(&mut bytes)?;

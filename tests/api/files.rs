@@ -82,7 +82,7 @@ async fn spec_files_are_bounded_and_nothing_in_them_is_dropped_silently() {
     let (shell, dir) = (Shell::at(&cluster, 1), cluster.bundle());
     File::create(dir.join("large"))
         .unwrap()
-        .set_len((64 << 20) + 1)
+        .set_len((32 << 20) + 1)
         .unwrap();
     for line in [
         "apply -f large",
@@ -90,7 +90,7 @@ async fn spec_files_are_bounded_and_nothing_in_them_is_dropped_silently() {
         "agent ls --token-file large",
     ] {
         let said = shell.ends(line, 2).await;
-        assert!(said.contains("larger than 64 MiB"), "{line}: {said}");
+        assert!(said.contains("larger than 32 MiB"), "{line}: {said}");
     }
 
     let spec = "configs:\nagents:\n- name: web\n  command: sleep 1000\n  env:\n    V: 1.10\n    B: no\n    NO_PROXY:\n";
