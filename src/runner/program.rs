@@ -94,9 +94,11 @@ impl Inherited {
             launch
                 .env
                 .retain(|(key, _)| !USER_VARIABLES.contains(&key.as_str()));
-            let name = spec
-                .user
-                .clone()
+            // A spec that sets one of them decides both, because programs differ in which one they read first.
+            let given = USER_VARIABLES.iter().find_map(|key| spec.env.get(*key));
+            let name = given
+                .or(spec.user.as_ref())
+                .cloned()
                 .unwrap_or_else(|| format!("agent-{}", account.user));
             if name.parse::<u32>().is_err() {
                 launch

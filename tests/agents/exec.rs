@@ -45,6 +45,12 @@ async fn a_command_runs_as_its_agent_from_any_manager_and_ends_with_its_client()
         "app app\ninput",
         "{piped:?}"
     );
+    assert_eq!(
+        stage
+            .ok("agent run --rm --env USER=me -- echo $USER $LOGNAME")
+            .await,
+        "me me\n"
+    );
     let own = stage.ok("agent run --rm -- echo $USER agent-$(id -u)").await;
     assert!(
         own.trim()
