@@ -33,8 +33,15 @@ pub(crate) struct StateBench {
 pub(crate) type Result<T = Outcome> = std::result::Result<T, Rejection>;
 
 impl StateBench {
-    /// With a join token.
+    /// A cluster of the current version, with a join token.
     pub(crate) fn new() -> Self {
+        let mut bench = Self::v1();
+        bench.state.cluster_version = crate::model::Versions::of_managers().highest();
+        bench
+    }
+
+    /// A cluster that has not been finalized since version 1, with a join token.
+    pub(crate) fn v1() -> Self {
         let mut bench = Self::default();
         let token = JoinToken {
             id: TOKEN,

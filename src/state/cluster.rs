@@ -217,6 +217,12 @@ impl State {
         self.cluster_version.max(1)
     }
 
+    /// Whether the rules of cluster version 2 apply. Until the cluster is finalized at that version, every entry must have
+    /// the same effect as it has on a manager of version 1.
+    pub fn is_v2(&self) -> bool {
+        self.cluster_version >= 2
+    }
+
     /// The id the next manager gets.
     pub fn next_manager(&self) -> ManagerId {
         self.next_manager
