@@ -35,7 +35,10 @@ fn id(term: u64, index: u64) -> LogId<LeaderId<u64, u64>> {
     }
 }
 
-fn entry(term: u64, index: u64) -> Entry<LeaderId<u64, u64>, EntryPayload<String, u64, openraft::BasicNode>> {
+fn entry(
+    term: u64,
+    index: u64,
+) -> Entry<LeaderId<u64, u64>, EntryPayload<String, openraft::Membership<u64, openraft::BasicNode>>> {
     // Now and then one that takes several rows.
     let bytes = if index.is_multiple_of(997) {
         250_000

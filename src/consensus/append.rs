@@ -249,6 +249,7 @@ pub(super) async fn serve(core: Arc<Core>, stream: BoxedStream) {
     });
     let mut answers = std::pin::pin!(core.raft.stream_append(input));
     while let Some(Ok(answer)) = answers.next().await {
+        let answer: StreamAppendResult<TypeConfig> = answer.map_err(Into::into);
         if writer.push(&answer).is_err() {
             return;
         }

@@ -29,8 +29,7 @@ use super::{
     log_store::LogStore,
     proposer,
     questions::{
-        AskClock, AskPreVote, AskStanding, AskStatus, AskVote, Change, ForwardError, Heartbeat, Join, Probe,
-        Probed, Propose, ReadIndex, SnapshotTurn, Transfer,
+        AskStanding, AskStatus, Change, ForwardError, Join, Probe, Probed, Propose, ReadIndex, SnapshotTurn,
     },
     reads,
     room::Rooms,
@@ -38,7 +37,7 @@ use super::{
     snapshot_lane,
     snapshot_store::{Incoming, SnapshotFile, SnapshotStore},
     status::Fatal,
-    terms::{Terms, check_log},
+    terms::Terms,
     turns::Turns,
     types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote},
 };
@@ -377,7 +376,7 @@ pub(super) fn register(core: &Arc<Core>) {
     peers.take(Lane::SNAPSHOT, core, |core, _, stream| {
         snapshot_lane::serve(core, stream)
     });
-    register_votes(core);
+    super::rpc::register(core);
     peers.answer(Lane::FORWARD, core, |core, _, Propose(proposals)| async move {
         Ok(core.answer_proposals(proposals).await)
     });
@@ -413,37 +412,5 @@ pub(super) fn register(core: &Arc<Core>) {
     });
     peers.answer(Lane::JOIN, core, |core, from, Join { member }| async move {
         Ok(core.answer_join(from, member).await)
-    });
-}
-
-fn register_votes(core: &Arc<Core>) {
-    let peers = &core.peers;
-    peers.answer(Lane::CONTROL, core, |core, _, Heartbeat(rpc)| async move {
-        core.terms.check(&rpc.vote)?;
-        check_log(&rpc.vote, append::places(&rpc))?;
-        let (vote, committed) = (rpc.vote, rpc.leader_commit);
-        let answer = core.raft.append_entries(rpc).await.map_err(|e| e.to_string())?;
-        core.heard_of(&vote, committed);
-        Ok(answer)
-    });
-    peers.answer(Lane::CONTROL, core, |core, _, AskClock| async move {
-        Ok(core.clocks.own())
-    });
-    peers.answer(Lane::CONTROL, core, |core, _, AskVote(rpc)| async move {
-        core.terms.check(&rpc.vote)?;
-        check_log(&rpc.vote, [rpc.last_log_id.as_ref()])?;
-        core.raft.vote(rpc).await.map_err(|e| e.to_string())
-    });
-    peers.answer(Lane::CONTROL, core, |core, _, AskPreVote(rpc)| async move {
-        core.terms.check(&rpc.vote)?;
-        check_log(&rpc.vote, [rpc.last_log_id.as_ref()])?;
-        core.raft.pre_vote(rpc).await.map_err(|e| e.to_string())
-    });
-    peers.answer(Lane::CONTROL, core, |core, _, Transfer(rpc)| async move {
-        core.terms.check(rpc.from_leader())?;
-        core.raft
-            .handle_transfer_leader(rpc)
-            .await
-            .map_err(|e| e.to_string())
     });
 }

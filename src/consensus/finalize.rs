@@ -6,7 +6,7 @@
 
 use std::{io, sync::Arc};
 
-use openraft::EntryPayload;
+use openraft::{EntryPayload, Membership};
 use tracing::info;
 
 use super::{core::Core, error::MembershipError, handle::DEADLINE};
@@ -77,7 +77,9 @@ fn listed(managers: &[ManagerId]) -> String {
 }
 
 /// Why this program can't apply an entry; `None` when it can.
-pub(super) fn beyond(payload: &EntryPayload<Arc<Proposal>, ManagerId, Member>) -> Option<io::Error> {
+pub(super) fn beyond(
+    payload: &EntryPayload<Arc<Proposal>, Membership<ManagerId, Member>>,
+) -> Option<io::Error> {
     match payload {
         EntryPayload::Normal(proposal) => match proposal.command {
             Command::Cluster(ClusterCommand::Finalize { version }) => check(version).err(),

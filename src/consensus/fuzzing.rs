@@ -197,10 +197,9 @@ pub fn peer_seeds() -> Vec<Vec<u8>> {
     let asked = [
         asked(&Propose(proposals())),
         asked(&ReadIndex(vote)),
-        asked(&AskVote(openraft::raft::VoteRequest::new(
-            vote,
-            Some(log_id(2, 9)),
-        ))),
+        asked(&AskVote(
+            openraft::raft::VoteRequest::new(vote, Some(log_id(2, 9))).into(),
+        )),
         asked(&Change(MembershipRequest::Transfer { to: Some(2) })),
         asked(&Probe),
     ];

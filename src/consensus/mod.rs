@@ -33,6 +33,7 @@ mod queues;
 mod reads;
 mod recovery;
 mod room;
+mod rpc;
 mod runtime;
 mod seed;
 mod snapshot_lane;
@@ -45,7 +46,6 @@ mod tables;
 mod terms;
 #[cfg(test)]
 mod tests;
-mod ticks;
 mod trim;
 mod turns;
 mod types;

@@ -16,14 +16,15 @@ use openraft::{
     error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, StreamAppendError,
+        StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 
 use super::{
     append::AppendLane,
     questions::{AskPreVote, AskVote, Heartbeat, Transfer},
+    rpc::HeartbeatResponse,
     snapshot_lane::{self, STEP},
     snapshot_store::SnapshotFile,
     terms::Terms,
@@ -181,24 +182,32 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
-        // All the time there is: raft ends the wait by itself.
-        let limit = option.hard_ttl();
-        let answer = self.ask(RPCTypes::AppendEntries, Heartbeat(rpc), limit).await?;
-        match &answer {
-            AppendEntriesResponse::HigherVote(vote) => self.check(vote)?,
+    ) -> Rpc<AppendResult<TypeConfig>> {
+        let previous = rpc.prev_log_id;
+        let last = rpc.entries.last().map(|entry| entry.log_id).or(previous);
+        let answer = self.ask(RPCTypes::AppendEntries, Heartbeat(rpc), option.hard_ttl());
+        match (answer.await?, previous) {
+            (HeartbeatResponse::Success, _) => Ok(Ok(last)),
+            (HeartbeatResponse::HigherVote(vote), _) => {
+                self.check(&vote)?;
+                Ok(Err(AppendError::HigherVote(vote)))
+            }
             // A heartbeat names the last entry that its target has acknowledged.
-            AppendEntriesResponse::Conflict => self.warn_of_loss(),
-            AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {}
+            (HeartbeatResponse::Conflict, Some(log_id)) => {
+                self.warn_of_loss();
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            (invalid, _) => {
+                Err(NetworkError::from_string(format!("invalid response to a heartbeat: {invalid:?}")).into())
+            }
         }
-        Ok(answer)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -213,7 +222,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             let checked = move |answer: io::Result<StreamAppendResult<TypeConfig>>| {
                 let answer = answer.map_err(|error| Self::unreachable(&error))?;
                 this.inspect(&answer)?;
-                Ok(answer)
+                Ok(answer.map_err(AppendError::from))
             };
             Ok(answers.map(checked).boxed())
         }
@@ -226,7 +235,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
         let limit = option.soft_ttl().max(VOTE);
-        self.ask_for_vote(AskVote(rpc), limit).await
+        self.ask_for_vote(AskVote(rpc.into()), limit).await
     }
 
     async fn pre_vote(
@@ -234,7 +243,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        self.ask_for_vote(AskPreVote(rpc), option.soft_ttl()).await
+        self.ask_for_vote(AskPreVote(rpc.into()), option.soft_ttl()).await
     }
 
     async fn transfer_leader(

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{async_runtime::watch::WatchReceiver, raft::WriteOption};
 use tokio::sync::Mutex;
 
 use super::{
@@ -47,7 +47,7 @@ pub(super) async fn answered_early(core: &Core, mut proposals: Vec<Proposal>) ->
         .collect();
     if core
         .raft
-        .client_write_many(proposals.into_iter().map(Arc::new))
+        .client_write_many(proposals.into_iter().map(Arc::new), WriteOption::default())
         .await
         .is_err()
     {

@@ -14,7 +14,7 @@ use futures::{
     StreamExt,
     future::{join, join_all},
 };
-use openraft::{error::ClientWriteError, storage::RaftLogStorage};
+use openraft::{error::ClientWriteError, raft::WriteOption, storage::RaftLogStorage};
 use tokio::{
     sync::{Semaphore, mpsc},
     time::{Instant, timeout_at},
@@ -276,7 +276,7 @@ async fn append(core: &Core, mut proposals: Vec<Proposal>, deadline: Instant) ->
     let mut offers = Vec::with_capacity(count);
     let mut results = match core
         .raft
-        .client_write_many(proposals.into_iter().map(Arc::new))
+        .client_write_many(proposals.into_iter().map(Arc::new), WriteOption::default())
         .await
     {
         // Fused: raft that stops ends it early, and it may not be asked again then.

@@ -1,15 +1,13 @@
 //! What consensus asks other managers, and answers them.
 
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-    VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteResponse};
 use serde::{Deserialize, Serialize};
 
 use super::{
     error::MembershipError,
     handle::{MembershipRequest, Status},
     room::Room,
+    rpc::{HeartbeatResponse, VoteFrame},
     types::{TypeConfig, Vote},
 };
 use crate::{
@@ -31,16 +29,16 @@ macro_rules! question {
 /// The leader lives.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Heartbeat(pub AppendEntriesRequest<TypeConfig>);
-question!(Heartbeat, 10, AppendEntriesResponse<TypeConfig>);
+question!(Heartbeat, 10, HeartbeatResponse);
 
 /// A candidate asks for a vote.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct AskVote(pub VoteRequest<TypeConfig>);
+pub(super) struct AskVote(pub VoteFrame);
 question!(AskVote, 11, VoteResponse<TypeConfig>);
 
 /// Whether a candidate would get a vote.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct AskPreVote(pub VoteRequest<TypeConfig>);
+pub(super) struct AskPreVote(pub VoteFrame);
 question!(AskPreVote, 12, VoteResponse<TypeConfig>);
 
 /// The leader hands over.

@@ -29,7 +29,7 @@ use super::{
     status::{self, Fatal, Halt},
     step_down,
     terms::Terms,
-    ticks, trim,
+    trim,
     turns::Turns,
     types::{Raft, TypeConfig},
 };
@@ -266,7 +266,6 @@ impl Consensus {
             spawn_boxed(clocks::run(core.clone())),
             spawn_boxed(step_down::run(core.clone())),
             spawn_boxed(trim::run(core.clone(), settings.snapshot_every)),
-            spawn_boxed(ticks::run(core.clone(), settings)),
         ];
         Ok((handle, Running { core, tasks }))
     }

@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use openraft::{
-    SnapshotMeta as RaftSnapshotMeta,
-    alias::{CommittedLeaderIdOf, LogIdOf, StoredMembershipOf, VoteOf},
-};
+use openraft::alias::{LogIdOf, StoredMembershipOf, VoteOf};
 
 use super::{snapshot_store::SnapshotFile, state_machine::StateMachine};
 use crate::{
@@ -33,5 +30,5 @@ pub(super) type Entry = openraft::alias::EntryOf<TypeConfig>;
 pub(super) type LogId = LogIdOf<TypeConfig>;
 pub(super) type Vote = VoteOf<TypeConfig>;
 pub(super) type StoredMembership = StoredMembershipOf<TypeConfig>;
-pub(super) type SnapshotMeta = RaftSnapshotMeta<CommittedLeaderIdOf<TypeConfig>, ManagerId, Member>;
+pub(super) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub(super) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotFile>;

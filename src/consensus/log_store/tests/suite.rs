@@ -8,8 +8,8 @@ use openraft::{OptionalSend, StorageError, StoredMembership};
 use tempfile::TempDir;
 
 type Clid = LeaderId<u64, u64>;
-type Meta = SnapshotMeta<Clid, u64, openraft::BasicNode>;
-type TestSnapshot = Snapshot<Clid, u64, openraft::BasicNode, ()>;
+type Meta = SnapshotMeta<Clid, openraft::Membership<u64, openraft::BasicNode>>;
+type TestSnapshot = Snapshot<Clid, openraft::Membership<u64, openraft::BasicNode>, ()>;
 
 /// Knows only how far it has come.
 #[derive(Clone, Default)]
@@ -38,7 +38,7 @@ impl RaftStateMachine<TestConfig> for Applied {
         &mut self,
     ) -> io::Result<(
         Option<TestLogId>,
-        StoredMembership<Clid, u64, openraft::BasicNode>,
+        StoredMembership<Clid, openraft::Membership<u64, openraft::BasicNode>>,
     )> {
         Ok((self.meta.last_log_id, self.meta.last_membership.clone()))
     }
