@@ -1,0 +1,1 @@
+//! Outcomes of deployments, rollbacks and waits.

@@ -1,0 +1,1 @@
+//! The environment that an agent's program sees.

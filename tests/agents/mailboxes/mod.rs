@@ -1,0 +1,1 @@
+//! Limits of mailboxes, and fairness between their users.

@@ -1,0 +1,1 @@
+//! The proxy, compared with nginx.

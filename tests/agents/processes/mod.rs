@@ -1,0 +1,1 @@
+//! Signals, exits and output of an agent's processes.

@@ -1,0 +1,1 @@
+//! Agents and messages after a restore or a recovery.
