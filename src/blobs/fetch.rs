@@ -152,6 +152,13 @@ impl Blobs {
         Err(BlobError::Missing(blob.id))
     }
 
+    /// Whether another manager has an intact copy of a blob; `None` if it does not answer.
+    pub(super) async fn has_copy(&self, manager: ManagerId, blob: Blob) -> Option<bool> {
+        let first = AskPart { blob, offset: 0 };
+        let answer = self.peers.ask_on(Lane::BLOB_PARTS, manager, &first, ANSWER).await;
+        answer.ok().map(|part| part.is_some())
+    }
+
     /// Whether the manager has sent all that was left.
     async fn pull(&self, manager: ManagerId, upload: &mut Upload, blob: Blob) -> Result<bool, BlobError> {
         while upload.left() > 0 {

@@ -16,6 +16,7 @@
 //! It leaves out what blobs mean, and who may write or read them.
 
 mod fetch;
+mod loss;
 mod store;
 mod tend;
 #[cfg(test)]
