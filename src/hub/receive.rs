@@ -49,6 +49,7 @@ impl Hub {
             }
             let is_over = Instant::now() >= deadline;
             if !fetched.deliveries.is_empty() || is_over && is_fresh {
+                self.consensus.objects().mark_recovered(&mut fetched.deliveries);
                 let cursor = fetched.cursor.or(fetch.after);
                 return Ok(Fetched {
                     cursor,

@@ -22,6 +22,7 @@ mod mailbox;
 mod party;
 mod position;
 mod receive;
+mod recovery;
 mod seen;
 mod send;
 mod subscriptions;
@@ -62,9 +63,15 @@ pub(super) struct HubHead {
     /// The last number that was given to a message, a cursor or a dead letter.
     pub last_number: u64,
     counts: LetterCounts,
+    /// Messages up to this number are older than the last recovery.
+    #[serde(default)]
+    recovered_number: u64,
+    /// The time of the last recovery.
+    #[serde(default)]
+    recovered_at: Millis,
 }
 
-named!(HubHead, omit & []);
+named!(HubHead, omit & ["recovered_number", "recovered_at"]);
 
 /// What can be computed from the hub's tables.
 #[derive(Debug, Clone, Default, PartialEq)]
