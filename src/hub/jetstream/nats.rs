@@ -26,6 +26,7 @@ const READ_BYTES: usize = 1 << 20;
 pub(super) const NO_SUCH_STREAM: u32 = 10059;
 const TOO_LARGE: u32 = 10054;
 const NOT_STORED: u32 = 10077;
+const ACCOUNT_FULL: u32 = 10002;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct ApiError {
@@ -259,12 +260,13 @@ impl NatsStream {
         };
         let kind = match error.err_code {
             TOO_LARGE => HubErrorKind::TooLarge,
+            ACCOUNT_FULL => HubErrorKind::MailboxFull,
             NOT_STORED if error.description.contains("maximum") => HubErrorKind::MailboxFull,
             _ => return Err(self.unknown(error.words())),
         };
         let (name, words) = (&self.settings.name, error.words());
         Err(kind.because(format!(
-            "the stream `{name}` has no room for it: raise its limit in NATS; {words}"
+            "the stream `{name}` has no room for it: raise its limit in NATS, or that of its account; {words}"
         )))
     }
 
