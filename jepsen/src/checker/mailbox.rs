@@ -295,7 +295,7 @@ impl Judge {
             let has_cause = match reason {
                 DeadReason::Attempts => *attempts == self.max_attempts,
                 DeadReason::Rejected => inbox.rejected.contains(id),
-                DeadReason::Expired | DeadReason::MailboxRemoved => false,
+                _ => false,
             };
             let wrong = if !listed.insert(id.clone()) {
                 "is dead twice"
