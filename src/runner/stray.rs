@@ -291,7 +291,7 @@ pub(super) fn kill_descendants(proc: &Path) {
 ///
 /// All keepers of a container ask at the same moment when its lease ends. They follow the kernel's lists of children, because
 /// a look at all processes by each of them would stall the machine. Only a kernel without `CONFIG_PROC_CHILDREN` needs that.
-fn visit_descendants(proc: &Path, root: i32, mut visit: impl FnMut(i32)) {
+pub(super) fn visit_descendants(proc: &Path, root: i32, mut visit: impl FnMut(i32)) {
     if proc.join(format!("{root}/task/{root}/children")).exists() {
         let (mut next, mut known) = (children(proc, root), BTreeSet::from([root]));
         while let Some(pid) = next.pop() {
@@ -310,7 +310,7 @@ fn visit_descendants(proc: &Path, root: i32, mut visit: impl FnMut(i32)) {
 }
 
 /// The children of all threads of a process. One that has ended has none.
-fn children(proc: &Path, pid: i32) -> Vec<i32> {
+pub(super) fn children(proc: &Path, pid: i32) -> Vec<i32> {
     let threads = fs::read_dir(proc.join(format!("{pid}/task")));
     let mut children = Vec::new();
     for thread in threads.into_iter().flatten().flatten() {
