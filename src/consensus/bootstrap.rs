@@ -243,23 +243,31 @@ pub(super) async fn found(consensus: Consensus, bootstrap: Vec<ClusterCommand>) 
         if consensus.state().cluster_id().is_some() {
             return;
         }
-        match propose_all(&consensus, &bootstrap).await {
-            // Nothing was upgraded: it begins with all that its managers speak.
-            Ok(_) => {
-                if let Err(error) = consensus.finalize().await {
-                    info!(%error, "the new cluster begins with the first version: `quorate cluster finalize` raises it");
-                }
-            }
-            Err(error) => {
-                warn!(%error, "the cluster was not founded yet; trying again");
-                tokio::time::sleep(ASK_EVERY).await;
-            }
+        if let Err(error) = try_to_found(&consensus, &bootstrap).await {
+            warn!(%error, "the cluster was not founded yet; trying again");
+            tokio::time::sleep(ASK_EVERY).await;
         }
     }
 }
 
 /// A second one, of an earlier leader, is rejected by apply and does no harm.
-async fn propose_all(consensus: &Consensus, bootstrap: &[ClusterCommand]) -> Result<(), ProposeError> {
+async fn try_to_found(consensus: &Consensus, bootstrap: &[ClusterCommand]) -> Result<(), ProposeError> {
+    // After a restart the log may not be applied yet. An existing cluster is finalized only by an operator.
+    let state = consensus
+        .read()
+        .await
+        .map_err(|error| ProposeError::NotTaken(error.to_string()))?;
+    if state.cluster_id().is_some() {
+        return Ok(());
+    }
+    // This comes first, so that every feature is enabled when the cluster serves its first request.
+    match consensus.finalize().await {
+        Ok(()) => {}
+        Err(error @ MembershipError::Conflict(_)) => {
+            warn!(%error, "the new cluster starts at version 1; run `quorate cluster finalize` to enable all features");
+        }
+        Err(error) => return Err(ProposeError::NotTaken(error.to_string())),
+    }
     for command in bootstrap {
         let founding = Command::Cluster(command.clone());
         consensus.propose(Principal::Manager, None, founding).await?;

@@ -23,6 +23,7 @@ async fn a_manager_ends_before_it_applies_a_version_that_it_does_not_know() {
     let first = || BootstrapMode::Form([(1, info(1))].into());
     let dir = Arc::new(TempDir::new().unwrap());
     let mut one = Manager::start(&net, 1, 101, dir, first()).await;
+    founded(std::slice::from_ref(&one)).await;
     one.put("a", "1").await.unwrap();
     let core = one.running.core.clone();
     let writing = tokio::spawn(async move { core.write(too_new()).await });
@@ -47,4 +48,19 @@ async fn a_follower_ends_before_it_takes_such_a_version_into_its_log() {
     // Nobody has it, so it is not committed, and the leader goes on.
     assert!(managers[leads].fatal.try_recv().is_err());
     writing.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_has_its_version_before_it_is_founded() {
+    let dir = Arc::new(TempDir::new().unwrap());
+    let first = BootstrapMode::Form([(1, info(1))].into());
+    let one = Manager::start(&Net::default(), 1, 101, dir, first).await;
+    let mut applied = one.running.core.shared.applied.subscribe();
+    while one.consensus.state().cluster_id().is_none() {
+        applied.changed().await.unwrap();
+    }
+    assert_eq!(
+        one.consensus.state().cluster_version(),
+        Versions::of_managers().highest()
+    );
 }
