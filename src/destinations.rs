@@ -14,7 +14,9 @@ use std::{
     sync::Arc,
 };
 
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
+
+use crate::model::dns;
 
 /// Where clouds tell a machine its secrets, beside the link-local address that most of them have: Amazon and Google over
 /// IPv6, Alibaba, Azure, Oracle.
@@ -153,7 +155,7 @@ impl Destinations {
     /// # Errors
     /// [`DialError`], of the last address that was looked at.
     pub async fn connect(&self, address: &str) -> Result<TcpStream, DialError> {
-        let places: Vec<_> = lookup_host(address).await.map_err(DialError::Unknown)?.collect();
+        let places = dns::lookup(address).await.map_err(DialError::Unknown)?;
         let mut failed = DialError::Unknown(io::ErrorKind::NotFound.into());
         for place in places {
             match self.connect_to(place).await {
@@ -196,8 +198,8 @@ fn is_here(address: IpAddr) -> bool {
 
 async fn stands_for(manager: &str, address: IpAddr) -> bool {
     // Whom nobody can look up nobody reaches by that name either.
-    let places = lookup_host(manager).await;
-    places.is_ok_and(|mut places| places.any(|place| place.ip().to_canonical() == address))
+    let places = dns::lookup(manager).await;
+    places.is_ok_and(|places| places.iter().any(|place| place.ip().to_canonical() == address))
 }
 
 #[cfg(test)]

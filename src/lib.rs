@@ -45,10 +45,10 @@
 //! | `planted` | bugs on purpose, to test the tests; nothing without the feature | |
 //! | `backoff` | pauses that grow from failure to failure | |
 //! | `budget` | what somebody else may cause: so much a second | |
-//! | `destinations` | where a manager may dial for somebody else | |
+//! | `destinations` | where a manager may dial for somebody else | `model` |
 //! | `machine` | what the machine gives this process: open files, threads, memory, disk | |
 //! | `task` | spawns boxed tasks, to save compile time | |
-//! | `model` | typed ids and the objects | |
+//! | `model` | typed ids and the objects; host name resolution | |
 //! | `wire` | frames over a connection, and many streams over one | |
 //! | `command` | commands, outcomes, rejections | `model` |
 //! | `state` | pure: apply, the filters of placement, indexes, events, invariants | `model` `command` |

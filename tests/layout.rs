@@ -8,7 +8,8 @@ use std::{
 };
 
 /// Libraries with one user each.
-const OWNED: [(&str, &[&str]); 8] = [
+const OWNED: [(&str, &[&str]); 9] = [
+    ("hickory_resolver", &["model"]),
     ("age", &["security"]),
     ("openraft", &["consensus"]),
     ("sled", &["consensus"]),
@@ -287,6 +288,30 @@ fn libraries_have_one_user_each() {
     complain(wrong);
 }
 
+/// Static glibc can crash in the NSS modules that these functions load.
+#[test]
+fn nothing_is_looked_up_through_nss() {
+    let banned = [
+        "lookup_host",
+        "socket_addrs",
+        "User::from_",
+        "Group::from_",
+        "getgrouplist",
+        "initgroups",
+        "home_dir(",
+    ];
+    let mut wrong = Vec::new();
+    for Source { path, code, .. } in sources() {
+        for call in banned.iter().filter(|call| code.contains(**call)) {
+            wrong.push(format!(
+                "{}: `{call}` uses NSS; use `model::dns` or `runner::account`",
+                path.display()
+            ));
+        }
+    }
+    complain(wrong);
+}
+
 /// Each place had a filter of its own, and let through what turns a line around.
 #[test]
 fn what_others_say_is_cleaned_in_one_place() {
@@ -347,7 +372,7 @@ fn rules_of_the_compiler_are_in_place() {
     {
         let pure = matches!(module.as_str(), "state" | "plan");
         if pure
-            && ["tokio::", "tracing::", "allow(clippy::disallowed"]
+            && ["tokio::", "tracing::", "dns::", "allow(clippy::disallowed"]
                 .iter()
                 .any(|word| code.contains(word))
         {

@@ -20,7 +20,10 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use super::replies::Bounded;
-use crate::{model::text::read_text, task::spawn_boxed};
+use crate::{
+    model::{dns, text::read_text},
+    task::spawn_boxed,
+};
 
 /// How long a connection may take until Redis has answered on it.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -111,7 +114,7 @@ impl Link {
 
     async fn dial(&self) -> io::Result<Box<dyn Stream>> {
         let tcp = async |host: &str, port: u16| {
-            let stream = TcpStream::connect((host, port)).await?;
+            let stream = TcpStream::connect(&*dns::resolve(host, port).await?).await?;
             stream.set_nodelay(true)?;
             io::Result::Ok(stream)
         };

@@ -5,7 +5,7 @@ use std::{ffi::OsString, path::PathBuf, time::Duration};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
-use tokio::{net::TcpStream, time::timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::{
@@ -15,7 +15,7 @@ use super::{
     output::{Output, Row, or_dash},
 };
 use crate::{
-    model::{Name, TokenId, with_causes},
+    model::{Name, TokenId, dns, with_causes},
     security::{self, ApiToken, Fingerprint, Trust},
 };
 
@@ -212,7 +212,7 @@ fn address(endpoint: &str) -> Option<String> {
 async fn ask_for_ca(address: &str, fingerprint: Fingerprint) -> Result<String, String> {
     let told = |error: &dyn std::error::Error| with_causes(error);
     let tls = security::pinned_client(fingerprint).map_err(|error| told(&error))?;
-    let stream = TcpStream::connect(address).await.map_err(|error| told(&error))?;
+    let stream = dns::connect(address).await.map_err(|error| told(&error))?;
     let connected = TlsConnector::from(tls)
         .connect(security::manager_name(), stream)
         .await;

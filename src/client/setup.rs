@@ -8,6 +8,7 @@ use std::{
 
 use reqwest::{
     Url,
+    dns::{Addrs, Name, Resolve, Resolving},
     header::{AUTHORIZATION, HeaderMap, HeaderValue},
 };
 use rustls::{
@@ -17,6 +18,7 @@ use rustls::{
 };
 
 use super::{Client, ClientError, Inner};
+use crate::model::dns;
 
 /// How long a connection may take to be made.
 const CONNECT: Duration = Duration::from_secs(1);
@@ -173,7 +175,7 @@ impl ClientBuilder {
             // Without it, managers take this for a released client that rejects unknown fields.
             .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
             .use_preconfigured_tls(trust(self.ca.as_deref())?)
-            .no_proxy()
+            .no_proxy().dns_resolver(Arc::new(Resolver))
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(self.limits.connect)
             .pool_idle_timeout(IDLE)
@@ -191,6 +193,16 @@ impl ClientBuilder {
                 trace: self.trace,
             }),
         })
+    }
+}
+
+/// Replaces reqwest's use of `getaddrinfo`.
+struct Resolver;
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        // reqwest fills in the port.
+        Box::pin(async move { Ok(Box::new(dns::resolve(name.as_str(), 0).await?.into_iter()) as Addrs) })
     }
 }
 

@@ -23,6 +23,8 @@ mod deprecated;
 #[cfg(feature = "program")]
 pub mod digest;
 mod discovery;
+#[cfg(feature = "program")]
+pub(crate) mod dns;
 mod engine;
 mod event;
 mod exec;

@@ -14,7 +14,7 @@ use super::identity::IdentityError;
 use crate::{
     config::BootstrapConfig,
     model::{
-        KeyPrint, ManagerId, PeerInfo,
+        KeyPrint, ManagerId, PeerInfo, dns,
         session::{FromManager, FromRunner, MAX_FRAME_BYTES, spoken},
         text::read_text,
     },
@@ -128,11 +128,11 @@ impl From<SecurityError> for Failure {
 }
 
 async fn ask_one(
-    address: (&str, u16),
+    (host, port): (&str, u16),
     token: &security::JoinToken,
     Joiner { incarnation, key }: Joiner,
 ) -> Result<Admitted, Failure> {
-    let stream = TcpStream::connect(address).await?;
+    let stream = TcpStream::connect(&*dns::resolve(host, port).await?).await?;
     stream.set_nodelay(true)?;
     let connector = TlsConnector::from(security::pinned_client(token.ca())?);
     let mut stream = connector.connect(security::manager_name(), stream).await?;

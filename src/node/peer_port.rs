@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::{
-    net::{TcpListener, TcpStream, lookup_host},
+    net::{TcpListener, TcpStream},
     sync::Semaphore,
     time::{sleep, timeout},
 };
@@ -15,7 +15,7 @@ use tracing::{debug, warn};
 
 use crate::{
     admission::{Bounds, Complaints, ConnectionLimits, ConnectionPermit, Handshakes},
-    model::{ManagerId, ShutOut},
+    model::{ManagerId, ShutOut, dns},
     peers::{BoxedStream, Dial, Peers},
     security::{self, PeerIdentity},
     task::SpawnBoxed,
@@ -44,7 +44,7 @@ impl Dial for TlsDial {
     fn dial(&self, address: String, who: Option<ManagerId>) -> BoxFuture<'static, io::Result<BoxedStream>> {
         let connector = TlsConnector::from(self.config.clone());
         Box::pin(async move {
-            let stream = TcpStream::connect(&address).await?;
+            let stream = dns::connect(&address).await?;
             wire::lasting(&stream)?;
             let stream = connector.connect(security::manager_name(), stream).await?;
             let there = PeerIdentity::of(stream.get_ref().1).map_err(io::Error::other)?;
@@ -149,7 +149,7 @@ impl Port {
         loop {
             for manager in self.peers.others().into_values() {
                 // A name that is not found now may be found later.
-                for address in lookup_host(&manager.info.peer).await.into_iter().flatten() {
+                for address in dns::lookup(&manager.info.peer).await.into_iter().flatten() {
                     self.limits.know(address.ip());
                 }
             }

@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 use super::NodeError;
 use crate::{
     config::{Address, ManagerConfig, Port, advertised},
-    model::PeerInfo,
+    model::{PeerInfo, dns},
     wire,
 };
 
@@ -75,9 +75,7 @@ async fn listen(
         key,
         source,
     };
-    let listener = TcpListener::bind((address.host(), address.port()))
-        .await
-        .map_err(refused)?;
+    let listener = dns::bind(address.host(), address.port()).await.map_err(refused)?;
     wire::give_up_after(&listener, UNDELIVERED).map_err(refused)?;
     let bound = listener.local_addr().map_err(refused)?.port();
     Ok((listener, advertised(address, advertise, bound)))

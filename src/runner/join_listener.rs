@@ -23,6 +23,7 @@ use super::{Runner, RunnerError, error::SessionError, join_token, link::Pinned};
 use crate::{
     admission::{Bounds, ConnectionLimits, ConnectionPermit},
     config::{Address, RunnerConfig},
+    model::dns,
     probe::{self, Host, Invitation, ProbeError},
     security::{self, Fingerprint, JoinToken},
     task::SpawnBoxed,
@@ -180,7 +181,7 @@ impl Runner {
 }
 
 async fn listen(address: &Address) -> Result<TcpListener, RunnerError> {
-    let bound = TcpListener::bind((address.host(), address.port())).await;
+    let bound = dns::bind(address.host(), address.port()).await;
     bound.map_err(|error| {
         RunnerError::config(
             "probe.listen",

@@ -17,6 +17,7 @@ use super::{
     second_opinion::SecondOpinion,
 };
 use crate::{
+    model::dns,
     model::session::{FromManager, FromRunner, Hello, MAX_FRAME_BYTES, spoken},
     security::{self, JoinToken, KeyRequest, SecurityError, Trust},
     wire::{self, FramedReader, FramedWriter},
@@ -93,7 +94,7 @@ pub(super) async fn dial(
     tls: Arc<ClientConfig>,
 ) -> Result<TlsStream<TcpStream>, SessionError> {
     let connect = async {
-        let stream = TcpStream::connect(address).await?;
+        let stream = dns::connect(address).await?;
         wire::lasting(&stream)?;
         TlsConnector::from(tls)
             .connect(security::manager_name(), stream)

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 
 use super::{
     NatsStream,
+    connection::NatsConnection,
     nats::{Group, NO_SUCH_STREAM},
 };
 use crate::{
@@ -106,9 +107,19 @@ impl NatsStreamConfig {
 
 impl NatsStream {
     pub(super) async fn keep_checked(&self, consensus: &Consensus) {
-        let (mut system, mut told) = (None, None);
+        let (settings, system) = (&self.settings, NatsConnection::default());
+        tokio::join!(
+            self.connection.maintain(settings, settings.login.as_ref()),
+            system.maintain(settings, Some(&settings.system_login)),
+            self.check_periodically(consensus, &system),
+        );
+    }
+
+    async fn check_periodically(&self, consensus: &Consensus, system: &NatsConnection) {
+        tokio::join!(self.connection.attempted(), system.attempted());
+        let mut told = None;
         loop {
-            let found = self.check(consensus, &mut system).await;
+            let found = self.check(consensus, system).await;
             if told.as_ref() != Some(&found) {
                 match &found {
                     Ok(()) => tracing::info!(stream = %self.settings.name, "the stream has passed its check"),
@@ -129,12 +140,8 @@ impl NatsStream {
         }
     }
 
-    async fn check(&self, consensus: &Consensus, system: &mut Option<Client>) -> Result<(), HubError> {
+    async fn check(&self, consensus: &Consensus, system: &NatsConnection) -> Result<(), HubError> {
         let settings = &self.settings;
-        if self.client.get().is_none() {
-            let client = self.connect(settings.login.as_ref()).await?;
-            self.client.get_or_init(|| client);
-        }
         // Before the question, so that the stream is at least as far.
         let furthest = {
             let state = consensus.objects();
@@ -166,11 +173,8 @@ impl NatsStream {
                 "it was made anew, and subscribers would pass its messages over: make it with `first_seq` {furthest}"
             )));
         }
-        let system = match system {
-            Some(system) => system,
-            None => system.insert(self.connect(Some(&settings.system_login)).await?),
-        };
-        self.check_servers(system, &info.cluster, info.config.num_replicas)
+        let system = system.client().map_err(|why| self.failed(why))?;
+        self.check_servers(&system, &info.cluster, info.config.num_replicas)
             .await
     }
 

@@ -14,22 +14,19 @@
 //!   no epochs. So positions, holders and attempts are in `state/hub/position.rs`, and settling does not need NATS.
 
 mod check;
+mod connection;
 mod envelope;
 mod nats;
 mod receive;
 mod send;
 
-use std::{
-    fmt,
-    path::PathBuf,
-    sync::{Mutex, OnceLock},
-};
+use std::{fmt, path::PathBuf, sync::Mutex};
 
 use futures::future::join_all;
 use smol_str::SmolStr;
 use zeroize::Zeroizing;
 
-use self::{envelope::Signer, nats::KnownEnds};
+use self::{connection::NatsConnection, envelope::Signer, nats::KnownEnds};
 use crate::{
     consensus::Consensus,
     model::hub::{Address, HubError, HubErrorKind, Post, TopicPattern},
@@ -58,8 +55,8 @@ pub struct NatsSettings {
 pub(super) struct NatsStream {
     settings: NatsSettings,
     signer: Signer,
-    /// Once it is there, it connects again by itself.
-    client: OnceLock<async_nats::Client>,
+    /// In the stream's account.
+    connection: NatsConnection,
     /// What the last check has found.
     fitness: Mutex<Result<(), HubError>>,
     ends: tokio::sync::Mutex<Option<KnownEnds>>,
@@ -82,7 +79,7 @@ impl NatsStreams {
     pub fn new(all: Vec<NatsSettings>, secret: &[u8; 32]) -> Self {
         let stream = |settings: NatsSettings| NatsStream {
             signer: Signer::new(secret, &settings.name),
-            client: OnceLock::new(),
+            connection: NatsConnection::default(),
             fitness: Mutex::new(Err(settings.away("it is not checked yet"))),
             ends: tokio::sync::Mutex::default(),
             settings,

@@ -2,14 +2,14 @@
 
 use std::{fmt::Display, time::Duration};
 
-use async_nats::{Client, ConnectOptions, HeaderMap, RequestErrorKind, connection::State as Connection};
+use async_nats::{Client, HeaderMap, RequestErrorKind};
 use bytes::Bytes;
 use futures::StreamExt;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
-use super::{NatsLogin, NatsStream, check::NatsStreamConfig};
+use super::{NatsStream, check::NatsStreamConfig};
 use crate::model::{
     Millis,
     hub::{HubError, HubErrorKind, SEQUENCES, Topic},
@@ -17,7 +17,7 @@ use crate::model::{
 };
 
 /// For an answer of NATS.
-const ANSWER: Duration = Duration::from_secs(3);
+pub(super) const ANSWER: Duration = Duration::from_secs(3);
 
 /// What one read brings, about, in bytes.
 const READ_BYTES: usize = 1 << 20;
@@ -100,40 +100,12 @@ pub(super) struct NatsMessage {
 }
 
 impl NatsStream {
-    pub(super) async fn connect(&self, login: Option<&NatsLogin>) -> Result<Client, HubError> {
-        let options = ConnectOptions::new()
-            .name("quorate")
-            .max_reconnects(None)
-            .ignore_discovered_servers();
-        let mut options = options
-            .connection_timeout(ANSWER)
-            .request_timeout(Some(ANSWER))
-            .ping_interval(ANSWER);
-        if let Some((user, password)) = login {
-            options = options.user_and_password(user.clone(), password.to_string());
-        }
-        if let Some(file) = &self.settings.ca_file {
-            options = options.add_root_certificates(file.clone());
-        }
-        let urls = &self.settings.urls;
-        let options = options.require_tls(urls.iter().any(|url| url.starts_with("tls://")));
-        options.connect(urls).await.map_err(|error| {
-            let user = login.map(|(user, _)| format!(" as `{user}`")).unwrap_or_default();
-            self.failed(format!("there is no connection{user}: {error}"))
-        })
-    }
-
     pub(super) fn failed(&self, why: impl Display) -> HubError {
         self.settings.away(foreign(&why.to_string(), 300))
     }
 
-    /// The client would keep what it is given until it is connected again.
-    fn connected(&self) -> Result<&Client, HubError> {
-        let client = self
-            .client
-            .get()
-            .filter(|client| client.connection_state() == Connection::Connected);
-        client.ok_or_else(|| self.failed("no server of NATS is reached"))
+    fn connected(&self) -> Result<Client, HubError> {
+        self.connection.client().map_err(|why| self.failed(why))
     }
 
     /// What the stream's leader says of it.
@@ -253,7 +225,7 @@ impl NatsStream {
     /// Stores one message. Gives its sequence, and whether it is a repeat.
     pub(super) async fn publish(&self, message: &Outgoing<'_>) -> Result<(u64, bool), HubError> {
         let ack = self
-            .acknowledged(self.connected()?, message, self.headers(message))
+            .acknowledged(&self.connected()?, message, self.headers(message))
             .await?;
         let Some(error) = ack.error else {
             return Ok((ack.seq, ack.duplicate));
@@ -299,7 +271,7 @@ impl NatsStream {
         }
         let mut commit = headers(last, others.len());
         commit.insert("Nats-Batch-Commit", "1");
-        match self.acknowledged(client, last, commit).await {
+        match self.acknowledged(&client, last, commit).await {
             Ok(ack) => Ok(ack
                 .seq
                 .checked_sub(others.len() as u64)
