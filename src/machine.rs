@@ -122,34 +122,42 @@ fn kib(root: &Path, file: &str, key: &str) -> Option<u64> {
 
 /// The least limit of this process's control group and those above it, by version 2 or 1 of control groups.
 fn least(root: &Path, controller: &str, v2: &str, v1: &str) -> Option<u64> {
+    let found = |controller, file| {
+        cgroups(root, controller)
+            .iter()
+            .filter_map(|dir| number(&dir.join(file)))
+            .min()
+    };
+    found("", v2).or_else(|| found(controller, v1))
+}
+
+/// The directories from the mount point down to this process's control group, as far as they are visible. `controller`
+/// names a hierarchy of version 1, or is empty for version 2.
+pub(crate) fn cgroups(root: &Path, controller: &str) -> Vec<PathBuf> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     // Lines such as `0::/system.slice/x.service` and `7:memory:/docker/0123`.
-    let own = |which: &str| {
-        let path = |line: &str| {
-            let (_, rest) = line.split_once(':')?;
-            let (controllers, path) = rest.split_once(':')?;
-            controllers
-                .split(',')
-                .any(|one| one == which)
-                .then(|| path.to_owned())
-        };
-        groups.lines().find_map(path).unwrap_or_default()
-    };
-    let mounted = root.join("sys/fs/cgroup");
-    let found = |mounted: PathBuf, path: &str, file: &str| {
-        // Of a group outside of what is mounted here nothing is seen but the top.
-        let parts = Path::new(path).components().filter_map(|part| match part {
-            Component::Normal(name) => Some(name),
-            _ => None,
-        });
-        let below = parts.scan(mounted.clone(), |dir, name| {
+    let own = groups.lines().find_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        controllers
+            .split(',')
+            .any(|one| one == controller)
+            .then_some(path)
+    });
+    let mut dir = root.join("sys/fs/cgroup").join(controller);
+    let mut dirs = vec![dir.clone()];
+    for part in Path::new(own.unwrap_or_default()).components() {
+        if let Component::Normal(name) = part {
             dir.push(name);
-            Some(dir.clone())
-        });
-        let dirs = [mounted.clone()].into_iter().chain(below);
-        dirs.filter_map(|dir| number(&dir.join(file))).min()
-    };
-    found(mounted.clone(), &own(""), v2).or_else(|| found(mounted.join(controller), &own(controller), v1))
+            dirs.extend(dir.exists().then(|| dir.clone()));
+        }
+    }
+    dirs
+}
+
+/// Whether a control group is that of the whole machine, in version 1 or 2.
+pub(crate) fn is_root_cgroup(dir: &Path) -> bool {
+    let has = |file: &str| dir.join(file).exists();
+    has("release_agent") || has("cgroup.controllers") && !has("cgroup.type")
 }
 
 #[cfg(test)]

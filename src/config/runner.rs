@@ -70,6 +70,12 @@ pub struct AgentsConfig {
     pub first_user_id: u32,
     /// Control groups in which the runner may make one for each agent.
     pub cgroups: Vec<PathBuf>,
+    /// Without control groups, limit each process's memory with `RLIMIT_DATA` instead of polling resident memory.
+    #[serde(default)]
+    pub memory_rlimit: bool,
+    /// Do not add agents' own users to the user database.
+    #[serde(default)]
+    pub unnamed_users: bool,
 }
 
 /// How far agents are kept apart, where the runner may do it.
@@ -91,6 +97,8 @@ impl Default for AgentsConfig {
             // Above what people have, and within what most user name spaces have.
             first_user_id: 40_000,
             cgroups: Vec::new(),
+            memory_rlimit: false,
+            unnamed_users: false,
         }
     }
 }

@@ -1,5 +1,15 @@
 //! The users that an agent's program may become.
 
+use std::{fs, os::unix::fs::MetadataExt, path::PathBuf};
+
+pub(super) const PASSWD: &str = "/etc/passwd";
+pub(super) const GROUP: &str = "/etc/group";
+
+/// Reads a file such as [`PASSWD`], which may be missing or contain names that are not UTF-8. Blocks.
+pub(super) fn read_table(path: &str) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+}
+
 /// A user and its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Account {
@@ -27,6 +37,22 @@ impl Account {
     /// All users that a table as for [`Self::find`] names.
     pub(super) fn all(table: &str) -> impl Iterator<Item = Self> {
         table.lines().filter_map(|line| Some(Self::of_line(line)?.1))
+    }
+
+    /// Returns the name and home directory of a user id in a table.
+    pub(super) fn name_and_home(user: u32, table: &str) -> Option<(&str, &str)> {
+        table.lines().find_map(|line| {
+            let (name, account) = Self::of_line(line)?;
+            (account.user == user).then(|| (name, line.split(':').nth(5).unwrap_or_default()))
+        })
+    }
+
+    /// Returns its home directory in [`PASSWD`], if that exists and belongs to it. Blocks.
+    pub(super) fn home(self) -> Option<PathBuf> {
+        let table = read_table(PASSWD);
+        let (_, home) = Self::name_and_home(self.user, &table)?;
+        let found = fs::metadata(home).ok()?;
+        (found.is_dir() && found.uid() == self.user).then(|| home.into())
     }
 
     /// Of `name:x:1000:1000:Name:/home/name:/bin/sh`.

@@ -1,6 +1,10 @@
 //! What this container is and can host, as far as it can tell from inside.
 
-use std::{fs, path::Path, thread};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    thread,
+};
 
 use nix::{
     sched::{CpuSet, sched_getaffinity},
@@ -9,7 +13,10 @@ use nix::{
 };
 
 pub(super) use crate::machine::{disk, memory_limit, memory_of_machine};
-use crate::model::{Capabilities, Resources};
+use crate::{
+    machine::{cgroups, is_root_cgroup},
+    model::{Capabilities, Resources},
+};
 
 /// Platform and version.
 pub(super) fn capabilities() -> Capabilities {
@@ -23,14 +30,13 @@ pub(super) fn capabilities() -> Capabilities {
 /// `/` but in tests.
 pub(super) fn resources(root: &Path) -> Resources {
     let millis = |processors| u64::try_from(processors).unwrap_or(1).saturating_mul(1000);
-    // `processors` also sees the quota of a parent group. That is the lower one if it is lower by a whole processor.
-    let own_quota = cpu_limit(root).map(|limit| limit.min(millis(allowed_processors())));
-    let whole = millis(processors());
+    let allowed = millis(allowed_processors());
     let machine_memory = memory_of_machine(root).unwrap_or(0);
     Resources {
-        cpu_millis: own_quota.filter(|quota| *quota < whole + 1000).unwrap_or(whole),
+        cpu_millis: cpu_limit(root).map_or_else(|| millis(processors()), |limit| limit.min(allowed)),
         memory_bytes: memory_limit(root).map_or(machine_memory, |limit| limit.min(machine_memory)),
-        gpus: super::look::gpu_count(root),
+        gpus: super::look::gpu_count(root)
+            .min(super::gpus::visible().map_or(u64::MAX, |all| all.len() as u64)),
     }
 }
 
@@ -62,18 +68,49 @@ pub(super) fn number(root: &Path, file: &str) -> Option<u64> {
 
 /// `cpu.max` of cgroup v2 ("quota period", or "max period"), else the two files of v1, where a quota of
 /// -1, which is not a `u64`, means none.
-pub(super) fn cpu_limit(root: &Path) -> Option<u64> {
+fn cpu_quota(dir: &Path) -> Option<u64> {
     let v2 = || {
-        let text = fs::read_to_string(root.join("sys/fs/cgroup/cpu.max")).ok()?;
+        let text = fs::read_to_string(dir.join("cpu.max")).ok()?;
         let (quota, period) = text.trim().split_once(' ')?;
         Some((quota.parse::<u64>().ok()?, period.parse::<u64>().ok()?))
     };
-    let v1 = || {
-        let quota = number(root, "sys/fs/cgroup/cpu/cpu.cfs_quota_us")?;
-        Some((quota, number(root, "sys/fs/cgroup/cpu/cpu.cfs_period_us")?))
-    };
+    let v1 = || number(dir, "cpu.cfs_quota_us").zip(number(dir, "cpu.cfs_period_us"));
     let (quota, period) = v2().or_else(v1)?;
     quota.saturating_mul(1000).checked_div(period)
+}
+
+/// The lowest quota of this process's control group and its ancestors, in thousandths of a processor.
+pub(super) fn cpu_limit(root: &Path) -> Option<u64> {
+    ["", "cpu"]
+        .into_iter()
+        .flat_map(|controller| cgroups(root, controller))
+        .filter_map(|dir| cpu_quota(&dir))
+        .min()
+}
+
+/// The control group whose counters are this container's usage. `controller` is as for [`cgroups`].
+///
+/// That is the mount point, unless it shows the whole machine, as with `--cgroupns host`. Then it is the container's group.
+/// Outside a container it is the nearest group with a limit, because that is what the runner offers.
+pub(super) fn usage_cgroup(root: &Path, controller: &str) -> PathBuf {
+    let mut below = cgroups(root, controller);
+    let top = below.remove(0);
+    if below.is_empty() || !is_root_cgroup(&top) {
+        return top;
+    }
+    let id = engine_container(root);
+    let is_container = |dir: &&PathBuf| id.as_ref().is_some_and(|id| dir.to_string_lossy().contains(id));
+    let is_limited = |dir: &&PathBuf| {
+        let memory = number(dir, "memory.max").or_else(|| number(dir, "memory.limit_in_bytes"));
+        cpu_quota(dir).is_some()
+            || memory.is_some_and(|bytes| memory_of_machine(root).is_none_or(|all| bytes < all))
+    };
+    below
+        .iter()
+        .find(is_container)
+        .or_else(|| below.iter().rfind(is_limited))
+        .cloned()
+        .unwrap_or(top)
 }
 
 /// The engine's own id of the container this process runs in: 64 hexadecimal characters.

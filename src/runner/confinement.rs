@@ -4,7 +4,14 @@
 //! second step of [`super::exec`], by the process that it binds. What can't be given up as decided keeps the program
 //! from starting: a container's record must not say more than is so.
 
-use std::{collections::BTreeMap, env::consts::ARCH, fmt::Display, io, os::fd::AsFd, thread};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env::consts::ARCH,
+    fmt::Display,
+    io,
+    os::fd::AsFd,
+    thread,
+};
 
 use caps::CapSet;
 use nix::{
@@ -124,11 +131,11 @@ impl Confinement {
     }
 
     /// Gives up what this process has and its program must not have. The kernel forgets with it what this process is
-    /// to be told of its parent's end.
+    /// to be told of its parent's end. If the user changes, `groups` become its supplementary groups.
     ///
     /// # Errors
     /// What can't be given up, and why.
-    pub(super) fn give_up(self) -> Result<(), String> {
+    pub(super) fn give_up(self, groups: &BTreeSet<u32>) -> Result<(), String> {
         // Our own processes leave nothing to others; programs are used to this.
         umask(Mode::S_IWGRP | Mode::S_IWOTH);
         if let Some(user) = self.user {
@@ -155,7 +162,8 @@ impl Confinement {
         }
         if let Some(user) = self.user {
             let (uid, gid) = (Uid::from_raw(user.user), Gid::from_raw(user.group));
-            setgroups(&[]).map_err(failed("leave its groups"))?;
+            let groups: Vec<_> = groups.iter().copied().map(Gid::from_raw).collect();
+            setgroups(&groups).map_err(failed("set its groups"))?;
             setresgid(gid, gid, gid).map_err(failed("change its group"))?;
             setresuid(uid, uid, uid).map_err(failed("change its user"))?;
         }

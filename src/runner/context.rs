@@ -11,9 +11,10 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    blocking,
+    assess, blocking,
     dirs::Dirs,
     gpus::Gpus,
+    groups::Groups,
     hub_link::HubLink,
     lease::Lease,
     limits::Cgroups,
@@ -25,6 +26,7 @@ use super::{
     start,
     stray::{self, Mark},
     uplink::Uplink,
+    user_db::UserDb,
 };
 use crate::{
     config::RunnerConfig,
@@ -36,6 +38,9 @@ pub(super) struct Facilities {
     pub dirs: Dirs,
     pub spawner: Spawner,
     pub separation: Separation,
+    /// Where agents' own users are registered.
+    pub users: Option<UserDb>,
+    pub groups: Groups,
     pub inherited: Inherited,
     pub cgroups: Cgroups,
     pub gpus: Gpus,
@@ -60,12 +65,18 @@ impl Facilities {
         let dirs = Dirs::claim(data, start::number_of(lock))?;
         // Only then are the runner's working directory and control group known to be a container's.
         let by_engine = config.adopted.is_some() || std::process::id() == 1;
+        let in_container = by_engine || assess::engine_container(Path::new("/")).is_some();
+        let separation = Separation::find(&config.agents, &dirs.agents);
+        let registers = separation.told.own_users && !config.agents.unnamed_users;
         Ok(Arc::new(Self {
             spawner: Spawner::start(shim)?,
-            separation: Separation::find(&config.agents, &dirs.agents),
+            separation,
+            users: registers.then_some(in_container).and_then(UserDb::open),
+            // The groups of an adopted container were meant for its own program.
+            groups: Groups::find(in_container && config.adopted.is_none()),
             dirs,
             inherited: Inherited::of_runner(by_engine),
-            cgroups: Cgroups::new(&config.agents.cgroups, by_engine),
+            cgroups: Cgroups::new(&config.agents, by_engine),
             gpus: Gpus::new(resources.bounded().gpus),
             uplink: Uplink::default(),
             hub: HubLink::default(),
@@ -105,6 +116,10 @@ impl Facilities {
         self.gpus.release(id);
         let remove = move || {
             self.cgroups.release(id);
+            if let Some(users) = self.users {
+                let dir = self.dirs.home(id);
+                users.remove(&|home| home.starts_with(&dir));
+            }
             self.dirs.vacate(id);
         };
         blocking(remove).await;

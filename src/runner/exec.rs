@@ -9,6 +9,7 @@
 //! Neither step can be looked into by others of its user: what it has, an agent must not get.
 
 use std::{
+    collections::BTreeSet,
     convert::Infallible,
     ffi::{OsStr, OsString},
     fs, io,
@@ -50,6 +51,8 @@ pub(super) const RUNNER_GONE: i32 = 125;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Options {
     pub confinement: Confinement,
+    /// The supplementary groups of the user in `confinement`.
+    pub groups: BTreeSet<u32>,
     pub limit: Limit,
     /// The file with the end of the lease ([`super::deadline`]).
     pub lease: Option<PathBuf>,
@@ -72,6 +75,7 @@ impl Options {
         ];
         own.into_iter()
             .flatten()
+            .chain(self.groups.iter().map(|id| format!("--group={id}")))
             .chain(self.limit.arguments())
             .chain(self.confinement.words())
     }
@@ -81,6 +85,7 @@ impl Options {
         match word.split_once('=').unwrap_or((word, "")) {
             ("--lease", file) => self.lease = Some(file.into()),
             ("--log", dir) => self.log = Some(dir.into()),
+            ("--group", id) => return id.parse().map(|id| self.groups.insert(id)).is_ok(),
             ("--drop", "") => self.output = OutputPolicy::Drop,
             ("--terminal", "") => self.terminal = true,
             _ => return self.limit.take(word) || self.confinement.take(word),
@@ -133,6 +138,10 @@ fn begin(mut args: impl Iterator<Item = OsString>) -> Result<Infallible, (i32, S
         become_program(parent, &options, &program, args)
     } else {
         close_inherited();
+        options
+            .limit
+            .start_watch()
+            .map_err(|error| (CANNOT_RUN, format!("cannot limit an agent's memory: {error}")))?;
         keeper::run(parent, &options, &program, args)
     }
 }
@@ -183,7 +192,7 @@ fn become_program(
         take_terminal().map_err(|error| free(format!("it can't have its terminal: {error}")))?;
     }
     // Before the tie, which the kernel forgets with a change of the user.
-    confinement.give_up().map_err(free)?;
+    confinement.give_up(&options.groups).map_err(free)?;
     let failed = |errno| (CANNOT_RUN, format!("cannot tie to the keeper: {errno}"));
     set_pdeathsig(Signal::SIGKILL).map_err(failed)?;
     // The keeper may have died before the line above; then no signal ever comes.

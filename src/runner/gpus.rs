@@ -4,6 +4,31 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::model::PlacementId;
 
+/// The variable that limits which GPUs a CUDA program sees.
+pub(super) const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
+
+/// The devices that the runner itself is limited to, if it is. An invalid entry such as `-1` ends the list.
+pub(super) fn visible() -> Option<Vec<String>> {
+    // `all` is not valid here, but is often copied from `NVIDIA_VISIBLE_DEVICES`.
+    let list = std::env::var(VISIBLE).ok().filter(|list| list != "all")?;
+    let is_device =
+        |name: &&str| name.parse::<u32>().is_ok() || name.starts_with("GPU-") || name.starts_with("MIG-");
+    Some(
+        list.split(',')
+            .map(str::trim)
+            .take_while(is_device)
+            .map(str::to_owned)
+            .collect(),
+    )
+}
+
+/// The value of [`VISIBLE`] that selects these of the runner's GPUs.
+pub(super) fn devices(indexes: &[usize]) -> String {
+    let visible = visible().unwrap_or_default();
+    let device = |index: &usize| visible.get(*index).cloned().unwrap_or_else(|| index.to_string());
+    indexes.iter().map(device).collect::<Vec<_>>().join(",")
+}
+
 /// The holder of each GPU, by index. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct Gpus(Arc<Mutex<Vec<Option<PlacementId>>>>);
@@ -15,6 +40,10 @@ impl Gpus {
 
     fn lock(&self) -> MutexGuard<'_, Vec<Option<PlacementId>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().is_empty()
     }
 
     /// Gives a placement so many that nobody else has, or none at all.

@@ -3,8 +3,8 @@
 //! Where the runner has control groups in which it may make others, each agent gets its own, and the kernel holds all its
 //! processes to the limits together. Version 2 of control groups has one for all limits, and version 1 has one for each.
 //!
-//! Elsewhere `RLIMIT_DATA` limits the memory of each process, `RLIMIT_NPROC` the processes of an agent that has a user of its
-//! own, and nothing limits CPU.
+//! Elsewhere the keeper polls memory ([`super::memory_watch`]), `RLIMIT_NPROC` limits the processes of an agent that has a user
+//! of its own, and nothing limits CPU.
 
 use std::{
     collections::BTreeSet,
@@ -14,9 +14,14 @@ use std::{
 
 use nix::sys::resource::Resource;
 
-use super::confinement::{PROCESSES, lower};
+use super::{
+    assess,
+    confinement::{PROCESSES, lower},
+    memory_watch::MemoryWatch,
+};
 use crate::{
-    machine,
+    config::AgentsConfig,
+    machine::{self, is_root_cgroup},
     model::{PlacementId, Resources},
 };
 
@@ -34,6 +39,8 @@ const PERIOD: u64 = 100_000;
 /// The kernel takes no smaller share of a period, in microseconds.
 const LEAST_QUOTA: u64 = 1_000;
 
+const OVER_LIMIT: &str = "oom: it needed more than its `resources.memory_bytes`";
+
 /// How a process is limited. By default it is not.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Limit {
@@ -43,6 +50,8 @@ pub(super) struct Limit {
     process_group: Option<PathBuf>,
     /// Bytes, by rlimit.
     memory: Option<u64>,
+    /// Resident bytes, by polling.
+    watch: Option<MemoryWatch>,
     /// Processes and threads of its user, by rlimit.
     processes: Option<u64>,
     /// Which of its groups limits memory. Only the runner knows this.
@@ -62,6 +71,11 @@ impl Limit {
         groups
             .chain(process_group.map(|dir| format!("--process-cgroup={}", dir.display())))
             .chain(self.memory.map(|bytes| format!("--memory={bytes}")))
+            .chain(
+                self.watch
+                    .iter()
+                    .map(|watch| format!("--resident={}:{}", watch.bytes, watch.counter.display())),
+            )
             .chain(self.processes.map(|most| format!("--processes={most}")))
     }
 
@@ -73,9 +87,22 @@ impl Limit {
             ("--process-cgroup", _) => self.process_group = Some(value.into()),
             ("--memory", Ok(bytes)) => self.memory = Some(bytes),
             ("--processes", Ok(most)) => self.processes = Some(most),
+            ("--resident", _) => {
+                let (bytes, counter) = value.split_once(':').unwrap_or_default();
+                self.watch = bytes.parse().ok().map(|bytes| MemoryWatch {
+                    bytes,
+                    counter: counter.into(),
+                });
+                return self.watch.is_some();
+            }
             _ => return false,
         }
         true
+    }
+
+    /// Starts to poll the memory of this process's descendants, if that is how it is limited.
+    pub(super) fn start_watch(&self) -> io::Result<()> {
+        self.watch.clone().map_or(Ok(()), MemoryWatch::start)
     }
 
     /// Puts this process under it.
@@ -107,6 +134,10 @@ impl Limit {
             (Some(_), _, false) => Some("memory is limited by cgroup"),
             (None, Some(_), true) => Some("memory is limited by rlimit, and CPU by cgroup"),
             (None, Some(_), false) => Some("memory is limited by rlimit"),
+            (None, None, true) if self.watch.is_some() => {
+                Some("memory is limited by polling, and CPU by cgroup")
+            }
+            (None, None, false) if self.watch.is_some() => Some("memory is limited by polling"),
             (None, None, true) => Some("CPU is limited by cgroup"),
             (None, None, false) => None,
         }
@@ -121,13 +152,18 @@ impl Limit {
         };
         let kills = match &self.memory_group {
             Some(dir) => of(dir),
-            None => OWN.iter().find_map(|dir| of(Path::new(dir))),
+            None => ["memory", ""]
+                .iter()
+                .find_map(|controller| of(&assess::usage_cgroup(Path::new("/"), controller))),
         };
         kills.unwrap_or_default()
     }
 
     /// Whether memory is why a process failed, and whose fault that was. `before` is [`Self::oom_kills`] at its start.
     pub(super) fn blame(&self, before: u64, killed: bool) -> Option<&'static str> {
+        if self.watch.as_ref().is_some_and(|watch| watch.kills() > 0) {
+            return Some(OVER_LIMIT);
+        }
         if self.oom_kills() <= before {
             return None;
         }
@@ -138,7 +174,7 @@ impl Limit {
         };
         let hits = counter(dir, "memory.events", "oom ").or_else(|| counter(dir, "memory.failcnt", ""));
         Some(match hits {
-            Some(1..) => "oom: it needed more than its `resources.memory_bytes`",
+            Some(1..) => OVER_LIMIT,
             _ => "oom: its container ran out of memory, although this agent kept to its limit",
         })
     }
@@ -151,15 +187,20 @@ fn counter(dir: &Path, file: &str, key: &str) -> Option<u64> {
 
 /// The control groups in which agents' own groups may be made.
 #[derive(Debug, Clone)]
-pub(super) struct Cgroups(Vec<PathBuf>);
+pub(super) struct Cgroups {
+    parents: Vec<PathBuf>,
+    /// Whether `RLIMIT_DATA` replaces polling where no group limits memory.
+    memory_rlimit: bool,
+}
 
 impl Cgroups {
     /// Those that were configured, or else the container's own if the runner is known to be in one.
-    pub(super) fn new(configured: &[PathBuf], in_container: bool) -> Self {
+    pub(super) fn new(config: &AgentsConfig, in_container: bool) -> Self {
+        let configured = &config.cgroups;
         let mut parents = configured.to_vec();
         if parents.is_empty() && in_container {
             // In a group beside its container an agent would be free of the container's limits.
-            parents.extend(OWN.iter().map(PathBuf::from).filter(|dir| !is_top(dir)));
+            parents.extend(OWN.iter().map(PathBuf::from).filter(|dir| !is_root_cgroup(dir)));
         }
         parents.retain(|dir| dir.join("cgroup.procs").exists());
         for dir in configured.iter().filter(|dir| !parents.contains(dir)) {
@@ -168,17 +209,21 @@ impl Cgroups {
         for dir in &parents {
             hand_down(dir);
         }
-        Self(parents)
+        Self {
+            parents,
+            memory_rlimit: config.memory_rlimit,
+        }
     }
 
     fn of(&self, id: PlacementId) -> impl Iterator<Item = PathBuf> {
-        self.0
+        self.parents
             .iter()
             .map(move |parent| parent.join(format!("quorate-{id}")))
     }
 
-    /// The best limits that can be had for a placement. `own_user` says that nobody else is its user.
-    pub(super) fn limit(&self, id: PlacementId, asked: Resources, own_user: bool) -> Limit {
+    /// The best limits that can be had for a placement. `own_user` says that nobody else is its user. `run_dir` is a
+    /// directory that is removed when its process ends.
+    pub(super) fn limit(&self, id: PlacementId, asked: Resources, own_user: bool, run_dir: &Path) -> Limit {
         let made = self
             .of(id)
             .filter(|dir| dir.exists() || fs::create_dir(dir).is_ok());
@@ -190,8 +235,17 @@ impl Cgroups {
         let memory_group = set(&dirs, ["memory.max", "memory.limit_in_bytes"], bytes);
         let cpu_group = set(&dirs, ["cpu.max", "cpu.cfs_quota_us"], quota);
         let process_group = set(&dirs, ["pids.max"; 2], Some(processes));
+        // As with `docker run --memory`, it may swap as much again. Otherwise it would fill the swap space before it is killed.
+        set(&dirs, ["memory.swap.max"; 2], bytes);
+        let unenforced = bytes.filter(|_| memory_group.is_none());
         Limit {
-            memory: bytes.filter(|_| memory_group.is_none()),
+            memory: unenforced.filter(|_| self.memory_rlimit),
+            watch: unenforced
+                .filter(|_| !self.memory_rlimit)
+                .map(|bytes| MemoryWatch {
+                    bytes,
+                    counter: run_dir.join("oom-kills"),
+                }),
             processes: own_user.then_some(processes),
             memory_group: memory_group.clone(),
             limits_cpu: cpu_group.is_some(),
@@ -225,12 +279,6 @@ fn set(dirs: &[PathBuf], [v2, v1]: [&str; 2], value: Option<u64>) -> Option<Path
         .iter()
         .find(|dir| write(dir.join(v2), "max") || write(dir.join(v1), "-1"));
     value.and(found.cloned())
-}
-
-/// Whether a group is that of the whole machine, by version 1 or by version 2.
-fn is_top(dir: &Path) -> bool {
-    let has = |file: &str| dir.join(file).exists();
-    has("release_agent") || has("cgroup.controllers") && !has("cgroup.type")
 }
 
 /// Lets the groups below one of version 2 have limits. No process could enter them if that one has processes itself.

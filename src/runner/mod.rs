@@ -29,6 +29,7 @@ mod error;
 pub mod exec;
 mod fence;
 mod gpus;
+mod groups;
 mod health;
 mod hub;
 mod hub_link;
@@ -47,6 +48,7 @@ mod link;
 mod list;
 mod local_api;
 mod look;
+mod memory_watch;
 mod moment;
 mod output;
 pub mod pace;
@@ -73,6 +75,7 @@ mod token;
 mod transfer;
 mod unrunnable;
 mod uplink;
+mod user_db;
 
 use std::{
     fs::File,

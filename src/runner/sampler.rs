@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::{
-    assess::{self, number},
+    assess::{self, number, usage_cgroup},
     pace,
 };
 use crate::{
@@ -134,8 +134,8 @@ fn field(root: &Path, file: &str, key: &str) -> Option<u64> {
 }
 
 fn cpu(root: &Path) -> Option<u64> {
-    let v2 = || Some(field(root, "sys/fs/cgroup/cpu.stat", "usage_usec")?.saturating_mul(1000));
-    let v1 = || number(root, "sys/fs/cgroup/cpuacct/cpuacct.usage");
+    let v2 = || Some(field(&usage_cgroup(root, ""), "cpu.stat", "usage_usec")?.saturating_mul(1000));
+    let v1 = || number(&usage_cgroup(root, "cpuacct"), "cpuacct.usage");
     let machine = || {
         let text = text(root, "proc/stat")?;
         let fields = text.lines().next()?.strip_prefix("cpu ")?.split_whitespace();
@@ -154,12 +154,14 @@ fn cpu(root: &Path) -> Option<u64> {
 /// File pages that were not used lately are no need of the container.
 fn memory(root: &Path) -> Option<u64> {
     let v2 = || {
-        let all = number(root, "sys/fs/cgroup/memory.current")?;
-        Some(all.saturating_sub(field(root, "sys/fs/cgroup/memory.stat", "inactive_file").unwrap_or(0)))
+        let group = usage_cgroup(root, "");
+        let all = number(&group, "memory.current")?;
+        Some(all.saturating_sub(field(&group, "memory.stat", "inactive_file").unwrap_or(0)))
     };
     let v1 = || {
-        let all = number(root, "sys/fs/cgroup/memory/memory.usage_in_bytes")?;
-        let idle = field(root, "sys/fs/cgroup/memory/memory.stat", "total_inactive_file");
+        let group = usage_cgroup(root, "memory");
+        let all = number(&group, "memory.usage_in_bytes")?;
+        let idle = field(&group, "memory.stat", "total_inactive_file");
         Some(all.saturating_sub(idle.unwrap_or(0)))
     };
     let machine = || {
@@ -178,7 +180,7 @@ fn disks(root: &Path) -> Option<(u64, u64)> {
     };
     // `8:0 rbytes=1 wbytes=2 rios=3 …`
     let v2 = || {
-        let text = text(root, "sys/fs/cgroup/io.stat")?;
+        let text = text(&usage_cgroup(root, ""), "io.stat")?;
         let of = |line: &str, key: &str| {
             let value = |word: &str| word.strip_prefix(key)?.strip_prefix('=')?.parse().ok();
             line.split(' ').find_map(value).unwrap_or(0)
@@ -188,7 +190,7 @@ fn disks(root: &Path) -> Option<(u64, u64)> {
     };
     // `8:0 Read 1`, `8:0 Write 2`, …, `Total 3`
     let v1 = || {
-        let text = text(root, "sys/fs/cgroup/blkio/blkio.throttle.io_service_bytes")?;
+        let text = text(&usage_cgroup(root, "blkio"), "blkio.throttle.io_service_bytes")?;
         let lines = text.lines().map(|line| {
             let words: Vec<_> = line.split(' ').collect();
             match words[..] {

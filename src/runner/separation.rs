@@ -20,7 +20,7 @@ use caps::{CapSet, Capability};
 use nix::unistd::Uid;
 
 use super::{
-    account::Account,
+    account::{Account, PASSWD, read_table},
     confinement::{Confinement, can_filter},
     stray,
 };
@@ -37,9 +37,6 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Where an agent works, in its placement's directory. The rest of that is the runner's.
 const WORK: &str = "work";
-
-/// The users that people know by name.
-const TABLE: &str = "/etc/passwd";
 
 /// What it takes to start, stop and clean up after processes of other users.
 const NEEDED: [Capability; 6] = [
@@ -149,9 +146,9 @@ impl Separation {
 
     /// The user that a spec asks for.
     fn named(&self, asked: &str) -> Result<Account, String> {
-        let table = fs::read_to_string(TABLE).unwrap_or_default();
+        let table = read_table(PASSWD);
         let found = Account::find(asked, &table)
-            .ok_or_else(|| format!("its container has no user `{asked}`: {TABLE} does not name it"))?;
+            .ok_or_else(|| format!("its container has no user `{asked}`: {PASSWD} does not name it"))?;
         let own = Uid::effective().as_raw();
         let why = match &self.users {
             None if found.user == own => return Ok(found),
@@ -237,7 +234,7 @@ impl Users {
             let home = work.parent().and_then(Path::parent).unwrap_or(work);
             // Also those of other runners on this machine, and those that people gave a name.
             taken.users = stray::users(Path::new("/proc"));
-            let table = fs::read_to_string(TABLE).unwrap_or_default();
+            let table = read_table(PASSWD);
             taken.users.extend(Account::all(&table).map(|known| known.user));
             taken.users.extend(self.given(home));
             taken.looked = Some(Instant::now());

@@ -5,10 +5,12 @@
 use std::{io, sync::Arc};
 
 use super::{
+    account::Account,
     agent::Order,
     checkpoint,
     context::AgentContext,
     dirs::passable,
+    gpus,
     inputs::InputFiles,
     local_api,
     moment::Moment,
@@ -117,14 +119,30 @@ impl Setup {
         env.push(("QUORATE_CHECKPOINT".into(), saved.into()));
         if !record.gpus.is_empty() {
             env.extend(
-                ["QUORATE_GPU", "CUDA_VISIBLE_DEVICES"]
-                    .map(|name| (name.into(), listed(&record.gpus).into())),
+                ["QUORATE_GPU", gpus::VISIBLE].map(|name| (name.into(), gpus::devices(&record.gpus).into())),
             );
+        } else if !facilities.gpus.is_empty() && !spec.env.contains_key(gpus::VISIBLE) {
+            // At the front, so that a config or a secret can override it.
+            env.insert(0, (gpus::VISIBLE.into(), "".into()));
+        }
+        env.push(("QUORATE_WORK_DIR".into(), place.dir.clone().into()));
+        let named = files
+            .owner
+            .filter(|_| spec.user.is_some() && !spec.env.contains_key("HOME"));
+        if let Some(home) = named.and_then(Account::home) {
+            env.insert(0, ("HOME".into(), home.into()));
+        }
+        if let Some((users, user)) = facilities.users.zip(place.own_user) {
+            users.add(user, &place.dir);
         }
         let mut launch = facilities.inherited.launch_of(spec, who, place, env);
-        launch.options.limit = facilities
-            .cgroups
-            .limit(id, spec.resources, record.own_user.is_some());
+        if let Some(account) = files.owner {
+            launch.options.groups = facilities.groups.of(account, !record.gpus.is_empty());
+        }
+        launch.options.limit =
+            facilities
+                .cgroups
+                .limit(id, spec.resources, record.own_user.is_some(), &files.dir);
         launch.fence = order.is_exclusive().then(|| context.lease.fence().clone());
         let drops = spec.output == OutputPolicy::Drop;
         Ok((
@@ -142,16 +160,12 @@ impl Setup {
     pub(super) fn words(&self) -> impl Iterator<Item = String> {
         let Record { gpus, inputs, .. } = &self.record;
         let limit = self.launch.options.limit.words().map(str::to_owned);
-        let gpus = (!gpus.is_empty()).then(|| format!("GPU {}", listed(gpus)));
+        let gpus = (!gpus.is_empty()).then(|| format!("GPU {}", gpus::devices(gpus)));
         let inputs = inputs
             .iter()
             .map(|(key, version)| format!("{key} at version {version}"));
         limit.into_iter().chain(gpus).chain(inputs)
     }
-}
-
-fn listed(indexes: &[usize]) -> String {
-    indexes.iter().map(usize::to_string).collect::<Vec<_>>().join(",")
 }
 
 fn failed(error: io::Error) -> String {

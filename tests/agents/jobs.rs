@@ -112,7 +112,12 @@ async fn memory_is_limited_as_the_container_allows_and_death_by_it_is_told() {
         return;
     };
     let greedy = "exec dd if=/dev/zero of=/dev/null bs=900M count=1";
-    stage.add("a", "--memory 300m --memory-swap 300m").await;
+    stage
+        .add(
+            "a",
+            "--memory 300m --memory-swap 300m -e QUORATE_AGENTS_MEMORY_RLIMIT=true",
+        )
+        .await;
     stage.deploy("neighbour", IDLE, json!({})).await;
     let before = stage.running("neighbour").await;
     stage

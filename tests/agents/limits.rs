@@ -6,7 +6,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use quorate::model::AgentState;
+use quorate::model::{AgentState, Millis};
 use serde_json::json;
 
 use crate::{stage::Stage, support::runner::Runner};
@@ -126,4 +126,35 @@ async fn a_container_with_a_fraction_of_a_processor_can_host_all_of_it() {
         stage.ok("agent run --rm --cpu 1500m -- echo fits").await,
         "fits\n"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_container_that_sees_the_machines_control_groups_reports_its_own() {
+    let Some(mut stage) = Stage::with(&[]).await else {
+        return;
+    };
+    // With version 2, `--cgroupns host` alone gives this view.
+    stage
+        .add(
+            "a",
+            "--cpus 0.5 --memory 200m --cgroupns host --volume /sys/fs/cgroup:/sys/fs/cgroup:ro",
+        )
+        .await;
+    assert_eq!(
+        stage.client.container("a").await.unwrap().resources.cpu_millis,
+        500
+    );
+    let is_its_own = async || {
+        let stats = stage.client.container_stats("a", Millis(0)).await;
+        stats.is_ok_and(|stats| {
+            stats
+                .samples
+                .iter()
+                .any(|one| (1..=200 << 20).contains(&one.sample.memory_bytes))
+        })
+    };
+    stage
+        .cluster
+        .eventually("its memory is within its limit", is_its_own)
+        .await;
 }
