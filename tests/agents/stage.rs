@@ -115,6 +115,10 @@ impl Stage {
         self.cluster.ready(name).await;
     }
 
+    pub fn image(&self) -> &str {
+        &self.id
+    }
+
     pub fn on_engine(&self, name: &str) -> String {
         format!("{}-{name}", self.id)
     }
