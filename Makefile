@@ -26,7 +26,7 @@ SIMULATION_FLAGS = --profile simulation --package quorate --no-default-features 
 SIMULATE = SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) $(SIMULATION_CARGO) test $(SIMULATION_FLAGS) -- --nocapture $(ARGS)
 
 .PHONY: demo quick test lint inspected real simulated static short planted faults simulation jepsen soak measure bench scale \
-	build release install fmt image compat dist dist-check
+	build release install fmt image compat cgroup2 dist dist-check
 
 ## A cluster that outlives its leader and a container; ARGS=--once to end by itself.
 demo: quick
@@ -97,6 +97,11 @@ faults: static
 ## The released versions against this one: Rust API, old clients and a rolling upgrade. It needs the git history.
 compat: quick
 	python3 tests/compat/releases/run.py --binary target/quick/quorate $(ARGS)
+
+## Limits under control groups v2, in QEMU with Debian's kernel. It needs x86-64.
+cgroup2: static
+	@.ci/prepare cgroup2
+	tests/cgroup2/run target/static/quorate
 
 ## The whole cluster on a simulated clock, network and disk; SEEDS=3000 for more, SEED=17 for one. It is optimised,
 ## and so it is built without what it does not run.
