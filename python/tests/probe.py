@@ -104,6 +104,18 @@ def journal() -> None:
     agent.run()
 
 
+def reporter() -> None:
+    """Has a small state and large replies."""
+    agent = Agent(state={"asked": 0})
+
+    @agent.on_request
+    def report(_: Message) -> object:
+        agent.state["asked"] += 1
+        return {"asked": agent.state["asked"], "pid": os.getpid(), "report": "r" * 10_000}
+
+    agent.run()
+
+
 def counter() -> None:
     """Saves its count only when it is asked to, and when it is stopped."""
     agent = Agent(state={"count": 0}, effect_once=False)

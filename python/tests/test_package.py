@@ -10,6 +10,7 @@ import sys
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from importlib import metadata
 from itertools import islice
 from typing import Any
@@ -19,6 +20,7 @@ from cluster import PACKAGE, PATIENCE, Cluster, until
 
 import quorate
 from quorate import AsyncClient, Client, Message, Outgoing
+from quorate._state import Ledger
 
 cluster: Cluster
 client: Client
@@ -138,6 +140,21 @@ class Agents(unittest.TestCase):
         self.assertEqual(count, 3)
         self.assertGreater(later, epoch)
 
+    def test_sent_replies_leave_the_checkpoint_after_a_stop_and_after_a_crash(self) -> None:
+        def latest() -> Any:
+            return client.api("GET", f"agents/py-reporter/checkpoints/{checkpoints('py-reporter')[-1]['version']}")
+
+        client.deploy(probe("reporter"))
+        ask("py-reporter")
+        client.api("POST", "agents/py-reporter/pause")
+        until("it has stopped", lambda: client.agent("py-reporter")["container"] is None)
+        with self.subTest("stop"):
+            self.assertEqual(list(latest()["handled"]), [])
+        client.api("POST", "agents/py-reporter/resume")
+        os.kill(ask("py-reporter")["pid"], signal.SIGKILL)
+        self.assertEqual(ask("py-reporter")["asked"], 3)
+        self.assertEqual([reply["json"]["asked"] for reply in latest()["handled"].values() if "json" in reply], [3])
+
     def test_bytes_are_saved_when_they_are_asked_for_and_at_a_signal(self) -> None:
         self.assertEqual(ask("py-raw", b"a"), b">a")
         until("it is saved", lambda: any(one["bytes"] == 2 for one in checkpoints("py-raw")))
@@ -205,6 +222,57 @@ class Operators(unittest.TestCase):
         for name in ("py-crash", "py-late", "py-unready"):
             client.remove(name)
 
+    def deploy_with_interference(self, name: str, before: str, interfere: Any, wait: float = PATIENCE) -> Any:
+        """Deploys a job, and calls `interfere` with its spec just before the first real call with the method `before`."""
+        spec, pending = {"name": name, "kind": "job", "command": "true"}, [interfere]
+
+        class Interfered(Client):
+            def api(self, method: str, path: str, /, body: object = None, **query: object) -> Any:
+                if method == before and not query and pending:
+                    pending.pop()(spec)
+                return super().api(method, path, body, **query)
+
+        with Interfered(directory=cluster.directory) as other:
+            return other.deploy(spec, wait=wait)
+
+    def test_a_deployment_fails_if_its_spec_is_replaced_before_the_first_read(self) -> None:
+        with self.assertRaisesRegex(quorate.RolloutFailed, "another spec"):
+            self.deploy_with_interference("py-overtaken", "GET", lambda spec: client.deploy({**spec, "args": ["other"]}))
+
+    def test_a_deployment_fails_if_its_agent_is_removed(self) -> None:
+        def remove(spec: Any) -> None:
+            client.remove(spec["name"])
+            until("it is gone", lambda: all(agent["name"] != spec["name"] for agent in client.agents()))
+
+        self.assertRaisesRegex(quorate.RolloutFailed, "removed", self.deploy_with_interference, "py-gone", "GET", remove)
+
+    def test_a_deployment_replaces_an_agent_that_is_created_at_the_same_time(self) -> None:
+        agent = self.deploy_with_interference("py-race", "POST", lambda spec: client.deploy({**spec, "args": ["other"]}), 0)
+        self.assertEqual(agent["spec"]["args"], [])
+
+    def test_an_accepted_deployment_is_never_reported_as_unavailable(self) -> None:
+        def outage(_: object) -> None:
+            raise quorate.Unavailable("no_quorum", "there is no leader")
+
+        self.assertRaises(quorate.OutcomeUnknown, self.deploy_with_interference, "py-unread", "GET", outage, 0)
+        self.assertEqual(self.deploy_with_interference("py-patient", "GET", outage)["state"], "stopped")
+
+    def test_a_batch_stays_in_doubt_when_its_retry_finds_no_manager(self) -> None:
+        unknown = {"accepted": [], "refusal": {"code": "outcome_unknown", "detail": "no answer"}}
+        with patch.object(client, "_post", side_effect=[unknown, quorate.Unavailable("no_quorum", "there is no leader")]):
+            self.assertRaises(quorate.OutcomeUnknown, client.batch, [Outgoing("py-echo")])
+
+    def test_a_redirect_is_not_a_success(self) -> None:
+        class Balancer(BaseHTTPRequestHandler):
+            def do_DELETE(self) -> None:
+                self.send_response_only(308)
+                self.end_headers()
+
+        with HTTPServer(("127.0.0.1", 0), Balancer) as server:
+            threading.Thread(target=server.handle_request, daemon=True).start()
+            with Client(f"http://127.0.0.1:{server.server_port}", token="qat_any") as other:
+                self.assertRaisesRegex(quorate.QuorateError, "308", other.remove, "py-echo")
+
     def test_what_is_too_large_is_refused_at_once(self) -> None:
         self.assertRaises(quorate.TooLarge, client.send, "py-echo", bytes((8 << 20) + 1))
         self.assertRaises(quorate.TooLarge, client.put_config, "py-large", bytes(20 << 20))
@@ -253,6 +321,17 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
                 await other.send("topic:py.async", {"n": 1})
                 self.assertEqual((await anext(watch)).payload, {"n": 1})
             self.assertEqual((await anext(aiter(inbox))).payload, {"n": 1})
+
+
+class Checkpoints(unittest.TestCase):
+    def test_unsent_replies_are_bounded_and_their_requests_stay_known(self) -> None:
+        ledger = Ledger({})
+        requests = [Message.of({"number": number, "id": "a", "from": "x/1", "kind": "request"}) for number in range(6)]
+        for request in requests:
+            ledger.remember(request, {"text": "r" * (3 << 20)})
+        self.assertLess(len(ledger.checkpoint()), 10 << 20)
+        self.assertTrue(all(map(ledger.knows, requests)))
+        self.assertEqual([ledger.owes_reply(request) for request in requests], [False] * 3 + [True] * 3)
 
 
 class Metadata(unittest.TestCase):

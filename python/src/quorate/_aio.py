@@ -71,7 +71,7 @@ class AsyncAgent(Worker, _AsyncLocalApi):
             except asyncio.CancelledError:
                 self.stop()
                 await served
-                await off_loop(partial(self._save, only_changes=True))
+                await off_loop(self._save_at_exit)
                 raise
 
     async def save(self) -> None:
@@ -93,7 +93,7 @@ class AsyncAgent(Worker, _AsyncLocalApi):
         """Saves the state, unless something has failed."""
         try:
             if kind is None:
-                await off_loop(partial(self._save, only_changes=True))
+                await off_loop(self._save_at_exit)
         finally:
             self._release()
 

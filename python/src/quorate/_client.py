@@ -5,10 +5,11 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from ._connect import File, to_managers
-from ._errors import NotFound
+from ._errors import NotFound, OutcomeUnknown, QuorateError, RolloutFailed, Unavailable
 from ._http import JSON, Call, Transport, encode, segment
 from ._hub import ROUND_SECONDS, Mailbox, Sender
 from ._message import Message
@@ -120,18 +121,42 @@ class Client(Sender):
     def deploy(self, spec: Mapping[str, Any], *, wait: float = 0) -> Object:
         """Makes an agent, or replaces its spec. Waits up to `wait` seconds until a service has settled or a job has ended."""
         name, deadline = spec["name"], time.monotonic() + wait
-        try:
-            change = self.api("PUT", f"agents/{segment(name)}", dict(spec))["revision"]
-        except NotFound:
-            change = self.api("POST", "agents", dict(spec))["version"]
-        agent = self.agent(name)
-        deployment = Deployment(change, agent)
+        # A dry run fills in the defaults. A read after the change might show another client's spec already.
+        wanted = self._put_agent(spec, dry_run=True)["agent"]["spec"] if wait else {}
+        answer = self._put_agent(spec)
+        agent = self._deployed(name, deadline)
+        deployment = Deployment(answer.get("revision") or answer["version"], answer.get("id", agent["id"]), wanted)
         while wait and not deployment.is_done(agent, time.monotonic()):
             if time.monotonic() >= deadline:
                 raise TimeoutError(f"agent {name} does not run after {wait} s, and the change goes on: {agent['reason']}")
             pause(0.1)
-            agent = self.agent(name)
+            agent = self._deployed(name, deadline)
         return agent
+
+    def _put_agent(self, spec: Mapping[str, Any], **query: object) -> Any:
+        path = f"agents/{segment(spec['name'])}"
+        with suppress(NotFound):
+            return self.api("PUT", path, dict(spec), **query)
+        try:
+            return self.api("POST", "agents", dict(spec), **query)
+        except QuorateError as error:
+            if error.code != "already_exists":
+                raise
+        # Another client has created it in between.
+        return self.api("PUT", path, dict(spec), **query)
+
+    def _deployed(self, name: str, deadline: float) -> Object:
+        """Reads an agent whose spec was accepted. `NotFound` and `Unavailable` would claim that nothing was changed."""
+        while True:
+            try:
+                return self.agent(name)
+            except NotFound as error:
+                raise RolloutFailed("rollout_failed", f"agent {name} was removed before this change was done") from error
+            except (Unavailable, OutcomeUnknown) as error:
+                if time.monotonic() >= deadline:
+                    detail = f"the spec of agent {name} was accepted, but its state cannot be read: {error.detail}"
+                    raise OutcomeUnknown("outcome_unknown", detail) from error
+                pause(0.1)
 
     def remove(self, name: str) -> None:
         """Stops an agent, and forgets it with its checkpoints."""

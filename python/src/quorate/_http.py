@@ -169,7 +169,7 @@ class Transport:
                     with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
                         connection.request(call.method, call.target(), call.body, headers)
                     answer = connection.getresponse()
-                    if streams and answer.status < 400:
+                    if streams and answer.status < 300:
                         cleanup.pop_all()
                         return Wire(connection, sock, answer)
                     with answer:
@@ -209,12 +209,12 @@ class Transport:
 
 def _checked(response: Response) -> Response:
     # What another agent has answered through the proxy is for the caller to judge.
-    if response.status < 400 or "Quorate-Target" in response.headers:
+    if response.status < 300 or response.status == 304 or "Quorate-Target" in response.headers:
         return response
     with suppress(ValueError, LookupError, TypeError, AttributeError):
         problem = response.json()
         if problem["type"].startswith("urn:quorate:problem:"):
             raise error_of(problem)
-    # A balancer in between may have answered.
+    # A balancer in between may have answered. Its redirect is not followed, so it is an error too.
     detail = f"the answer has the status {response.status}, and is not Quorate's"
     raise error_of({"code": "foreign_answer", "detail": detail, "status": 504 if response.status == 502 else response.status})

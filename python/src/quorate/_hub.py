@@ -35,17 +35,25 @@ class Sender:
         """Sends any number of messages in their order. An error has those that went before it in `accepted`."""
         waiting, backoff = list(messages), Backoff(self._transport.patience)
         accepted: list[Accepted] = []
+        # The messages before this index were in a call with an unknown outcome.
+        in_doubt = 0
         try:
             while piece := _fitting(waiting[len(accepted) : len(accepted) + BATCH_MESSAGES]):
                 transient = any(message.transient for message in piece)
                 answer = self._post("batch", b'{"messages":[%b]}' % b",".join(one.json for one in piece), transient)
+                end = len(accepted) + len(piece)
                 accepted += [from_json(Accepted, one) for one in answer["accepted"]]
                 if answer["refusal"]:
                     refusal = error_of(answer["refusal"])
+                    in_doubt = end if isinstance(refusal, OutcomeUnknown) else in_doubt
                     if not passes(refusal) or transient and isinstance(refusal, OutcomeUnknown) or not backoff.wait():
                         raise refusal
         except QuorateError as error:
             error.accepted = accepted
+            if isinstance(error, Unavailable) and len(accepted) < in_doubt:
+                unknown = OutcomeUnknown("outcome_unknown", f"more messages may have been accepted: {error.detail}")
+                unknown.accepted = accepted
+                raise unknown from error
             raise
         return accepted
 

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from typing import Any
 
+from ._errors import NotFound, QuorateError
 from ._message import Message, payload_of
 
 # One answer has no more messages than this. Older ones are those of processes that died just after they acknowledged.
 REMEMBERED = 1000
+# Replies that could not be sent yet, apart from the newest one. A checkpoint holds 64 MiB.
+REPLY_BYTES = 8 << 20
+# Stands for a reply that is no longer kept. If its request comes again, it is acknowledged without one.
+DROPPED = {"dropped": True}
 
 
 class Ledger:
@@ -21,12 +27,29 @@ class Ledger:
     def __init__(self, state: dict[str, Any]) -> None:
         self._stable = self._saved = json.dumps(state)
         self._handled: dict[str, dict[str, Any]] = {}
+        self._saved_keys: set[str] = set()
 
     def restore(self, checkpoint: bytes) -> None:
         """Goes on from a checkpoint. Keys that it lacks keep their first values."""
         saved = json.loads(checkpoint)
         self._stable = self._saved = json.dumps({**self.stable(), **saved["state"]})
         self._handled = saved["handled"]
+        self._saved_keys = set(self._handled)
+
+    def resend_replies(self, send: Callable[[int, dict[str, Any]], None]) -> None:
+        """Sends the replies of a restored checkpoint, which may be owed still, so that later checkpoints do without them."""
+        for key, reply in list(self._handled.items()):
+            if reply in ({}, DROPPED):
+                continue
+            try:
+                send(int(key.partition(" ")[0]), reply)
+                del self._handled[key]
+            except NotFound:
+                # The request was answered, or it is a dead letter. That may be resent, so the id stays.
+                self._handled[key] = DROPPED
+            except QuorateError:
+                # The reply is sent when the request is delivered again.
+                continue
 
     def stable(self) -> dict[str, Any]:
         """The state as the last handler that worked has left it."""
@@ -39,20 +62,35 @@ class Ledger:
     def is_saved(self) -> bool:
         return self._stable == self._saved
 
+    def has_saved_settled_messages(self) -> bool:
+        """Whether the last checkpoint names messages that were acknowledged afterwards."""
+        return not self._saved_keys <= self._handled.keys()
+
     def checkpoint(self) -> bytes:
         return f'{{"state": {self._stable}, "handled": {json.dumps(self._handled)}}}'.encode()
 
     def mark_saved(self) -> None:
-        self._saved = self._stable
+        self._saved, self._saved_keys = self._stable, set(self._handled)
 
     def remember(self, message: Message, reply: dict[str, Any]) -> None:
         """Notes a message that was handled, with the field that carries its reply."""
+        if reply:
+            self._drop_old_replies()
         self._handled[_key(message)] = reply
         if len(self._handled) > REMEMBERED:
             del self._handled[next(iter(self._handled))]
 
+    def _drop_old_replies(self) -> None:
+        size = 0
+        for key, reply in reversed(self._handled.items()):
+            if reply not in ({}, DROPPED) and (size := size + len(json.dumps(reply))) > REPLY_BYTES:
+                self._handled[key] = DROPPED
+
     def knows(self, message: Message) -> bool:
         return _key(message) in self._handled
+
+    def owes_reply(self, message: Message) -> bool:
+        return message.kind == "request" and self._handled[_key(message)] != DROPPED
 
     def reply_to(self, message: Message) -> object:
         return payload_of(self._handled[_key(message)])

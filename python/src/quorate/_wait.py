@@ -24,12 +24,12 @@ def _process(spec: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class Deployment:
-    """Follows the change made at revision `change`. `agent` is the first view of the agent after it."""
+    """Follows the change that gave an agent `spec` at revision `change`."""
 
-    def __init__(self, change: int, agent: Mapping[str, Any]) -> None:
+    def __init__(self, change: int, agent_id: str, spec: Mapping[str, Any]) -> None:
         self._change = change
-        self._id = agent["id"]
-        self._spec = _process(agent["spec"])
+        self._id = agent_id
+        self._spec = _process(spec)
         self._running_since: dict[tuple[int, int, int], float] = {}
 
     def is_done(self, agent: Mapping[str, Any], now: float) -> bool:

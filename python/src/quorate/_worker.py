@@ -161,6 +161,11 @@ class Worker:
         if self._has_state and (checkpoint := self._api.load_checkpoint()):
             self._ledger.restore(checkpoint.value)
             self.state = self._ledger.stable()
+            self._ledger.resend_replies(self._resend_reply)
+
+    def _resend_reply(self, request: int, payload: dict[str, Any]) -> None:
+        # Without a `traceparent` the reply gets that of its request.
+        self._runner.call(Call.of("POST", HUB + "send", {"to": f"reply:{request}", **payload}))
 
     def _catch_signals(self) -> None:
         """Before this, a signal ends the process at once: it has nothing to finish or to save."""
@@ -185,6 +190,13 @@ class Worker:
             if not (only_changes and self._ledger.is_saved()):
                 self._api.save_checkpoint(self._ledger.checkpoint())
                 self._ledger.mark_saved()
+
+    def _save_at_exit(self) -> None:
+        self._save(only_changes=True)
+        if self._ledger.has_saved_settled_messages():
+            # The next process could not tell that they are settled. The state itself is saved already.
+            with suppress(QuorateError):
+                self._save()
 
     def _serve(self) -> None:
         for function in self._starts:
@@ -300,10 +312,10 @@ class Worker:
         """Saves the state, and only then settles the messages that are in it. Empties the list."""
         if self._has_state and self._effect_once:
             self._save(only_changes=True)
-        self._mailbox.ack(*(message for message in done if message.kind != "request"))
+        self._mailbox.ack(*(message for message in done if not self._ledger.owes_reply(message)))
         for message in done:
             try:
-                if message.kind == "request":
+                if self._ledger.owes_reply(message):
                     self._mailbox.reply(message, self._ledger.reply_to(message))
             except NotFound:
                 log.warning("nobody waits for the reply to request %d any more", message.number)
@@ -357,6 +369,6 @@ class Agent(Worker, LocalApi):
         """Saves the state, unless something has failed."""
         try:
             if kind is None:
-                self._save(only_changes=True)
+                self._save_at_exit()
         finally:
             self._release()
