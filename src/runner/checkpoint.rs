@@ -47,6 +47,11 @@ pub(super) const PAUSES: Backoff = Backoff::new(Duration::from_millis(100), Dura
 /// For the agent to send the next bytes.
 const SILENT: Duration = Duration::from_secs(10);
 
+fn outcome_unknown(why: &str) -> Problem {
+    let detail = format!("the checkpoint may or may not be saved: {why}");
+    Problem::new(Code::OutcomeUnknown, detail)
+}
+
 #[derive(Debug, Default)]
 struct Known {
     /// The epoch and the checkpoint of the last order that was looked at.
@@ -189,7 +194,8 @@ impl CheckpointFile {
         self.put_in_place(FETCHED).await.map_err(failed)
     }
 
-    /// Saves what a process of this epoch sends, if the latest checkpoint is as it expects.
+    /// Saves what a process of this epoch sends, if the latest checkpoint is as it expects. A repeat of the save that
+    /// made the latest checkpoint succeeds too, because its first answer may have been lost.
     ///
     /// # Errors
     /// What the agent is answered.
@@ -202,9 +208,17 @@ impl CheckpointFile {
         let _turn = self.turn.lock().await;
         let blob = self.spool(body).await?;
         let (began, mut pauses, path) = (Instant::now(), PAUSES, self.path(SENT));
-        loop {
-            let after = self.known().latest.map(|latest| latest.version);
+        let mut in_doubt = false;
+        let saved = loop {
+            let latest = self.known().latest;
+            let after = latest.map(|latest| latest.version);
             if !condition.holds(after) {
+                if let Some(own) = latest.filter(|one| (one.blob, one.epoch) == (blob, epoch)) {
+                    break own;
+                }
+                if in_doubt && latest.is_some_and(|one| one.epoch > epoch) {
+                    return Err(outcome_unknown("a later epoch has saved another one"));
+                }
                 let detail = "the latest checkpoint is not the expected one: `GET /v1/checkpoint` gives it";
                 return Err(Problem::new(Code::PreconditionFailed, detail).with("current_version", after));
             }
@@ -215,12 +229,15 @@ impl CheckpointFile {
                 blob,
                 after,
             };
-            let why = match transfer::send(&self.facilities.uplink, &call, &path).await {
+            let (answer, may_be_saved) = transfer::send(&self.facilities.uplink, &call, &path).await;
+            in_doubt |= may_be_saved;
+            let why = match answer {
                 CallAnswer::Saved(saved) => {
                     self.known().latest = Some(saved);
-                    // If this fails, the next start fetches it.
-                    let _ = self.put_in_place(SENT).await;
-                    return Ok(saved);
+                    break saved;
+                }
+                CallAnswer::Fenced(why) | CallAnswer::Quota(why) if in_doubt => {
+                    return Err(outcome_unknown(&why));
                 }
                 CallAnswer::Fenced(why) => return Err(Problem::new(Code::Fenced, why)),
                 CallAnswer::Quota(why) => return Err(Problem::new(Code::QuotaExceeded, why)),
@@ -233,11 +250,13 @@ impl CheckpointFile {
                 CallAnswer::Bytes { .. } => "the manager's answer makes no sense".into(),
             };
             if began.elapsed() >= SAVED_WITHIN {
-                let detail = format!("the checkpoint may or may not be saved: {why}; send it again");
-                return Err(Problem::new(Code::OutcomeUnknown, detail));
+                return Err(outcome_unknown(&format!("{why}; send it again")));
             }
             sleep(pauses.pause()).await;
-        }
+        };
+        // If this fails, the next start fetches it.
+        let _ = self.put_in_place(SENT).await;
+        Ok(saved)
     }
 
     /// Writes what the agent sends into a file of the runner's own.

@@ -50,17 +50,22 @@ async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin)
     Ok(())
 }
 
-/// Makes a call that saves the file at `path`, and gives its last answer.
-pub(super) async fn send(uplink: &Uplink, call: &RunnerCall, path: &Path) -> CallAnswer {
+/// Makes a call that saves the file at `path`, and gives its last answer, and whether it failed in a way that may have saved
+/// the file all the same.
+pub(super) async fn send(uplink: &Uplink, call: &RunnerCall, path: &Path) -> (CallAnswer, bool) {
+    let mut admitted = false;
     let sent = async {
         let (mut stream, _place) = uplink.call(call).await.map_err(CallAnswer::Failed)?;
         let mut file = File::open(path).await.map_err(failed)?;
         let offset = hear_offset(&mut stream).await?;
+        admitted = true;
         file.seek(SeekFrom::Start(offset)).await.map_err(failed)?;
         copy(file, &mut stream).await.map_err(failed)?;
         hear(&mut stream).await
     };
-    sent.await.unwrap_or_else(|last| last)
+    let answer = sent.await.unwrap_or_else(|last| last);
+    let in_doubt = admitted && matches!(answer, CallAnswer::Failed(_));
+    (answer, in_doubt)
 }
 
 /// Adds to the file at `path` what it lacks of a checkpoint.
