@@ -85,11 +85,13 @@ fn main() -> ExitCode {
         What::Runner(args) => process::runner(&args),
         What::ExampleAgent(args) => example_agent::run(&args),
         What::Noun(noun) => match noun.on_data() {
-            Some(cli::OnData::Recover(asked)) => {
-                process::recover(&asked.data_dir, asked.force, asked.wait(), |what| {
-                    asked.sure.agrees_to(what)
-                })
-            }
+            Some(cli::OnData::Recover(asked)) => process::recover_with(
+                &asked.data_dir,
+                asked.force,
+                asked.wait(),
+                asked.keep_running,
+                |what| asked.sure.agrees_to(what),
+            ),
             Some(cli::OnData::Upgrade(asked)) => {
                 process::upgrade_data(&asked.data_dir, &asked.without, &asked.to)
             }
@@ -113,6 +115,7 @@ fn restore(asked: &cli::Restore) -> u8 {
         cluster: asked.cluster.as_deref(),
         force: asked.force,
         wait: asked.wait(),
+        keep_running: asked.keep_running,
     });
     restoring.map_or_else(
         |code| code,

@@ -85,6 +85,9 @@ pub struct Restore {
     /// Goes on although something listens where an old manager was
     #[arg(long)]
     pub force: bool,
+    /// Does not restart `at_least_once` agents that have a mailbox; they keep their newer state, and may get messages again
+    #[arg(long)]
+    pub keep_running: bool,
     /// Waits so long for leases to end, such as `2m`; needed where the fence was made longer after the file was saved
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     wait: Option<u64>,

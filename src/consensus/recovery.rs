@@ -3,7 +3,7 @@
 //! The snapshot is the only thing that decides. A crash before it is kept leaves the manager as it was, with a later vote. After
 //! it, raft finds a snapshot beyond the end of its log, and drops the log as it does after one from a leader.
 
-use std::{collections::BTreeMap, io};
+use std::{collections::BTreeMap, io, time::SystemTime};
 
 use openraft::{
     Membership,
@@ -30,6 +30,8 @@ pub struct Remains {
     pub state: State,
     /// The managers of the lost cluster.
     pub members: BTreeMap<ManagerId, Member>,
+    /// See [`State::recover_at`].
+    pub keep_running: bool,
     files: SnapshotFiles,
 }
 
@@ -63,6 +65,7 @@ impl Remains {
         Ok(Self {
             state,
             members: members.collect(),
+            keep_running: false,
             files: SnapshotFiles { snapshots, log },
         })
     }
@@ -72,13 +75,14 @@ impl Remains {
     /// # Errors
     /// When the disk takes no more.
     pub async fn recover(mut self, id: ManagerId, cluster_id: String) -> io::Result<()> {
+        let (now, members) = (SystemTime::now().into(), self.members.keys().copied().collect());
         self.state
-            .recover(cluster_id, id, self.members.keys().copied().collect());
+            .recover_at(now, cluster_id, id, members, self.keep_running);
         self.members.retain(|member, _| *member == id);
         self.keep(id).await
     }
 
-    /// Makes empty stores those of the only manager of a cluster, whose state was [restored](State::restore) for it. They are closed
+    /// Makes empty stores those of the only manager of a cluster, whose state was [restored](State::restore_at) for it. They are closed
     /// afterwards.
     ///
     /// # Errors
@@ -92,6 +96,7 @@ impl Remains {
         Self {
             state,
             members,
+            keep_running: false,
             files,
         }
         .keep(id)

@@ -104,6 +104,13 @@ impl Recovery {
         all.filter(|id| *id != self.id).collect()
     }
 
+    /// Whether `at_least_once` agents that have a mailbox keep their processes. By default they restart from their checkpoints.
+    #[must_use]
+    pub fn keep_running(mut self, keep: bool) -> Self {
+        self.remains.keep_running = keep;
+        self
+    }
+
     /// How long exclusive agents may still act under leases of the lost cluster, as far as this manager knows.
     pub fn fence(&self) -> Duration {
         self.remains.state.liveness().in_force().fence

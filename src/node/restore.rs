@@ -69,6 +69,7 @@ pub struct Restore {
     keys: Zeroizing<String>,
     state: State,
     force: bool,
+    keep_running: bool,
 }
 
 fn written(error: impl std::error::Error + Send + Sync + 'static) -> RestoreError {
@@ -120,7 +121,15 @@ impl Restore {
             dir,
             keys,
             force,
+            keep_running: false,
         })
+    }
+
+    /// Whether `at_least_once` agents that have a mailbox keep their processes. By default they restart from their checkpoints.
+    #[must_use]
+    pub fn keep_running(mut self, keep: bool) -> Self {
+        self.keep_running = keep;
+        self
     }
 
     /// How long exclusive agents may still act under leases of the old cluster, as far as the backup knows.
@@ -140,13 +149,11 @@ impl Restore {
         sleep(wait).await;
         let old = &self.manifest.managers;
         nobody_listens(old.iter().filter(|_| !self.force).map(|(id, info)| (*id, info))).await?;
-        let (cluster_id, age) = (
-            encode_id(rand::random()),
-            Millis::from(SystemTime::now()).since(self.manifest.saved_at),
-        );
+        let (cluster_id, now) = (encode_id(rand::random()), Millis::from(SystemTime::now()));
+        let members = old.iter().map(|(id, _)| *id).collect();
         let id = self
             .state
-            .restore(cluster_id.clone(), old.iter().map(|(id, _)| *id).collect(), age);
+            .restore_at(now, cluster_id.clone(), members, self.keep_running);
         let member = Member {
             incarnation: rand::random(),
             info: self.info.clone(),

@@ -23,7 +23,7 @@ use tokio::runtime::{Builder, Runtime};
 
 pub use self::{
     args::{ManagerArgs, RunnerArgs, Settings},
-    recover::{Restoring, recover, restore},
+    recover::{Restoring, recover, recover_with, restore},
     signals::shutdown,
     upgrade::upgrade_data,
 };

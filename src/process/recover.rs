@@ -15,8 +15,19 @@ use crate::{
 /// Makes a cluster of the manager in `dir` if `agrees` does, which is told what will happen; gives the exit code. It
 /// waits for the fence before, and for `wait` at least.
 pub fn recover(dir: &Path, force: bool, wait: Duration, agrees: impl FnOnce(&str) -> bool) -> u8 {
+    recover_with(dir, force, wait, false, agrees)
+}
+
+/// As [`recover`], with the choice of [`Recovery::keep_running`].
+pub fn recover_with(
+    dir: &Path,
+    force: bool,
+    wait: Duration,
+    keep_running: bool,
+    agrees: impl FnOnce(&str) -> bool,
+) -> u8 {
     block_on(Builder::new_current_thread(), async {
-        let recovered = ask_and_recover(dir, force, wait, agrees).await;
+        let recovered = ask_and_recover(dir, force, wait, keep_running, agrees).await;
         Ok(recovered.unwrap_or_else(|error| end::failed(&error, end::FAILED)))
     })
 }
@@ -25,6 +36,7 @@ async fn ask_and_recover(
     dir: &Path,
     force: bool,
     wait: Duration,
+    keep_running: bool,
     agrees: impl FnOnce(&str) -> bool,
 ) -> Result<u8, RecoveryError> {
     let recovery = Recovery::prepare(dir, force, Arc::new(end::halt)).await?;
@@ -42,7 +54,7 @@ async fn ask_and_recover(
     end::say(&format!(
         "waiting {wait:?}, until the leases of the lost cluster have ended"
     ));
-    let cluster = recovery.carry_out(wait).await?;
+    let cluster = recovery.keep_running(keep_running).carry_out(wait).await?;
     println!(
         "manager {id} is the only manager of cluster {cluster}, with all changes up to revision {revision}"
     );
@@ -68,6 +80,8 @@ pub struct Restoring<'a> {
     pub force: bool,
     /// How long to wait for leases to end, at least.
     pub wait: Duration,
+    /// See [`Restore::keep_running`].
+    pub keep_running: bool,
 }
 
 /// Makes a cluster of a backup if `agrees` does, which is told what will happen; gives the exit code.
@@ -104,6 +118,7 @@ async fn ask_and_restore(
     end::say(&format!(
         "waiting {wait:?}, until the leases of the old cluster have ended"
     ));
+    let restore = restore.keep_running(asked.keep_running);
     let (cluster, id) = restore.carry_out(wait, Arc::new(end::halt)).await?;
     println!(
         "manager {id} is the only manager of cluster {cluster}, with all changes up to revision {revision}"

@@ -40,6 +40,7 @@ impl State {
                 let known = known
                     .cloned()
                     .ok_or_else(|| Rejection::Busy(format!("{container} has no session of this start")))?;
+                self.renew_abandoned(*container, reports);
                 reports.iter().for_each(|report| self.report(&known, report));
                 Ok(Outcome::Done)
             }
