@@ -4,10 +4,10 @@ use anyhow::{Context, Error, Result, ensure};
 use comfy_table::{Table, presets::ASCII_MARKDOWN};
 
 use crate::machine::Machine;
-use crate::nemesis::{Plan, RESPAWN};
+use crate::nemesis::{BLOB_ALL, Plan, RESPAWN, RESTORE};
 use crate::options::{MatrixOptions, RunOptions};
 use crate::run::{Outcome, run};
-use crate::workload::{CHECKPOINTS, MOVES, ROLLOUTS};
+use crate::workload::{BACKLOG, CHECKPOINTS, MOVES, ROLLOUTS};
 
 /// The fault sets: a name, its faults, and whether it belongs to the quick matrix.
 const SETS: [(&str, &[&str], bool); 36] = [
@@ -95,12 +95,23 @@ const MOVE_SETS: [(&str, &[&str], bool); 2] = [
     ("moves, runners cut off", &["runner-partition"], false),
 ];
 
-/// Every fault set, after the workload that runs under it.
+/// The same of `backlog` together with `checkpoints`.
+const BLOB_SETS: [(&str, &[&str], bool); 2] = [
+    ("blobs lost on one manager", &["blob-one"], false),
+    ("blobs lost on all managers", &[BLOB_ALL], false),
+];
+
+/// The same of `backlog` alone: no other workload allows for the loss of acknowledged writes.
+const RESTORE_SETS: [(&str, &[&str], bool); 1] = [("restore", &[RESTORE], true)];
+
+/// Every fault set, after the workloads that run under it.
 fn sets() -> impl Iterator<Item = (&'static str, (&'static str, &'static [&'static str], bool))> {
     let all = SETS.into_iter().map(|set| ("all", set));
     all.chain(ROLLOUT_SETS.map(|set| (ROLLOUTS, set)))
         .chain(CHECKPOINT_SETS.map(|set| (CHECKPOINTS, set)))
         .chain(MOVE_SETS.map(|set| (MOVES, set)))
+        .chain(BLOB_SETS.map(|set| ("backlog,checkpoints", set)))
+        .chain(RESTORE_SETS.map(|set| (BACKLOG, set)))
 }
 
 /// Seconds of a run, unless told otherwise.
@@ -133,7 +144,7 @@ pub async fn matrix(options: &MatrixOptions, machine: &Machine) -> Result<bool> 
             continue;
         }
         let one = RunOptions {
-            workload: vec![(*workload).to_owned()],
+            workload: workload.split(',').map(str::to_owned).collect(),
             nemesis,
             time,
             rate: options.rate,

@@ -105,9 +105,14 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         settings.push("raft.snapshot_every=100".to_owned());
     }
     settings.extend(options.set.iter().cloned());
-    let agents_run = [workload::CONTAINERS, workload::ROLLOUTS, workload::MOVES]
-        .into_iter()
-        .any(runs);
+    let agents_run = [
+        workload::CONTAINERS,
+        workload::ROLLOUTS,
+        workload::MOVES,
+        workload::BACKLOG,
+    ]
+    .into_iter()
+    .any(runs);
     let needs = Needs {
         managers: options.nodes,
         spare: plan.tools.spare,

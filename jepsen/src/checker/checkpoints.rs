@@ -1,9 +1,11 @@
 //! Checkpoints: the latest one is the last that was acknowledged, or a later one; each has the bytes that were put.
+//! Only one whose blob was destroyed on all managers may be missing.
 
 use std::collections::HashMap;
 
 use serde_json::Value;
 
+use super::backlog::destroyed_blobs;
 use super::{Findings, Verdict};
 use crate::history::{Call, History, OpKind, calls};
 
@@ -20,14 +22,23 @@ pub fn check(history: &History, workload: &str) -> Verdict {
     for put in calls.iter().filter(|call| call.f() == "put") {
         puts.entry(put.key()).or_default().push(*put);
     }
+    let destroyed: Vec<Value> = destroyed_blobs(history)
+        .iter()
+        .filter_map(|head| Some(u64::from_le_bytes(*head.first_chunk()?).into()))
+        .collect();
     let mut findings = Findings::new(workload, "none is lost");
     for read in calls.iter().filter(|call| call.f() == "read" && call.is_ok()) {
-        one_read(read, puts.entry(read.key()).or_default(), &mut findings);
+        one_read(
+            read,
+            puts.entry(read.key()).or_default(),
+            &destroyed,
+            &mut findings,
+        );
     }
     findings.verdict("checkpoints in reads")
 }
 
-fn one_read(read: &Call<'_>, puts: &[Call<'_>], findings: &mut Findings) {
+fn one_read(read: &Call<'_>, puts: &[Call<'_>], destroyed: &[Value], findings: &mut Findings) {
     let (agent, mut latest) = (read.key(), None);
     for found in read.answered().and_then(Value::as_array).into_iter().flatten() {
         findings.looked();
@@ -40,7 +51,8 @@ fn one_read(read: &Call<'_>, puts: &[Call<'_>], findings: &mut Findings) {
                 .iter()
                 .any(|other| other.is_ok() && other.notes().version == version),
         };
-        let is_it = |put: &Call<'_>| put.asked() == number && put.begins() < read.ends() && may_be(put);
+        let fits = |put: &Value| put == number || *number == MISSING && destroyed.contains(put);
+        let is_it = |put: &Call<'_>| fits(put.asked()) && put.begins() < read.ends() && may_be(put);
         if !puts.iter().any(is_it) {
             let why = number.as_str().unwrap_or("it has the bytes of another put");
             findings.wrong(

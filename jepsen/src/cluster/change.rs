@@ -111,7 +111,15 @@ impl Cluster {
         let old = self.remove(node).await?;
         node.clear().await?;
         self.join(node).await?;
-        let new = insist("becoming a voter", || async {
+        Ok((old, self.await_voter(node).await?))
+    }
+
+    /// Waits until the manager of a node votes, and returns its id.
+    ///
+    /// # Errors
+    /// It does not in time.
+    pub async fn await_voter(&self, node: &Arc<Node>) -> Result<ManagerId> {
+        insist("becoming a voter", || async {
             let managers = self.managers().await?;
             let fresh = managers.iter().find(|manager| {
                 let at = self.node_at(&manager.api);
@@ -121,7 +129,6 @@ impl Cluster {
                 .map(|manager| manager.id)
                 .context("the new manager is no voter yet")
         })
-        .await?;
-        Ok((old, new))
+        .await
     }
 }

@@ -4,6 +4,7 @@
 //! on the first nodes. Spare nodes are for managers that join later. A node outlives its manager: when a manager is lost for
 //! good, another one takes its place on the same node. Runners have the last nodes.
 
+mod backup;
 mod bundle;
 mod change;
 mod clock;

@@ -97,7 +97,7 @@ impl Node {
         self.dir.join("data")
     }
 
-    fn file(&self) -> PathBuf {
+    pub(super) fn file(&self) -> PathBuf {
         self.dir.join("manager.toml")
     }
 

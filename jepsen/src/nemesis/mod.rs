@@ -4,6 +4,7 @@
 //! packet that was dropped, a page that was lost. It undoes exactly what it did, so that several may be about at the
 //! same time. The driver measures what comes after: another leader where one was due, and all serving again.
 
+mod blobs;
 mod clock;
 mod container;
 mod crash;
@@ -19,6 +20,7 @@ mod partition;
 mod pause;
 mod plan;
 mod power;
+mod restore;
 mod runner;
 mod target;
 
@@ -31,8 +33,10 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
 
+pub use self::blobs::BLOB_ALL;
 pub use self::drive::{Lane, RECOVERS_WITHIN, Strike, drive};
 pub use self::plan::{FAMILIES, LeftOut, Plan, families};
+pub use self::restore::RESTORE;
 pub use self::runner::RESPAWN;
 use crate::cluster::{Cluster, Engine};
 

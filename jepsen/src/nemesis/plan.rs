@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail, ensure};
 
+use super::blobs::BlobDamage;
 use super::clock::{ClockJump, Jump};
 use super::container::{ContainerFailure, ContainerFault};
 use super::crash::Crash;
@@ -19,13 +20,14 @@ use super::membership::{Change, Membership};
 use super::partition::{Cut, Partition};
 use super::pause::Pause;
 use super::power::Power;
+use super::restore::Restore;
 use super::runner::{RunnerFailure, RunnerFault};
 use super::target::Target;
 use super::{Fault, Tools};
 use crate::cluster::Guise;
 
 /// The families, each with what it is.
-pub const FAMILIES: [(&str, &str); 18] = [
+pub const FAMILIES: [(&str, &str); 20] = [
     ("kill", "managers that are killed"),
     ("pause", "managers that stand still"),
     ("partition", "links that are cut"),
@@ -34,6 +36,8 @@ pub const FAMILIES: [(&str, &str); 18] = [
     ("power", "power cuts: what was not synced is lost"),
     ("disk", "disks that are full, slow or failing"),
     ("damage", "damaged logs and snapshots"),
+    ("blob", "lost and damaged checkpoints and message payloads"),
+    ("restore", "a restore from a backup"),
     ("member", "managers that come, go and are replaced"),
     ("transfer", "leadership that is handed over"),
     ("crash", "managers that abort at a chosen step (needs failpoints)"),
@@ -254,6 +258,8 @@ fn all() -> Vec<Arc<dyn Fault>> {
             .map(Damage),
         ),
         boxed([Change::Add, Change::Replace, Change::RemoveLeader, Change::Wiped].map(Membership)),
+        boxed([BlobDamage::One, BlobDamage::All]),
+        boxed([Restore]),
         boxed([Transfer]),
         boxed([Rolling]),
         boxed([Crash]),

@@ -144,9 +144,10 @@ impl Step for Putting<'_> {
         let found = outcome.value.unwrap_or_default();
         if found.is_null() {
             deploy(client, &agent).await;
-        } else if found[0][1].is_string() {
-            self.ctx.alarm.cancel();
         } else {
+            if found[0][1].is_string() {
+                self.ctx.alarm.cancel();
+            }
             put(client, &agent, number).await;
         }
     }

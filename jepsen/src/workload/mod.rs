@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::checkpoints::NAME as CHECKPOINTS;
 pub use self::containers::NAME as CONTAINERS;
+pub use self::messages::BACKLOG;
 pub use self::moves::NAME as MOVES;
 pub use self::pace::Pace;
 pub use self::rollouts::NAME as ROLLOUTS;
@@ -119,6 +120,7 @@ pub fn known() -> Vec<Arc<dyn Workload>> {
     known.push(Arc::new(rollouts::Rollouts::default()));
     known.push(Arc::new(checkpoints::Checkpoints::default()));
     known.push(Arc::new(moves::Moves::default()));
+    known.push(Arc::new(messages::Messages::backlog()));
     known
 }
 

@@ -3,6 +3,7 @@
 mod brute;
 mod containers;
 mod lists;
+mod losses;
 mod messages;
 mod planted;
 mod registry;

@@ -8,6 +8,7 @@ use quorate::client::{Client, ClientError, Page};
 use quorate::model::Name;
 use quorate::model::hub::{Address, MailboxPolicy, MessageView, ReceiveRequest, ReceivedMessages};
 
+use super::backlog::large_payload;
 use super::call;
 use crate::checker::mailbox::{Answer, Got, Remains};
 use crate::history::Notes;
@@ -33,7 +34,7 @@ pub struct Inbox {
 /// The id of a message. One whose payload is not its id gets one that nobody has sent.
 pub fn id_of(message: &MessageView) -> String {
     match &message.text {
-        Some(text) if message.id == *text => text.clone(),
+        Some(text) if message.id == *text || *text == large_payload(&message.id) => message.id.to_string(),
         other => format!("{} with the payload {other:?}", message.id),
     }
 }

@@ -1,8 +1,9 @@
-//! Durable messages through the public API: the workloads `mailbox`, `topic` and `request`.
+//! Durable messages through the public API: the workloads `mailbox`, `topic`, `request` and `backlog`.
 //!
 //! Each has three inboxes, and each inbox has one reader. A client whose call has no answer goes on at the next manager. In the
 //! end senders have their last messages decided, readers empty their inboxes, and what remains is read through every manager.
 
+mod backlog;
 mod inbox;
 mod reader;
 mod request;
@@ -20,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use quorate::client::ClientError;
 use quorate::model::hub::{Address, NewMessage};
 
+use self::backlog::{DelayedSender, Restarter};
 use self::inbox::Inbox;
 use self::reader::{Manners, Reader};
 use self::request::{Requester, Responder};
@@ -30,6 +32,7 @@ use super::{Workload, WorkloadContext};
 use crate::checker::{self, Verdict};
 use crate::history::{History, Notes, OpKind};
 
+pub const BACKLOG: &str = "backlog";
 const MAILBOX: &str = "mailbox";
 const TOPIC: &str = "topic";
 const REQUEST: &str = "request";
@@ -52,7 +55,7 @@ trait Actor: Send {
     async fn finish(&mut self, client: &mut WorkloadClient) -> bool;
 }
 
-/// One of the three workloads.
+/// One of these workloads.
 pub struct Messages {
     name: &'static str,
     inboxes: Vec<Inbox>,
@@ -113,6 +116,19 @@ impl Messages {
         });
         Self::new(REQUEST, inboxes.into(), senders, |inbox| {
             Box::new(Responder::new(inbox))
+        })
+    }
+
+    /// Small and large messages wait in each inbox, while two agents get new epochs.
+    pub fn backlog() -> Self {
+        let inboxes = ["b0", "b1", "b2"].map(|name| Inbox::new(name, &[], MANY_ATTEMPTS));
+        let mut senders = two_for_each(&inboxes, |series, inbox| {
+            Box::new(DelayedSender::new(series, inbox.clone()))
+        });
+        senders.push(Box::new(Restarter::new("backlog-exclusive", "exclusive")));
+        senders.push(Box::new(Restarter::new("backlog-any", "at_least_once")));
+        Self::new(BACKLOG, inboxes.into(), senders, |inbox| {
+            Box::new(Reader::new(inbox, Manners::Fickle))
         })
     }
 
@@ -247,6 +263,7 @@ impl Workload for Messages {
                 ["send", "receive"],
                 checker::mailbox::check(history, name, MANY_ATTEMPTS),
             ),
+            BACKLOG => (["send", "receive"], checker::backlog::check(history, name)),
             _ => (["request", "reply"], checker::request::check(history, name)),
         };
         // What is sent to a topic has no key, and is read in the inboxes.
