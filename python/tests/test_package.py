@@ -291,6 +291,19 @@ class Operators(unittest.TestCase):
         self.assertEqual(len(client.dead_letters("py-small")), 1100)
         self.assertEqual(client.purge_dead_letters(all=True, name="py-small"), 1100)
 
+    def test_a_mailbox_is_purged(self) -> None:
+        inbox = client.inbox("py-purged")
+        client.batch(Outgoing("inbox:py-purged", number) for number in range(3))
+        self.assertEqual(client.purge_mailbox("inbox:py-purged"), 3)
+        self.assertEqual(inbox.receive(), [])
+        self.assertRaises(quorate.NotFound, client.purge_mailbox, "inbox:py-absent")
+
+    def test_an_update_that_fits_nowhere_fails(self) -> None:
+        spec = {"name": "py-stuck", "command": "sleep", "args": ["1000"], "update": {"settle_seconds": 0}}
+        client.deploy(spec, wait=PATIENCE)
+        with self.assertRaisesRegex(quorate.RolloutFailed, "cannot go on"):
+            client.deploy({**spec, "constraints": "zone=nowhere"}, wait=PATIENCE)
+
     def test_an_inbox_replies_and_refuses(self) -> None:
         inbox = client.inbox("py-desk")
         client.batch(Outgoing("inbox:py-desk", word) for word in ("bad", "good"))

@@ -173,6 +173,7 @@ class AsyncClient(_Twin[Client]):
     request = _awaited(Client.request)
     watch = _awaited(Client.watch)
     mailboxes = _awaited(Client.mailboxes)
+    purge_mailbox = _awaited(Client.purge_mailbox)
     stats = _awaited(Client.stats)
     dead_letters = _awaited(Client.dead_letters)
     resend_dead_letters = _awaited(Client.resend_dead_letters)

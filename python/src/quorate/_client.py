@@ -125,13 +125,21 @@ class Client(Sender):
         wanted = self._put_agent(spec, dry_run=True)["agent"]["spec"] if wait else {}
         answer = self._put_agent(spec)
         agent = self._deployed(name, deadline)
-        deployment = Deployment(answer.get("revision") or answer["version"], answer.get("id", agent["id"]), wanted)
+        change = answer.get("revision") or answer["version"]
+        deployment = Deployment(change, answer.get("id", agent["id"]), wanted, self._pool_grows)
         while wait and not deployment.is_done(agent, time.monotonic()):
             if time.monotonic() >= deadline:
                 raise TimeoutError(f"agent {name} does not run after {wait} s, and the change goes on: {agent['reason']}")
             pause(0.1)
             agent = self._deployed(name, deadline)
         return agent
+
+    def _pool_grows(self) -> bool:
+        try:
+            return any(pool["state"] == "growing" for pool in self._all("pools"))
+        except (Unavailable, OutcomeUnknown):
+            # Not knowing is no reason to give the deployment up.
+            return True
 
     def _put_agent(self, spec: Mapping[str, Any], **query: object) -> Any:
         path = f"agents/{segment(spec['name'])}"
@@ -203,6 +211,10 @@ class Client(Sender):
     def mailboxes(self, name: str | None = None) -> list[Object]:
         """What waits in each mailbox, or in those of one agent or inbox."""
         return self._all("hub/mailboxes", name=name)
+
+    def purge_mailbox(self, address: str) -> int:
+        """Drops the messages that wait for `x` and its replicas, for `x/2`, or for `inbox:x`. Returns their number."""
+        return int(self.api("POST", "hub/mailboxes/purge", {"address": address})["count"])
 
     def stats(self) -> Object:
         """What the hub of the whole cluster holds."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from ._errors import RolloutFailed
@@ -11,6 +11,9 @@ DEFAULT_SETTLE_SECONDS = 5
 
 # A replica that crashes at once is running for a moment, too.
 MIN_SETTLE_SECONDS = 1
+
+# A pool needs a moment to notice that it has to make room.
+BLOCKED_SECONDS = 3
 
 # A change of these fields restarts nothing, so it does not undo a deployment.
 POLICIES = {
@@ -26,7 +29,9 @@ def _process(spec: Mapping[str, Any]) -> dict[str, Any]:
 class Deployment:
     """Follows the change that gave an agent `spec` at revision `change`."""
 
-    def __init__(self, change: int, agent_id: str, spec: Mapping[str, Any]) -> None:
+    def __init__(self, change: int, agent_id: str, spec: Mapping[str, Any], pool_grows: Callable[[], bool]) -> None:
+        self._pool_grows = pool_grows
+        self._blocked_since: float | None = None
         self._change = change
         self._id = agent_id
         self._spec = _process(spec)
@@ -41,6 +46,8 @@ class Deployment:
             raise _failed(f"agent {name} is {agent['desired']}, so it does not run")
         if agent["id"] != self._id or _process(agent["spec"]) != self._spec:
             raise _failed(f"agent {name} was given another spec before this change was done")
+        if self._stays_blocked(agent, rollout, now):
+            raise _failed(f"the update of agent {name} cannot go on: {rollout['obstacle']}")
         if rollout["state"] in ("rolling", "reverting"):
             return False
         if agent["state"] in ("failed", "crash_loop"):
@@ -51,6 +58,15 @@ class Deployment:
         settled = rollout["began"] >= self._change
         ready = [self._is_ready(agent, replica, settled, now) for replica in agent["replicas"]]
         return all(ready)
+
+    def _stays_blocked(self, agent: Mapping[str, Any], rollout: Mapping[str, Any], now: float) -> bool:
+        frees_room = any(replica["state"] == "stopping" for replica in agent["replicas"])
+        if not rollout.get("obstacle") or frees_room or self._pool_grows():
+            self._blocked_since = None
+            return False
+        if self._blocked_since is None:
+            self._blocked_since = now
+        return now - self._blocked_since >= BLOCKED_SECONDS
 
     def _is_ready(self, agent: Mapping[str, Any], replica: Mapping[str, Any], settled: bool, now: float) -> bool:
         ordinal, restarts = replica["ordinal"], replica["restarts"]
