@@ -24,7 +24,7 @@ pub enum AgentAction<'a> {
     Update(&'a AgentSpec),
     /// Another number of replicas.
     Scale(u32),
-    /// The spec of a generation, or of the last one that ran something else.
+    /// The spec of a generation, or of the last one that worked and ran something else.
     Rollback(Option<Generation>),
     /// Its replicas are replaced.
     Restart,

@@ -71,7 +71,7 @@ pub enum AgentEdit {
     /// It gets another number of replicas.
     Scale(u32),
     /// It gets the spec of an earlier generation, and keeps its number of replicas. Without one it is the last
-    /// generation that ran something else.
+    /// generation that worked and ran something else.
     Rollback(Option<Generation>),
     /// Its replicas are replaced.
     Restart,

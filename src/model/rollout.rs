@@ -111,6 +111,9 @@ pub struct PastSpec {
     pub spec: Arc<AgentSpec>,
     /// Log time at which the next one replaced it.
     pub until: Millis,
+    /// Whether it was not known to work then: its roll-out had not finished, or all of its replicas were failing.
+    #[serde(default)]
+    pub unproven: bool,
 }
 
-named!(PastSpec, omit & []);
+named!(PastSpec, omit & ["unproven"]);

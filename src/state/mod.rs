@@ -56,6 +56,7 @@ mod quota;
 mod recovery;
 mod replica;
 mod report;
+mod rollback;
 mod rollout;
 mod saga;
 mod secret;

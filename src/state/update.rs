@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::{Decision, State, agent::not_removed};
+use super::{Decision, State, agent::not_removed, rollback};
 use crate::{
     command::{AgentEdit, Outcome, Rejection},
     model::{Agent, AgentId, AgentSpec, AgentState, Desired, Generation, PastSpec, Placement},
@@ -28,7 +28,7 @@ impl State {
                 self.set_spec(known, spec);
             }
             AgentEdit::Rollback(to) => {
-                let past = earlier(known, *to)?;
+                let past = rollback::target(known, *to)?;
                 let reason = format!("rolled back to generation {}", past.generation);
                 self.update(known, scaled(&past.spec, known.spec.replicas), &reason)?;
             }
@@ -129,6 +129,7 @@ impl State {
             generation: known.generation,
             spec: known.spec.clone(),
             until: self.now,
+            unproven: self.is_v2() && self.is_unproven(known),
         };
         known
             .history
@@ -145,23 +146,5 @@ pub(super) fn scaled(spec: &AgentSpec, replicas: u32) -> Arc<AgentSpec> {
     Arc::new(AgentSpec {
         replicas,
         ..spec.clone()
-    })
-}
-
-/// The spec to roll back to.
-fn earlier(agent: &Agent, to: Option<Generation>) -> Result<&PastSpec, Rejection> {
-    let mut history = agent.history.iter();
-    let (found, what) = match to {
-        Some(to) => (history.find(|past| past.generation == to), to.to_string()),
-        None => (
-            history.rfind(|past| !past.spec.runs_as(&agent.spec)),
-            "that ran something else".into(),
-        ),
-    };
-    let name = &agent.spec.name;
-    found.ok_or_else(|| {
-        Rejection::Busy(format!(
-            "agent `{name}` keeps no earlier generation {what}: `quorate agent history {name}` shows those it keeps"
-        ))
     })
 }

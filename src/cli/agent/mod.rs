@@ -101,7 +101,7 @@ pub enum Verb {
     Rollback {
         #[command(flatten)]
         change: Change,
-        /// Whose spec; that of the last generation that ran something else if left out
+        /// Whose spec; that of the last generation that ran something else and worked, if left out
         #[arg(long, value_name = "GENERATION")]
         to: Option<Generation>,
     },

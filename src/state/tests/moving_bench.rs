@@ -9,9 +9,15 @@ use crate::{
 };
 
 impl StateBench {
+    /// The same cluster at another version.
+    pub(crate) fn at_version(mut self, version: u16) -> Self {
+        self.state.cluster_version = version;
+        self
+    }
+
     /// Containers 1 to `count` of 1000m each.
     pub(crate) fn with_room(count: u64) -> Self {
-        let mut bench = Self::default();
+        let mut bench = Self::default().at_version(2);
         (1..=count).for_each(|n| bench.ready_with(n, "", 1_000));
         bench
     }

@@ -28,8 +28,12 @@ fn changed(spec: &AgentSpec, fields: &Value) -> AgentSpec {
 impl World {
     /// An agent with these fields that has run for a while.
     pub fn of(fields: Value) -> Self {
+        Self::at_version(2, fields)
+    }
+
+    pub fn at_version(version: u16, fields: Value) -> Self {
         let mut world = Self {
-            bench: StateBench::with_containers(1),
+            bench: StateBench::with_containers(1).at_version(version),
         };
         world
             .bench
@@ -275,6 +279,33 @@ fn ten_generations_are_kept_and_those_that_still_run() {
         (world.agent().generation, world.agent().spec.command.as_str()),
         (15, "v4")
     );
+}
+
+#[test]
+fn a_rollback_never_returns_to_a_spec_that_failed() {
+    // The commands that are deployed in turn, and the one that runs after a rollback at versions 1 and 2.
+    for (on_failure, commands, expected) in [
+        ("revert", &["one", "two"][..], ["one", "one"]),
+        ("revert", &["one", "two", "crash"], ["crash", "two"]),
+        ("revert", &["one", "crash", "two"], ["one", "one"]),
+        ("revert", &["crash", "one"], ["crash", "one"]),
+        ("pause", &["one", "crash", "quit"], ["crash", "one"]),
+        ("pause", &["one", "hang", "two"], ["hang", "one"]),
+    ] {
+        let after = [1, 2].map(|version| {
+            let fields = json!({"command": commands[0], "update": {"on_failure": on_failure}});
+            let mut world = World::at_version(version, fields);
+            for command in &commands[1..] {
+                world.update(json!({"command": command}));
+                world.run(20);
+            }
+            let before = world.agent().generation;
+            let accepted = world.edit(AgentEdit::Rollback(None)).is_ok();
+            assert_eq!(accepted, world.agent().generation > before);
+            world.agent().spec.command.clone()
+        });
+        assert_eq!(after, expected, "{commands:?}");
+    }
 }
 
 proptest! {
