@@ -5,6 +5,7 @@ use axum::{
     http::{StatusCode, header},
     response::Response,
 };
+use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use super::{
@@ -18,7 +19,7 @@ use super::{
 use crate::{
     command::{Command, SecretCommand},
     http::{Code, Problem, params::Paging, precondition},
-    model::{MAX_SECRET_BYTES, Name, with_causes},
+    model::{MAX_SECRET_BYTES, Name, Sealed, with_causes},
     security::Action,
 };
 
@@ -47,7 +48,7 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     ))
 }
 
-/// Makes a secret, or gives it another value. Agents that name it get the value as their specs say.
+/// Makes a secret, or gives it another value. Agents that name it get a changed value as their specs say.
 #[utoipa::path(put, path = "/api/v1/secrets/{name}", tag = "secrets",
     operation_id = "secrets.put",
     params(("name" = Name, Path), Expecting, OnlyCreate, Keyed),
@@ -70,10 +71,7 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
         .get(header::AUTHORIZATION)
         .map(|token| token.as_bytes());
     let origin = call.origin(&Zeroizing::new([token.unwrap_or_default(), &value].concat()))?;
-    let sealed = app
-        .keyring()
-        .seal(&name, &value)
-        .map_err(|error| Problem::new(Code::Internal, with_causes(&error)))?;
+    let sealed = seal(&app, &name, &value).await?;
     let accepted = write(
         &app,
         origin,
@@ -87,6 +85,19 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
     .await?;
     let revision = accepted.revision;
     Ok(accepted.object(StatusCode::OK, &Changed { revision }))
+}
+
+/// Reuses the stored ciphertext for an unchanged value. That is how the state, which has no key, recognises one.
+async fn seal(app: &App, name: &Name, value: &[u8]) -> Result<Sealed, Problem> {
+    let state = app.consensus().read().await?;
+    if let Some(stored) = state.secret(name)
+        && let Ok(known) = app.keyring().unseal(name, &stored.sealed)
+        && bool::from(value.ct_eq(&known[..]))
+    {
+        return Ok(stored.sealed.clone());
+    }
+    let sealed = app.keyring().seal(name, value);
+    sealed.map_err(|error| Problem::new(Code::Internal, with_causes(&error)))
 }
 
 /// Deletes a secret that no agent names.

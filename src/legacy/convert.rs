@@ -37,7 +37,7 @@ pub fn state(old: apply::State, manager: ManagerId) -> io::Result<Import> {
     };
     for it in old.configs.into_values() {
         new.configs
-            .push(carry!(it => Config { name, content_type, value, version, created, updated_at }));
+            .push(carry!(it => Config { name, content_type, value, version, created, updated_at; unchanged_since: None }));
     }
     for it in old.tokens.into_values() {
         new.tokens

@@ -28,6 +28,9 @@ pub struct Config {
     pub created: Revision,
     /// Log time of the last put.
     pub updated_at: Millis,
+    /// The revision at which it got this value, if that was before the last put.
+    #[serde(default)]
+    pub unchanged_since: Option<Revision>,
 }
 
-named!(Config, omit & []);
+named!(Config, omit & ["unchanged_since"]);

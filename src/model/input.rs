@@ -110,6 +110,9 @@ pub struct Secret {
     pub version: Revision,
     /// Log time of the last put.
     pub updated_at: Millis,
+    /// The revision at which it got this value, if that was before the last put.
+    #[serde(default)]
+    pub unchanged_since: Option<Revision>,
 }
 
-named!(Secret, omit & []);
+named!(Secret, omit & ["unchanged_since"]);

@@ -23,6 +23,7 @@ impl State {
             } => {
                 let old = self.configs.get(name).cloned();
                 condition.check(old.as_ref().map(|c| c.version))?;
+                let same = old.as_ref().filter(|old| self.is_v2() && old.value == *value);
                 let config = Config {
                     name: name.clone(),
                     content_type: content_type.clone(),
@@ -30,6 +31,7 @@ impl State {
                     version: self.revision,
                     created: old.as_ref().map_or(self.revision, |c| c.created),
                     updated_at: self.now,
+                    unchanged_since: same.map(|old| old.unchanged_since.unwrap_or(old.version)),
                 };
                 self.config_bytes = self.config_bytes_after(old.as_deref().map_or(0, size), size(&config))?;
                 self.configs.insert(name.clone(), Arc::new(config));

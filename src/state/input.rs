@@ -18,11 +18,15 @@ impl State {
             .filter_map(|(_, id)| self.agents.get(id))
     }
 
-    /// The version of an input, if there is one.
+    /// The revision at which an input got its value, if it exists.
     pub fn input_version(&self, key: &InputKey) -> Option<Revision> {
         match key {
-            InputKey::Config(name) => self.config(name).map(|config| config.version),
-            InputKey::Secret(name) => self.secret(name).map(|secret| secret.version),
+            InputKey::Config(name) => self
+                .config(name)
+                .map(|config| config.unchanged_since.unwrap_or(config.version)),
+            InputKey::Secret(name) => self
+                .secret(name)
+                .map(|secret| secret.unchanged_since.unwrap_or(secret.version)),
         }
     }
 
@@ -41,8 +45,11 @@ impl State {
         }
     }
 
-    /// Gets a new value to the agents that name it.
+    /// Gets a new value to the agents that name it. A put of the same value does nothing.
     pub(super) fn input_changed(&mut self, key: &InputKey) {
+        if self.input_version(key) != Some(self.revision) {
+            return;
+        }
         for agent in self.readers(key).cloned().collect::<Vec<_>>() {
             // A new version of a placement makes its session look at what its runner has.
             for placement in self.placements_of(agent.id).cloned().collect::<Vec<_>>() {

@@ -49,11 +49,17 @@ impl State {
         if version.is_none() {
             room(self.secrets.len(), MAX_SECRETS, ObjectKind::Secret)?;
         }
+        // The proposer sends the stored ciphertext again if the value is the same.
+        let same = self
+            .secrets
+            .get(name)
+            .filter(|old| self.is_v2() && old.sealed == *sealed);
         let secret = Secret {
             sealed: self.readable(sealed)?,
             name: name.clone(),
             version: self.revision,
             updated_at: self.now,
+            unchanged_since: same.map(|old| old.unchanged_since.unwrap_or(old.version)),
         };
         self.secrets.insert(name.clone(), Arc::new(secret));
         self.input_changed(&InputKey::Secret(name.clone()));

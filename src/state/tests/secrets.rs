@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{updates::World, *};
 use crate::{
-    command::{ClusterCommand, SecretCommand},
+    command::{ClusterCommand, ConfigCommand, SecretCommand},
     model::{RolloutState, Sealed},
 };
 
@@ -80,4 +80,35 @@ fn a_changed_secret_restarts_only_who_asks_for_it_and_one_at_a_time() {
         world.bench.apply(Command::Secret(delete)),
         Err(Rejection::Busy(_))
     ));
+}
+
+#[test]
+fn putting_the_same_value_restarts_nothing() {
+    for (version, field, kept) in [
+        (1, "secrets", 0),
+        (1, "configs", 0),
+        (2, "secrets", 1),
+        (2, "configs", 1),
+    ] {
+        let mut world = World::at_version(version, json!({field: [{"name": "key", "env": "KEY"}]}));
+        trust(&mut world.bench, 1);
+        for (value, kept) in [("one", 0), ("one", kept), ("one", kept), ("two", 0)] {
+            let before = world.epochs();
+            put(&mut world.bench, "key", sealed(1, value)).unwrap();
+            let config = ConfigCommand::Put {
+                name: "key".parse().unwrap(),
+                content_type: "text/plain".into(),
+                value: value.into(),
+                condition: Condition::Any,
+            };
+            world.bench.apply(Command::Config(config)).unwrap();
+            // Compare-and-swap needs a new version for every put.
+            assert_eq!(
+                world.bench.state.config("key").unwrap().version,
+                world.bench.revision
+            );
+            world.run(10);
+            assert_eq!(world.kept(&before), kept, "{field} at version {version}");
+        }
+    }
 }
