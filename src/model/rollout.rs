@@ -97,9 +97,12 @@ pub struct Rollout {
     pub began: Revision,
     /// Log time of its last step.
     pub stepped_at: Millis,
+    /// Why the next replica is left running: its successor could not start. Null if nothing is in the way.
+    #[serde(default)]
+    pub obstacle: Option<String>,
 }
 
-named!(Rollout, omit & []);
+named!(Rollout, omit & ["obstacle"]);
 
 /// A spec that an agent had.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -59,10 +59,14 @@ impl Verdict<'_> {
 pub fn explain<'a>(state: &'a State, agent: &'a Agent) -> Vec<(ContainerId, Verdict<'a>)> {
     let waiting = agent.replica_ids().find(|id| state.is_pending(*id));
     let choice = Choice::of(state, agent, waiting.and_then(|id| agent.replica(id.ordinal)));
+    let is_held = agent
+        .rollout
+        .as_ref()
+        .is_some_and(|rollout| rollout.obstacle.is_some());
     // While a replica waits, the question is why its fellows' containers do not take it.
     let homes: Vec<_> = state
         .placements_of(agent.id)
-        .filter(|_| waiting.is_none())
+        .filter(|_| waiting.is_none() && !is_held)
         .map(|placement| placement.container)
         .collect();
     let mut weighed: Vec<_> = state

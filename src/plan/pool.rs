@@ -118,14 +118,21 @@ pub fn demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
     demands
 }
 
-/// A state in which the replicas that a drain can't move wait for a container, as others do.
+/// A state in which the replicas that a drain can't move, or a roll-out can't replace, wait for a container, as others do.
 fn with_stranded_waiting(state: &Arc<State>) -> Arc<State> {
     let is_stuck = |one: &&Arc<Container>| one.drain.as_ref().is_some_and(|drain| drain.obstacle.is_some());
     let stranded = state
         .draining()
         .filter(is_stuck)
         .flat_map(|one| state.staying_in(one.id));
-    stranded.fold(state.clone(), |state, one| Arc::new(state.without(one)))
+    // A placement may be both, and must be ended only once.
+    let stranded: BTreeMap<_, _> = stranded
+        .chain(state.held_back())
+        .map(|one| (one.id, one))
+        .collect();
+    stranded
+        .into_values()
+        .fold(state.clone(), |state, one| Arc::new(state.without(one)))
 }
 
 /// Whether a replica waits for something that only a runner can find, and none has looked into the pool's image yet.

@@ -64,6 +64,7 @@ mod sections;
 mod snapshot;
 mod starts;
 mod stopped;
+mod successor;
 mod table;
 mod touched;
 mod update;

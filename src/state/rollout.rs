@@ -22,6 +22,8 @@ enum Step {
     Replace(Vec<Arc<Placement>>),
     /// The leader begins their migrations: see `give_way.rs`.
     HandOver(Vec<Arc<Placement>>),
+    /// Records why the next replica is left running, or that the obstacle is gone.
+    NoteObstacle(Option<String>),
     Finish,
     Fail(String),
 }
@@ -46,6 +48,32 @@ fn is_being_replaced(status: &ReplicaStatus, agent: &Agent, rollout: &Rollout) -
         (Some(placement), _) => placement.leaving || placement.epoch > rollout.began,
         (None, replica) => replica.is_some_and(|replica| replica.waiting_since > rollout.stepped_at),
     }
+}
+
+/// Seconds without a step after which a roll-out fails.
+fn deadline(agent: &Agent, rollout: &Rollout) -> u64 {
+    let grace = agent
+        .spec_of(rollout.from)
+        .map_or(0, |spec| spec.stop_grace_seconds);
+    u64::from(agent.spec.update.unwrap_or_default().deadline_seconds).saturating_add(grace)
+}
+
+fn is_late(agent: &Agent, rollout: &Rollout, now: Millis) -> bool {
+    now.since(rollout.stepped_at).as_secs() >= deadline(agent, rollout)
+}
+
+/// Why a roll-out has missed its deadline.
+fn why_late(deadline: u64, unhealthy: Option<&ReplicaStatus>, obstacle: Option<String>) -> Option<String> {
+    Some(match unhealthy {
+        Some(late) => format!(
+            "replica {} is not healthy after {deadline} s: {}",
+            late.id.ordinal, late.reason
+        ),
+        None => format!(
+            "the next replica is not replaced after {deadline} s: {}",
+            obstacle?
+        ),
+    })
 }
 
 impl State {
@@ -100,6 +128,7 @@ impl State {
             from,
             began: self.revision,
             stepped_at: self.now,
+            obstacle: None,
         }
     }
 
@@ -150,8 +179,11 @@ impl State {
 
     fn take_step(&mut self, agent: &Agent, mut rollout: Rollout, step: Step) {
         let rolling = rollout.state == RolloutState::Rolling;
-        rollout.stepped_at = self.now;
+        if !matches!(step, Step::NoteObstacle(_)) {
+            (rollout.stepped_at, rollout.obstacle) = (self.now, None);
+        }
         match step {
+            Step::NoteObstacle(obstacle) => rollout.obstacle = obstacle,
             Step::Replace(placements) => placements.iter().for_each(|one| self.replace_outdated(one)),
             Step::HandOver(_) => return,
             Step::Finish if rolling => rollout.state = RolloutState::Done,
@@ -267,26 +299,20 @@ impl State {
             .iter()
             .filter(|one| is_being_replaced(one, agent, rollout));
         let turns = at_once.saturating_sub(replaced.count() + old.len());
+        let obstacle = self.keep_replaceable(agent, &mut old, now);
         old.extend(paced(useless, turns, rollout));
         let (moved, stopped): (Vec<_>, Vec<_>) = old
             .into_iter()
             .partition(|one| self.hands_over(one) && !self.index.moving.contains_key(&one.replica));
         if !stopped.is_empty() {
             return Some(Step::Replace(stopped));
+        } else if obstacle != rollout.obstacle && (obstacle.is_none() || !is_late(agent, rollout, now)) {
+            return Some(Step::NoteObstacle(obstacle));
         } else if !moved.is_empty() {
             return Some(Step::HandOver(moved));
+        } else if !is_late(agent, rollout, now) {
+            return None;
         }
-        let grace = agent
-            .spec_of(rollout.from)
-            .map_or(0, |spec| spec.stop_grace_seconds);
-        let deadline = u64::from(policy.deadline_seconds).saturating_add(grace);
-        let late = unhealthy
-            .first()
-            .filter(|_| now.since(rollout.stepped_at).as_secs() >= deadline)?;
-        let ordinal = late.id.ordinal;
-        Some(Step::Fail(format!(
-            "replica {ordinal} is not healthy after {deadline} s: {}",
-            late.reason
-        )))
+        why_late(deadline(agent, rollout), unhealthy.first(), obstacle).map(Step::Fail)
     }
 }

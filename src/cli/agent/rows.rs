@@ -52,7 +52,13 @@ impl Row for AgentView {
             age(self.deployed_at),
             unfinished.map_or_else(
                 || self.reason.clone(),
-                |rollout| format!("roll-out {}: {}", word(&rollout.state), rollout.reason),
+                |rollout| {
+                    format!(
+                        "roll-out {}: {}",
+                        word(&rollout.state),
+                        rollout.obstacle.as_ref().unwrap_or(&rollout.reason)
+                    )
+                },
             ),
         ];
         if wide {

@@ -95,6 +95,25 @@ impl RoomWatch {
             .replicas
             .iter()
             .any(|replica| replica.state == AgentState::Stopping);
+        if let Some(obstacle) = agent
+            .rollout
+            .as_ref()
+            .and_then(|rollout| rollout.obstacle.as_ref())
+        {
+            // Replicas that are being replaced may still make room.
+            let is_calm = !frees_room && !is_pool_growing(client).await;
+            self.hopeless_since = is_calm.then_some(since);
+            if !is_calm || since.elapsed() < HOPELESS {
+                return Ok(());
+            }
+            let name = &agent.name;
+            return Err(Failure::local(
+                format!("agent {name} keeps an old replica running: {obstacle}"),
+                format!(
+                    "the roll-out goes on if that changes before its deadline; see `quorate agent explain {name}`, or update the agent again"
+                ),
+            ));
+        }
         if agent.counts.pending + agent.counts.unschedulable == 0 || frees_room {
             return Ok(());
         }
@@ -113,8 +132,7 @@ impl RoomWatch {
         if self.hopeless_since.is_none_or(|since| since.elapsed() < HOPELESS) {
             return Ok(());
         }
-        let pools = client.pools(&Page::default()).await.map(|pools| pools.items);
-        if pools.is_ok_and(|pools| pools.iter().any(|pool| pool.state == PoolState::Growing)) {
+        if is_pool_growing(client).await {
             self.hopeless_since = None;
             return Ok(());
         }
@@ -128,4 +146,9 @@ impl RoomWatch {
             ),
         ))
     }
+}
+
+async fn is_pool_growing(client: &Client) -> bool {
+    let pools = client.pools(&Page::default()).await;
+    pools.is_ok_and(|pools| pools.items.iter().any(|pool| pool.state == PoolState::Growing))
 }

@@ -308,6 +308,41 @@ fn a_rollback_never_returns_to_a_spec_that_failed() {
     }
 }
 
+#[test]
+fn an_update_that_cannot_start_stops_nothing_and_is_reverted() {
+    for (change, why) in [
+        (json!({"constraints": "zone=nowhere"}), "zone=nowhere"),
+        (json!({"resources": {"memory_bytes": 1_u64 << 40}}), "no room"),
+        (json!({"secrets": [{"name": "absent"}]}), "does not exist"),
+    ] {
+        let [mut old, mut world] =
+            [1, 2].map(|version| World::at_version(version, json!({"update": {"deadline_seconds": 20}})));
+        old.update(change.clone());
+        assert_eq!(old.well(), 0);
+        let before = world.epochs();
+        world.update(change);
+        let rollout = world.agent().rollout.clone().unwrap();
+        assert!(rollout.obstacle.as_ref().unwrap().contains(why), "{rollout:?}");
+        assert_eq!(
+            (world.run(60), world.rollout(), world.epochs()),
+            (1, RolloutState::Reverted, before)
+        );
+        assert!(world.agent().rollout.as_ref().unwrap().reason.contains(why));
+    }
+}
+
+#[test]
+fn a_parallel_update_stops_only_as_many_replicas_as_fit() {
+    let memory = |mib: u64| json!({"memory_bytes": mib << 20});
+    let mut world =
+        World::of(json!({"replicas": 4, "resources": memory(200), "update": {"max_parallel": 4}}));
+    let before = world.epochs();
+    world.update(json!({"resources": memory(300)}));
+    world.bench.pass(0);
+    world.run(30);
+    assert_eq!((world.well(), world.kept(&before)), (4, 2));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, max_shrink_iters: 0, ..ProptestConfig::default() })]
 
