@@ -9,7 +9,7 @@ use futures::{StreamExt, stream};
 use metrics::histogram;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Replica;
+use super::{Replica, log_clock::LogClock};
 use crate::{
     command::{Loop, Outcome},
     model::{Millis, ObjectKind, Tables},
@@ -40,10 +40,13 @@ pub(super) async fn run<R: Replica>(replica: R) {
     let mut applied = replica.watch(PLACING);
     let mut planner = Planner::default();
     let mut reviewed = Instant::now();
+    let mut clock = LogClock::new();
     loop {
         applied.mark_unchanged();
         let state = replica.state();
         if state.pending().next().is_some() {
+            // Replicas settle while log time stands still, and may be preempted then.
+            let state = Arc::new(state.at(clock.now(&state, replica.wall())));
             let plan;
             (planner, plan) = look(planner, state.clone()).await;
             let placed = place(&replica, &state, plan).await;

@@ -63,11 +63,14 @@ pub fn drains(state: &State) -> Vec<MigrationCommand> {
     commands
 }
 
-/// For each placement that has to give way: a migration, or its stop where none can begin. A roll-out tries its own container first.
-/// A preemption tries once.
+/// For each placement that has to give way: a migration, or its stop where none can begin. A roll-out waits for its turn, and tries
+/// its own container first. A preemption tries once.
 pub fn handovers(state: &State) -> Vec<MigrationCommand> {
     let mut supposed = state.clone();
     let plan = |(source, cause): (Arc<Placement>, MigrationCause)| {
+        if cause == MigrationCause::Update && !supposed.may_hand_over(&source) {
+            return None;
+        }
         let (replica, from) = (source.replica, source.container);
         let tried = supposed.undone_for(&source, MigrationCause::Preemption).is_some();
         let targets = [Ok(from), target(&supposed, &source)]
@@ -83,9 +86,9 @@ pub fn handovers(state: &State) -> Vec<MigrationCommand> {
             })
         });
         let begin = begins.find(|begin| supposed.suppose(&Command::Migration(begin.clone())).is_ok());
-        begin.unwrap_or(MigrationCommand::Evict(source.id))
+        Some(begin.unwrap_or(MigrationCommand::Evict(source.id)))
     };
-    state.giving_way().into_iter().map(plan).collect()
+    state.giving_way().into_iter().filter_map(plan).collect()
 }
 
 fn plan_move(

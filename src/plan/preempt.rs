@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::{
     model::{Agent, Container, ContainerId, PlacementId, Resources},
     state::{
-        SETTLED, State,
+        State,
         fit::{Applicant, Offer, Why},
     },
 };
@@ -51,7 +51,7 @@ fn needed<'a>(
         // That one of an agent may go is known. Its budget says how many more.
         let spare = spares
             .entry(theirs.id)
-            .or_insert_with(|| state.spare(theirs, SETTLED).max(1));
+            .or_insert_with(|| state.spare(theirs, state.preemption_time()).max(1));
         *spare -= 1;
         (*spare >= 0).then_some(Victim {
             priority: theirs.spec.priority,

@@ -8,10 +8,15 @@ use std::time::Duration;
 use super::State;
 use crate::model::{Agent, AgentState, ContainerState, Millis, Placement, PlacementRole};
 
-/// A time by which everything has settled. Whoever has no clock counts by it.
+/// A time by which everything has settled. Preemptions count by it at cluster version 1.
 pub const SETTLED: Millis = Millis(u64::MAX);
 
 impl State {
+    /// The time by which a preemption counts settled replicas.
+    pub fn preemption_time(&self) -> Millis {
+        if self.is_v2() { self.now } else { SETTLED }
+    }
+
     /// Whether a placement is running, in a container that is heard from.
     pub(super) fn is_healthy(&self, placement: &Placement) -> bool {
         let container = self.containers.get(&placement.container);

@@ -95,6 +95,11 @@ impl State {
         })
     }
 
+    /// Whether a roll-out could migrate a placement now, given a container with room.
+    pub fn may_hand_over(&self, source: &Placement) -> bool {
+        self.movable_for(source.replica, MigrationCause::Update).is_ok() && self.has_turn(source).is_ok()
+    }
+
     fn moving_of(&self, agent: AgentId) -> usize {
         let of = |ordinal| ReplicaId { agent, ordinal };
         self.index.moving.range(of(0)..=of(u32::MAX)).count()

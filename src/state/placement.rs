@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::{Decision, Index, SETTLED, State, fit::Applicant};
+use super::{Decision, Index, State, fit::Applicant};
 use crate::{
     command::{Binding, Outcome, Preemption, Rejection},
     model::{
@@ -121,7 +121,7 @@ impl State {
             let loses_little = spec.may_overlap() || self.checkpoint(placement.replica).is_some();
             spec.priority < to.priority
                 && (spec.preemptible || loses_little)
-                && self.may_interrupt(placement, SETTLED)
+                && self.may_interrupt(placement, self.preemption_time())
         };
         let agent = self.agents.get(&placement.replica.agent);
         placement.takes_room()
