@@ -12,12 +12,11 @@ impl Index {
         if let Some(token) = container.joined_with {
             *self.joined.entry(token).or_default() += 1;
         }
-        if container
-            .drain
-            .as_ref()
-            .is_some_and(|drain| drain.state != DrainState::Drained)
+        if let Some(drain) = &container.drain
+            && drain.state != DrainState::Drained
         {
-            self.draining.insert(container.id);
+            self.draining
+                .insert(container.id, drain, self.placed.get(&container.id));
         }
         self.note_candidate(container);
         self.container_bytes += container.bytes();
@@ -34,7 +33,7 @@ impl Index {
                 self.joined.insert(token, others);
             }
         }
-        self.draining.remove(&container.id);
+        self.draining.remove(container.id);
         self.forget_candidate(container);
         self.container_bytes -= container.bytes();
     }

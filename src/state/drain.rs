@@ -113,7 +113,10 @@ impl State {
 
     /// Does what is due for all drains.
     pub(super) fn advance_drains(&mut self) {
-        for known in self.draining().cloned().collect::<Vec<_>>() {
+        for id in self.index.draining.due(self.now) {
+            let Some(known) = self.containers.get(&id).cloned() else {
+                continue;
+            };
             let Some(drain) = known.drain.as_deref() else {
                 continue;
             };
@@ -172,7 +175,7 @@ impl State {
     pub fn draining(&self) -> impl Iterator<Item = &Arc<Container>> {
         self.index
             .draining
-            .iter()
+            .containers()
             .filter_map(|id| self.containers.get(id))
     }
 }

@@ -4,6 +4,7 @@ use imbl::{OrdMap, OrdSet};
 
 use super::{
     ByState, State,
+    drain_index::DrainIndex,
     hub::HubIndex,
     placement::{self, ByReplica},
     replica,
@@ -56,7 +57,7 @@ pub(super) struct Index {
     pub moving: OrdMap<ReplicaId, MigrationId>,
     pub last_migration: OrdMap<ReplicaId, MigrationId>,
     /// Containers with a drain that have not become empty.
-    pub draining: OrdSet<ContainerId>,
+    pub draining: DrainIndex,
     pub hub: HubIndex,
 }
 
@@ -69,6 +70,10 @@ pub struct Placed {
     pub used: Resources,
     /// The ports that they listen on.
     pub ports: OrdSet<u16>,
+    /// How many of them have ended.
+    pub ended: usize,
+    /// How many of them are active and have not been told to leave.
+    pub staying: usize,
 }
 
 impl State {

@@ -30,6 +30,7 @@ mod cut_off;
 mod deprecated;
 mod discovery;
 mod drain;
+mod drain_index;
 mod engine;
 mod enroll;
 mod events;

@@ -333,10 +333,14 @@ impl Index {
         self.by_replica.insert((placement.replica, placement.id));
         let placed = self.placed.entry(placement.container).or_default();
         placed.placements.insert(placement.id);
+        placed.ended += usize::from(placement.is_over());
+        placed.staying += usize::from(placement.role == PlacementRole::Active && !placement.leaving);
         if let Some(spec) = holding {
             placed.used = placed.used.plus(spec.resources);
             placed.ports.extend(spec.ports.iter().copied());
         }
+        self.draining
+            .refresh(placement.container, self.placed.get(&placement.container));
     }
 
     pub(super) fn forget_placement(&mut self, placement: &Placement, holding: Option<&AgentSpec>) {
@@ -350,6 +354,8 @@ impl Index {
             return;
         };
         placed.placements.remove(&placement.id);
+        placed.ended -= usize::from(placement.is_over());
+        placed.staying -= usize::from(placement.role == PlacementRole::Active && !placement.leaving);
         if let Some(spec) = holding {
             placed.used = placed.used.minus(spec.resources);
             for port in &spec.ports {
@@ -359,5 +365,7 @@ impl Index {
         if placed.placements.is_empty() {
             self.placed.remove(&placement.container);
         }
+        self.draining
+            .refresh(placement.container, self.placed.get(&placement.container));
     }
 }
