@@ -162,7 +162,7 @@ impl Tended {
                 self.members.entry(number).or_default(),
                 state.pool_container(pool, number),
             );
-            let is_empty = record.is_none_or(|one| state.placed(one.id).is_none());
+            let is_empty = record.is_none_or(|one| state.is_idle(one.id));
             let retire = |idle, reason: &str| PoolStep::Retire {
                 number,
                 idle,
@@ -271,7 +271,9 @@ impl TrackedContainer {
 fn surplus(state: &State, pool: &Pool) -> impl Iterator<Item = PoolStep> {
     let agents = |number: &u64| {
         let record = state.pool_container(pool, *number);
-        record.map_or(0, |one| state.placements_in(one.id).count())
+        record.map_or(0, |one| {
+            state.placements_in(one.id).filter(|one| !one.is_over()).count()
+        })
     };
     let mut staying: Vec<_> = pool.staying().rev().collect();
     let (most, reason) = match pool.deleted {

@@ -41,4 +41,6 @@ pub use self::{
 #[cfg(test)]
 mod moving_tests;
 #[cfg(test)]
+mod rollout_tests;
+#[cfg(test)]
 mod script_tests;

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// How many replicas of the first agent serve.
-fn healthy(bench: &StateBench) -> usize {
+pub(super) fn healthy(bench: &StateBench) -> usize {
     let all = bench.state.placements_of(AgentId(1));
     all.filter(|one| (one.role, one.state) == (PlacementRole::Active, AgentState::Running))
         .count()
@@ -25,7 +25,7 @@ fn drain_of(bench: &StateBench, id: u64) -> Option<DrainState> {
     bench.container(id).drain.as_ref().map(|drain| drain.state)
 }
 
-fn planned(bench: &StateBench) -> Option<Command> {
+pub(super) fn planned(bench: &StateBench) -> Option<Command> {
     Planner::default()
         .plan(&Arc::new(bench.state.clone()), 100)
         .command()
@@ -33,7 +33,7 @@ fn planned(bench: &StateBench) -> Option<Command> {
 
 /// Runners and the leader say what they have to, until nothing is left to do. In each round some of that arrives, in an order
 /// that follows from the seed. Gives how few replicas were healthy meanwhile.
-fn run(bench: &mut StateBench, mut seed: u64, rounds: usize) -> usize {
+pub(super) fn run(bench: &mut StateBench, mut seed: u64, rounds: usize) -> usize {
     // Knuth's generator of MMIX.
     let mut below = |bound: usize| {
         seed = seed
@@ -273,10 +273,10 @@ fn a_rebalance_does_not_undo_a_spread() {
     }
 }
 
-const POOL: PoolId = PoolId(1_000);
+pub(super) const POOL: PoolId = PoolId(1_000);
 
 /// A pool of 1 to 20 containers of 1000m, which has none yet.
-fn with_pool() -> StateBench {
+pub(super) fn with_pool() -> StateBench {
     let mut bench = StateBench::default();
     bench.engine(1).unwrap();
     let mut spec = PoolSpec::named("p".parse().unwrap());
@@ -291,11 +291,11 @@ fn with_pool() -> StateBench {
     bench
 }
 
-fn step(step: PoolStep) -> Command {
+pub(super) fn step(step: PoolStep) -> Command {
     Command::Pool(PoolCommand::Step { id: POOL, step })
 }
 
-fn grow(first: u64, engine: u64, count: usize) -> Command {
+pub(super) fn grow(first: u64, engine: u64, count: usize) -> Command {
     let (engines, reason) = (vec![EngineId(engine); count], "why".into());
     step(PoolStep::Grow {
         first,
@@ -304,7 +304,7 @@ fn grow(first: u64, engine: u64, count: usize) -> Command {
     })
 }
 
-fn demand(bench: &StateBench) -> Option<usize> {
+pub(super) fn demand(bench: &StateBench) -> Option<usize> {
     demands(&Arc::new(bench.state.clone()))
         .get(&POOL)
         .map(|one| one.containers)

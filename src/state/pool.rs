@@ -129,7 +129,7 @@ impl State {
             }
             PoolStep::Retire { number, idle, reason } => {
                 let record = self.pool_container(pool, *number).cloned();
-                let is_empty = record.as_ref().is_none_or(|one| self.placed(one.id).is_none());
+                let is_empty = record.as_ref().is_none_or(|one| self.is_idle(one.id));
                 let is_spare = is_empty && pool.staying().count() > pool.spec.min as usize;
                 holds(pool.members.contains_key(number) && (is_spare || !idle))?;
                 if let Some(member) = pool.members.get_mut(number).filter(|member| !member.leaving) {
@@ -139,7 +139,10 @@ impl State {
                     pool.found = Some(found);
                 }
                 match record {
-                    Some(record) if is_empty => self.drop_container(&record),
+                    Some(record) if is_empty => {
+                        self.end_placements(record.id, "its pool has given up its container", |_| true);
+                        self.drop_container(&record);
+                    }
                     Some(record) if !is_retired(&record) => {
                         let drain = self.new_drain(Some(DRAINED_WITHIN), OnDeadline::Force);
                         self.set_drain(&record, Some(drain));
@@ -158,6 +161,12 @@ impl State {
             PoolStep::Trouble(why) => pool.trouble = why.as_deref().map(bounded),
         }
         Ok(())
+    }
+
+    /// Whether nothing runs in a container, or is about to. A replica that waits to be moved after crashes still needs it.
+    pub fn is_idle(&self, id: ContainerId) -> bool {
+        self.placements_in(id)
+            .all(|one| self.is_v2() && one.is_over() && !self.index.crashed.contains(&one.replica))
     }
 
     fn put_pool(&mut self, mut pool: Pool) {
