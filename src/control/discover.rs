@@ -183,7 +183,9 @@ impl<R: Replica> Scribe<R> {
                 self.observe(as_of, &[&found]).await;
                 self.doubt(&[found]);
             }
-            EngineNews::Removed { found } => {
+            EngineNews::Removed { mut found } => {
+                // It cannot come back, so it is not reported as lost.
+                found.in_order = true;
                 // Whoever was in it by now is dead, however late this is heard.
                 let as_of = self.replica.state().revision();
                 self.observe(as_of, &[&found]).await;
@@ -229,7 +231,8 @@ impl<R: Replica> Scribe<R> {
                 networks: Some(Networks::default()),
                 health: Some(HealthStatus::Unchecked),
                 state: FoundState::NotRunning,
-                in_order: false,
+                // The event of its removal may have been missed. Only a container that is fenced already is affected.
+                in_order: container.fenced,
                 detail: "gone".into(),
             })
         };

@@ -140,7 +140,20 @@ async fn a_container_that_was_removed_takes_its_youngest_runner_along() {
     scribe.join("a", 1);
     let found = found("a", FoundState::Dead);
     scribe.take(EngineNews::Removed { found }).await;
+    assert_eq!(scribe.state_of("a"), Some(ContainerState::Stopped));
+}
+
+#[tokio::test]
+async fn a_lost_container_that_its_engine_no_longer_has_is_not_missed() {
+    let (mut scribe, _asks) = scribe();
+    scribe.list(vec![found("a", FoundState::Running)], &[]).await;
+    scribe.join("a", 1);
+    scribe.note();
+    scribe.ended("a", Instant::now()).await;
+    scribe.list(vec![found("a", FoundState::NotRunning)], &[]).await;
     assert_eq!(scribe.state_of("a"), Some(ContainerState::Lost));
+    scribe.list(Vec::new(), &[]).await;
+    assert_eq!(scribe.state_of("a"), Some(ContainerState::Stopped));
 }
 
 #[tokio::test]
