@@ -1,7 +1,7 @@
 //! `…/proxy` of agents and containers, and `…/port-forward`: calls to what listens there. `docs/proxy.md` says what holds.
 //!
 //! The audit says who has called what, before anything is sent, and once in a while: the log is no access log. A call is cut off
-//! when its token ends, when another placement acts for its replica, and when this manager stops.
+//! when its token ends, when another placement acts for its exclusive replica, and when this manager stops.
 
 use std::{
     collections::HashMap,

@@ -21,8 +21,9 @@ use crate::{
     consensus::Consensus,
     http::splice,
     model::{
-        Agent, AgentState, ContainerId, MAX_PROXY_FRAME_BYTES, Name, PROXIED_OUT, Placement, PlacementId,
-        PlacementRole, ProxyCall, ProxyChoice, ProxyError, ProxyPeer, ProxyTarget, ReplicaId, StreamService,
+        Agent, AgentState, ContainerId, ContainerState, MAX_PROXY_FRAME_BYTES, Name, PROXIED_OUT, Placement,
+        PlacementId, PlacementRole, ProxyCall, ProxyChoice, ProxyError, ProxyPeer, ProxyTarget, ReplicaId,
+        StreamService,
         hub::{HubError, HubErrorKind},
         text::foreign,
         with_causes,
@@ -84,6 +85,8 @@ pub struct Destination {
     pub peer: ProxyPeer,
     container: ContainerId,
     placement: Option<Arc<Placement>>,
+    /// Whether its process may go on after another placement has taken over.
+    may_overlap: bool,
 }
 
 impl Destination {
@@ -104,6 +107,7 @@ impl Destination {
             },
             container: found.id,
             placement: None,
+            may_overlap: false,
         }])
     }
 
@@ -118,7 +122,8 @@ impl Destination {
             .into_iter()
             .filter_map(|placement| {
                 // During a roll-out the replicas differ in their ports.
-                let ports = &agent.spec_of(placement.generation).unwrap_or(&agent.spec).ports;
+                let spec = agent.spec_of(placement.generation).unwrap_or(&agent.spec);
+                let ports = &spec.ports;
                 let peer = ProxyPeer {
                     name: name.clone(),
                     replica: Some((placement.replica.ordinal, placement.epoch)),
@@ -131,6 +136,7 @@ impl Destination {
                         peer,
                         container: placement.container,
                         placement: Some(placement),
+                        may_overlap: spec.may_overlap(),
                     })
             })
             .collect();
@@ -141,8 +147,15 @@ impl Destination {
         Ok(found)
     }
 
-    /// Whether a later placement acts for its replica. What the old one still says must not reach anybody.
+    /// Whether its calls must be cut off, because a later placement acts for its replica. A replica that is not exclusive
+    /// finishes its calls as long as its container is ready.
     pub fn is_superseded(&self, state: &State) -> bool {
+        let is_ready = state
+            .container(self.container)
+            .is_some_and(|one| one.state == ContainerState::Ready);
+        if self.may_overlap && is_ready {
+            return false;
+        }
         self.placement.as_ref().is_some_and(|placement| {
             let ReplicaId { agent, ordinal } = placement.replica;
             let replica = state.agent(agent).and_then(|agent| agent.replica(ordinal));
@@ -274,7 +287,10 @@ pub(super) async fn serve(core: &Core, author: &Author, mut stream: Stream) {
         let _ = timeout(FRAME, stream.shutdown()).await;
         return;
     };
-    let may_go_on = |state: &State| caller(state, author, &call).is_ok() && !destination.is_superseded(state);
+    let may_go_on = |state: &State| {
+        (caller(state, author, &call).is_ok() || is_finishing(state, &call, &destination))
+            && !destination.is_superseded(state)
+    };
     let refused = async {
         while may_go_on(&core.consensus.objects()) {
             sleep(LOOK).await;
@@ -285,6 +301,15 @@ pub(super) async fn serve(core: &Core, author: &Author, mut stream: Stream) {
         _ = splice(stream, target) => {}
         () = refused => {}
     }
+}
+
+/// Whether the caller has been migrated and is using its stop grace. It may finish its calls, but not begin new ones.
+fn is_finishing(state: &State, call: &ProxyCall, destination: &Destination) -> bool {
+    let outgoing = state
+        .placement(call.stamp.placement)
+        .filter(|one| one.role == PlacementRole::Outgoing);
+    let agent = outgoing.and_then(|one| state.agent(one.replica.agent));
+    agent.is_some_and(|agent| agent.spec.may_call(&destination.peer.name))
 }
 
 async fn open(core: &Core, author: &Author, call: &ProxyCall) -> Result<(Stream, Destination), ProxyError> {
