@@ -3,6 +3,8 @@
 //! It connects to loopback, or to the one socket of a placement, and to nothing else. A placement is reached only while its process
 //! acts under the epoch that the manager names, and an exclusive one only while there is a lease.
 
+mod owner;
+
 use std::{
     collections::BTreeMap,
     ffi::OsString,
@@ -232,11 +234,30 @@ impl Proxy {
         }
     }
 
+    /// Connects to a port unless another agent listens there. A server of the container itself may stand in for an agent.
+    async fn to_port_of(&self, endpoint: &Endpoint, port: u16) -> Result<TcpStream, ProxyError> {
+        let stream = to_port(port).await?;
+        let (Ok(server), Ok(client)) = (stream.peer_addr(), stream.local_addr()) else {
+            return Err(ProxyError::Unreachable(format!(
+                "the server at port {port} has reset the connection"
+            )));
+        };
+        let is_neighbour = |user: &u32| {
+            ![0, endpoint.user].contains(user) && self.endpoints().values().any(|other| other.user == *user)
+        };
+        if owner::of(server, client).await.iter().any(is_neighbour) {
+            return Err(ProxyError::Unreachable(format!(
+                "another agent of the container listens at port {port}: list the port in that agent's `ports`, or use another one"
+            )));
+        }
+        Ok(stream)
+    }
+
     async fn connect(&self, target: ProxyTarget) -> Result<Connected, ProxyError> {
         let (placement, epoch, port) = match target {
             ProxyTarget::Port(port) => {
                 return Ok(Connected {
-                    socket: to_port(port).await?,
+                    socket: Either::Left(to_port(port).await?),
                     lease: None,
                     _place: None,
                 });
@@ -257,7 +278,7 @@ impl Proxy {
             })?;
         let place = place(&endpoint.taken, "the replica has", PROXIED_IN / 2)?;
         let socket = match port {
-            Some(port) => to_port(port).await?,
+            Some(port) => Either::Left(self.to_port_of(&endpoint, port).await?),
             None => to_socket(endpoint.socket.clone(), endpoint.user)
                 .await
                 .map_err(|error| {
@@ -284,10 +305,10 @@ pub(super) async fn to_loopback(port: u16) -> std::io::Result<TcpStream> {
     }
 }
 
-async fn to_port(port: u16) -> Result<Socket, ProxyError> {
+async fn to_port(port: u16) -> Result<TcpStream, ProxyError> {
     let connected = async {
         let stream = to_loopback(port).await?;
-        stream.set_nodelay(true).map(|()| Either::Left(stream))
+        stream.set_nodelay(true).map(|()| stream)
     };
     let connected = timeout(CONNECT, connected)
         .await
