@@ -32,7 +32,7 @@ use crate::{
     },
     model::{Name, Revision, TokenId},
     security::Action,
-    state::AuditRecord,
+    state::{self, AuditRecord},
 };
 
 const ASKED: &[&str] = &[
@@ -101,6 +101,7 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     let operation: Option<Operations> = params.parse("operation", "an operation such as `tokens.revoke`")?;
     let before = paging.after::<Revision>()?;
     let view = app.view(&params).await?;
+    let alias = object.as_ref().and_then(|id| name_of(&view.state, id));
     let wanted = |record: &AuditView| {
         let same = |wanted: &Option<Name>, name: &Option<Name>, id: Option<&str>| {
             wanted
@@ -111,7 +112,9 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
         let runner = record.container.map(|id| id.to_string());
         (same(&token, &record.token_name, by.as_deref())
             || same(&token, &record.container_name, runner.as_deref()))
-            && same(&object, &record.name, record.object.as_deref())
+            && object
+                .as_ref()
+                .is_none_or(|object| is_about(record, object, alias))
             && operation
                 .as_ref()
                 .is_none_or(|wanted| wanted.has(&record.operation))
@@ -129,6 +132,26 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
         next,
         revision: view.state.revision(),
     }))
+}
+
+/// The name of the agent, container or engine with this id.
+fn name_of<'a>(state: &'a state::State, id: &Name) -> Option<&'a Name> {
+    let agent = state.find_agent(id).map(|agent| &agent.spec.name);
+    agent
+        .or_else(|| state.find_container(id).map(|container| &container.name))
+        .or_else(|| state.find_engine(id).map(|engine| &engine.name))
+}
+
+/// Whether a record is about an object. A request that is not a command is recorded as a path of names, such as `web/1` or
+/// `engine/network/container`, so an id finds it through its `alias`.
+fn is_about(record: &AuditView, object: &Name, alias: Option<&Name>) -> bool {
+    let has = |name: &Name| {
+        record
+            .object
+            .as_ref()
+            .is_some_and(|path| path.split('/').any(|part| part == name.as_str()))
+    };
+    record.name.as_ref() == Some(object) || has(object) || alias.is_some_and(has)
 }
 
 impl App {

@@ -71,7 +71,9 @@ pub(super) async fn in_agent(State(app): State<App>, request: Request) -> Result
     let call = app.admit(request, Action::Write).await?;
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&["replica"])?;
-    let replica = replica_named(&app.view(&params).await?, &name, &params)?;
+    let view = app.view(&params).await?;
+    let replica = replica_named(&view, &name, &params)?;
+    let name = resource::named::<Agent>(&view, &name)?.spec.name.clone();
     let object = format!("{name}/{}", replica.id.ordinal);
     let Some(placement) = replica.active.filter(|placement| !placement.is_over()) else {
         return Err(Problem::new(
@@ -97,9 +99,9 @@ pub(super) async fn in_container(State(app): State<App>, request: Request) -> Re
     let call = app.admit(request, Action::Admin).await?;
     let name: Name = call.name_in(Container::AT)?;
     let params = call.params(&[])?;
-    let container = resource::named::<Container>(&app.view(&params).await?, &name)?.id;
-    let audited = app.note_request(&call, "containers.exec", Some(&name));
-    open(app, call, audited, container, None).await
+    let container = resource::named::<Container>(&app.view(&params).await?, &name)?.clone();
+    let audited = app.note_request(&call, "containers.exec", Some(&container.name));
+    open(app, call, audited, container.id, None).await
 }
 
 async fn open(

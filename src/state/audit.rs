@@ -12,9 +12,9 @@ use imbl::Vector;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use super::{State, events};
+use super::{State, events, quota::bounded};
 use crate::{
-    command::{Command, HubCommand, Principal, Proposal},
+    command::{Command, HubCommand, MigrationCommand, Principal, Proposal, Selection},
     model::{Millis, Name, Revision, Role},
 };
 
@@ -127,7 +127,10 @@ impl State {
             by: proposal.by.clone(),
             role: self.token(*id).map(|token| token.role),
             operation: operation.id.into(),
-            object: operation.object.map(SmolStr::from),
+            object: operation
+                .object
+                .or_else(|| self.selection_of(&proposal.command))
+                .map(SmolStr::from),
             name,
         })
     }
@@ -139,6 +142,24 @@ impl State {
             Some(record) => self.refusals.note(command, record),
             None => {}
         }
+    }
+
+    /// The engine and the selector of a command about several containers, such as `gpu/zone=a`.
+    fn selection_of(&self, command: &Command) -> Option<String> {
+        let Command::Migration(
+            MigrationCommand::Drain { containers, .. } | MigrationCommand::Undrain(containers),
+        ) = command
+        else {
+            return None;
+        };
+        let Selection::Matching { engine, selector } = containers else {
+            return None;
+        };
+        let engine = engine
+            .and_then(|id| self.engine(id))
+            .map_or("", |engine| engine.name.as_str());
+        self.is_v2()
+            .then(|| bounded(format!("{engine}/{selector}").trim_matches('/')))
     }
 
     /// The name of what a command is about, which names it by id.
