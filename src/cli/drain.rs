@@ -1,5 +1,7 @@
 //! `quorate container drain` and `undrain`, and `quorate cluster rebalance`.
 
+use std::collections::BTreeSet;
+
 use clap::{ArgGroup, Args, ValueEnum};
 use serde_json::json;
 use tokio::time::sleep;
@@ -16,9 +18,9 @@ use super::{
 use crate::{
     client::{
         Client, Page,
-        types::{ContainerSelection, DrainManyRequest, DrainRequest, PlannedMove, Selected},
+        types::{ContainerSelection, DrainManyRequest, DrainRequest, MigrationView, PlannedMove, Selected},
     },
-    model::{Constraints, DrainState, MigrationCause, Name, OnDeadline, Revision},
+    model::{Constraints, DrainState, MigrationCause, MigrationStep, Name, OnDeadline, Revision},
 };
 
 /// Which containers.
@@ -119,21 +121,86 @@ pub(super) async fn drain(Context { client, output }: &Context, asked: Drain) ->
             )?
         }
     };
-    let mut lines = Lines::default();
+    let (mut lines, mut names) = (Lines::default(), BTreeSet::new());
     for container in containers.iter().filter(|_| !asked.no_wait) {
-        while !is_drained(client, container, &mut lines).await? {
+        while !is_drained(client, container, &mut lines, &mut names).await? {
             show_migrations(client, (MigrationCause::Drain, revision), &mut lines).await?;
             sleep(LOOK).await;
         }
+    }
+    if !asked.no_wait {
+        until_arrived(client, &names, revision, &mut lines).await?;
     }
     let state = if asked.no_wait { "being drained" } else { "drained" };
     let said = json!({"containers": containers, "revision": revision});
     output.said(&format!("{} {state}", counted(&containers)), &said)
 }
 
-async fn is_drained(client: &Client, name: &str, lines: &mut Lines) -> Result<bool, Failure> {
+/// Waits for the replicas that have left these containers. A container is empty at the cutover, before they run again.
+async fn until_arrived(
+    client: &Client,
+    from: &BTreeSet<String>,
+    began: Revision,
+    lines: &mut Lines,
+) -> Result<(), Failure> {
+    loop {
+        let mut moves = migrations_since(client, MigrationCause::Drain, began).await?;
+        moves.retain(|one| from.contains(&one.from));
+        if moves.iter().all(|one| one.step.is_over()) {
+            // One that was undone has been tried again.
+            let failed = moves.iter().find(|one| one.step == MigrationStep::Failed);
+            return failed.map_or(Ok(()), |one| Err(failed_move("the drain is over", one)));
+        }
+        show_migrations(client, (MigrationCause::Drain, began), lines).await?;
+        sleep(LOOK).await;
+    }
+}
+
+/// The migrations with this cause that have taken a step since a revision.
+async fn migrations_since(
+    client: &Client,
+    cause: MigrationCause,
+    after: Revision,
+) -> Result<Vec<MigrationView>, Failure> {
+    let (mut page, mut found) = (Page::default(), Vec::new());
+    loop {
+        let list = patiently(async || client.migrations(&page).await).await?;
+        let has_more = list.items.last().is_some_and(|oldest| oldest.version > after);
+        found.extend(
+            list.items
+                .into_iter()
+                .filter(|one| one.cause == cause && one.version > after),
+        );
+        page.after = list.next.filter(|_| has_more);
+        if page.after.is_none() {
+            return Ok(found);
+        }
+    }
+}
+
+fn failed_move(outcome: &str, migration: &MigrationView) -> Failure {
+    let MigrationView {
+        agent_name,
+        replica,
+        reason,
+        ..
+    } = migration;
+    Failure::local(
+        format!("{outcome}, but {agent_name}/{replica} was {reason}"),
+        format!("see `quorate agent get {agent_name}`, and `quorate migration ls` for the other moves"),
+    )
+}
+
+/// Also adds the container's name to `names`, because migrations do not show its id.
+async fn is_drained(
+    client: &Client,
+    name: &str,
+    lines: &mut Lines,
+    names: &mut BTreeSet<String>,
+) -> Result<bool, Failure> {
     let container = patiently(async || client.container(name).await).await?;
     let (name, left) = (container.name, container.agents);
+    names.insert(name.to_string());
     let Some(drain) = container.drain else {
         let what = format!("the drain of container {name} was aborted or ended, with {left} left");
         return Err(Failure::local(
@@ -254,6 +321,11 @@ pub(super) async fn rebalance(Context { client, output }: &Context, asked: Rebal
             let now = patiently(async || client.weigh(1).await).await?;
             show_migrations(client, (MigrationCause::Rebalance, began), &mut lines).await?;
             (under_way, plan.score_after) = (now.under_way, now.score);
+            if !under_way {
+                // The leader plans each wave anew, and may need fewer moves.
+                let needed = if now.moves.is_empty() { 0 } else { plan.moves.len() };
+                check_rebalance(client, began, needed).await?;
+            }
         }
     }
     let (before, after) = (plan.score, plan.score_after);
@@ -261,4 +333,25 @@ pub(super) async fn rebalance(Context { client, output }: &Context, asked: Rebal
         &format!("the score {goes} from {before:.2} to {after:.2}; the smaller, the more even the load"),
         &plan,
     )
+}
+
+/// Fails if a move of a rebalance has failed, or if it has ended with fewer moves than `needed`.
+async fn check_rebalance(client: &Client, began: Revision, needed: usize) -> Result<(), Failure> {
+    let moves = migrations_since(client, MigrationCause::Rebalance, began).await?;
+    if let Some(failed) = moves
+        .iter()
+        .find(|one| matches!(one.step, MigrationStep::Undone | MigrationStep::Failed))
+    {
+        return Err(failed_move("the rebalance is over", failed));
+    }
+    if moves.len() < needed {
+        return Err(Failure::local(
+            format!(
+                "the rebalance ended after {} of {needed} moves: it was stopped, or budgets allowed no more",
+                moves.len()
+            ),
+            "`quorate cluster rebalance --dry-run` shows what is left",
+        ));
+    }
+    Ok(())
 }

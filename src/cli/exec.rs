@@ -5,15 +5,17 @@
 
 use std::{
     io::{self, IsTerminal, Read, Write},
+    os::fd::AsFd,
     thread,
 };
 
 use bytes::Bytes;
 use clap::Args;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use tokio::{
     signal::unix::{SignalKind, signal},
-    sync::mpsc,
+    sync::{mpsc, oneshot},
 };
 
 use super::{Failure, interrupt};
@@ -46,10 +48,11 @@ impl ExecArgs {
             .await?;
         let _raw = (self.tty && self.interactive).then(RawMode::enter);
         let (inputs, mut queue) = mpsc::channel(4);
+        let (report, unreadable) = oneshot::channel::<io::Error>();
         if self.interactive {
             let inputs = inputs.clone();
             // A read of standard input can't be cancelled; the thread ends with the process.
-            thread::spawn(move || read_input(&inputs));
+            thread::spawn(move || read_input(&inputs).map_err(|error| report.send(error)));
         } else if !self.tty {
             // The queue is empty and open.
             let _ = inputs.try_send(ExecInput::Eof);
@@ -64,6 +67,10 @@ impl ExecArgs {
         tokio::select! {
             ended = self.show(receiver) => ended,
             ended = sent => ended,
+            Ok(error) = unreadable => Err(Failure::local(
+                format!("standard input can't be read: {error}"),
+                "the command has not received all of its input; check what it has done",
+            )),
             Ok(code) = pass_signals(&inputs) => Failure::exit(code),
         }
     }
@@ -98,12 +105,30 @@ impl ExecArgs {
     }
 }
 
-fn read_input(inputs: &mpsc::Sender<ExecInput>) -> Result<(), mpsc::error::SendError<ExecInput>> {
+/// Sends no end of input after an error, because the command would take a part for the whole.
+fn read_input(inputs: &mpsc::Sender<ExecInput>) -> io::Result<()> {
     let mut buffer = vec![0; 32 << 10];
-    while let Ok(count @ 1..) = io::stdin().read(&mut buffer) {
-        inputs.blocking_send(ExecInput::Stdin(Bytes::copy_from_slice(&buffer[..count])))?;
+    loop {
+        let input = match io::stdin().read(&mut buffer) {
+            Ok(0) => ExecInput::Eof,
+            Ok(count) => ExecInput::Stdin(Bytes::copy_from_slice(&buffer[..count])),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            // A parent process, such as Node, may have made the pipe non-blocking.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                // The next read reports what is wrong.
+                let _ = poll(
+                    &mut [PollFd::new(io::stdin().as_fd(), PollFlags::POLLIN)],
+                    PollTimeout::NONE,
+                );
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        let is_last = matches!(input, ExecInput::Eof);
+        if inputs.blocking_send(input).is_err() || is_last {
+            return Ok(());
+        }
     }
-    inputs.blocking_send(ExecInput::Eof)
 }
 
 /// Passes on new sizes of the terminal and the first SIGINT or SIGTERM. The second one gives the exit code to end with.
