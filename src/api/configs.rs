@@ -13,7 +13,7 @@ use super::{
     App, Routes,
     freshness::LIST,
     headers::QUORATE_REVISION,
-    parameters::{Expecting, Fresh, Keyed, LastValue, OnlyCreate, Paged, UnlessKnown},
+    parameters::{Excluding, Expecting, Fresh, Keyed, LastValue, Paged, UnlessKnown},
     types::{Changed, ConfigBytes, ConfigPut, ConfigValue, ConfigView, List, StreamMessage},
     watch,
 };
@@ -127,6 +127,7 @@ async fn read(app: &App, unless: &Unless, name: &Name, params: &Params) -> Resul
     let Some(config) = view.state.config(name) else {
         return Err(absent(name).header(QUORATE_REVISION, view.state.revision().into()));
     };
+    unless.check(config.version)?;
     let mut response = if unless.has(config.version) {
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -164,7 +165,7 @@ fn kind(content_type: &str) -> HeaderValue {
     params(
         ("name" = Name, Path),
         Expecting,
-        OnlyCreate,
+        Excluding,
         Keyed,
     ),
     request_body(content = ConfigBytes, content_type = "application/octet-stream",
@@ -180,7 +181,13 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
     let mut call = app.admit(request, Action::Write).await?;
     let name: Name = call.name_in(AT)?;
     call.params(&[])?;
-    let condition = precondition::for_write(call.headers())?;
+    let condition = match precondition::excluded(call.headers())? {
+        Some(versions) => {
+            let state = app.consensus().read().await?;
+            precondition::none_of(&versions, state.config(&name).map(|known| known.version))
+        }
+        None => precondition::for_write(call.headers())?,
+    };
     let content_type = content_type(call.headers())?;
     let value = call.bytes(MAX_CONFIG_BYTES).await?;
     let origin = call.origin(&value)?;

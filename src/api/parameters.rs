@@ -76,6 +76,8 @@ parameters! {
     OfOwner = [query("name", "only those of the agent or the inbox with this name", Name::schema())];
     /// Of a read of one object.
     UnlessKnown = [header("If-None-Match", "304 when the version is among these: `*`, or ETags", tags())];
+    /// Of a put of a config or a secret. The schema stays an enum, because generated clients have a type for it.
+    Excluding = [header("If-None-Match", "`*`: 412 if it exists. ETags are also accepted: 412 if its version is among them", one_of(&["*"]))];
     /// Of a change of an object that is there.
     Expecting = [header("If-Match", "412 unless the version is among these: `*`, or ETags", tags())];
     /// Of a write that may make an object.

@@ -12,7 +12,7 @@ use super::{
     App, Routes,
     call::Origin,
     freshness::LIST,
-    parameters::{Expecting, Fresh, Keyed, OnlyCreate, Paged},
+    parameters::{Excluding, Expecting, Fresh, Keyed, Paged},
     types::{Changed, ConfigBytes, List, SecretView},
     write::Accepted,
 };
@@ -51,7 +51,7 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
 /// Makes a secret, or gives it another value. Agents that name it get a changed value as their specs say.
 #[utoipa::path(put, path = "/api/v1/secrets/{name}", tag = "secrets",
     operation_id = "secrets.put",
-    params(("name" = Name, Path), Expecting, OnlyCreate, Keyed),
+    params(("name" = Name, Path), Expecting, Excluding, Keyed),
     request_body(content = ConfigBytes, content_type = "application/octet-stream", description = "The value"),
     responses(
         (status = 200, body = Changed, description = "The revision is its version"),
@@ -63,7 +63,13 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
     let mut call = app.admit(request, Action::Write).await?;
     let name: Name = call.name_in(AT)?;
     call.params(&[])?;
-    let condition = precondition::for_write(call.headers())?;
+    let condition = match precondition::excluded(call.headers())? {
+        Some(versions) => {
+            let state = app.consensus().read().await?;
+            precondition::none_of(&versions, state.secret(&name).map(|known| known.version))
+        }
+        None => precondition::for_write(call.headers())?,
+    };
     let value = call.bytes(MAX_SECRET_BYTES).await?;
     // The request's fingerprint stands in the log. With the caller's token in it, nobody can try guesses against it.
     let token = call

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{
     body::Body,
     http::{HeaderValue, StatusCode, header},
-    response::Response,
+    response::{IntoResponse, Response},
 };
 use serde::Serialize;
 use tokio::time::Instant;
@@ -151,6 +151,9 @@ impl View {
 
     /// An object, with its version as ETag; 304 without it where the request has that version.
     pub fn object<T: Serialize>(&self, unless: &Unless, version: Revision, object: &T) -> Response {
+        if let Err(problem) = unless.check(version) {
+            return problem.into_response();
+        }
         let mut response = if unless.has(version) {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::NOT_MODIFIED;

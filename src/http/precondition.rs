@@ -118,12 +118,33 @@ pub fn for_write(headers: &HeaderMap) -> Result<Condition, Problem> {
         (None, Some(Tags::Any)) => Ok(Condition::Absent),
         (None, Some(Tags::Versions(_))) => Err(Problem::new(
             Code::InvalidPrecondition,
-            "`If-None-Match` of a write can only be `*`: use `If-Match` to expect a version",
+            "`If-None-Match` of this write can only be `*`: use `If-Match` to expect a version",
         )),
         (Some(_), Some(_)) => Err(Problem::new(
             Code::InvalidPrecondition,
             "`If-Match` and `If-None-Match` exclude each other: send one of them",
         )),
+    }
+}
+
+/// The versions that a write excludes, if its only condition is `If-None-Match` with ETags.
+///
+/// # Errors
+/// `invalid_precondition`.
+pub fn excluded(headers: &HeaderMap) -> Result<Option<Vec<Revision>>, Problem> {
+    Ok(match tags(headers, &header::IF_NONE_MATCH, true)? {
+        Some(Tags::Versions(versions)) if !headers.contains_key(header::IF_MATCH) => Some(versions),
+        _ => None,
+    })
+}
+
+/// The condition of a write that excludes some versions, given a linearizable read of the current one. Versions never repeat,
+/// so an object that has left them cannot be at one of them when the write is applied.
+pub fn none_of(excluded: &[Revision], current: Option<Revision>) -> Condition {
+    if current.is_some_and(|current| excluded.contains(&current)) {
+        Condition::Version(Vec::new())
+    } else {
+        Condition::Any
     }
 }
 
@@ -155,11 +176,25 @@ pub fn none(headers: &HeaderMap) -> Result<(), Problem> {
     }
 }
 
-/// The versions that a reader has already.
+/// The versions that a reader has already, and those that it expects.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Unless(Option<Tags>);
+pub struct Unless(Option<Tags>, Option<Tags>);
 
 impl Unless {
+    /// Evaluates `If-Match`, which comes first (RFC 9110, section 13.2.2).
+    ///
+    /// # Errors
+    /// `precondition_failed`.
+    pub fn check(&self, current: Revision) -> Result<(), Problem> {
+        match &self.1 {
+            Some(Tags::Versions(expected)) if !expected.contains(&current) => {
+                let why = format!("it is at version {current}, which `If-Match` does not name");
+                Err(Problem::new(Code::PreconditionFailed, why).header(header::ETAG, etag(current)))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Whether the current version is among them, so that 304 is the answer.
     pub fn has(&self, current: Revision) -> bool {
         match &self.0 {
@@ -174,15 +209,12 @@ impl Unless {
 /// so that what is not valid is refused whether or not there is one.
 ///
 /// # Errors
-/// `invalid_precondition`, also for `If-Match`: a read has nothing to protect.
+/// `invalid_precondition`.
 pub fn for_read(headers: &HeaderMap) -> Result<Unless, Problem> {
-    if headers.contains_key(header::IF_MATCH) {
-        return Err(Problem::new(
-            Code::InvalidPrecondition,
-            "a read does not take `If-Match`: compare the ETag of its answer, or send `If-None-Match`",
-        ));
-    }
-    tags(headers, &header::IF_NONE_MATCH, true).map(Unless)
+    Ok(Unless(
+        tags(headers, &header::IF_NONE_MATCH, true)?,
+        tags(headers, &header::IF_MATCH, false)?,
+    ))
 }
 
 #[cfg(test)]
@@ -261,7 +293,7 @@ mod tests {
         assert!(current("\"7\"") && current("*") && current("\"1\", W/\"7\""));
         assert!(!current("\"8\"") && !current("\"x\""));
         assert!(!for_read(&HeaderMap::new()).unwrap().has(7));
-        for bad in [(header::IF_NONE_MATCH, "7"), (header::IF_MATCH, "\"7\"")] {
+        for bad in [(header::IF_NONE_MATCH, "7"), (header::IF_MATCH, "7")] {
             assert_eq!(
                 for_read(&headers(&[bad])).unwrap_err().code(),
                 Code::InvalidPrecondition

@@ -263,3 +263,24 @@ async fn a_watch_tells_what_is_and_what_becomes_and_resumes() {
     drop((behind, level, watch, resumed));
     manager.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_preconditions_are_evaluated_on_reads_and_puts() {
+    const PATH: &str = "/api/v1/configs/a";
+    let manager = Manager::start().await;
+    let http = manager.http();
+    let put = http.send("PUT", PATH, &[], "x").await;
+    let (current, other) = (put.header("etag"), "\"other\"");
+    for (method, path, condition, status) in [
+        ("GET", PATH, ("if-match", current), 200),
+        ("GET", PATH, ("if-match", other), 412),
+        ("GET", "/api/v1/cluster/breaker", ("if-match", other), 412),
+        ("GET", "/api/v1/configs/nobody", ("if-match", other), 404),
+        ("PUT", PATH, ("if-none-match", current), 412),
+        ("PUT", PATH, ("if-none-match", other), 200),
+        ("PUT", PATH, ("if-none-match", current), 200),
+    ] {
+        let answer = http.send(method, path, &[condition], "").await;
+        assert_eq!(answer.status, status, "{method} {path} {condition:?}");
+    }
+}
