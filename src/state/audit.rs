@@ -6,7 +6,7 @@
 //! Kept for 90 days of log time, and the last of each kind: whoever may change agents or configs can't push out what admins
 //! have done to the cluster and its engines.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
@@ -121,16 +121,19 @@ impl State {
             .name
             .cloned()
             .or_else(|| self.name_of_object(&proposal.command));
+        let (object, name) = match &proposal.command {
+            Command::Hub(HubCommand::Resend(numbers) | HubCommand::Purge(numbers)) if self.is_v2() => {
+                self.describe_dead_letters(numbers)
+            }
+            command => (operation.object.or_else(|| self.selection_of(command)), name),
+        };
         Some(AuditRecord {
             revision: self.revision,
             at: self.now,
             by: proposal.by.clone(),
             role: self.token(*id).map(|token| token.role),
             operation: operation.id.into(),
-            object: operation
-                .object
-                .or_else(|| self.selection_of(&proposal.command))
-                .map(SmolStr::from),
+            object: object.map(SmolStr::from),
             name,
         })
     }
@@ -142,6 +145,26 @@ impl State {
             Some(record) => self.refusals.note(command, record),
             None => {}
         }
+    }
+
+    /// The object and the name for a record about dead letters: their count and mailbox, and their owner if they have only one.
+    fn describe_dead_letters(&self, numbers: &[u64]) -> (Option<String>, Option<Name>) {
+        let numbers = BTreeSet::from_iter(numbers);
+        let letters: Vec<_> = numbers
+            .into_iter()
+            .filter_map(|number| self.dead_letter(*number))
+            .collect();
+        let mailboxes: BTreeSet<_> = letters.iter().map(|dead| &dead.address).collect();
+        let owners: BTreeSet<_> = mailboxes.iter().filter_map(|address| address.name()).collect();
+        let object = match (letters.as_slice(), mailboxes.len()) {
+            ([only], _) => only.number.to_string(),
+            ([first, ..], 1) => format!("{} dead letters of {}", letters.len(), first.address),
+            (_, count) => format!("{} dead letters of {count} mailboxes", letters.len()),
+        };
+        (
+            Some(object),
+            owners.first().copied().filter(|_| owners.len() == 1).cloned(),
+        )
     }
 
     /// The engine and the selector of a command about several containers, such as `gpu/zone=a`.
