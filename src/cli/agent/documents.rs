@@ -17,6 +17,9 @@ const MAX_DEPTH: usize = 64;
 /// The most values in a YAML file, counting each use of an alias.
 const MAX_VALUES: usize = 2_000_000;
 
+/// The TOML parser presents a date as a map with this key.
+const TOML_DATE: &str = "$__toml_private_datetime";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Format {
     Toml,
@@ -128,8 +131,10 @@ fn yaml_options() -> serde_saphyr::Options {
 enum Kind {
     /// A spec, a collection, or a list of them.
     Spec,
-    /// A health check, a config or a secret, or a list of them.
+    /// A health check, a config, a secret or a variable, or a list of them.
     Part,
+    /// A map with string values, or a list of `KEY=VALUE` or of `{name, value}`.
+    Variables,
     /// A list of strings, or a map with string values.
     Strings,
     String,
@@ -141,10 +146,11 @@ impl Kind {
         match (self, key) {
             (Self::Spec, "agents") => Self::Spec,
             (Self::Spec, "health" | "configs" | "secrets") => Self::Part,
-            (Self::Spec, "command" | "args" | "env" | "labels") | (Self::Part, "command") => Self::Strings,
-            (Self::Spec, "name" | "user") | (Self::Part, "name" | "value") | (Self::Strings, _) => {
-                Self::String
-            }
+            (Self::Spec, "env" | "environment") => Self::Variables,
+            (Self::Spec, "command" | "args" | "labels") | (Self::Part, "command") => Self::Strings,
+            (Self::Spec, "name" | "user")
+            | (Self::Part, "name" | "value")
+            | (Self::Strings | Self::Variables, _) => Self::String,
             _ => Self::Other,
         }
     }
@@ -152,6 +158,7 @@ impl Kind {
     fn of_entry(self) -> Self {
         match self {
             Self::Spec | Self::Part => self,
+            Self::Variables => Self::Part,
             Self::Strings => Self::String,
             Self::String | Self::Other => Self::Other,
         }
@@ -179,7 +186,7 @@ impl Node {
     fn scalar(self, value: Value) -> Value {
         match self.kind {
             Kind::String | Kind::Strings => value.to_string().into(),
-            Kind::Spec | Kind::Part | Kind::Other => value,
+            Kind::Spec | Kind::Part | Kind::Variables | Kind::Other => value,
         }
     }
 }
@@ -243,6 +250,10 @@ impl<'de> Visitor<'de> for Node {
         while let Some(key) = from.next_key::<String>()? {
             if matches!(self.kind, Kind::Spec) && key.starts_with("x-") {
                 from.next_value::<IgnoredAny>()?;
+            } else if key == TOML_DATE {
+                return Err(A::Error::custom(
+                    "put this date or time in quotes to keep its spelling",
+                ));
             } else if fields.contains_key(&key) {
                 return Err(A::Error::custom(format!("duplicate key `{key}`")));
             } else {

@@ -165,3 +165,31 @@ fn what_is_ambiguous_is_rejected_with_the_fix() {
         assert!(error.contains(expected), "{text}: {error}");
     }
 }
+
+#[test]
+fn fields_pasted_from_compose_and_kubernetes_keep_their_meaning() {
+    for (pasted, own) in [
+        (
+            "env: [{name: V, value: 1.10}, {name: E}, W=2]",
+            "env: {V: '1.10', E: '', W: '2'}",
+        ),
+        ("environment: {V: 1.10}", "env: {V: '1.10'}"),
+        ("stop_grace_period: 1m", "stop_grace_seconds: 60"),
+        ("ports: ['80', 81/tcp]", "ports: [80, 81]"),
+        ("health: {command: [CMD, ls]}", "health: {command: [ls]}"),
+        (
+            "health: {command: [CMD-SHELL, a || b]}",
+            "health: {command: [sh, -c, a || b]}",
+        ),
+    ] {
+        assert_eq!(yaml(pasted), yaml(own));
+    }
+    for (text, why) in [
+        ("env: [{name: V, valueFrom: {}}]", "valueFrom"),
+        ("env: {}\nenvironment: {}", "the same field"),
+        ("ports: ['8080:80']", "published"),
+        ("env = { DAY = 2024-01-02 }", "in quotes"),
+    ] {
+        assert!(parse("-", text).unwrap_err().contains(why), "{text}");
+    }
+}

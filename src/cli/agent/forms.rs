@@ -4,9 +4,18 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::units;
 
+/// The names that Compose and Kubernetes have for fields with the same meaning.
+const ALIASES: [(&str, &str); 4] = [
+    ("environment", "env"),
+    ("stop_grace_period", "stop_grace"),
+    ("terminationGracePeriodSeconds", "stop_grace_seconds"),
+    ("workingDir", "working_dir"),
+];
+
 /// Rewrites a spec, or a part of one, in the API's form. What has that form already stays as it is.
 pub(super) fn normalize(spec: &mut Value) -> Result<(), String> {
     if let Some(fields) = spec.as_object_mut() {
+        rename(fields)?;
         command(fields)?;
     }
     for field in ["env", "labels"] {
@@ -20,10 +29,18 @@ pub(super) fn normalize(spec: &mut Value) -> Result<(), String> {
             *name = json!({"name": name.take()});
         }
     }
-    if let Some(command) = spec.pointer_mut("/health/command")
-        && let Some(line) = command.as_str()
+    if let Some(command) = spec.pointer_mut("/health/command") {
+        health_command(command)?;
+    }
+    for entry in spec
+        .get_mut("ports")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
     {
-        *command = words(line)?.into();
+        if let Some(text) = entry.as_str() {
+            *entry = port(text)?.into();
+        }
     }
     for place in ["/stop_signal", "/checkpoint/signal"] {
         if let Some(Value::String(signal)) = spec.pointer_mut(place) {
@@ -62,6 +79,38 @@ pub(super) fn warnings(spec: &Value) -> Vec<String> {
         ));
     }
     warnings
+}
+
+fn rename(fields: &mut Map<String, Value>) -> Result<(), String> {
+    for (alias, name) in ALIASES {
+        if let Some(value) = fields.remove(alias)
+            && fields.insert(name.into(), value).is_some()
+        {
+            return Err(format!("`{alias}` and `{name}` are the same field"));
+        }
+    }
+    Ok(())
+}
+
+/// Accepts one line, and the `CMD` and `CMD-SHELL` of Docker's health checks.
+fn health_command(command: &mut Value) -> Result<(), String> {
+    if let Some(line) = command.as_str() {
+        *command = words(line)?.into();
+    } else if let Some(list) = command.as_array_mut() {
+        match list.first().and_then(Value::as_str) {
+            Some("CMD") => drop(list.remove(0)),
+            Some("CMD-SHELL") => drop(list.splice(..1, [json!("sh"), json!("-c")])),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Reads `"8080"` or `"8080/tcp"`.
+fn port(text: &str) -> Result<u16, String> {
+    text.strip_suffix("/tcp").unwrap_or(text).parse().map_err(|_| {
+        format!("`ports` has the entry `{text}`; write only the TCP port that the agent listens on, because none is published")
+    })
 }
 
 /// Turns a list or a command line in `command` into a program and its `args`.
@@ -117,11 +166,25 @@ fn shell_operator(line: &str) -> Option<char> {
     None
 }
 
-/// Turns a list of `KEY=VALUE` into a map.
+/// Reads `KEY=VALUE`, or `{name, value}` as in Kubernetes, where a missing value is empty.
+fn pair(entry: &Value) -> Option<(&str, &str)> {
+    let Some(fields) = entry.as_object() else {
+        return entry.as_str()?.split_once('=');
+    };
+    let value = if entry["value"].is_null() {
+        ""
+    } else {
+        entry["value"].as_str()?
+    };
+    let is_plain = fields.keys().all(|key| key == "name" || key == "value");
+    is_plain.then_some((entry["name"].as_str()?, value))
+}
+
+/// Turns a list of pairs into a map.
 fn pairs(field: &str, entries: &[Value]) -> Result<Value, String> {
     let mut map = Map::new();
     for entry in entries {
-        let Some((key, value)) = entry.as_str().and_then(|text| text.split_once('=')) else {
+        let Some((key, value)) = pair(entry) else {
             return Err(format!("`{field}` has the entry {entry}; write it as KEY=VALUE"));
         };
         if map.insert(key.to_owned(), value.into()).is_some() {
