@@ -9,7 +9,7 @@
 use std::{io, sync::Mutex, time::Duration};
 
 use axum::{
-    body::Body,
+    body::{Body, Bytes},
     extract::Request,
     http::{HeaderValue, Method, StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
@@ -18,6 +18,7 @@ use futures::{StreamExt, future::ready, stream};
 use hyper::{
     body::{Body as _, Incoming},
     client::conn::http1,
+    ext::ReasonPhrase,
     server,
     service::service_fn,
     upgrade::OnUpgrade,
@@ -143,11 +144,15 @@ impl Outbound {
         until: impl Future<Output = ()> + Send + 'static,
     ) -> Result<Response, Problem> {
         // A Unix socket has no port, but servers such as the MCP SDK for Python accept `localhost` only with one.
-        let host = format!("localhost:{}", peer.port.unwrap_or(80));
+        let port = peer.port.unwrap_or(80);
+        let (host, address) = (format!("localhost:{port}"), format!("127.0.0.1:{port}"));
+        let forwarded = self.request.headers().get("x-forwarded-host").cloned();
+        let forwarded = forwarded.as_ref().and_then(|host| host.to_str().ok());
+        let hosts = [host.as_str(), address.as_str(), forwarded.unwrap_or(&host)];
         self.request.headers_mut().insert(header::HOST, text(&host));
         let path = self.request.uri().path().to_owned();
         let mut response = exchange(self.request, self.upgrade, connection, self.wait, until).await?;
-        rules::confine(response.headers_mut(), &self.prefix, &path, &host);
+        rules::confine(response.headers_mut(), &self.prefix, &path, &hosts);
         rules::name_target(response.headers_mut(), peer);
         response.extensions_mut().insert(Relayed);
         Ok(response)
@@ -289,12 +294,27 @@ async fn exchange(
             over.is_cancelled()
                 .then(|| Err(axum::Error::new(io::Error::other("the call was cut off"))))
         });
-        *response.body_mut() =
-            Body::from_stream(Body::new(body).into_data_stream().chain(cut.filter_map(ready)));
+        let data = Body::new(body).into_data_stream().chain(cut.filter_map(ready));
+        *response.body_mut() = Body::from_stream(data.then(flush_before_error));
         response.extensions_mut().insert(Lasting);
+    } else if is_head {
+        // axum would report the length of an empty body as that of the resource.
+        *response.body_mut() = Body::from_stream(stream::empty::<io::Result<Bytes>>());
+    }
+    if let Some(reason) = head.extensions.get::<ReasonPhrase>() {
+        response.extensions_mut().insert(reason.clone());
     }
     (*response.status_mut(), *response.headers_mut()) = (head.status, headers);
     Ok(response)
+}
+
+/// hyper discards its buffer when a body fails, and flushes it when a body is pending. Without the pause a caller could get no
+/// response at all, and repeat a request that was handled.
+async fn flush_before_error(data: Result<Bytes, axum::Error>) -> Result<Bytes, axum::Error> {
+    if data.is_err() {
+        tokio::task::yield_now().await;
+    }
+    data
 }
 
 /// Passes a 101 on, and joins both connections once it is sent.

@@ -12,7 +12,7 @@ use axum::{
 use hyper::{body::Body as _, upgrade::OnUpgrade};
 
 use super::{Code, Problem, semantics::sandbox};
-use crate::model::ProxyPeer;
+use crate::model::{ProxyPeer, text::is_plain};
 
 pub(super) const CALLER: &str = "quorate-caller";
 pub(super) const HOPS: &str = "quorate-hops";
@@ -268,16 +268,15 @@ pub(super) fn answer_headers(
     Some(headers)
 }
 
-/// Keeps an answer to `path` from acting beyond `prefix`. The target was called as `host`.
-pub(super) fn confine(headers: &mut HeaderMap, prefix: &str, path: &str, host: &str) {
+/// Keeps an answer to `path` from acting beyond `prefix`. A URL with one of `hosts` means the target.
+pub(super) fn confine(headers: &mut HeaderMap, prefix: &str, path: &str, hosts: &[&str]) {
     remove(headers, OF_THE_ORIGIN);
     sandbox(headers);
     // A client follows a redirection within the origin with its token, and with the same method and body.
     if let Some(location) = headers.remove(header::LOCATION) {
-        match location
-            .to_str()
+        match std::str::from_utf8(location.as_bytes())
             .ok()
-            .and_then(|to| within(to, prefix, path, host))
+            .and_then(|to| within(to, prefix, path, hosts))
         {
             Some(below) => headers.insert(header::LOCATION, text(&below)),
             None => headers.insert("quorate-location", location),
@@ -287,7 +286,7 @@ pub(super) fn confine(headers: &mut HeaderMap, prefix: &str, path: &str, host: &
     headers.remove(header::LINK);
     for link in links {
         let rewritten = link.to_str().ok();
-        match rewritten.and_then(|link| rewrite_links(link, |to| within(to, prefix, path, host))) {
+        match rewritten.and_then(|link| rewrite_links(link, |to| within(to, prefix, path, hosts))) {
             Some(below) => headers.append(header::LINK, text(&below)),
             None => headers.append("quorate-link", link),
         };
@@ -306,31 +305,52 @@ fn rewrite_links(mut rest: &str, rewrite: impl Fn(&str) -> Option<String>) -> Op
     Some(rewritten + rest)
 }
 
-/// The path of an absolute URL of the target. A server that trusts `X-Forwarded-Proto` writes `https`, and may leave out port 80.
-fn own_path<'a>(url: &'a str, host: &str) -> Option<&'a str> {
+/// The rest of an absolute URL of the target. A server that trusts `X-Forwarded-Proto` writes `https`, and may leave out port 80.
+fn own_path(url: &str, hosts: &[&str]) -> Option<String> {
     let rest = url
         .strip_prefix("http://")
         .or_else(|| url.strip_prefix("https://"))?;
-    let (authority, path) = rest.split_at(rest.find('/')?);
-    (authority == host || Some(authority) == host.strip_suffix(":80")).then_some(path)
+    let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    let is_own =
+        |host: &&str| authority.eq_ignore_ascii_case(host) || Some(authority) == host.strip_suffix(":80");
+    hosts
+        .iter()
+        .any(is_own)
+        .then(|| format!("/{}", path.strip_prefix('/').unwrap_or(path)))
+}
+
+/// Resolves a reference against the path of the request. `None` if it has a scheme, or leads above the root.
+fn resolve(to: &str, path: &str) -> Option<String> {
+    let (mut place, query) = to.split_at(to.find(['?', '#']).unwrap_or(to.len()));
+    if place.is_empty() {
+        return Some(format!("{path}{query}"));
+    } else if place.starts_with('/') {
+        return Some(to.to_owned());
+    } else if place.split('/').next()?.contains(':') {
+        return None;
+    }
+    let mut directory = path.rsplit_once('/')?.0;
+    while let (first @ ("." | ".."), rest) = place.split_once('/').unwrap_or((place, "")) {
+        if first == ".." {
+            directory = directory.rsplit_once('/')?.0;
+        }
+        place = rest;
+    }
+    Some(format!("{directory}/{place}{query}"))
 }
 
 /// A place of the target, as the caller reaches it.
-fn within(to: &str, prefix: &str, path: &str, host: &str) -> Option<String> {
-    let to = own_path(to, host).unwrap_or(to);
-    let place = to.split(['?', '#']).next()?;
-    let has_scheme = place.split('/').next()?.contains(':');
-    if has_scheme || to.starts_with("//") || climbs(place) || !to.bytes().all(|byte| byte.is_ascii_graphic())
-    {
+fn within(to: &str, prefix: &str, path: &str, hosts: &[&str]) -> Option<String> {
+    let to = own_path(to, hosts).or_else(|| resolve(to, path))?;
+    if to.starts_with("//") || climbs(to.split(['?', '#']).next()?) || !is_plain(&to) {
         return None;
     }
-    Some(match place.chars().next() {
-        // The target has heeded `X-Forwarded-Prefix`.
-        _ if to.strip_prefix(prefix).is_some_and(|rest| rest.starts_with('/')) => to.to_owned(),
-        Some('/') => format!("{prefix}{to}"),
-        Some(_) => format!("{prefix}{}/{to}", path.rsplit_once('/')?.0),
-        None => format!("{prefix}{path}{to}"),
-    })
+    // The target may have heeded `X-Forwarded-Prefix`.
+    let below = to
+        .strip_prefix(prefix)
+        .filter(|rest| rest.is_empty() || rest.starts_with(['/', '?', '#']));
+    // A client would trim a space at the end, which makes `..` of a harmless segment.
+    Some(format!("{prefix}{}", below.unwrap_or(&to).replace(' ', "%20")))
 }
 
 /// Says who has answered. No answer of the proxy's own has these headers.

@@ -229,7 +229,7 @@ async fn an_answer_cannot_act_as_the_server() {
 fn a_redirection_stays_with_its_target() {
     let followed = |to: &str| {
         let mut headers = HeaderMap::from_iter([(header::LOCATION, text(to))]);
-        rules::confine(&mut headers, AT, "/a/b", "localhost:80");
+        rules::confine(&mut headers, AT, "/a/b", &["localhost:80"]);
         assert_ne!(
             headers.contains_key("location"),
             headers.contains_key("quorate-location")
@@ -240,6 +240,10 @@ fn a_redirection_stays_with_its_target() {
     for (to, below) in [
         ("/v1/checkpoint", "/v1/checkpoint"),
         ("c?d=:", "/a/c?d=:"),
+        ("../c", "/c"),
+        (".", "/a/"),
+        ("/.. ", "/..%20"),
+        ("/v1/agents/web?d", "?d"),
         ("?d", "/a/b?d"),
         ("http://localhost:80/c", "/c"),
         ("https://localhost:80/c", "/c"),
@@ -268,7 +272,7 @@ fn a_redirection_stays_with_its_target() {
 fn links_are_rewritten_or_renamed_as_redirections_are() {
     let confined = |link: &str| {
         let mut headers = HeaderMap::from_iter([(header::LINK, text(link))]);
-        rules::confine(&mut headers, AT, "/a/b", "localhost:80");
+        rules::confine(&mut headers, AT, "/a/b", &["localhost:80"]);
         let mut kept = lines(&headers);
         kept.retain(|line| line.contains("link"));
         kept.join("\n")
