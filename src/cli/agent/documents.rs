@@ -83,7 +83,9 @@ pub(super) fn parse_field(field: &str, text: &str) -> Result<Value, String> {
 }
 
 fn toml(text: &str) -> Result<Vec<Value>, String> {
-    let document: Document<false> = toml::from_str(text).map_err(|error| error.to_string())?;
+    // The parser keeps CRLF in multi-line strings, which breaks a script that was checked out on Windows.
+    let text = text.replace("\r\n", "\n");
+    let document: Document<false> = toml::from_str(&text).map_err(|error| error.to_string())?;
     Ok(vec![document.0])
 }
 

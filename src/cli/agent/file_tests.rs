@@ -193,3 +193,13 @@ fn fields_pasted_from_compose_and_kubernetes_keep_their_meaning() {
         assert!(parse("-", text).unwrap_err().contains(why), "{text}");
     }
 }
+
+#[test]
+fn a_script_has_the_same_lines_in_a_file_with_crlf() {
+    for text in [
+        "args = [\"\"\"\r\na\r\nb\r\n\"\"\"]\r\n",
+        "args:\r\n- |\r\n  a\r\n  b\r\n",
+    ] {
+        assert_eq!(parse("-", text).unwrap()["args"][0], "a\nb\n");
+    }
+}
