@@ -20,9 +20,6 @@ use crate::{
 /// How long the replicas in a container that is given up have to move, before they are stopped.
 const DRAINED_WITHIN: Duration = Duration::from_secs(120);
 
-/// More containers than a pool makes between two backups.
-const SKIPPED: u64 = 1_000_000;
-
 impl State {
     pub(super) fn decide_pool(&mut self, command: &PoolCommand) -> Decision {
         match command {
@@ -235,16 +232,6 @@ impl State {
             .filter(|engine| engine.state == EngineState::Connected);
         let engines: Vec<_> = engines.map(|engine| engine.id).collect();
         Some(engines[number.checked_rem(engines.len() as u64)? as usize])
-    }
-
-    /// Lets the numbers of all pools leap, so that what a lost cluster has made since counts as given up.
-    pub(super) fn skip_pool_numbers(&mut self) {
-        for known in self.pools.clone().values() {
-            self.put_pool(Pool {
-                next: known.next + SKIPPED,
-                ..(**known).clone()
-            });
-        }
     }
 
     /// The engines that a pool was given, as far as they are still watched.
