@@ -60,7 +60,7 @@
 //! | `peers` | connections between managers: questions and answers, lanes | `task` `model` `wire` |
 //! | `consensus` | raft, log, snapshots; the only user of openraft and sled | `task` `model` `wire` `command` `state` `peers` `telemetry` |
 //! | `legacy` | reads the data directories of release `0d13ebb`, with that release's state machine | `model` `command` `state` `security` `consensus` |
-//! | `blobs` | bytes that are too large for the log: stored on a quorum, fetched, verified, collected | `task` `backoff` `model` `command` `state` `peers` `consensus` |
+//! | `blobs` | bytes that are too large for the log: stored on a quorum, fetched, verified, collected | `task` `backoff` `model` `command` `state` `peers` `consensus` `telemetry` |
 //! | `hub` | messages: batches for the log, waiting receivers, transient ones, watchers, topics in JetStream; the only user of async-nats | `task` `model` `command` `state` `peers` `consensus` `blobs` `telemetry` |
 //! | `probe` | what a scan and a runner that has not joined say to each other | `destinations` `model` `wire` `security` |
 //! | `engine` | the only user of bollard | `task` `backoff` `budget` `destinations` `model` `wire` `security` |

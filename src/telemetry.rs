@@ -85,6 +85,10 @@ names! {
     gauge HUB_BYTES = "quorate_hub_bytes", Bytes, "What all mailboxes and dead letters take of their 512 MiB.";
     counter HUB_MESSAGES = "quorate_hub_messages_total", Count, "Durable messages of the whole cluster, once for each mailbox, by `outcome`. Each manager shows the same.";
     gauge CHECKPOINT_BYTES = "quorate_checkpoint_bytes", Bytes, "What all checkpoints take of `blobs.quota`.";
+    gauge BLOBS_LOST = "quorate_blobs_lost", Count, "Checkpoints and message payloads of which no manager has an intact copy.";
+    gauge BLOBS_MISSING = "quorate_blobs_missing", Count, "Checkpoints and message payloads that this manager has yet to fetch.";
+    counter BLOBS_DAMAGED = "quorate_blobs_damaged_total", Count, "Blob files that this manager found damaged or deleted.";
+    counter BLOBS_SCRUBBED = "quorate_blobs_scrubbed_bytes_total", Bytes, "Bytes of blobs that this manager verified in the background.";
     histogram PLACEMENT_LATENCY = "quorate_placement_latency_seconds", Seconds, "How long replicas waited until the leader chose a container.";
     counter OUTPUT_DROPPED = "quorate_output_dropped_bytes_total", Bytes, "Output of agents that was dropped because it came too fast, as runners told this manager.";
     gauge CERTIFICATE_END = "quorate_certificate_end_seconds", Seconds, "When a `certificate` ends, in seconds since 1970: this manager's or its ca's.";

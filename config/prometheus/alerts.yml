@@ -133,6 +133,20 @@ groups:
           summary: "Messages were not delivered."
           description: "`quorate hub dead-letters ls` says why. Send them again, or purge them."
 
+      - alert: QuorateDataLost
+        expr: max by (job) (quorate_blobs_lost) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A checkpoint or a message is lost on all managers."
+          description: "`quorate cluster health` names it, and the command that accepts the loss."
+
+      - alert: QuorateBlobsDamaged
+        expr: increase(quorate_blobs_damaged_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Manager {{ $labels.instance }} found damaged files."
+          description: "It fetches them again from the other managers. Check its disk."
+
       - alert: QuorateMailboxFull
         expr: max by (job) (increase(quorate_hub_messages_total{outcome="refused"}[5m])) > 0
         for: 10m

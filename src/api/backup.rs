@@ -1,6 +1,7 @@
 //! `/api/v1/cluster/snapshot`: all that a cluster is, as one stream. Whoever has it has the cluster's keys.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     io::{self, BufWriter, Write},
     sync::Arc,
     time::{Duration, SystemTime},
@@ -24,7 +25,7 @@ use crate::{
     model::with_causes,
     security::{
         Action, Fingerprint,
-        backup::{MAGIC, Manifest, Piece},
+        backup::{MAGIC, Manifest, MissingBlob, Piece},
     },
     state,
     task::spawn_boxed,
@@ -38,6 +39,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 }
 
 /// Sends the cluster's keys, its state and all checkpoints, as they are now. They are not sealed: `quorate cluster snapshot save` does that.
+/// A checkpoint or message payload that the managers have lost is left out, and listed at the end.
 #[utoipa::path(post, path = "/api/v1/cluster/snapshot", tag = "cluster",
     operation_id = "cluster.snapshot",
     security(("token" = ["admin"])),
@@ -105,12 +107,33 @@ async fn write(app: &App, state: Arc<state::State>, out: &Pieces) -> io::Result<
     out.send(Piece::Keys(app.keyring().export().to_string())).await?;
     let (written, mut writer) = (state.clone(), BufWriter::with_capacity(PART, out.clone()));
     spawn_blocking(move || written.write_to(&mut writer).and_then(|()| writer.flush())).await??;
+    let mut lost = BTreeSet::new();
     for blob in state.blobs().collect::<Vec<_>>() {
-        let file = app.blobs().read(blob).await.map_err(io::Error::other)?;
+        let file = match app.blobs().read(blob).await {
+            Ok(file) => file,
+            Err(_) if app.blobs().is_lost_on_majority(blob).await => {
+                lost.insert(blob.id);
+                continue;
+            }
+            Err(error) => return Err(io::Error::other(error)),
+        };
         out.send(Piece::Blob(blob)).await?;
         let mut parts = ReaderStream::with_capacity(file, PART);
         while let Some(part) = parts.next().await {
             out.send(Piece::Bytes(part?)).await?;
+        }
+    }
+    if !lost.is_empty() {
+        let (scanned, wanted) = (state.clone(), lost.clone());
+        let owners = spawn_blocking(move || scanned.blob_owners(&|id| wanted.contains(&id))).await?;
+        let owners = BTreeMap::from_iter(owners);
+        for id in lost {
+            let owner = owners.get(&id).map_or_else(
+                || "the payload of a discarded message".into(),
+                ToString::to_string,
+            );
+            let sha256 = id.to_string();
+            out.send(Piece::Missing(MissingBlob { sha256, owner })).await?;
         }
     }
     // The next one may be asked for as soon as this one is whole.
@@ -130,5 +153,6 @@ fn manifest(app: &App, state: &state::State) -> Manifest {
         containers: state.counts().containers,
         blobs: state.blobs().count(),
         blob_bytes: state.blobs().map(|blob| blob.bytes).sum(),
+        missing: Vec::new(),
     }
 }

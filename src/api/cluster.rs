@@ -20,11 +20,13 @@ use super::{
     },
 };
 use crate::{
+    blobs::RemovalCheck,
     cache::Reader,
     consensus::{DEADLINE, MembershipError, ReadError},
-    http::{Problem, precondition},
+    http::{Code, Problem, precondition},
     model::ManagerId,
     security::Action,
+    task::run_blocking,
 };
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -103,8 +105,11 @@ pub(super) async fn health(State(app): State<App>, request: Request) -> Result<R
     });
     let (status, managers) = app.roll_call().take().await;
     let state = app.consensus().state();
-    let health = health_of(&state, &status, &managers, quorum, Some(app.ca_view().ends_at));
-    let answer = call::json(StatusCode::OK, state.revision(), &health);
+    let (revision, ca_ends_at) = (state.revision(), app.ca_view().ends_at);
+    // While a blob is lost, this scans all messages.
+    let health = run_blocking(move || health_of(&state, &status, &managers, quorum, Some(ca_ends_at))).await;
+    let health = health.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+    let answer = call::json(StatusCode::OK, revision, &health);
     Ok(cached::explained(answer, miss))
 }
 
@@ -126,28 +131,50 @@ pub(super) async fn managers(State(app): State<App>, request: Request) -> Result
     Ok(local(call::json(StatusCode::OK, revision, &list)))
 }
 
-/// Removes a manager for ever; its id is never given out again. Refused when it would cost the quorum.
+/// Removes a manager for ever; its id is never given out again. Refused when it would cost the quorum, or the only copy of a
+/// checkpoint or a message.
 #[utoipa::path(delete, path = "/api/v1/cluster/managers/{id}", tag = "cluster",
     operation_id = "cluster.remove_manager", security(("token" = ["admin"])),
-    params(("id" = u64, Path)),
+    params(
+        ("id" = u64, Path),
+        ("force" = Option<bool>, Query, description = "Do not verify that the remaining managers have every checkpoint and message"),
+    ),
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such manager"),
-        (status = 409, description = "`quorum_at_risk`: it would cost the quorum; `change_in_progress`: another change is under way"),
+        (status = 409, description = "`quorum_at_risk`: it would cost the quorum; `only_copy`: it may have the only copy of a blob; `busy`: blobs are being verified or fetched, so repeat the request; `change_in_progress`: another change is under way"),
         (status = 503, description = "`no_quorum`: no leader took it; nothing was changed"),
         (status = 504, description = "`outcome_unknown`: look before you try again"),
     ))]
 pub(super) async fn remove_manager(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
     let id: ManagerId = call.name_in("/api/v1/cluster/managers/")?;
-    call.params(&[])?;
+    let force = call.params(&["force"])?.flag("force")?;
     precondition::none(call.headers())?;
     call.no_key()?;
     call.bytes(0).await?;
+    if !force {
+        check_blobs(&app, id).await?;
+    }
     app.note_request(&call, "cluster.remove_manager", Some(&id.to_string()))
         .await?;
     app.consensus().remove_manager(id).await?;
     Ok(changed(&app))
+}
+
+async fn check_blobs(app: &App, leaving: ManagerId) -> Result<(), Problem> {
+    let (code, detail) = match app.blobs().check_removal(leaving).await {
+        RemovalCheck::Safe => return Ok(()),
+        RemovalCheck::Running { verified, total } => (
+            Code::Busy,
+            format!("verifying blobs before the removal: {verified} of {total}"),
+        ),
+        RemovalCheck::AtRisk { owner, cause } => (
+            Code::OnlyCopy,
+            format!("manager {leaving} may have the only copy of {owner} ({cause})"),
+        ),
+    };
+    Err(Problem::new(code, detail))
 }
 
 /// Hands leadership to another manager.

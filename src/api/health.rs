@@ -5,12 +5,15 @@ use std::time::{Duration, SystemTime};
 use super::types::{Check, Health, ManagerView};
 use crate::{
     consensus::Status,
-    model::{ContainerState, EngineState, Millis},
+    model::{BlobOwner, ContainerState, EngineState, Millis},
     state::State,
 };
 
 /// Before a certificate ends there is a warning for so long. Managers' are renewed months before.
 const WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// The most lost checkpoints and messages that get a line of their own.
+const MAX_LOSSES: usize = 20;
 
 /// What to do where there is no quorum.
 const NO_QUORUM: &str = "start the managers that are down, and see that they reach each other's peer ports";
@@ -40,6 +43,7 @@ pub(super) fn health_of(
     ];
     checks.extend(managers_checks(status, managers, has_quorum));
     checks.extend(room_checks(managers));
+    checks.extend(blobs_checks(state));
     checks.push(clocks_check(status));
     checks.extend(engines_checks(state));
     checks.push(containers_check(state));
@@ -104,6 +108,26 @@ fn room_checks(managers: &[ManagerView]) -> Vec<Check> {
         short,
         least.map(|free| format!("the fullest disk has {free} MiB left")),
     )
+}
+
+fn blobs_checks(state: &State) -> Vec<Check> {
+    if state.lost_blobs().next().is_none() {
+        return Vec::new();
+    }
+    let owners = state.blob_owners(&|id| state.is_blob_lost(id));
+    let lost = owners.iter().take(MAX_LOSSES).map(|(blob, owner)| {
+        let accept = match owner {
+            BlobOwner::Checkpoint { name, version, .. } => {
+                format!("run `quorate agent checkpoint rm {name} {version}`")
+            }
+            BlobOwner::Message { address, .. } => format!("purge the dead letter that it becomes at its next delivery, or drop all messages with `quorate hub mailbox purge {address}`"),
+            BlobOwner::DeadLetter { number, .. } => format!("run `quorate hub dead-letters purge {number}`"),
+        };
+        format!("{owner} is lost on all managers (blob {blob}); to accept the loss, {accept}")
+    });
+    let more = owners.len().saturating_sub(MAX_LOSSES);
+    let more = (more > 0).then(|| format!("{more} more checkpoints or messages are lost"));
+    lines("blobs", lost.chain(more), None)
 }
 
 fn certificates_checks(ca_ends_at: Millis, managers: &[ManagerView]) -> Vec<Check> {

@@ -10,6 +10,7 @@
 //!
 //! - A blob that an entry names was on a quorum of disks before that entry was proposed. A power cut of all loses none.
 //! - Nothing is handed out that was not held against its name just before. A damaged file is deleted and fetched anew.
+//! - Each manager verifies its files in the background, and the leader records the blobs that no manager has.
 //! - A blob is deleted by what the log says, never by a clock alone: see `state/checkpoint.rs`.
 //! - Transfers go on where they broke off, for as long as the receiving process lives. No blob is in memory as a whole.
 //!
@@ -17,6 +18,8 @@
 
 mod fetch;
 mod loss;
+mod removal;
+mod scrub;
 mod store;
 mod tend;
 #[cfg(test)]
@@ -36,8 +39,11 @@ use serde::{Deserialize, Serialize};
 use tokio::{fs::File, sync::Semaphore};
 use utoipa::ToSchema;
 
-use self::store::Store;
-pub use self::upload::{Upload, Uploader};
+pub use self::{
+    removal::RemovalCheck,
+    upload::{Upload, Uploader},
+};
+use self::{removal::RemovalChecks, store::Store};
 use crate::{
     command::Stored,
     consensus::Consensus,
@@ -96,6 +102,7 @@ pub struct Blobs {
     stuck: AtomicBool,
     /// A state whose blobs somebody is going through.
     spared: Mutex<Weak<State>>,
+    removal_checks: RemovalChecks,
 }
 
 impl Blobs {
@@ -114,8 +121,10 @@ impl Blobs {
             missing: AtomicU64::new(0),
             stuck: AtomicBool::new(false),
             spared: Mutex::default(),
+            removal_checks: RemovalChecks::default(),
         });
         blobs.answer_peers();
+        blobs.answer_removal_checks();
         Ok(blobs)
     }
 

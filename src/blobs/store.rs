@@ -16,6 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use tokio::{sync::Notify, time::Instant};
 
 use super::{PART, upload::Uploads};
@@ -158,21 +159,49 @@ impl Store {
             let Some(mut file) = store.file(blob.id)? else {
                 return Ok(None);
             };
-            // A disk that can't read a file has damaged it, too.
-            if digest::of(&mut file).is_ok_and(|found| found.id == blob.id) {
-                return file.rewind().map(|()| Some(file));
+            let read = digest::of(&mut file);
+            match &read {
+                Ok(found) if found.id == blob.id => return file.rewind().map(|()| Some(file)),
+                Ok(_) => {
+                    tracing::warn!(blob = %blob.id, "a blob is damaged; it is deleted, and fetched anew")
+                }
+                Err(error) => {
+                    tracing::warn!(blob = %blob.id, %error, "cannot read a blob; fetching it again")
+                }
             }
-            tracing::warn!(blob = %blob.id, "a blob is damaged; it is deleted, and fetched anew");
             let mut held = store.lock();
             // Another reader may have found the same, and it may have been mended since.
             if fs::metadata(store.path(blob.id))
                 .is_ok_and(|now| file.metadata().is_ok_and(|it| it.ino() == now.ino()))
             {
-                store.note_damage(&mut held, blob.id)?;
+                store.note_damage(&mut held, blob.id);
+                // A read error may be temporary. That file stays, and is used again after a restart unless it was replaced.
+                if read.is_ok() {
+                    store.remove(&mut held, blob.id)?;
+                }
             }
             Ok(None)
         })
         .await
+    }
+
+    /// As [`Self::verified`], but reads from the disk: the page cache can hide damage.
+    pub(super) async fn is_intact_on_disk(self: &Arc<Self>, blob: Blob) -> io::Result<bool> {
+        let store = self.clone();
+        blocking(move || {
+            if let Some(file) = store.file(blob.id)? {
+                // If the file system does not support this, the cached bytes are verified.
+                let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+            }
+            Ok(())
+        })
+        .await?;
+        Ok(self.verified(blob).await?.is_some())
+    }
+
+    /// Whether a blob was intact when it was last stored or read.
+    pub(super) fn has(&self, id: BlobId) -> bool {
+        self.lock().contains_key(&id)
     }
 
     /// Blocks.
@@ -184,16 +213,17 @@ impl Store {
         one.used = Instant::now();
         match File::open(self.path(id)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.note_damage(&mut held, id).map(|()| None)
+                self.note_damage(&mut held, id);
+                Ok(None)
             }
             opened => opened.map(Some),
         }
     }
 
-    fn note_damage(&self, held: &mut BTreeMap<BlobId, StoredBlob>, id: BlobId) -> io::Result<()> {
+    fn note_damage(&self, held: &mut BTreeMap<BlobId, StoredBlob>, id: BlobId) {
         self.damaged.fetch_add(1, Ordering::Relaxed);
         self.changed.notify_one();
-        self.remove(held, id)
+        self.forget(held, id);
     }
 
     /// Some bytes of a blob, for another manager. The whole is verified before the first ones, and by that manager after the last.
@@ -228,8 +258,12 @@ impl Store {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
+        self.forget(held, id);
+        Ok(())
+    }
+
+    fn forget(&self, held: &mut BTreeMap<BlobId, StoredBlob>, id: BlobId) {
         self.bytes
             .fetch_sub(held.remove(&id).map_or(0, |one| one.bytes), Ordering::Relaxed);
-        Ok(())
     }
 }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use futures::{StreamExt, stream};
+use metrics::{counter, gauge};
 use tokio::time::{Instant, sleep};
 
 use super::{Blobs, store::blocking};
@@ -13,6 +14,7 @@ use crate::{
     backoff::Backoff,
     command::{CheckpointCommand, Command, Principal},
     model::{Blob, ObjectKind, Revision, Tables, with_causes},
+    telemetry::{BLOBS_DAMAGED, BLOBS_LOST, BLOBS_MISSING},
 };
 
 /// Between two looks, at least.
@@ -74,7 +76,10 @@ impl Blobs {
                 .cycle()
                 .skip(skip % found.missing.len().max(1));
             let batch: Vec<_> = batch.take(BATCH.min(found.missing.len())).copied().collect();
+            self.publish_metrics();
             let failed = self.fetch_all(&batch).await;
+            let has_losses = self.record_losses(&failed).await;
+            let failed = failed.len();
             skip += failed;
             let is_stuck = failed > 0 && failed == batch.len();
             self.stuck.store(is_stuck, Ordering::Relaxed);
@@ -88,7 +93,7 @@ impl Blobs {
                 tokio::select! {
                     _ = applied.changed() => {}
                     () = self.store.changed.notified() => {}
-                    () = sleep(GRACE / 2), if found.garbage || found.uploads => {}
+                    () = sleep(GRACE / 2), if found.garbage || found.uploads || has_losses => {}
                 }
             }
         }
@@ -141,18 +146,27 @@ impl Blobs {
         Some(now)
     }
 
-    /// How many could not be had.
-    async fn fetch_all(&self, blobs: &[Blob]) -> usize {
-        let fetched = stream::iter(blobs.iter().copied()).map(|blob| self.fetch(blob));
+    fn publish_metrics(&self) {
+        let counts = self.counts();
+        gauge!(BLOBS_MISSING).set(counts.missing as f64);
+        counter!(BLOBS_DAMAGED).absolute(counts.damaged);
+        let state = self.consensus.state();
+        gauge!(BLOBS_LOST).set(state.lost_blobs().filter(|id| state.names_blob(*id)).count() as f64);
+    }
+
+    /// Returns the blobs that could not be fetched.
+    async fn fetch_all(&self, blobs: &[Blob]) -> Vec<Blob> {
+        let fetch = |blob| async move { self.fetch(blob).await.map_err(|error| (blob, error)) };
+        let fetched = stream::iter(blobs.iter().copied()).map(fetch);
         let fetched: Vec<_> = fetched.buffer_unordered(AT_ONCE).collect().await;
         let failures: Vec<_> = fetched.into_iter().filter_map(Result::err).collect();
-        if let Some(first) = failures.first() {
+        if let Some((_, first)) = failures.first() {
             tracing::warn!(
                 blobs = failures.len(),
                 error = with_causes(first),
                 "blobs could not be fetched"
             );
         }
-        failures.len()
+        failures.into_iter().map(|(blob, _)| blob).collect()
     }
 }

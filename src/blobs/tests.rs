@@ -86,3 +86,15 @@ async fn a_blob_stays_while_an_entry_may_still_name_it_or_it_was_just_read() {
     assert!(store.collect(blob.id, 8, Duration::ZERO).unwrap());
     assert_eq!(store.ids(), []);
 }
+
+#[tokio::test]
+async fn a_file_that_cannot_be_read_counts_as_missing_but_is_not_deleted() {
+    let (dir, store) = store().await;
+    let blob = put(&store, b"one", 1).await;
+    let path = dir.path().join(blob.id.to_string());
+    fs::remove_file(&path).unwrap();
+    // A directory can be opened, but not read.
+    std::os::unix::fs::symlink(dir.path(), &path).unwrap();
+    assert!(!store.is_intact_on_disk(blob).await.unwrap());
+    assert!(!store.has(blob.id) && path.exists());
+}

@@ -47,10 +47,13 @@ pub enum Verb {
     },
     /// Finalizes an upgrade, once all managers run the new version; an older one can't come back afterwards
     Finalize(Sure),
-    /// Removes a manager for ever; refused when that would cost the quorum
+    /// Removes a manager for ever; refused when that would cost the quorum, or the only copy of a checkpoint or message
     RemoveManager {
         /// Its id
         id: ManagerId,
+        /// Do not verify that the remaining managers have every checkpoint and message
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         sure: Sure,
     },
@@ -233,9 +236,13 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             let finalized = client.finalize().await?;
             output.said(&finalized_as(&finalized), &finalized)
         }
-        Verb::RemoveManager { id, sure } => {
+        Verb::RemoveManager { id, force, sure } => {
             sure.ask(async || removal::of_manager(client, id).await).await?;
-            let changed = client.remove_manager(id).await?;
+            let changed = if force {
+                client.force_remove_manager(id).await?
+            } else {
+                managers::remove(client, id).await?
+            };
             let said = format!(
                 "manager {id} was removed for ever, and join tokens have ended; revoke API tokens that it may have seen \
                  (`quorate token ls`)"

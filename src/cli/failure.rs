@@ -177,6 +177,10 @@ fn refused(status: u16, code: &str) -> (u8, Option<&'static str>) {
         (403, _) => (UNAUTHORIZED, Some("use a token with a wider role")),
         (404, _) => (NOT_FOUND, None),
         (409, "already_exists") => (CONFLICT, Some("choose another name, or remove the old one first")),
+        (409, "only_copy") => (
+            CONFLICT,
+            Some("start all managers and try again, or give --force to accept the loss"),
+        ),
         (410, _) => (
             FAILED,
             Some("give the revision that it names to --after, or leave --after out"),

@@ -1,10 +1,23 @@
-//! Managers as a table, and what is to be said above it.
+//! Managers as a table, the remarks above it, and the removal of one.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
 
 use super::{
     cluster::yes,
     output::{Row, bytes, end, or_dash},
 };
-use crate::client::types::{ClusterStatus, ManagerView};
+use crate::{
+    client::{
+        Client, ClientError,
+        types::{Changed, ClusterStatus, ManagerView},
+    },
+    model::{ManagerId, text::escaped},
+};
+
+/// How long a removal waits without progress.
+const STALLED: Duration = Duration::from_secs(60);
 
 impl Row for ManagerView {
     fn head(wide: bool) -> Vec<&'static str> {
@@ -107,4 +120,20 @@ pub(super) fn remarks(status: &ClusterStatus) -> String {
         lines.push('\n');
     }
     lines
+}
+
+/// Removes a manager, and waits while the others verify or fetch blobs.
+pub(super) async fn remove(client: &Client, id: ManagerId) -> Result<Changed, ClientError> {
+    let (mut last_progress, mut since) = (String::new(), Instant::now());
+    loop {
+        let busy = match client.remove_manager(id).await {
+            Err(error) if error.code() == Some("busy") && since.elapsed() < STALLED => error.to_string(),
+            result => return result,
+        };
+        if busy != last_progress {
+            eprintln!("{}", escaped(&busy));
+            (last_progress, since) = (busy, Instant::now());
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
 }

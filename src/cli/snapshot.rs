@@ -145,7 +145,15 @@ pub(super) fn inspect(sealed: &Sealed, output: &Output) -> Result<(), Failure> {
             "check the file, and what opens it",
         )
     };
-    show(&read.map_err(failed)?, output)
+    let manifest = read.map_err(failed)?;
+    warn_of_missing(&manifest);
+    show(&manifest, output)
+}
+
+fn warn_of_missing(manifest: &Manifest) {
+    for warning in manifest.warnings() {
+        eprintln!("{warning}");
+    }
 }
 
 fn show(manifest: &Manifest, output: &Output) -> Result<(), Failure> {
@@ -193,6 +201,7 @@ pub(super) async fn save(context: &Context, asked: &Save) -> Result<(), Failure>
             download(client, seal, stream, |error| not_saved(&asked.file, &error, next)).await?
         }
     };
+    warn_of_missing(&manifest);
     if destination.is_stdout() {
         return Ok(());
     }
@@ -216,6 +225,7 @@ async fn save_to_file(client: &Client, seal: Seal, path: &Path) -> Result<Manife
     let saved = download(client, seal, &file, failed).await.and_then(|manifest| {
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
         file.sync_all()
+            .and_then(|()| keep_previous(path, &manifest))
             .and_then(|()| fs::rename(&partial, path))
             .and_then(|()| File::open(dir.unwrap_or(".".as_ref()))?.sync_all())
             .map_err(|error| failed(error.into()))?;
@@ -226,6 +236,33 @@ async fn save_to_file(client: &Client, seal: Seal, path: &Path) -> Result<Manife
         let _ = fs::remove_file(&partial);
     }
     saved
+}
+
+/// Keeps the backup at `path` under another name if its successor lacks blobs, because it may hold their last copies. The new name depends
+/// on the missing blobs, so that repeated backups keep one file for each loss.
+fn keep_previous(path: &Path, successor: &Manifest) -> std::io::Result<()> {
+    if successor.missing.is_empty() || !fs::exists(path)? {
+        return Ok(());
+    }
+    let missing: String = successor
+        .missing
+        .iter()
+        .map(|blob| blob.sha256.as_str())
+        .collect();
+    let mut kept = path.as_os_str().to_owned();
+    kept.push(format!(
+        ".before-loss-{:08x}",
+        crc32fast::hash(missing.as_bytes())
+    ));
+    if !fs::exists(&kept)? {
+        // Not every file system has hard links.
+        fs::hard_link(path, &kept).or_else(|_| fs::rename(path, &kept))?;
+        eprintln!(
+            "the previous backup may contain the lost data, and was kept as {}",
+            kept.display()
+        );
+    }
+    Ok(())
 }
 
 async fn download(

@@ -135,6 +135,15 @@ impl Client {
         .await
     }
 
+    /// Removes a manager, even if it has the only copy of a checkpoint or a message.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn force_remove_manager(&self, id: ManagerId) -> Result<Changed, ClientError> {
+        let request = Outgoing::once(Method::DELETE, format!("/api/v1/cluster/managers/{id}"));
+        self.json(request.query("force", Some(true))).await
+    }
+
     /// Hands leadership over: to a manager, or to the one furthest ahead.
     ///
     /// # Errors

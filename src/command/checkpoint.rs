@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Condition;
-use crate::model::{Blob, PlacementId, ReplicaId, Revision};
+use crate::model::{Blob, BlobId, BlobOwner, PlacementId, ReplicaId, Revision};
 
 /// A change of a replica's checkpoints.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -30,6 +30,13 @@ pub enum CheckpointCommand {
     Collect {
         /// The revision.
         before: Revision,
+    },
+    /// The leader updates the list of blobs that no manager has.
+    RecordLosses {
+        /// Newly lost blobs, each with an object that needs it.
+        lost: Vec<(BlobId, BlobOwner)>,
+        /// Lost blobs that have reappeared or are no longer needed.
+        cleared: Vec<BlobId>,
     },
 }
 

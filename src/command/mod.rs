@@ -162,6 +162,7 @@ impl Command {
     /// at that: an older manager could not read it, or would lose a part of it.
     pub fn since(&self) -> u16 {
         match self {
+            Self::Checkpoint(CheckpointCommand::RecordLosses { .. }) => 2,
             Self::Agent(
                 AgentCommand::Deploy { spec, .. }
                 | AgentCommand::Change {

@@ -65,7 +65,7 @@ impl CheckpointCommand {
         Some(match self {
             Self::Put { replica, .. } => about("checkpoints.put", replica.agent, None),
             Self::Remove { replica, .. } => about("checkpoints.delete", replica.agent, None),
-            Self::Collect { .. } => return None,
+            Self::Collect { .. } | Self::RecordLosses { .. } => return None,
         })
     }
 }

@@ -250,6 +250,8 @@ pub struct AdoptionConfig {
 pub struct BlobsConfig {
     /// What all of them may take together. Each manager keeps all.
     pub quota: Size,
+    /// How many bytes of them are verified per second in the background; zero disables that.
+    pub scrub_rate: Size,
 }
 
 /// `[rebalance]`: whether the leader evens the load out by itself.
@@ -313,6 +315,7 @@ impl Default for ManagerConfig {
             },
             blobs: BlobsConfig {
                 quota: Size(64 << 30),
+                scrub_rate: Size(1 << 20),
             },
             rebalance: RebalanceConfig {
                 every: Duration::ZERO,

@@ -86,6 +86,8 @@ codes! {
     QuorumAtRisk = CONFLICT, "quorum_at_risk", "The change would put the quorum at risk";
     /// Another change of the managers is under way.
     ChangeInProgress = CONFLICT, "change_in_progress", "Another change of the managers is under way";
+    /// Removing a manager could lose a blob.
+    OnlyCopy = CONFLICT, "only_copy", "The manager may have the only copy of a checkpoint or a message";
     /// What was asked for came with a later version than all managers speak.
     NotFinalized = CONFLICT, "not_finalized", "The cluster is not finalized at the version that this needs";
     /// A revision that the cluster has not reached, or a time that has not come.

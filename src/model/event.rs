@@ -255,6 +255,8 @@ pub enum EventType {
     Shrunk,
     /// A mailbox that had no dead letters has one.
     DeadLetters,
+    /// No manager has an intact copy of a checkpoint or of a message's payload.
+    DataLost,
 }
 
 /// A fact about one object.

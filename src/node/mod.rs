@@ -163,6 +163,8 @@ pub async fn run(
             .clone()
             .run_until_cancelled_owned(base.blobs.clone().tend()),
     );
+    let scrub = base.blobs.clone().scrub(base.config.blobs.scrub_rate.0);
+    tasks.spawn_boxed(shutdown.clone().run_until_cancelled_owned(scrub));
     // Until the very end: calls under way wait for its answers.
     tasks.spawn_boxed(
         peers_end

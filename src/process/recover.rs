@@ -105,6 +105,9 @@ async fn ask_and_restore(
     agrees: impl FnOnce(&str) -> bool,
 ) -> Result<u8, RestoreError> {
     let restore = Restore::prepare(config, (asked.file, asked.key), asked.cluster, asked.force).await?;
+    for warning in restore.manifest.warnings() {
+        end::say(&warning);
+    }
     let (old, revision) = (&restore.manifest.cluster_id, restore.manifest.revision);
     if !agrees(&format!(
         "{} will be the only manager of a new cluster. Changes of cluster {old} after revision {revision} will be lost. \

@@ -1,7 +1,7 @@
 //! The file that a cluster is saved in: its keys, its state and its blobs, sealed with [age](https://age-encryption.org/v1).
 //!
 //! ```text
-//! MAGIC | Manifest | Keys | State … | (Blob | Bytes …) … | End         each a frame of `wire`
+//! MAGIC | Manifest | Keys | State … | (Blob | Bytes …) … | Missing … | End    each a frame of `wire`
 //! ```
 //!
 //! A manager sends this as it is, inside TLS, and the command line seals it. Age finds any byte that was changed afterwards. `End`,
@@ -56,9 +56,41 @@ pub struct Manifest {
     pub blobs: usize,
     /// Their bytes together.
     pub blob_bytes: u64,
+    /// The blobs among them that the managers had lost. This is filled in while the backup is read.
+    #[serde(default)]
+    pub missing: Vec<MissingBlob>,
 }
 
-named!(Manifest, omit & []);
+named!(Manifest, omit & ["missing"]);
+
+/// The most missing blobs that are listed in warnings.
+const MAX_WARNINGS: usize = 20;
+
+impl Manifest {
+    /// Lines that warn of the missing blobs.
+    pub fn warnings(&self) -> Vec<String> {
+        let owners = self
+            .missing
+            .iter()
+            .take(MAX_WARNINGS)
+            .map(|blob| foreign(&blob.owner, 400));
+        let more = self.missing.len().saturating_sub(MAX_WARNINGS);
+        let more = (more > 0).then(|| format!("{more} more blobs (`snapshot inspect -o json` lists all)"));
+        let warning = |what| {
+            format!("warning: the backup does not contain {what}: no reachable manager had an intact copy")
+        };
+        owners.chain(more).map(warning).collect()
+    }
+}
+
+/// A blob that is not in a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingBlob {
+    /// Its SHA-256, in hexadecimal.
+    pub sha256: String,
+    /// A description of a checkpoint or message that needs it.
+    pub owner: String,
+}
 
 /// A part of a backup. Variants are only added.
 #[derive(Serialize, Deserialize)]
@@ -73,10 +105,12 @@ pub enum Piece {
     Blob(Blob),
     /// The next bytes of that blob.
     Bytes(Bytes),
-    /// Nothing is missing.
+    /// The last piece.
     End,
     /// The manager could not go on, for this reason.
     Failed(String),
+    /// Takes the place of a blob that the managers have lost.
+    Missing(MissingBlob),
 }
 
 impl Piece {
@@ -175,6 +209,10 @@ impl Check {
                 let was_whole = blob.take().is_none_or(|(blob, digest)| digest.finish() == blob);
                 if let Piece::Blob(next) = piece {
                     (*blob, self.blobs) = (Some((*next, Digest::default())), self.blobs + 1);
+                }
+                if let (Piece::Missing(missing), Some(manifest)) = (piece, &mut self.manifest) {
+                    manifest.missing.push(missing.clone());
+                    self.blobs += 1;
                 }
                 self.ended = matches!(piece, Piece::End);
                 was_whole && self.manifest.is_some()
@@ -304,6 +342,7 @@ mod tests {
             containers: 0,
             blobs: 1,
             blob_bytes: 5,
+            missing: Vec::new(),
         };
         let pieces = [
             Piece::Manifest(manifest),

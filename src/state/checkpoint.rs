@@ -24,6 +24,7 @@ impl State {
                 condition,
             } => self.put_checkpoint(*replica, *writer, *stored, condition),
             CheckpointCommand::Remove { replica, version } => self.remove_checkpoint(*replica, *version),
+            CheckpointCommand::RecordLosses { lost, cleared } => self.record_losses(lost, cleared),
             CheckpointCommand::Collect { before } => {
                 self.collected = self.collected.max(self.revision.min(*before));
                 Ok(Outcome::Done)

@@ -45,6 +45,7 @@ mod invariants;
 mod label;
 mod liveness;
 mod locate;
+mod lost_blobs;
 mod migration;
 mod moving_events;
 mod naming;
@@ -86,10 +87,10 @@ use self::{
 use crate::{
     command::{Command, Outcome, Proposal, Rejection, Reply, RequestKey},
     model::{
-        Agent, AgentId, Authority, Breaker, Checkpoint, Config, Container, ContainerId, Engine, EngineId,
-        Finding, JoinToken, JoinTokenId, Liveness, ManagerId, ManagerPin, Migration, MigrationId, Millis,
-        Name, ObjectKind, PlacementId, Pool, PoolId, Rebalance, ReplicaId, Revision, RunnerPin, Scan, ScanId,
-        Secret, Tables, Token, TokenId,
+        Agent, AgentId, Authority, BlobId, Breaker, Checkpoint, Config, Container, ContainerId, Engine,
+        EngineId, Finding, JoinToken, JoinTokenId, Liveness, ManagerId, ManagerPin, Migration, MigrationId,
+        Millis, Name, ObjectKind, PlacementId, Pool, PoolId, Rebalance, ReplicaId, Revision, RunnerPin, Scan,
+        ScanId, Secret, Tables, Token, TokenId,
         hub::{DeadLetter, MailboxId, Sender},
     },
 };
@@ -163,6 +164,8 @@ pub struct State {
     sent: OrdMap<Sender, Arc<RecentMessageIds>>,
     /// What runners were refused. It is kept apart, so that they can't push out what people have done.
     refusals: Audit,
+    /// When each loss was recorded.
+    lost_blobs: OrdMap<BlobId, Millis>,
     index: Index,
 }
 
@@ -198,6 +201,7 @@ const PARTS: &[Part] = &[
     part!(dead_letters, table "dead-letters", Mailbox),
     part!(sent, table "sent"),
     part!(refusals, value "refusals"),
+    part!(lost_blobs, table "lost-blobs", Checkpoint),
 ];
 
 impl State {

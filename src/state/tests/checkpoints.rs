@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     command::{CheckpointCommand, Preemption, Stored, Writer},
-    model::{Checkpoint, Desired, MAX_BLOB_BYTES, MigrationStep},
+    model::{BlobOwner, Checkpoint, Desired, EventType, MAX_BLOB_BYTES, MigrationStep},
 };
 
 /// An agent that runs, and its process.
@@ -223,4 +223,45 @@ fn an_exclusive_replica_is_displaced_only_once_it_has_a_checkpoint() {
     // It may save once more while it stops.
     assert_eq!(bench.agent(1).state, AgentState::Stopping);
     put(&mut bench, by, stored(2)).unwrap();
+}
+
+fn record_losses(lost: &[u8], cleared: &[u8]) -> Command {
+    let owner = BlobOwner::Checkpoint {
+        agent: replica(1).agent,
+        name: "a1".parse().unwrap(),
+        replica: 1,
+        version: 7,
+    };
+    Command::Checkpoint(CheckpointCommand::RecordLosses {
+        lost: lost.iter().map(|n| (stored(*n).blob.id, owner.clone())).collect(),
+        cleared: cleared.iter().map(|n| stored(*n).blob.id).collect(),
+    })
+}
+
+#[test]
+fn the_loss_of_a_needed_blob_is_recorded_once_and_survives_a_snapshot() {
+    let (mut bench, by) = running(json!({}));
+    put(&mut bench, by, stored(1)).unwrap();
+    for _ in 0..2 {
+        bench.apply(record_losses(&[1, 2], &[])).unwrap();
+        bench.state = State::read_from(&*property::bytes(&bench.state)).unwrap();
+    }
+    assert_eq!(Vec::from_iter(bench.state.lost_blobs()), [stored(1).blob.id]);
+    let events = bench.state.events(None).unwrap();
+    assert_eq!(
+        events
+            .iter()
+            .filter(|event| event.what == EventType::DataLost)
+            .count(),
+        1
+    );
+    bench.apply(record_losses(&[], &[1])).unwrap();
+    assert_eq!(bench.state.lost_blobs().count(), 0);
+}
+
+#[test]
+fn recording_losses_needs_version_2_and_keeps_its_encoding() {
+    let command = record_losses(&[1], &[2]);
+    assert_eq!(command.since(), 2);
+    crate::model::golden::stays("state/tests/golden/losses.txt", [("record-losses", command)]);
 }

@@ -98,6 +98,8 @@ pub(super) fn number(command: &Command) -> usize {
         Command::Checkpoint(K::Put { .. }) => 60,
         Command::Checkpoint(K::Remove { .. }) => 61,
         Command::Checkpoint(K::Collect { .. }) => 62,
+        // Not generated: its encoding is tested in `checkpoints.rs`.
+        Command::Checkpoint(K::RecordLosses { .. }) => COMMANDS,
         Command::Migration(M::Begin(_)) => 63,
         Command::Migration(M::Cancel(_)) => 64,
         Command::Migration(M::Drain { .. }) => 65,
