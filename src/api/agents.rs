@@ -76,6 +76,7 @@ impl Resource for Agent {
 
     fn veil(view: &mut AgentView) {
         view.hide_environment();
+        view.hide_output();
     }
 }
 
@@ -96,7 +97,8 @@ impl Named for Agent {
     }
 }
 
-/// Lists agents by name. Viewers see the names of environment variables, and `(hidden)` for their values.
+/// Lists agents by name. Viewers see the names of environment variables, and `(hidden)` for their values
+/// and for output in reasons.
 #[utoipa::path(get, path = "/api/v1/agents", tag = "agents",
     operation_id = "agents.list",
     params(
@@ -109,7 +111,8 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     cached::list::<Agent>(&app, request).await
 }
 
-/// Reads an agent by name or id. Viewers see the names of environment variables, and `(hidden)` for their values.
+/// Reads an agent by name or id. Viewers see the names of environment variables, and `(hidden)` for their values
+/// and for output in reasons.
 #[utoipa::path(get, path = "/api/v1/agents/{name}", tag = "agents",
     operation_id = "agents.get",
     params(

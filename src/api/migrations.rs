@@ -21,7 +21,7 @@ use crate::{
     http::{Code, Problem, precondition},
     model::{
         Agent, Container, ContainerId, Migration, MigrationCause, MigrationId, Name, ObjectKind, ReplicaId,
-        Revision,
+        Revision, text::without_output,
     },
     plan, state,
 };
@@ -56,6 +56,10 @@ impl Resource for Migration {
 
     fn view(&self, state: &state::State) -> MigrationView {
         MigrationView::new(self, state)
+    }
+
+    fn veil(view: &mut MigrationView) {
+        view.reason = without_output(&view.reason);
     }
 }
 

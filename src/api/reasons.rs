@@ -4,7 +4,7 @@
 
 use super::types::{AgentView, ReplicaView};
 use crate::{
-    model::{Agent, AgentKind, AgentState, ContainerState, Desired},
+    model::{Agent, AgentKind, AgentState, ContainerState, Desired, text::without_output},
     plan::{Wait, Waits},
     state::State,
 };
@@ -69,7 +69,8 @@ impl<'a> Reasons<'a> {
             // What is kept of an unschedulable one is an older answer to the same question.
             let kept = agent.replica(replica.ordinal).filter(|kept| !kept.unschedulable);
             replica.reason = match kept.and_then(|kept| kept.reason.as_ref()) {
-                Some(before) => format!("{before}; {now}"),
+                // A view from the cache is completed after it was veiled.
+                Some(before) => format!("{}; {now}", without_output(before)),
                 None => now,
             };
         }

@@ -35,6 +35,7 @@ impl Shapes for ApiShapes {
     fn agent(&self, state: &State, agent: &Agent) -> Vec<u8> {
         let mut view = agent.view(state);
         view.hide_environment();
+        view.hide_output();
         json(&view)
     }
 

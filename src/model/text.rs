@@ -83,6 +83,33 @@ pub fn foreign(text: &str, most: usize) -> String {
     plain(text.trim()).take(most).collect()
 }
 
+/// Precedes the output of a process or health check in a reason. Runners of all releases write it.
+pub const LAST_WORDS: &str = "; its last words: ";
+
+/// Replaces the output that a reason quotes with `(hidden)`. Only those who may read an agent's logs may see it.
+///
+/// The quotation has no end marker, so everything after it is dropped, except for known advice at the end. Events are built
+/// with this, so a change needs a new cluster version.
+pub fn without_output(reason: &str) -> String {
+    const ADVICE: [&str; 5] = [
+        "its user cannot write to ",
+        "starts again in ",
+        "it is placed anew in ",
+        "it was moved 5 times",
+        "`quorate agent ",
+    ];
+    let Some((head, tail)) = reason.split_once(LAST_WORDS) else {
+        return reason.to_owned();
+    };
+    let mut hidden = tail;
+    while let Some((rest, clause)) = hidden.rsplit_once("; ")
+        && ADVICE.iter().any(|start| clause.starts_with(start))
+    {
+        hidden = rest;
+    }
+    format!("{head}{LAST_WORDS}(hidden){}", &tail[hidden.len()..])
+}
+
 /// A text for one line of a terminal: what the terminal would act on is written out, such as `\u{1b}` or `\n`.
 pub fn escaped(text: &str) -> Cow<'_, str> {
     escape(text, |_| false)

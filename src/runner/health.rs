@@ -15,7 +15,10 @@ use super::{
     program::ending,
     proxy::to_loopback,
 };
-use crate::model::{CheckKind, HealthCheck, text::foreign};
+use crate::model::{
+    CheckKind, HealthCheck,
+    text::{LAST_WORDS, foreign},
+};
 
 /// Between two checks of an agent that has just started.
 const EAGER: Duration = Duration::from_millis(500);
@@ -124,10 +127,12 @@ impl Checker<'_> {
         if status.starts_with(b"HTTP/1.") && matches!(status[9], b'2' | b'3') {
             return Ok(());
         }
-        Err(io::Error::other(format!(
-            "it answered `{}`",
-            status.escape_ascii()
-        )))
+        let answer = status.escape_ascii();
+        Err(io::Error::other(if status.starts_with(b"HTTP/") {
+            format!("it answered `{answer}`")
+        } else {
+            format!("its answer is not HTTP{LAST_WORDS}{answer}")
+        }))
     }
 }
 

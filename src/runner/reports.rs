@@ -11,7 +11,7 @@ use std::sync::{
 use imbl::OrdMap;
 use tokio::sync::watch;
 
-use crate::model::{PlacementId, session::PlacementReport};
+use crate::model::{PlacementId, session::PlacementReport, text::without_output};
 
 /// All latest reports, by placement.
 pub(super) type Latest = OrdMap<PlacementId, Arc<PlacementReport>>;
@@ -41,8 +41,9 @@ impl Reports {
             if news {
                 // One at a time: what is sent is locked.
                 report.number = self.count.fetch_add(1, Ordering::Relaxed) + 1;
+                let reason = without_output(&report.reason);
                 tracing::info!(
-                    replica = %report.replica, epoch = report.epoch, state = ?report.state, "{}", report.reason
+                    replica = %report.replica, epoch = report.epoch, state = ?report.state, "{reason}"
                 );
                 latest.insert(report.placement, Arc::new(report));
             }

@@ -23,7 +23,8 @@ use crate::{
     command::{ClusterCommand, Command, ContainerCommand},
     model::{
         Agent, AgentState, Breaker, Container, ContainerState, Engine, EngineState, Event, EventId,
-        EventType, FoundState, HealthStatus, Millis, Name, Revision, RolloutState, Subject, text::foreign,
+        EventType, FoundState, HealthStatus, Millis, Name, Revision, RolloutState, Subject,
+        text::{foreign, without_output},
     },
 };
 
@@ -145,6 +146,12 @@ impl State {
         let place = last
             .filter(|last| last.id.revision == revision)
             .map_or(0, |last| last.id.place + 1);
+        // Viewers and subscribed agents read events.
+        let reason = if self.is_v2() {
+            without_output(&reason)
+        } else {
+            reason
+        };
         let event = Event {
             id: EventId { revision, place },
             at: self.now,

@@ -10,6 +10,7 @@ use crate::{
     model::{
         Agent, AgentId, AgentSpec, AgentState, ContainerId, Desired, Generation, Millis, Name, OutputSource,
         PlacementId, PlacementRole, Revision, Rollout,
+        text::{LAST_WORDS, without_output},
     },
     state::{ReplicaStatus, State},
 };
@@ -96,6 +97,27 @@ impl AgentView {
     /// Leaves of its environment only the names: values may be secrets.
     pub fn hide_environment(&mut self) {
         hide_environment(&mut self.spec);
+    }
+
+    /// Hides the output that its reasons quote.
+    pub fn hide_output(&mut self) {
+        if self.has_output() {
+            let replicas = self.replicas.iter_mut().map(|replica| &mut replica.reason);
+            let rollout = self
+                .rollout
+                .as_mut()
+                .map(|rollout| &mut Arc::make_mut(rollout).reason);
+            for reason in replicas.chain(rollout).chain([&mut self.reason]) {
+                *reason = without_output(reason);
+            }
+        }
+    }
+
+    /// Whether a reason quotes output, or did before it was hidden.
+    pub fn has_output(&self) -> bool {
+        let replicas = self.replicas.iter().map(|replica| &replica.reason);
+        let mut reasons = replicas.chain(self.rollout.as_ref().map(|rollout| &rollout.reason));
+        reasons.any(|reason| reason.contains(LAST_WORDS))
     }
 
     /// Whether there is an environment to hide.
@@ -279,7 +301,7 @@ pub struct ScaleRequest {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
-    /// Whose spec; that of the last generation that ran something else when absent.
+    /// Whose spec; that of the last generation that worked and ran something else when absent.
     #[schema(value_type = Option<u64>)]
     pub generation: Option<Generation>,
 }

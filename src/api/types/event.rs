@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Event, EventId, EventType, Millis, Name, ObjectKind};
+use crate::model::{Event, EventId, EventType, Millis, Name, ObjectKind, text::without_output};
 
 /// A fact about one object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -34,7 +34,8 @@ impl From<&Event> for EventView {
             object: event.subject.id(),
             name: event.name.clone(),
             event: event.what,
-            reason: event.reason.clone(),
+            // Events from before cluster version 2 may quote output.
+            reason: without_output(&event.reason),
         }
     }
 }
