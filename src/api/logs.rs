@@ -31,8 +31,8 @@ use super::{
 use crate::{
     http::{Problem, quota::Share},
     model::{
-        Agent, ContainerId, MAX_STREAM_FRAME_BYTES, Millis, Name, OutputBatch, OutputPull, OutputQuery,
-        OutputSource, PlacementId, ReplicaId, StreamService, with_causes,
+        Agent, ContainerId, MAX_STREAM_FRAME_BYTES, Millis, Name, OutputBatch, OutputLine, OutputPull,
+        OutputQuery, OutputSource, PlacementId, ReplicaId, StreamService, with_causes,
     },
     security::Action,
     state,
@@ -127,6 +127,17 @@ fn placements(state: &state::State, id: ReplicaId) -> [Option<(PlacementId, Cont
     [previous, state.active(id).map(|now| (now.id, now.container))]
 }
 
+/// Why the logs in a container are not worth waiting for.
+fn why_gone(state: &state::State, id: ContainerId) -> Option<String> {
+    let Some(container) = state.container(id) else {
+        return Some("it was kept in a container that has been removed".into());
+    };
+    let name = &container.name;
+    container
+        .fenced
+        .then(|| format!("it was kept in container `{name}`, which is stopped or lost"))
+}
+
 /// All lines up to this one were told, and all of earlier placements.
 #[derive(Debug, Clone, Copy)]
 struct Cursor {
@@ -205,6 +216,14 @@ impl Reader {
                 .is_some_and(|now| now.id >= self.cursor.placement)
     }
 
+    /// Whether the placement that is being read has ended.
+    fn has_ended(&self) -> bool {
+        let state = self.app.consensus().objects();
+        state
+            .placement(self.cursor.placement)
+            .is_none_or(|one| one.is_over())
+    }
+
     fn next_source(&mut self) -> Option<LogSource> {
         let state = self.app.consensus().objects().clone();
         let from = self.cursor.placement;
@@ -236,28 +255,32 @@ impl Reader {
     /// Reads a batch, and keeps the source unless it has nothing more.
     async fn read(&mut self, mut source: LogSource) {
         // Looked up before the pull: what has ended by now has written all its lines.
-        let (grows, gone) = {
-            let state = self.app.consensus().objects();
-            let live = state
-                .placement(self.cursor.placement)
-                .is_some_and(|one| !one.is_over());
-            (
-                self.follow && live,
-                state.container(source.container).is_none_or(|one| one.fenced),
-            )
-        };
+        let grows = self.follow && !self.has_ended();
+        let gone = why_gone(&self.app.consensus().objects(), source.container);
         let pulled = timeout(ANSWER, self.pull(&mut source, grows)).await;
         let more = match pulled.unwrap_or_else(|_| Err("its runner does not answer".into())) {
             Ok(batch) => {
                 source.failing_since = None;
                 self.tell(&batch);
-                grows || batch.more
+                let more = grows || batch.more;
+                if !more
+                    && !self.follow
+                    && self.cursor.line == 0
+                    && self.since == Millis(0)
+                    && self.has_ended()
+                {
+                    self.note(
+                        "there is no log: no process was started, or its container has discarded the log",
+                    );
+                }
+                more
             }
             Err(why) => {
                 let patient = grows
-                    || !gone && source.failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE;
+                    || gone.is_none()
+                        && source.failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE;
                 if !patient {
-                    self.note(&format!("the rest of this log can't be read: {why}"));
+                    self.note(&format!("{}: {}", OutputLine::UNREADABLE, gone.unwrap_or(why)));
                 }
                 patient
             }
@@ -308,7 +331,7 @@ impl Reader {
         for line in &batch.lines {
             let missing = line.number.saturating_sub(self.cursor.line).saturating_sub(1);
             if missing > 0 && (self.cursor.line > 0 || self.tail.is_none() && self.since == Millis(0)) {
-                self.note(&format!("{missing} lines are not kept any more"));
+                self.note(&format!("{missing} {}", OutputLine::NOT_KEPT));
             }
             (self.cursor.line, self.tail) = (line.number, None);
             self.push(&LogLine::new(line.at, line.source, line.partial, &line.text));

@@ -17,7 +17,7 @@ use super::{
     send::{Outgoing, refused},
     types::{ConfigValue, EventView, LogLine},
 };
-use crate::model::{Millis, OutputSource};
+use crate::model::{Millis, OutputLine, OutputSource};
 
 /// A manager sends something at least every 15 s; after this silence the connection is given up.
 const SILENCE: Duration = Duration::from_secs(40);
@@ -85,7 +85,7 @@ impl Logs {
         if !std::mem::take(&mut self.feed.broke) {
             return Ok(Some(line));
         }
-        let note = b"the connection to a manager broke, and the log goes on where it was";
+        let note = OutputLine::RECONNECTED.as_bytes();
         Ok(Some(LogLine::new(
             self.held.insert(line).at,
             OutputSource::Note,

@@ -36,6 +36,21 @@ pub struct OutputLine {
     pub text: Bytes,
 }
 
+/// The notes that clients recognise. Runners and managers of earlier releases write them too, so the texts must not change.
+impl OutputLine {
+    /// The note before the output of each process.
+    pub const STARTED: &'static str = "the process started";
+    /// Starts the note after the output of each process.
+    pub const ENDED: &'static str = "the process ended";
+    /// Ends the note about lines that were rotated away or could not be written.
+    pub const NOT_KEPT: &'static str = "lines are not kept any more";
+    /// Starts the note about a log that is gone or unreachable.
+    pub const UNREADABLE: &'static str = "the rest of this log can't be read";
+    /// The client's note about a stream that it resumed without loss.
+    pub const RECONNECTED: &'static str =
+        "the connection to a manager broke, and the log goes on where it was";
+}
+
 /// Where in a placement's log a reader begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputQuery {

@@ -123,7 +123,7 @@ async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), Failure> {
 async fn attend(context: &Context, name: &str) -> Result<(), Failure> {
     let client = &context.client;
     until_started(client, name).await?;
-    logs::run(context, logs::Asked::all_of(name)).await?;
+    let is_complete = logs::follow_job(context, name).await?;
     loop {
         // The log may have ended only because nobody reads this process's output any more.
         let agent = patiently(async || client.agent(name).await).await?;
@@ -133,7 +133,7 @@ async fn attend(context: &Context, name: &str) -> Result<(), Failure> {
             continue;
         }
         let Some(failed) = agent.replicas.iter().find(|replica| replica.exit_code != Some(0)) else {
-            return Ok(());
+            return is_complete.then_some(()).ok_or_else(|| Failure::local(format!("job {name} has succeeded, but some of its output was lost"), "if the reader was slow, redirect the output to a file; otherwise check the job's container and its disk"));
         };
         eprintln!("job {name} has failed: {}", escaped(&failed.reason));
         return Failure::exit(failed.exit_code.unwrap_or(1));

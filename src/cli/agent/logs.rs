@@ -1,21 +1,25 @@
 //! `quorate agent logs`.
 
-use std::{
-    io::{self, IsTerminal, Write},
-    time::Duration,
-};
+mod lines;
+mod printer;
+
+use std::{pin::pin, time::Duration};
 
 use clap::Args;
 use futures::future::try_join_all;
 
+use self::{
+    lines::{Gaps, Joiner, Text},
+    printer::Printer,
+};
 use crate::{
     cli::{
         Context, Failure,
-        output::{ago, as_sent, moment, print_on},
+        output::{ago, as_sent, moment},
         token::lifetime,
     },
-    client::{LogFilter, types::LogLine},
-    model::{OutputSource, text::escaped_text},
+    client::LogFilter,
+    model::OutputSource,
 };
 
 /// Replicas that are followed at a time.
@@ -46,30 +50,52 @@ pub struct Asked {
     timestamps: bool,
 }
 
-impl Asked {
-    /// All that an agent prints until it has ended.
-    pub(super) fn all_of(name: &str) -> Self {
-        Self {
-            name: name.to_owned(),
-            follow: true,
-            ..Self::default()
-        }
+pub(super) async fn run(context: &Context, asked: Asked) -> Result<(), Failure> {
+    if print(context, &asked).await?.iter().any(|gaps| gaps.is_cut_off) {
+        return Err(Failure::local(
+            format!("a log of agent {} could not be read", asked.name),
+            "logs are kept in containers: see `quorate container ls`",
+        ));
     }
+    Ok(())
 }
 
-pub(super) async fn run(context: &Context, asked: Asked) -> Result<(), Failure> {
+/// Prints a job's output until it has ended. Returns false if some of it was lost.
+pub(super) async fn follow_job(context: &Context, name: &str) -> Result<bool, Failure> {
+    let asked = Asked {
+        name: name.to_owned(),
+        follow: true,
+        ..Asked::default()
+    };
+    Ok(print(context, &asked).await?.iter().all(Gaps::is_complete))
+}
+
+/// Returns the gaps in each replica's log. A reader that has closed the output, as `head` does, misses nothing.
+async fn print(context: &Context, asked: &Asked) -> Result<Vec<Gaps>, Failure> {
+    let (printer, printed) = Printer::start()?;
+    let mut printed = pin!(printed);
+    let gaps = tokio::select! {
+        gaps = show_all(context, asked, &printer) => gaps,
+        closed = &mut printed => return closed.map(|_| Vec::new()),
+    };
+    drop(printer);
+    if printed.await? { gaps } else { Ok(Vec::new()) }
+}
+
+async fn show_all(context: &Context, asked: &Asked, printer: &Printer) -> Result<Vec<Gaps>, Failure> {
     let agent = context.client.agent(&asked.name).await?;
     let ordinals = asked.replica.map_or(1..=agent.spec.replicas, |one| one..=one);
     let count = ordinals.clone().count();
     let each = ordinals.map(|ordinal| {
         let prefix = (count > 1).then(|| format!("{}/{ordinal} | ", agent.name));
-        show(context, &asked, ordinal, prefix.unwrap_or_default())
+        show(context, asked, printer, ordinal, prefix.unwrap_or_default())
     });
     if !asked.follow {
+        let mut gaps = Vec::new();
         for one in each {
-            one.await?;
+            gaps.extend(one.await?);
         }
-        return Ok(());
+        return Ok(gaps);
     }
     if count > FOLLOWED {
         let what = format!(
@@ -81,10 +107,17 @@ pub(super) async fn run(context: &Context, asked: Asked) -> Result<(), Failure> 
             "choose one with `quorate agent logs --replica`",
         ));
     }
-    try_join_all(each).await.map(drop)
+    Ok(try_join_all(each).await?.into_iter().flatten().collect())
 }
 
-async fn show(context: &Context, asked: &Asked, ordinal: u32, prefix: String) -> Result<(), Failure> {
+/// Returns `None` if the output was closed.
+async fn show(
+    context: &Context,
+    asked: &Asked,
+    printer: &Printer,
+    ordinal: u32,
+    prefix: String,
+) -> Result<Option<Gaps>, Failure> {
     let filter = LogFilter {
         replica: Some(ordinal),
         follow: asked.follow,
@@ -93,39 +126,35 @@ async fn show(context: &Context, asked: &Asked, ordinal: u32, prefix: String) ->
         tail: asked.tail,
     };
     let mut logs = context.client.agent_logs(&asked.name, filter).await?;
-    while let Some(line) = logs.next().await? {
-        let read_on = if context.output.is_table() || context.output.is_names() {
-            let time = asked.timestamps.then(|| format!("{} ", moment(line.at)));
-            print(line, format!("{prefix}{}", time.unwrap_or_default()))?
+    let print = |text: Text| {
+        let time = asked.timestamps.then(|| format!("{} ", moment(text.at)));
+        let mark = if text.source == OutputSource::Note {
+            "-- "
         } else {
+            ""
+        };
+        let head = format!("{prefix}{}{mark}", time.unwrap_or_default());
+        printer.print(text.source, [head.into_bytes(), text.bytes].concat())
+    };
+    let (mut joiner, mut gaps) = (Joiner::default(), Gaps::default());
+    while let Some(line) = logs.next().await? {
+        gaps.observe(&line);
+        if !context.output.is_table() && !context.output.is_names() {
             let mut data = as_sent::json(&line);
             data["replica"] = ordinal.into();
-            context.output.line(&data)?
-        };
-        if !read_on {
-            break;
+            if !context.output.line(&data)? {
+                return Ok(None);
+            }
+        } else if prefix.is_empty() && !asked.timestamps {
+            print(line.into()).await;
+        } else {
+            for text in joiner.push(line) {
+                print(text).await;
+            }
         }
     }
-    Ok(())
-}
-
-/// Writes a line where the agent wrote it, and notes to standard error; whether anybody still reads.
-fn print(mut line: LogLine, mut prefix: String) -> Result<bool, Failure> {
-    let source = line.source;
-    if source == OutputSource::Note {
-        prefix += "-- ";
+    for text in joiner.flush() {
+        print(text).await;
     }
-    line.partial &= prefix.is_empty();
-    let mut bytes = [prefix.into_bytes(), line.into_bytes()].concat();
-    let to_stdout = source == OutputSource::Stdout;
-    if to_stdout && io::stdout().is_terminal() || !to_stdout && io::stderr().is_terminal() {
-        bytes = escaped_text(&String::from_utf8_lossy(&bytes))
-            .into_owned()
-            .into_bytes();
-    }
-    if to_stdout {
-        print_on(&bytes)
-    } else {
-        Ok(io::stderr().write_all(&bytes).is_ok())
-    }
+    Ok(Some(gaps))
 }

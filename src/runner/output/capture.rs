@@ -7,21 +7,29 @@ use std::{
     io::{self, Read},
     os::fd::{AsFd, OwnedFd},
     path::PathBuf,
-    sync::mpsc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+        mpsc,
+    },
     thread,
     time::{Duration, Instant},
 };
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use super::{LINE_BYTES, STARTED, write::LogWriter};
+use super::{LINE_BYTES, write::LogWriter};
 use crate::{
     budget::{Budget, Pace},
-    model::{OutputPolicy, OutputSource},
+    model::{OutputLine, OutputPolicy, OutputSource},
 };
 
 /// Bytes of one file. With the rotated one a placement has twice that.
 const FILE_BYTES: u64 = 4 << 20;
+
+/// The same once the program has exited. The rest is then copied faster than readers follow, and must not be rotated away:
+/// a full pipe of 1 MiB takes up to 25 MiB in the log.
+const DRAINED_FILE_BYTES: u64 = 30 << 20;
 
 /// How fast a log grows at most.
 const PACE: Pace = Pace {
@@ -33,10 +41,13 @@ const PACE: Pace = Pace {
 const LINE_WAIT: u16 = 1_000;
 
 /// How long output that is still in the pipes is waited for once the program has ended.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN: Duration = Duration::from_secs(15);
 
 /// The copying of one program's output.
-pub(in crate::runner) struct Capture(mpsc::Receiver<LogWriter>);
+pub(in crate::runner) struct Capture {
+    done: mpsc::Receiver<LogWriter>,
+    draining: Arc<AtomicBool>,
+}
 
 impl Capture {
     /// Starts to copy standard output and standard error.
@@ -45,34 +56,52 @@ impl Capture {
     /// When the system has no thread to give.
     pub fn start(dir: PathBuf, policy: OutputPolicy, out: OwnedFd, err: OwnedFd) -> io::Result<Self> {
         let (done, wait) = mpsc::channel();
+        let draining = Arc::new(AtomicBool::new(false));
+        let capture = Self {
+            done: wait,
+            draining: draining.clone(),
+        };
         thread::Builder::new().spawn(move || {
             let mut log = LogWriter::open(dir, FILE_BYTES);
-            log.note(STARTED);
+            log.note(OutputLine::STARTED);
             let pipes = vec![
                 Pipe::new(out, OutputSource::Stdout),
                 Pipe::new(err, OutputSource::Stderr),
             ];
-            copy(&mut log, policy, pipes);
+            copy(&mut log, policy, pipes, &draining);
             done.send(log)
         })?;
-        Ok(Self(wait))
+        Ok(capture)
+    }
+
+    /// Lifts the rate limit, once the main process has exited.
+    pub fn drain(&self) {
+        self.draining.store(true, Ordering::Relaxed);
     }
 
     /// Waits for the rest, and adds a last note.
     pub fn finish(self, note: &str) {
-        if let Ok(mut log) = self.0.recv_timeout(DRAIN) {
+        self.drain();
+        if let Ok(mut log) = self.done.recv_timeout(DRAIN) {
             log.note(note);
             log.flush();
         }
     }
 }
 
-fn copy(log: &mut LogWriter, policy: OutputPolicy, mut pipes: Vec<Pipe>) {
+fn copy(log: &mut LogWriter, policy: OutputPolicy, mut pipes: Vec<Pipe>, draining: &AtomicBool) {
     let (mut budget, mut buffer) = (Budget::whole(PACE), vec![0; LINE_BYTES]);
+    // Bytes that are exempt from the rate limit. It is bounded, because a remaining process may keep writing.
+    let mut exempt = DRAINED_FILE_BYTES - FILE_BYTES;
     while !pipes.is_empty() {
-        let overdrawn = budget.spend(log.flush());
-        if policy == OutputPolicy::Block {
-            thread::sleep(overdrawn);
+        let written = log.flush();
+        if policy == OutputPolicy::Drop {
+            budget.spend(written);
+        } else if draining.load(Ordering::Relaxed) && exempt >= written {
+            exempt -= written;
+            log.set_limit(DRAINED_FILE_BYTES);
+        } else {
+            thread::sleep(budget.spend(written));
         }
         let mut ready = readable(&pipes).into_iter();
         let drops = policy == OutputPolicy::Drop && !budget.spend(0).is_zero();

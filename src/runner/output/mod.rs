@@ -13,6 +13,7 @@ mod archive;
 mod capture;
 mod dropped;
 mod read;
+mod start;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -32,9 +33,6 @@ const ROTATED: &str = "output.log.1";
 
 /// A longer line is kept in parts.
 const LINE_BYTES: usize = 16 << 10;
-
-/// The note before the output of each process.
-const STARTED: &str = "the process started";
 
 const SOURCES: [(OutputSource, u8); 3] = [
     (OutputSource::Stdout, b'o'),

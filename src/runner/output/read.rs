@@ -9,7 +9,7 @@ use std::{
     time::SystemTime,
 };
 
-use super::{CURRENT, LINE_BYTES, ROTATED, STARTED, parse};
+use super::{CURRENT, LINE_BYTES, ROTATED, parse, start::Start};
 use crate::model::{
     MAX_STREAM_FRAME_BYTES, Millis, OutputBatch, OutputLine, OutputQuery, OutputSource, text::foreign,
 };
@@ -28,6 +28,8 @@ pub(in crate::runner) struct LogReader {
     begun: Vec<u8>,
     after: u64,
     since: Millis,
+    /// See [`Start::carried`].
+    carried: VecDeque<u64>,
 }
 
 impl LogReader {
@@ -38,17 +40,14 @@ impl LogReader {
             current: None,
             begun: Vec::new(),
             after: query.after,
-            since: query.since,
+            // A reader that resumes has passed that time already.
+            since: if query.after == 0 { query.since } else { Millis(0) },
+            carried: VecDeque::new(),
         };
         reader.rewind();
-        if let Some(tail) = query.tail {
-            let own = std::iter::from_fn(|| reader.next_in_files())
-                .filter(|line| line.source != OutputSource::Note);
-            let numbers: Vec<_> = own.map(|line| line.number).collect();
-            let before = numbers
-                .iter()
-                .nth_back(usize::try_from(tail).unwrap_or(usize::MAX));
-            reader.after = before.map_or(query.after, |before| query.after.max(*before));
+        if query.after == 0 && (query.tail.is_some() || query.since > Millis(0)) {
+            let start = Start::find(std::iter::from_fn(|| reader.next_in_files()), query);
+            (reader.after, reader.carried) = (start.after, start.carried);
             reader.rewind();
         }
         reader
@@ -59,6 +58,13 @@ impl LogReader {
         let (mut lines, mut bytes) = (Vec::new(), 0);
         while bytes < MAX_STREAM_FRAME_BYTES / 2 {
             match self.next_in_files() {
+                Some(line) if self.carried.front() == Some(&line.number) => {
+                    self.carried.pop_front();
+                    // Renumbered to lead up to the other records, because managers report a gap as lost lines.
+                    let number = self.after.saturating_sub(self.carried.len() as u64);
+                    bytes += HEAD_BYTES + line.text.len();
+                    lines.push(OutputLine { number, ..line });
+                }
                 Some(line) if line.number > self.after && line.at >= self.since => {
                     // A clock that is set back hides nothing from here on.
                     (self.after, self.since) = (line.number, Millis(0));
@@ -142,7 +148,7 @@ pub(in crate::runner) fn last_words(dir: &Path) -> Option<String> {
     let own = lines
         .iter()
         .rev()
-        .take_while(|line| line.source != OutputSource::Note || line.text != STARTED);
+        .take_while(|line| line.source != OutputSource::Note || line.text != OutputLine::STARTED);
     let said = own.filter(|line| !line.text.trim_ascii().is_empty());
     let of = |source| said.clone().find(|line| line.source == source);
     let line = of(OutputSource::Stderr).or_else(|| of(OutputSource::Stdout))?;

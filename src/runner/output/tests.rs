@@ -109,3 +109,30 @@ fn the_oldest_logs_of_placements_that_left_go() {
     }
     assert!(!dir.path().join("0").exists() && dir.path().join("1").exists());
 }
+
+#[test]
+fn a_large_pipe_of_short_lines_is_drained_after_the_exit() {
+    let dir = tempfile::tempdir().unwrap();
+    let ((out, mut program), (err, _)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
+    nix::fcntl::fcntl(&program, nix::fcntl::FcntlArg::F_SETPIPE_SZ(1 << 20)).unwrap();
+    program.write_all(&b"1\n".repeat(400_000)).unwrap();
+    drop(program);
+    let capture = Capture::start(dir.path().to_owned(), OutputPolicy::Block, out.into(), err.into());
+    capture.unwrap().finish("ended");
+    assert_eq!(rest(&mut reader(dir.path(), None)).len(), 400_002);
+}
+
+#[test]
+fn since_selects_whole_lines() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join(CURRENT), "1 10 O slow\n2 20 E old\n3 30 o ly\n").unwrap();
+    let query = OutputQuery {
+        placement: PlacementId(1),
+        after: 0,
+        since: Millis(25),
+        tail: None,
+    };
+    let lines = rest(&mut LogReader::open(dir.path().to_owned(), &query));
+    let lines: Vec<_> = lines.iter().map(|line| (line.number, &line.text[..])).collect();
+    assert_eq!(lines, [(2, &b"slow"[..]), (3, &b"ly"[..])]);
+}

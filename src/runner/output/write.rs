@@ -33,6 +33,11 @@ impl LogWriter {
         }
     }
 
+    /// Sets the size at which the file is rotated.
+    pub(super) fn set_limit(&mut self, limit: u64) {
+        self.limit = limit;
+    }
+
     /// Adds a line, whose text has no line end in it.
     pub(super) fn push(&mut self, source: OutputSource, partial: bool, text: &[u8]) {
         let (_, letter) = SOURCES[source as usize];
