@@ -5,7 +5,7 @@
 //!            v                                                     │ ended by itself, to be restarted
 //!  order: run ──> wait for the lease ──> start ──> running ────────┤
 //!            ^    (exclusive only)                    │            └─> stopped | failed: waits for orders
-//!            └──── lease ended: SIGKILL ◄─────────────┤
+//!            └──── lease ends: stop signal, SIGKILL ◄─┤
 //!  order: stop, other epoch or process, no more orders:  stop signal, grace, SIGKILL
 //! ```
 //!
@@ -30,7 +30,7 @@ use super::{
     checkpoint::{self, CheckpointFile},
     context::AgentContext,
     inputs::Inputs,
-    life::ProcessEnd,
+    life::{Origin, ProcessEnd},
     program::Who,
     record::Earlier,
     tether::Ending,
@@ -46,6 +46,9 @@ use crate::{
 /// The pauses between starts, and how long a process must have run for them to begin anew. From DESIGN section 8.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 const HEALTHY: Duration = Duration::from_secs(60);
+
+/// The same for a process that exits with 0.
+const WORKED: Duration = Duration::from_secs(1);
 
 /// So many crashes within so long, and the runner gives up.
 const CRASHES: usize = 3;
@@ -179,16 +182,22 @@ impl Actor {
     async fn keep_running(&self, order: &mut Order, past: Option<(ProcessEnd, u32)>) {
         let (mut past, restarts) = past.unzip();
         let (mut restarts, mut backoff, mut crashes) = (restarts.unwrap_or(0), PAUSES, Vec::new());
+        let mut origin = Origin::Started;
         loop {
             let began = Instant::now();
             let end = match past.take() {
                 Some(end) => end,
-                None => self.one_life(order, restarts).await,
+                None => self.one_life(order, restarts, origin).await,
+            };
+            origin = match end {
+                ProcessEnd::LeaseExpired => Origin::AfterLease,
+                ProcessEnd::Abandoned => Origin::AfterRunnerLoss,
+                _ => Origin::Started,
             };
             let (code, words) = match end {
                 ProcessEnd::Ordered => return,
                 // No restart is counted: that would fail a roll-out, and the spec is not at fault.
-                ProcessEnd::Abandoned => continue,
+                ProcessEnd::Abandoned | ProcessEnd::LeaseExpired => continue,
                 ProcessEnd::Itself { code, words } => (code, words),
             };
             if !self.latest(order).spec.restarts_after(code == 0) {
@@ -203,17 +212,17 @@ impl Actor {
                     ..report
                 });
             }
-            let lasted = began.elapsed() >= HEALTHY;
-            if lasted {
+            let long_enough = if code == 0 { WORKED } else { HEALTHY };
+            if began.elapsed() >= long_enough {
                 backoff.reset();
             }
             crashes.retain(|at: &Instant| at.elapsed() < CRASHES_WITHIN);
-            crashes.extend((code != 0 || !lasted).then(Instant::now));
+            crashes.extend((code != 0).then(Instant::now));
             if crashes.len() >= CRASHES {
                 return self.report(order, AgentState::CrashLoop, words, restarts);
             }
             let pause = backoff.pause();
-            restarts += 1;
+            restarts = restarts.saturating_add(1);
             let words = format!("{words}; starts again in {:.1} s", pause.as_secs_f64());
             self.report(order, AgentState::Starting, words, restarts);
             tokio::select! {
@@ -235,12 +244,12 @@ impl Actor {
     }
 
     /// Waits until the agent has all it needs and may act, and then for the end of its process.
-    async fn one_life(&self, order: &mut Order, restarts: u32) -> ProcessEnd {
+    async fn one_life(&self, order: &mut Order, restarts: u32, origin: Origin) -> ProcessEnd {
         let Some(latest) = self.provided(order, restarts).await else {
             return ProcessEnd::Ordered;
         };
         *order = latest;
-        let end = self.start(order, restarts).await;
+        let end = self.start(order, restarts, origin).await;
         self.context.facilities.clone().take_back(self.id).await;
         end
     }
@@ -266,14 +275,14 @@ impl Actor {
                 Some(key) => {
                     format!("waits for {key}, which does not exist: put it, or take it out of the spec")
                 }
-                None if order.is_exclusive() && !lease.live() => {
+                None if order.is_exclusive() && !lease.allows_start() => {
                     "exclusive: starts once the managers have confirmed this container".into()
                 }
                 None => return Some(latest),
             };
             self.report(order, AgentState::Starting, words, restarts);
             tokio::select! {
-                () = lease.begun(), if missing.is_none() => {}
+                () = lease.start_allowed(), if missing.is_none() => {}
                 _ = orders.changed() => {}
             }
         }

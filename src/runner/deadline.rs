@@ -13,6 +13,9 @@ use super::moment::Moment;
 /// How often a keeper reads anew what it met half written. Two reads are one too many already.
 const READS: u32 = 1_000;
 
+/// The offset of the notice period, in milliseconds. Runners of release `ccbb41c` write none.
+const NOTICE_AT: u64 = 16;
+
 /// The runner's side.
 #[derive(Debug)]
 pub(super) struct Deadline(File);
@@ -40,6 +43,14 @@ impl Deadline {
         }
     }
 
+    /// Sets how long before the end agents get their stop signal. Call it after [`Self::set`], so that no keeper applies a
+    /// longer notice to the previous end.
+    pub(super) fn set_notice(&self, notice: Duration) {
+        let millis = u32::try_from(notice.as_millis()).unwrap_or(u32::MAX);
+        // `set` has logged a file that cannot be written.
+        let _ = self.0.write_all_at(&millis.to_ne_bytes(), NOTICE_AT);
+    }
+
     fn write(&self, at: u64) -> io::Result<()> {
         let both = [at.to_ne_bytes(), (!at).to_ne_bytes()].concat();
         self.0.write_all_at(&both, 0)
@@ -59,6 +70,13 @@ impl LeaseEnd {
     /// Until when the agent may act; what can't be read has passed.
     pub(super) fn read(&self) -> Moment {
         Moment(self.at().unwrap_or_default())
+    }
+
+    /// How long before the end the agent gets its stop signal. Call it before [`Self::read`].
+    pub(super) fn notice(&self) -> Duration {
+        let mut millis = [0; 4];
+        let read = self.0.read_exact_at(&mut millis, NOTICE_AT);
+        Duration::from_millis(read.map_or(0, |()| u32::from_ne_bytes(millis).into()))
     }
 
     fn at(&self) -> Option<Duration> {

@@ -130,6 +130,11 @@ impl Fence {
         self.0.shared.change(|state| state.until = until);
     }
 
+    /// See [`Deadline::set_notice`].
+    pub(super) fn set_notice(&self, notice: Duration) {
+        self.0.deadline.set_notice(notice);
+    }
+
     /// Where a keeper reads the end of the lease.
     pub(super) fn path(&self) -> &Path {
         &self.0.path

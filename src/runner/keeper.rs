@@ -8,7 +8,7 @@
 //!
 //! - The kernel hands it every descendant whose parent ends, so that having no child is proof that
 //!   nothing of the agent is left, in whatever group or session.
-//! - When the program ends, or the runner says so ([`END_ALL`]), it kills all of them.
+//! - It stops them in order ([`watch`]) when the program exits or the runner asks ([`control`]). [`END_ALL`] kills them at once.
 //! - An agent's keeper writes its log ([`super::output`]), and waits a while for the next runner when its own has died
 //!   ([`super::tether`]). The keeper of anything else, such as a health check, ends with its runner.
 //! - An exclusive agent's keeper reads until when the agent may act ([`super::deadline`]) and kills all
@@ -19,15 +19,16 @@
 //!
 //! All signals are blocked and read one by one: there are no handlers and no runtime.
 
+pub(super) mod control;
+pub(super) mod signals;
+mod watch;
+
 use std::{
     convert::Infallible,
     ffi::{OsStr, OsString},
     fs::File,
     io,
-    os::{
-        fd::AsFd,
-        unix::process::{CommandExt, ExitStatusExt},
-    },
+    os::unix::process::{CommandExt, ExitStatusExt},
     path::Path,
     process::{Command, ExitStatus, Stdio, exit},
     thread,
@@ -36,26 +37,27 @@ use std::{
 
 use nix::{
     errno::Errno,
-    poll::{PollFd, PollFlags, PollTimeout, poll},
     sys::{
         prctl::{set_child_subreaper, set_pdeathsig},
         resource::{Resource, setrlimit},
-        signal::{SigSet, Signal, kill, killpg, raise},
-        signalfd::{SfdFlags, SignalFd, siginfo},
+        signal::{SigSet, Signal, killpg, raise},
+        signalfd::{SfdFlags, SignalFd},
     },
     unistd::{Pid, getpgid, getpgrp, getpid, getppid, setpgid},
 };
 use rustix::process::{WaitOptions, wait};
 
+use self::{control::Control, watch::Progress};
 use super::{
     deadline::LeaseEnd,
     exec::{self, CANNOT_RUN, Options, RUNNER_GONE},
     moment::{Alarm, Moment},
     output::Capture,
-    program::{ending, exit_code},
+    program::exit_code,
     stray,
     tether::{Ending, Tether},
 };
+use crate::model::OutputLine;
 
 /// From the runner: kill everything. From anybody else it is a signal like others.
 pub(super) const END_ALL: Signal = Signal::SIGUSR2;
@@ -121,21 +123,18 @@ pub(super) fn run(
         apart,
         lease,
         alarm,
+        control: tether.as_ref().and_then(|_| Control::of_stdin()),
         tether,
+        capture,
+        started: Moment::now(),
+        progress: Progress::default(),
     };
-    let in_time = keeper.watch(&queue);
-    // A program that had ended by itself was not abandoned.
-    keeper.reap();
-    let abandoned = !in_time && keeper.ended.is_none();
+    let killed = keeper.watch(&queue).err();
     keeper.end_all();
-    if let Some((capture, tether)) = capture.zip(keeper.tether.as_ref()) {
-        let status = keeper.ended.filter(|_| !abandoned);
-        status.map_or(Ending::Abandoned, Ending::Status).leave();
-        let how = status.map_or_else(
-            || "its lease was over, or it had no runner".into(),
-            |status| ending(status, None),
-        );
-        capture.finish(&format!("the process ended: {how}"));
+    if let Some((capture, tether)) = keeper.capture.take().zip(keeper.tether.as_ref()) {
+        let (outcome, how) = keeper.outcome(killed);
+        outcome.leave();
+        capture.finish(&format!("{}: {how}", OutputLine::ENDED));
         tether.clean_up();
     }
     keeper.end()
@@ -181,79 +180,13 @@ struct Keeper {
     alarm: Alarm,
     /// Of an agent.
     tether: Option<Tether>,
+    control: Option<Control>,
+    capture: Option<Capture>,
+    started: Moment,
+    progress: Progress,
 }
 
 impl Keeper {
-    /// Hands signals on until it is time to end all; false when the time has run out.
-    fn watch(&mut self, queue: &SignalFd) -> bool {
-        while self.wait(queue) {
-            // It fails for no reason that goes away.
-            let Ok(Some(told)) = queue.read_signal() else {
-                return false;
-            };
-            self.reap();
-            if self.ended.is_some() || self.tether.is_none() && getppid() != self.runner {
-                return true;
-            }
-            let signal = i32::try_from(told.ssi_signo)
-                .ok()
-                .and_then(|n| Signal::try_from(n).ok());
-            match signal {
-                Some(END_ALL) if self.is_from_runner(&told) => return true,
-                Some(Signal::SIGCHLD) | None => {}
-                // A terminal's are for the runner, which stops its agents in order; and its own reach
-                // the keeper if it could not leave the group.
-                Some(_) if [0, std::process::id()].contains(&told.ssi_pid) => {}
-                Some(signal) => self.hand_on(signal),
-            }
-        }
-        false
-    }
-
-    /// Waits for a signal; false when the lease has ended, or no runner has come in time.
-    fn wait(&mut self, queue: &SignalFd) -> bool {
-        loop {
-            // The lease may have been renewed meanwhile.
-            let ends = [
-                self.lease.as_ref().map(LeaseEnd::read),
-                self.tether.as_ref().and_then(Tether::deadline),
-            ];
-            let until = ends.into_iter().flatten().min().unwrap_or(Moment(Duration::MAX));
-            // An end that can't be waited for is one.
-            if until.has_passed() || self.alarm.set(until).is_err() {
-                return false;
-            }
-            let fds = [queue.as_fd(), self.alarm.as_fd()]
-                .into_iter()
-                .chain(self.tether.as_ref().map(Tether::fd));
-            let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
-            if poll(&mut fds, PollTimeout::NONE).is_err_and(|errno| errno != Errno::EINTR) {
-                return false;
-            }
-            let [signalled, _, tugged] =
-                [0, 1, 2].map(|at| fds.get(at).is_some_and(|fd| fd.any().unwrap_or(true)));
-            if tugged && let Some(runner) = self.tether.as_mut().and_then(Tether::attend) {
-                self.runner = runner;
-            }
-            if signalled {
-                return true;
-            }
-        }
-    }
-
-    fn is_from_runner(&self, told: &siginfo) -> bool {
-        i32::try_from(told.ssi_pid).is_ok_and(|pid| pid == self.runner.as_raw())
-    }
-
-    fn hand_on(&self, signal: Signal) {
-        let group = getpid();
-        // Whoever ended in this moment needs no signal.
-        let _ = killpg(group, signal);
-        if getpgid(Some(self.head)).is_ok_and(|other| other != group) {
-            let _ = kill(self.head, signal);
-        }
-    }
-
     /// Takes note of children that have ended. Gives whether there are others.
     fn reap(&mut self) -> bool {
         loop {

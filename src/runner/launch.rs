@@ -8,7 +8,8 @@ use tokio_util::sync::CancellationToken;
 use super::{
     agent::{Actor, Order},
     blocking, exec,
-    life::{Life, ProcessEnd},
+    keeper::signals::Scope,
+    life::{Life, Origin, ProcessEnd},
     output::{Dropped, last_words},
     process::Process,
     program::{ending, exit_code},
@@ -31,7 +32,10 @@ impl ProcessEnd {
 
 impl Actor {
     /// Starts a process, and stays with it to its end.
-    pub(super) async fn start(&self, order: &mut Order, restarts: u32) -> ProcessEnd {
+    pub(super) async fn start(&self, order: &mut Order, restarts: u32, origin: Origin) -> ProcessEnd {
+        if let Err(words) = Scope::of(&order.spec) {
+            return ProcessEnd::not_started(words);
+        }
         let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
         let (setup, listener, launch, wiring) =
             match blocking(move || Setup::fresh(&context, who, &asked, restarts)).await {
@@ -48,7 +52,7 @@ impl Actor {
                     order,
                     setup,
                     process,
-                    taken_up: false,
+                    origin,
                 }
                 .run(listener)
                 .await
@@ -85,7 +89,7 @@ impl Actor {
                     order,
                     setup,
                     process,
-                    taken_up: true,
+                    origin: Origin::TakenUp,
                 }
                 .run(listener)
                 .await
@@ -121,7 +125,12 @@ impl Actor {
                 words: ending(status, last_words(&log).as_deref()),
             },
             Some(Ending::Failed(words)) => ProcessEnd::not_started(words),
-            Some(Ending::Abandoned) | None => ProcessEnd::Abandoned,
+            Some(Ending::Abandoned) => ProcessEnd::Abandoned,
+            None => {
+                // The whole container may have died, and a message may have been the cause.
+                Record::forget_receiver(&home);
+                ProcessEnd::Abandoned
+            }
         })
         .await
     }

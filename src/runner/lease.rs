@@ -12,7 +12,12 @@ use std::time::Duration;
 
 use tokio::{sync::watch, time::sleep};
 
-use super::{fence::Fence, moment::Moment};
+use super::{fence::Fence, moment::Moment, pace::HEARTBEAT};
+
+/// How long before the end of a lease agents get their stop signal. It leaves time for two heartbeats.
+fn notice(lease: Duration) -> Duration {
+    (lease / 8).min(lease.saturating_sub(2 * HEARTBEAT))
+}
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct Terms {
@@ -20,11 +25,17 @@ struct Terms {
     until: Option<Moment>,
     /// Whether the list of agents is not older than the lease.
     fresh: bool,
+    /// See [`notice`].
+    notice: Duration,
 }
 
 impl Terms {
     fn live(self, now: Moment) -> bool {
         self.fresh && self.until.is_some_and(|until| now < until)
+    }
+
+    fn allows_start(self) -> bool {
+        self.live(Moment::now() + self.notice)
     }
 
     fn open(&mut self, now: Moment) {
@@ -81,6 +92,7 @@ impl Lease {
                 } else {
                     until
                 });
+                self.fence.set_notice(terms.notice);
             }
         });
     }
@@ -101,13 +113,31 @@ impl Lease {
     /// [`Lapsed`] when the lease had ended before; nothing is changed.
     pub(super) fn renew(&self, sent: Moment, fence_after: Duration) -> Result<(), Lapsed> {
         let mut result = Ok(());
-        self.change(|terms| result = terms.renew(sent + fence_after, Moment::now()));
+        self.change(|terms| {
+            result = terms.renew(sent + fence_after, Moment::now());
+            terms.notice = notice(fence_after);
+        });
         result
     }
 
     /// Whether exclusive agents may act now.
     pub(super) fn live(&self) -> bool {
         self.terms.borrow().live(Moment::now())
+    }
+
+    /// Whether a new process would not be told to stop right away.
+    pub(super) fn allows_start(&self) -> bool {
+        self.terms.borrow().allows_start()
+    }
+
+    /// Waits until [`Self::allows_start`].
+    pub(super) async fn start_allowed(&self) {
+        // The sender lives in `self`, so the wait can't fail.
+        let _ = self
+            .terms
+            .subscribe()
+            .wait_for(|terms| terms.allows_start())
+            .await;
     }
 
     /// Waits until exclusive agents may act.
@@ -187,6 +217,7 @@ mod tests {
         let mut terms = Terms {
             until: Some(now + FENCE),
             fresh: true,
+            ..Terms::default()
         };
         let (late, until) = (now + FENCE, now + second(15));
         assert_eq!(terms.renew(until, late), Err(Lapsed));
@@ -216,6 +247,7 @@ mod tests {
         let mut terms = Terms {
             until: Some(now + FENCE),
             fresh: true,
+            ..Terms::default()
         };
         terms.open(now + second(7));
         assert!(terms.live(now + second(7)));

@@ -14,6 +14,10 @@ use super::{
     blocking,
     health::{Checker, Signs, seconds, stuck},
     hub::AgentHub,
+    keeper::{
+        control::{Request, StopPolicy},
+        signals::Scope,
+    },
     local_api::{AgentApi, Wanted},
     moment::Moment,
     process::Process,
@@ -21,6 +25,7 @@ use super::{
     proxy::Endpoint,
     record::Record,
     setup::Setup,
+    tether::Ending,
 };
 use crate::{
     http::Listener,
@@ -36,8 +41,31 @@ pub(super) enum ProcessEnd {
     Itself { code: u8, words: String },
     /// There is another order.
     Ordered,
-    /// It was ended for what is not its fault: its lease was over, or it had no runner.
+    /// It was ended for what is not its fault: it had no runner.
     Abandoned,
+    /// It was stopped because no manager renewed its lease.
+    LeaseExpired,
+}
+
+/// How a placement got its process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Started,
+    TakenUp,
+    AfterLease,
+    AfterRunnerLoss,
+}
+
+impl Origin {
+    /// Part of the new process's reason, because the report of its predecessor's end rarely reaches a manager.
+    fn words(self) -> Option<&'static str> {
+        match self {
+            Self::Started => None,
+            Self::TakenUp => Some("taken up after its runner restarted"),
+            Self::AfterLease => Some("started again because no manager renewed its lease in time"),
+            Self::AfterRunnerLoss => Some("started again after its runner was down"),
+        }
+    }
 }
 
 /// What a process is told by its local API.
@@ -53,7 +81,7 @@ pub(super) struct Life<'a> {
     pub order: &'a mut Order,
     pub setup: Setup,
     pub process: Process,
-    pub taken_up: bool,
+    pub origin: Origin,
 }
 
 impl Life<'_> {
@@ -68,7 +96,8 @@ impl Life<'_> {
             wanted: watch::Sender::default(),
         };
         let lease = self.order.is_exclusive().then(|| actor.context.lease.clone());
-        let process = (actor.id, self.setup.record.started);
+        let (record, home) = (self.setup.record.clone(), facilities.dirs.home(actor.id));
+        let process = (actor.id, blocking(move || record.receiver(&home)).await);
         let endpoint = Endpoint::new(&self.setup.files, cues.epoch.subscribe(), lease.clone());
         let api = AgentApi {
             endpoint: endpoint.clone(),
@@ -121,9 +150,14 @@ impl Life<'_> {
             let runs = matches!(latest.want, Want::Run | Want::StandBy);
             if !runs || !latest.continues(self.order) || orders.has_changed().is_err() {
                 cues.wanted.send_replace(Some(Wanted::Last));
-                self.stop("stops as ordered", fenced).await;
-                return ProcessEnd::Ordered;
+                return match self.stop("stops as ordered", fenced).await {
+                    Some(end @ ProcessEnd::Itself { code, .. }) if !latest.spec.restarts_after(code == 0) => {
+                        end
+                    }
+                    _ => ProcessEnd::Ordered,
+                };
             }
+            self.process.request(Request::Configure(self.stop_policy()));
             self.refresh(&latest).await;
             let (acts, waits) = (self.setup.record.epoch != 0, signs.borrow_and_update().stands_by);
             self.report_running(acts, waits);
@@ -135,8 +169,8 @@ impl Life<'_> {
                 _ = orders.changed() => {}
                 status = self.process.wait() => return self.ended(status.ok()).await,
                 (code, words) = &mut unwell, if acts => {
-                    self.stop(&words, fenced).await;
-                    return ProcessEnd::Itself { code, words };
+                    let exited = self.stop(&words, fenced).await;
+                    return exited.unwrap_or(ProcessEnd::Itself { code, words });
                 }
                 Ok(()) = passed.changed() => {
                     self.setup.record.healthy = true;
@@ -154,7 +188,7 @@ impl Life<'_> {
                     cues.wanted.send_replace(Some(Wanted::Periodic));
                     // One that is still starting may have no handler yet.
                     let signal = policy.signal.filter(|_| self.setup.record.healthy);
-                    signal.into_iter().for_each(|signal| self.process.signal(signal));
+                    signal.into_iter().for_each(|signal| self.notify(signal));
                 }
             }
         }
@@ -171,7 +205,7 @@ impl Life<'_> {
         // It may have finished while this runner stood still.
         match self.actor.how_it_ended(None).await {
             finished @ ProcessEnd::Itself { code: 0, .. } => finished,
-            _ => ProcessEnd::Abandoned,
+            _ => ProcessEnd::LeaseExpired,
         }
     }
 
@@ -181,7 +215,7 @@ impl Life<'_> {
             .order
             .is_exclusive()
             .then(|| self.actor.context.lease.clone());
-        let unguarded = self.taken_up.then(|| self.process.pid());
+        let unguarded = (self.origin == Origin::TakenUp).then(|| self.process.pid());
         async move {
             let Some(lease) = lease else {
                 return pending().await;
@@ -252,11 +286,15 @@ impl Life<'_> {
                 tracing::warn!(replica = %self.actor.replica, %error, "the file of {name} keeps its old value");
                 continue;
             }
-            self.setup.record.inputs.insert(name, version);
-            signal |= how.on_change() == ChangePolicy::Signal;
+            let signals = how.on_change() == ChangePolicy::Signal;
+            // The signal waits for the first passed check. Until then the version is not recorded, so a new runner sends it too.
+            if !signals || self.setup.record.healthy {
+                self.setup.record.inputs.insert(name, version);
+                signal |= signals;
+            }
         }
         if signal {
-            self.process.signal(ProcessSignal::Hup);
+            self.notify(ProcessSignal::Hup);
         }
         if self.setup.record.inputs != before {
             self.save().await;
@@ -280,16 +318,29 @@ impl Life<'_> {
                 code: code @ 1..,
                 words,
             } => (code, words),
+            ProcessEnd::Abandoned if self.order.is_exclusive() => return ProcessEnd::LeaseExpired,
             other => return other,
         };
         let killed = code == exit_code(ExitStatus::from_raw(Signal::SIGKILL as i32));
         // The fence's own thread may have been quicker than this task's clock.
         if killed && self.order.is_exclusive() && !self.actor.context.lease.live() {
-            return ProcessEnd::Abandoned;
+            return ProcessEnd::LeaseExpired;
         }
         let (launch, before) = (self.setup.launch.clone(), self.setup.record.oom_kills);
-        let blame = blocking(move || launch.options.limit.blame(before, killed)).await;
-        let parts = [blame, Some(&words), self.setup.launch.options.limit.words()];
+        let diagnose = move || {
+            (
+                launch.options.limit.blame(before, killed),
+                launch.unwritable_dir(),
+            )
+        };
+        let (blame, hint) = blocking(diagnose).await;
+        let hint = hint.filter(|_| !killed && self.order.spec.working_dir.is_none());
+        let parts = [
+            blame,
+            Some(&words),
+            self.setup.launch.options.limit.words(),
+            hint.as_deref(),
+        ];
         ProcessEnd::Itself {
             code,
             words: parts.into_iter().flatten().collect::<Vec<_>>().join("; "),
@@ -297,17 +348,46 @@ impl Life<'_> {
     }
 
     /// The stop signal, the grace, SIGKILL. An exclusive agent's grace ends with its lease.
-    async fn stop(&mut self, why: &str, fenced: impl Future<Output = ()>) {
+    ///
+    /// Returns how the main process ended, if it had already exited by itself.
+    async fn stop(&mut self, why: &str, fenced: impl Future<Output = ()>) -> Option<ProcessEnd> {
         self.report(AgentState::Stopping, why.into());
-        let spec = self.actor.latest(self.order).spec;
-        self.process.signal(spec.stop_signal);
-        tokio::select! {
-            _ = self.process.wait() => return,
-            () = sleep(Duration::from_secs(spec.stop_grace_seconds)) => {}
-            () = fenced => {}
-            () = self.actor.context.hurry.cancelled() => {}
+        let policy = self.stop_policy();
+        let requested = self.process.request(Request::Stop(policy));
+        if !requested {
+            self.process.signal(policy.signal);
         }
-        let _ = self.process.kill().await;
+        let exited = tokio::select! {
+            _ = self.process.wait() => true,
+            () = sleep(policy.grace) => false,
+            () = fenced => false,
+            () = self.actor.context.hurry.cancelled() => false,
+        };
+        if !exited {
+            let _ = self.process.kill().await;
+        }
+        let home = self.actor.context.facilities.dirs.home(self.actor.id);
+        match blocking(move || Ending::read(&home)).await {
+            // After a plain signal the status may be the program's answer to it.
+            Some(Ending::Status(_)) if requested => Some(self.ended(None).await),
+            _ => None,
+        }
+    }
+
+    fn stop_policy(&self) -> StopPolicy {
+        let spec = self.actor.latest(self.order).spec;
+        StopPolicy {
+            signal: spec.stop_signal,
+            grace: Duration::from_secs(spec.stop_grace_seconds),
+            main_first: Scope::of(&spec) == Ok(Scope::Main),
+        }
+    }
+
+    /// Sends a reload or checkpoint signal.
+    fn notify(&self, signal: ProcessSignal) {
+        if Scope::of(&self.order.spec) == Ok(Scope::Group) || !self.process.request(Request::Notify(signal)) {
+            self.process.signal(signal);
+        }
     }
 
     /// A process that stands by counts as running once it waits for the cutover, and after the cutover once it was told of that.
@@ -326,10 +406,7 @@ impl Life<'_> {
         let mut words = vec![format!("runs as process {}", self.process.pid())];
         let healthy = self.setup.record.healthy;
         words.extend((!healthy).then(|| "its health check has not passed yet".into()));
-        words.extend(
-            self.taken_up
-                .then(|| "taken up after its runner restarted".into()),
-        );
+        words.extend(self.origin.words().map(str::to_owned));
         words.extend(self.setup.words());
         self.report(
             if healthy {

@@ -41,7 +41,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     exec::{self, Options},
     fence::{Fence, Post},
-    keeper::END_ALL,
+    keeper::{END_ALL, control::Request, signals::os_signal},
     stray::{self, Mark},
     tether::{self, NewTether},
 };
@@ -189,7 +189,7 @@ fn reap_orphan(owned: &HashSet<i32>) -> bool {
 
 fn start(shim: &Path, mut launch: Launch, wiring: Wiring) -> io::Result<Process> {
     let mut command = Command::new(shim);
-    let mut tether = None;
+    let (mut tether, mut sockets) = (None, None);
     launch.options.lease = launch.fence.as_ref().map(|fence| fence.path().to_owned());
     match wiring {
         Wiring::Pipes => command
@@ -207,8 +207,9 @@ fn start(shim: &Path, mut launch: Launch, wiring: Wiring) -> io::Result<Process>
             launch.options.log = Some(log);
             new.runner.set_nonblocking(true)?;
             tether = Some(UnixStream::from_std(new.runner)?);
+            sockets = Some(new.dir);
             command
-                .stdin(Stdio::null())
+                .stdin(OwnedFd::from(new.control))
                 .stdout(OwnedFd::from(new.listener))
                 .stderr(new.ending)
         }
@@ -245,6 +246,7 @@ fn start(shim: &Path, mut launch: Launch, wiring: Wiring) -> io::Result<Process>
     Ok(Process {
         child: Some(child),
         tether,
+        sockets,
         pid,
         mark: launch.mark,
         // Here, and not by whoever asked, whom the runtime may keep waiting.
@@ -273,6 +275,8 @@ pub(super) struct Process {
     /// None where an earlier start of the runner has started it.
     child: Option<Child>,
     tether: Option<UnixStream>,
+    /// The directory with the sockets of an agent's keeper.
+    sockets: Option<PathBuf>,
     pid: i32,
     mark: Mark,
     post: Option<Post>,
@@ -292,6 +296,7 @@ impl Process {
         Some(Self {
             child: None,
             tether: Some(tether),
+            sockets: Some(memory.to_owned()),
             pid,
             mark,
             post: None,
@@ -318,13 +323,12 @@ impl Process {
 
     /// Sends the program and its group a signal.
     pub(super) fn signal(&self, signal: ProcessSignal) {
-        self.signal_keeper(match signal {
-            ProcessSignal::Term => Signal::SIGTERM,
-            ProcessSignal::Int => Signal::SIGINT,
-            ProcessSignal::Hup => Signal::SIGHUP,
-            ProcessSignal::Quit => Signal::SIGQUIT,
-            ProcessSignal::Usr1 => Signal::SIGUSR1,
-        });
+        self.signal_keeper(os_signal(signal));
+    }
+
+    /// Sends the keeper a request. Returns false if it takes none, for example because it is from an older release.
+    pub(super) fn request(&self, request: Request) -> bool {
+        self.sockets.as_ref().is_some_and(|dir| request.send(dir))
     }
 
     fn signal_keeper(&self, signal: Signal) {
@@ -374,6 +378,8 @@ impl Process {
     /// As [`wait`](Self::wait).
     pub(super) async fn kill(&mut self) -> io::Result<ExitStatus> {
         if self.lives() {
+            // Sent first, so that the keeper can log the cause.
+            self.request(Request::Kill);
             kill_all(self.pid);
         }
         if let Ok(ended) = timeout(KEEPER, self.keeper_ended()).await {

@@ -4,7 +4,7 @@ use std::{
     env,
     ffi::OsString,
     fs, io,
-    os::unix::fs::PermissionsExt,
+    os::unix::fs::{MetadataExt, PermissionsExt},
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::ExitStatus,
@@ -14,12 +14,12 @@ use nix::sys::signal::Signal;
 
 use super::{
     blocking,
-    exec::{self, Options},
+    exec::Options,
     process::{Launch, Process, Spawner, Wiring},
     separation::Workplace,
     stray::Mark,
 };
-use crate::model::{AgentSpec, ContainerId, PlacementId, ReplicaId, Revision};
+use crate::model::{AgentSpec, ContainerId, PlacementId, ReplicaId, Revision, text::LAST_WORDS};
 
 pub(super) const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -133,6 +133,27 @@ impl Launch {
             .map(|(_, value)| value)
     }
 
+    /// A hint for the reason of a failure, if the mode of the working directory keeps the user from writing there. Blocks.
+    pub(super) fn unwritable_dir(&self) -> Option<String> {
+        let account = self
+            .options
+            .confinement
+            .user
+            .filter(|account| account.user != 0)?;
+        let found = fs::metadata(&self.dir).ok()?;
+        let write = match (found.uid() == account.user, found.gid() == account.group) {
+            (true, _) => 0o200,
+            (false, true) => 0o020,
+            (false, false) => 0o002,
+        };
+        let dir = self.dir.display();
+        (found.mode() & write == 0).then(|| {
+            format!(
+                "its user cannot write to {dir}: if it needs to, set `working_dir` or `user`, or use $QUORATE_WORK_DIR"
+            )
+        })
+    }
+
     /// The same, of this command. Blocks.
     ///
     /// # Errors
@@ -223,11 +244,6 @@ fn plain(error: &io::Error) -> String {
 /// How a process ended, in words; `last` is what it said last.
 pub(super) fn ending(status: ExitStatus, last: Option<&str>) -> String {
     let mut words = match (status.code(), status.signal()) {
-        (Some(exec::NOT_FOUND | exec::CANNOT_RUN), _)
-            if last.is_some_and(|l| l.starts_with("cannot run ")) =>
-        {
-            return last.unwrap_or_default().to_owned();
-        }
         (Some(code), _) => format!("exited with status {code}"),
         (None, Some(number)) => {
             let name =
@@ -242,8 +258,9 @@ pub(super) fn ending(status: ExitStatus, last: Option<&str>) -> String {
         (None, None) => format!("ended: {status}"),
     };
     if let Some(last) = last.filter(|_| !status.success()) {
-        words.push_str("; its last words: ");
-        words.push_str(last);
+        words.push_str(LAST_WORDS);
+        // Otherwise a part of the output could pass for a clause of the reason, and not be hidden.
+        words.push_str(&last.replace("; ", ", "));
     }
     words
 }
@@ -344,7 +361,7 @@ mod tests {
         );
         assert_eq!(
             ending(exited(127), Some("cannot run /x: nope")),
-            "cannot run /x: nope"
+            "exited with status 127; its last words: cannot run /x: nope"
         );
         assert_eq!(
             ending(ExitStatus::from_raw(9), None),

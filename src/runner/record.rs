@@ -8,6 +8,7 @@ use super::{dirs::Dirs, process::Process, stray::Mark};
 use crate::model::{ContainerId, PlacementId, ReplicaId, Revision};
 
 const FILE: &str = "run.json";
+const RECEIVER: &str = "receiver.json";
 
 /// One start of a placement's process. A newer runner reads it, so a field that is added needs a default.
 #[derive(Clone, Serialize, Deserialize)]
@@ -39,6 +40,29 @@ impl Record {
         let new = home.join(FILE).with_extension("new");
         fs::write(&new, serde_json::to_vec(self)?)?;
         fs::rename(new, home.join(FILE))
+    }
+
+    /// The start time that identifies this process to the hub. Blocks.
+    ///
+    /// The hub takes a new start time for a crash, and charges the messages in flight a delivery attempt. So a process keeps the
+    /// time of its predecessor unless a restart was counted, and gets those messages again as if their delivery had been lost.
+    pub(super) fn receiver(&self, home: &Path) -> Duration {
+        let path = home.join(RECEIVER);
+        match serde_json::from_slice::<(u32, Duration)>(&fs::read(&path).unwrap_or_default()) {
+            // The clock starts at zero again after a reboot.
+            Ok((restarts, started)) if restarts == self.restarts && started <= self.started => started,
+            _ => {
+                // Without the file, the next process counts as a new receiver.
+                let _ = fs::write(path, serde_json::json!([self.restarts, self.started]).to_string());
+                self.started
+            }
+        }
+    }
+
+    /// Makes the next process a new receiver. Blocks.
+    pub(super) fn forget_receiver(home: &Path) {
+        // There need not be one.
+        let _ = fs::remove_file(home.join(RECEIVER));
     }
 
     /// Forgets a process that the runner has ended: how it took that says nothing of its work. Blocks.

@@ -13,7 +13,7 @@ use std::{
     os::{
         fd::{AsFd, BorrowedFd},
         unix::{
-            net::{UnixListener, UnixStream},
+            net::{UnixDatagram, UnixListener, UnixStream},
             process::ExitStatusExt,
         },
     },
@@ -28,7 +28,7 @@ use nix::{
 };
 use tokio::{io::AsyncReadExt, time::timeout};
 
-use super::{blocking, moment::Moment};
+use super::{blocking, keeper::control, moment::Moment};
 
 const SOCKET: &str = "keeper.sock";
 const ENDING: &str = "ending";
@@ -44,7 +44,7 @@ const ANSWER: Duration = Duration::from_secs(2);
 pub(super) enum Ending {
     /// The program ended.
     Status(ExitStatus),
-    /// The keeper ended it: its lease was over, or no runner came.
+    /// The keeper ended it: its lease was over, no runner came, or the runner asked.
     Abandoned,
     /// The keeper could not start it, for this reason.
     Failed(String),
@@ -91,6 +91,9 @@ pub(super) struct NewTether {
     pub listener: UnixListener,
     pub ending: File,
     pub runner: UnixStream,
+    pub control: UnixDatagram,
+    /// The directory of the sockets.
+    pub dir: PathBuf,
 }
 
 impl NewTether {
@@ -110,6 +113,8 @@ impl NewTether {
             ending,
             listener: UnixListener::bind(&socket)?,
             runner: UnixStream::connect(&socket)?,
+            control: control::bind(memory)?,
+            dir: memory.to_owned(),
         })
     }
 }

@@ -102,9 +102,9 @@ async fn bad_specs(stage: &Stage) {
 }
 
 async fn exits_at_once(stage: &Stage) {
-    stage.deploy("brief", "true", json!({"restart": "always"})).await;
+    stage.deploy("brief", "false", json!({"restart": "always"})).await;
     stage
-        .reaches("brief", AgentState::Failed, "status 0; it is placed anew")
+        .reaches("brief", AgentState::Failed, "status 1; it is placed anew")
         .await;
     stage.ok("agent rm brief --wait").await;
 }
