@@ -85,7 +85,8 @@ impl Transients {
     pub(super) fn put(&self, replica: ReplicaId, message: &Arc<Message>) {
         let (Queues { of, bytes }, weight) = (&mut *lock(&self.queues), message.post.weight());
         let queue = of.entry(replica).or_default();
-        if queue.bytes + weight > QUEUE_BYTES || *bytes + weight > ALL_BYTES {
+        // A queue may use an eighth of what is free, so that replicas which never read leave room for the others.
+        if queue.bytes + weight > QUEUE_BYTES.min((ALL_BYTES - *bytes) / 8) {
             return counter!(HUB_TRANSIENT_DROPPED).increment(1);
         }
         let ttl = message
@@ -208,5 +209,27 @@ fn way(state: &State, id: &MailboxId) -> Option<(ManagerId, ReplicaId)> {
             active.filter_map(reach).choose(&mut rand::rng())
         }
         MailboxId::Inbox(_) | MailboxId::Replies(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{AgentId, Millis, hub::Address};
+
+    #[test]
+    fn replicas_that_never_read_leave_room_for_one_that_does() {
+        let transients = Transients::default();
+        let replica = |ordinal| ReplicaId {
+            agent: AgentId(1),
+            ordinal,
+        };
+        let post = Post::new("1", Address::All, vec![0; 60 << 10]);
+        let message = Arc::new(Message::of_cluster(1, Millis(0), post));
+        for _ in 0..20 {
+            (1..=600).for_each(|ordinal| transients.put(replica(ordinal), &message));
+        }
+        transients.put(replica(601), &message);
+        assert!(transients.has_some_for(replica(601)));
     }
 }

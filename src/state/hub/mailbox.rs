@@ -1,17 +1,12 @@
 //! One mailbox: its letters, and who holds which series.
 
-use std::{
-    collections::BTreeMap,
-    ops::{Add, Sub},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smol_str::SmolStr;
 
-use super::Position;
-use super::party::Holder;
+use super::{Position, Usage, party::Holder};
 use crate::{
     model::{
         Millis, Revision,
@@ -22,40 +17,6 @@ use crate::{
 
 /// No further series is handed out while receivers hold so many letters of a mailbox. One entry may have to give all of them back.
 const MAX_TAKEN: u64 = 10_000;
-
-/// So many messages, which take so many bytes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Usage {
-    /// How many.
-    pub messages: u64,
-    /// What they take together.
-    pub bytes: u64,
-}
-
-impl Usage {
-    pub(super) fn of(message: &Message) -> Self {
-        let bytes = message.post.weight();
-        Self { messages: 1, bytes }
-    }
-}
-
-impl Add for Usage {
-    type Output = Self;
-
-    fn add(self, other: Self) -> Self {
-        let (messages, bytes) = (self.messages + other.messages, self.bytes + other.bytes);
-        Self { messages, bytes }
-    }
-}
-
-impl Sub for Usage {
-    type Output = Self;
-
-    fn sub(self, other: Self) -> Self {
-        let (messages, bytes) = (self.messages - other.messages, self.bytes - other.bytes);
-        Self { messages, bytes }
-    }
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stage {

@@ -23,6 +23,7 @@ mod party;
 mod position;
 mod receive;
 mod recovery;
+mod room;
 mod seen;
 mod send;
 mod subscriptions;
@@ -36,9 +37,10 @@ use smol_str::SmolStr;
 use self::mailbox::{Fate, Letter};
 pub(super) use self::seen::RecentMessageIds;
 pub use self::{
-    mailbox::{Mailbox, Usage},
+    mailbox::Mailbox,
     party::Correspondent,
     position::{Position, Unsettled},
+    room::Usage,
 };
 use super::{Decision, Index, State};
 use crate::{

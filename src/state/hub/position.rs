@@ -14,6 +14,7 @@ use super::{
     mailbox::{Fate, Letter},
     party::Holder,
     receive::CRASHED,
+    room::FanOut,
     send::seconds,
 };
 use crate::{
@@ -337,8 +338,8 @@ impl State {
         let Some(note) = note.filter(|note| !note.taken).cloned() else {
             return Ok(());
         };
-        if !self.has_room(id, message) {
-            return Err(self.full(id, message));
+        if !self.has_room(id, message, FanOut::ONE) {
+            return Err(self.full(id, message, FanOut::ONE));
         }
         self.change_position(id, stream, |position, _| position.unsettled.remove(&sequence));
         let letter = Letter {

@@ -6,8 +6,9 @@ use serde_json::json;
 use smol_str::{SmolStr, format_smolstr};
 
 use super::{
-    Correspondent, MAX_HUB_BYTES, Usage, Work,
+    Correspondent, Work,
     mailbox::{Fate, Letter, Stage},
+    room::FanOut,
 };
 use crate::{
     model::{
@@ -22,9 +23,6 @@ use crate::{
 
 /// For a requester whose manager is lost to come back for its reply.
 const REPLY_KEPT: Duration = Duration::from_secs(30);
-
-const KEPT_FOR_SMALL: u64 = MAX_HUB_BYTES / 4;
-const SMALL_MAILBOX_BYTES: u64 = 1 << 20;
 
 pub(super) fn seconds(count: u32) -> Duration {
     Duration::from_secs(count.into())
@@ -108,9 +106,10 @@ impl State {
             self.recipients(&post.to)?,
             Message::of_cluster(0, self.now, post.clone()),
         );
+        let fan_out = self.fan_out(&recipients);
         match recipients.first() {
-            Some(first) if !recipients.iter().any(|id| self.has_room(id, &message)) => {
-                Err(self.full(first, &message))
+            Some(first) if !recipients.iter().any(|id| self.has_room(id, &message, fan_out)) => {
+                Err(self.full(first, &message, fan_out))
             }
             _ => Ok(()),
         }
@@ -151,9 +150,9 @@ impl State {
         recipients: &[MailboxId],
     ) -> Result<(u32, u32), HubError> {
         let letter = Letter::new(message.clone(), self.now, message.post.delay_seconds);
-        let (mut taken, mut refused) = (0, 0);
+        let (mut taken, mut refused, fan_out) = (0, 0, self.fan_out(recipients));
         for id in recipients {
-            let has_room = self.has_room(id, message);
+            let has_room = self.has_room(id, message, fan_out);
             *(if has_room { &mut taken } else { &mut refused }) += 1;
             self.change_mailbox(id, |mailbox, fates| {
                 if has_room {
@@ -166,57 +165,9 @@ impl State {
             });
         }
         match recipients.first() {
-            Some(first) if taken == 0 => Err(self.full(first, message)),
+            Some(first) if taken == 0 => Err(self.full(first, message, fan_out)),
             _ => Ok((taken, refused)),
         }
-    }
-
-    fn usage_of(&self, id: &MailboxId) -> Usage {
-        self.mailbox(id)
-            .map(|mailbox| mailbox.usage())
-            .unwrap_or_default()
-            + self.dead_letters_of(id)
-    }
-
-    /// The last part of the cluster's room is kept for mailboxes that hold little: those that are stuck must not stop all others.
-    fn fits_cluster(&self, id: &MailboxId, message: &Message) -> bool {
-        let is_small = self.usage_of(id).bytes < SMALL_MAILBOX_BYTES;
-        let bound = if is_small {
-            MAX_HUB_BYTES
-        } else {
-            MAX_HUB_BYTES - KEPT_FOR_SMALL
-        };
-        self.hub_totals().bytes + message.post.weight() <= bound
-    }
-
-    fn fits_mailbox(&self, id: &MailboxId, message: &Message) -> bool {
-        let (policy, then) = (self.policy_of(id), self.usage_of(id) + Usage::of(message));
-        then.messages <= policy.max_messages.into() && then.bytes <= policy.max_bytes.into()
-    }
-
-    pub(super) fn has_room(&self, id: &MailboxId, message: &Message) -> bool {
-        self.fits_cluster(id, message) && self.fits_mailbox(id, message)
-    }
-
-    /// Why there is no room, with the bound.
-    pub(super) fn full(&self, id: &MailboxId, message: &Message) -> HubError {
-        let Some(address) = self.address_of(id).filter(|_| self.fits_cluster(id, message)) else {
-            return HubErrorKind::MailboxFull.because(format!(
-                "all mailboxes together hold {MAX_HUB_BYTES} bytes at most, and the last {KEPT_FOR_SMALL} only where little waits: `quorate hub mailbox` shows who holds them"
-            ));
-        };
-        let (policy, used, dead) = (self.policy_of(id), self.usage_of(id), self.dead_letters_of(id));
-        let weight = message.post.weight();
-        if weight > policy.max_bytes.into() {
-            return HubErrorKind::TooLarge.because(format!(
-                "it takes {weight} bytes, and the mailbox of `{address}` holds {} in all: raise `mailbox.max_bytes`",
-                policy.max_bytes
-            ));
-        }
-        HubErrorKind::MailboxFull.because(format!(
-            "the mailbox of `{address}` holds {} messages of {} bytes, {} of them dead letters; `mailbox.max_messages` is {} and `mailbox.max_bytes` is {}: wait for its receiver, purge its dead letters, or raise the bound",
-            used.messages, used.bytes, dead.messages, policy.max_messages, policy.max_bytes
-        ))
     }
 
     /// A request that waits for this receiver's reply, with its mailbox.
@@ -240,8 +191,8 @@ impl State {
         let (id, request) = self.request_for(who, number)?;
         let replies = MailboxId::Replies(request.sender);
         if self.reply_to(request.sender, number).is_none() {
-            if !self.fits_cluster(&replies, &reply) {
-                return Err(self.full(&replies, &reply));
+            if !self.fits_cluster(&replies, &reply, FanOut::ONE) {
+                return Err(self.full(&replies, &reply, FanOut::ONE));
             }
             // The oldest ones were fetched long ago, if they ever will be.
             while !self.fits_mailbox(&replies, &reply)

@@ -205,6 +205,8 @@ fn a_full_mailbox_refuses_with_its_bound_and_nothing_overtakes_what_was_refused(
 #[test]
 fn all_mailboxes_together_have_a_bound() {
     let mut bench = StateBench::with_hub(&[2], json!({"mailbox": {"max_bytes": 256 << 20}}));
+    // Later versions never fill the reserve: see `hub/room.rs`.
+    bench.state.cluster_version = 1;
     let mut blob = moving_bench::stored(1).blob;
     blob.bytes = (8 << 20) - 512;
     for n in 0..48 {

@@ -1,0 +1,135 @@
+//! Admission control: whether a mailbox and the hub have room for a message.
+//!
+//! The last quarter of the hub is a reserve for mailboxes that hold little. A mailbox may use only a fraction of what is still
+//! free there, so any number of mailboxes that nobody reads leave room for one that is read.
+
+use std::ops::{Add, Sub};
+
+use super::MAX_HUB_BYTES;
+use crate::{
+    model::hub::{HubError, HubErrorKind, MailboxId, Message},
+    state::State,
+};
+
+const KEPT_FOR_SMALL: u64 = MAX_HUB_BYTES / 4;
+const SMALL_MAILBOX_BYTES: u64 = 1 << 20;
+
+/// The free part of the reserve is divided into one share for each recipient of a message, and this many more.
+const SPARE_SHARES: u64 = 7;
+
+/// So many messages, which take so many bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// How many.
+    pub messages: u64,
+    /// What they take together.
+    pub bytes: u64,
+}
+
+impl Usage {
+    pub(super) fn of(message: &Message) -> Self {
+        let bytes = message.post.weight();
+        Self { messages: 1, bytes }
+    }
+}
+
+impl Add for Usage {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        let (messages, bytes) = (self.messages + other.messages, self.bytes + other.bytes);
+        Self { messages, bytes }
+    }
+}
+
+impl Sub for Usage {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        let (messages, bytes) = (self.messages - other.messages, self.bytes - other.bytes);
+        Self { messages, bytes }
+    }
+}
+
+/// The number of mailboxes that one message goes to.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FanOut {
+    all: u64,
+    /// An empty mailbox competes only with these, so that stuck subscribers do not reduce its share.
+    empty: u64,
+}
+
+impl FanOut {
+    pub(super) const ONE: Self = Self { all: 1, empty: 1 };
+}
+
+impl State {
+    pub(super) fn fan_out(&self, recipients: &[MailboxId]) -> FanOut {
+        if recipients.len() == 1 {
+            return FanOut::ONE;
+        }
+        let empty = recipients.iter().filter(|id| self.usage_of(id).messages == 0);
+        FanOut {
+            all: recipients.len() as u64,
+            empty: empty.count() as u64,
+        }
+    }
+
+    fn usage_of(&self, id: &MailboxId) -> Usage {
+        self.mailbox(id)
+            .map(|mailbox| mailbox.usage())
+            .unwrap_or_default()
+            + self.dead_letters_of(id)
+    }
+
+    pub(super) fn fits_cluster(&self, id: &MailboxId, message: &Message, fan_out: FanOut) -> bool {
+        let (free, weight) = (
+            MAX_HUB_BYTES.saturating_sub(self.hub_totals().bytes),
+            message.post.weight(),
+        );
+        if weight + KEPT_FOR_SMALL <= free {
+            return true;
+        }
+        let held = self.usage_of(id).bytes;
+        let shares = SPARE_SHARES + if held == 0 { fan_out.empty } else { fan_out.all };
+        held < SMALL_MAILBOX_BYTES
+            && if self.is_v2() {
+                held + weight <= free / shares
+            } else {
+                weight <= free
+            }
+    }
+
+    pub(super) fn fits_mailbox(&self, id: &MailboxId, message: &Message) -> bool {
+        let (policy, then) = (self.policy_of(id), self.usage_of(id) + Usage::of(message));
+        then.messages <= policy.max_messages.into() && then.bytes <= policy.max_bytes.into()
+    }
+
+    pub(super) fn has_room(&self, id: &MailboxId, message: &Message, fan_out: FanOut) -> bool {
+        self.fits_cluster(id, message, fan_out) && self.fits_mailbox(id, message)
+    }
+
+    /// Why there is no room, with the bound.
+    pub(super) fn full(&self, id: &MailboxId, message: &Message, fan_out: FanOut) -> HubError {
+        let Some(address) = self
+            .address_of(id)
+            .filter(|_| self.fits_cluster(id, message, fan_out))
+        else {
+            return HubErrorKind::MailboxFull.because(format!(
+                "all mailboxes together hold {MAX_HUB_BYTES} bytes at most, and the last {KEPT_FOR_SMALL} only where little waits: `quorate hub mailbox` shows who holds them"
+            ));
+        };
+        let (policy, used, dead) = (self.policy_of(id), self.usage_of(id), self.dead_letters_of(id));
+        let weight = message.post.weight();
+        if weight > policy.max_bytes.into() {
+            return HubErrorKind::TooLarge.because(format!(
+                "it takes {weight} bytes, and the mailbox of `{address}` holds {} in all: raise `mailbox.max_bytes`",
+                policy.max_bytes
+            ));
+        }
+        HubErrorKind::MailboxFull.because(format!(
+            "the mailbox of `{address}` holds {} messages of {} bytes, {} of them dead letters; `mailbox.max_messages` is {} and `mailbox.max_bytes` is {}: wait for its receiver, purge its dead letters, or raise the bound",
+            used.messages, used.bytes, dead.messages, policy.max_messages, policy.max_bytes
+        ))
+    }
+}
