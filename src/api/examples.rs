@@ -56,6 +56,7 @@ fn example(id: &str) -> Option<Value> {
             "breaker_least": 3,
             "breaker_within_millis": 10_000,
         }),
+        "mailboxes.purge" => json!({"address": "shop-worker"}),
         "networks.connect" => json!({"container": "box", "aliases": ["db"]}),
         "networks.create" => json!({"name": "backend", "internal": true}),
         "networks.disconnect" => json!({"container": "box"}),

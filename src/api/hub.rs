@@ -16,7 +16,7 @@ use super::{
     call::Call,
     parameters::{Keyed, OfInbox, ReplyWithin},
     released::Release,
-    types::{Changed, InboxRequest},
+    types::{Changed, InboxRequest, MailboxPurged, PurgeMailboxRequest},
 };
 use crate::{
     command::{Command, HubCommand, Outcome},
@@ -41,7 +41,7 @@ const INBOXES: &str = "/api/v1/hub/inboxes/";
 const QUICKLY_READ: usize = 256 << 10;
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes!(routes: send, batch, ask, put_inbox, delete_inbox, receive, ack, nack, extend)
+    routes!(routes: send, batch, ask, put_inbox, delete_inbox, purge_mailbox, receive, ack, nack, extend)
 }
 
 /// Serves a call that sends. `?inbox=` names its inbox.
@@ -218,6 +218,27 @@ pub(super) async fn delete_inbox(State(app): State<App>, request: Request) -> Re
     let accepted = app.write(call.origin(&[])?, command, |_| None).await?;
     let revision = accepted.revision;
     Ok(accepted.json(StatusCode::OK, &Changed { revision }))
+}
+
+/// Drops all messages of a mailbox, including delayed ones and those that a receiver holds. Dead letters and subscriptions stay.
+#[utoipa::path(post, path = "/api/v1/hub/mailboxes/purge", tag = "hub",
+    operation_id = "mailboxes.purge",
+    params(Keyed),
+    request_body = PurgeMailboxRequest,
+    responses(
+        (status = 200, body = MailboxPurged),
+        (status = 404, description = "`not_found`: the address names no agent, replica or inbox"),
+    ))]
+pub(super) async fn purge_mailbox(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    call.params(&[])?;
+    let (PurgeMailboxRequest { address }, body) = call.json().await?;
+    let command = Command::Hub(HubCommand::PurgeMailbox(address));
+    let accepted = app.write(call.origin(&body)?, command, |_| None).await?;
+    match accepted.outcome {
+        Outcome::MailboxPurged(count) => Ok(accepted.json(StatusCode::OK, &MailboxPurged { count })),
+        _ => Err(accepted.unexpected()),
+    }
 }
 
 /// Acknowledges messages of an inbox, and takes the next ones. It may wait for them.

@@ -24,7 +24,7 @@ use super::{
     write::Accepted,
 };
 use crate::{
-    command::{Command, HubCommand, Outcome},
+    command::{Command, HubCommand, Outcome, Principal},
     http::{
         Code, Problem,
         params::{Paging, write_continue},
@@ -179,7 +179,13 @@ async fn change(
         let count = count_of(&accepted)?;
         return Ok(accepted.json(StatusCode::OK, &DeadLettersChanged { count }));
     }
-    let state = app.consensus().read().await?;
+    let mut state = app.consensus().read().await?;
+    // "All" includes every message of a mailbox that was deleted before this call.
+    while state.has_pending_dead_letters(name.as_ref()) {
+        let tick = Command::Hub(HubCommand::Tick);
+        app.consensus().propose(Principal::Manager, None, tick).await?;
+        state = app.consensus().read().await?;
+    }
     let (mut revision, mut count) = (state.revision(), 0);
     // There may be a million.
     let numbers = spawn_blocking(move || choose(&state, name.as_ref())).await;

@@ -12,7 +12,7 @@ use super::{
     send::Outgoing,
     types::{
         Changed, DeadLetterView, DeadLettersChanged, DeadLettersRequest, HubStats, InboxRequest, List,
-        MailboxView, TopicView,
+        MailboxPurged, MailboxView, PurgeMailboxRequest, TopicView,
     },
     updates::with_unknown,
     watch::Feed,
@@ -228,6 +228,18 @@ impl Client {
         page: &Page,
     ) -> Result<List<MailboxView>, ClientError> {
         self.json(page.on(Outgoing::read(at("mailboxes"))).query("name", name))
+            .await
+    }
+
+    /// Drops all messages of a replica, of an inbox, or of an agent and all its replicas.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn purge_mailbox(&self, address: &Address) -> Result<MailboxPurged, ClientError> {
+        let asked = PurgeMailboxRequest {
+            address: address.clone(),
+        };
+        self.json(Outgoing::write(Method::POST, at("mailboxes/purge")).json(&asked)?)
             .await
     }
 

@@ -6,7 +6,8 @@ use smol_str::SmolStr;
 use crate::model::{
     Name, PlacementId, Revision,
     hub::{
-        Fetch, HubAnswer, HubError, MailboxId, MailboxPolicy, NatsReading, Party, Post, TopicPattern, Verdict,
+        Address, Fetch, HubAnswer, HubError, MailboxId, MailboxPolicy, NatsReading, Party, Post,
+        TopicPattern, Verdict,
     },
 };
 
@@ -41,6 +42,8 @@ pub enum HubCommand {
         /// What it wanted to reach.
         target: Option<SmolStr>,
     },
+    /// Drops the messages of a replica, of an inbox, or of an agent and all its replicas.
+    PurgeMailbox(Address),
 }
 
 /// One call in a batch.

@@ -170,6 +170,7 @@ impl Command {
                     ..
                 },
             ) => spec.since(),
+            Self::Hub(HubCommand::PurgeMailbox(_)) => 2,
             #[cfg(feature = "planted")]
             Self::Cluster(ClusterCommand::Newer(_)) => crate::model::next::SINCE,
             _ => 1,
@@ -243,6 +244,8 @@ pub enum Outcome {
     },
     /// So many dead letters were sent again, or removed.
     DeadLetters(u32),
+    /// The number of messages that a purge has dropped.
+    MailboxPurged(u64),
 }
 
 /// Why a command had no effect.

@@ -95,6 +95,7 @@ impl HubCommand {
             Self::DeleteInbox(name) => whole("inboxes.delete", Some(name)),
             Self::Resend(numbers) => about("dead_letters.resend", numbers.first()?, None),
             Self::Purge(numbers) => about("dead_letters.purge", numbers.first()?, None),
+            Self::PurgeMailbox(address) => about("mailboxes.purge", address, address.name()),
             Self::Batch(_) | Self::Tick | Self::NoteRefusal { .. } => return None,
         })
     }

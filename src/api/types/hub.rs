@@ -200,3 +200,18 @@ pub struct DeadLettersChanged {
     /// How many it were.
     pub count: u64,
 }
+
+/// The mailbox to purge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PurgeMailboxRequest {
+    /// `x` for an agent and all its replicas, `x/2` for one replica, or `inbox:x`. If there is no agent `x`, `x` means the inbox.
+    pub address: Address,
+}
+
+/// The result of purging a mailbox.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MailboxPurged {
+    /// The number of messages that were dropped.
+    pub count: u64,
+}

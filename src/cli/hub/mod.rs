@@ -34,13 +34,19 @@ pub enum Verb {
     Request(Box<send::Request>),
     /// Prints the messages on some topics as they are sent, or those of an inbox
     Subscribe(subscribe::Asked),
-    /// Lists mailboxes, and what waits in them
-    #[command(visible_alias = "mailboxes")]
+    /// Lists mailboxes and what waits in them, or purges one
+    #[command(
+        visible_alias = "mailboxes",
+        args_conflicts_with_subcommands = true,
+        disable_help_subcommand = true
+    )]
     Mailbox {
         /// Only those of the agent or the inbox with this name
         name: Option<Name>,
         #[command(flatten)]
         listing: Listing,
+        #[command(subcommand)]
+        verb: Option<MailboxVerb>,
     },
     /// Messages that were not delivered
     #[command(subcommand, visible_alias = "dead-letter")]
@@ -52,6 +58,19 @@ pub enum Verb {
     Topics(Listing),
     /// Shows what the hub holds, and what has become of its messages
     Stats,
+}
+
+/// Changes to mailboxes.
+#[derive(Debug, Subcommand)]
+pub enum MailboxVerb {
+    /// Drops all messages of a mailbox; its dead letters and subscriptions stay
+    Purge {
+        /// AGENT for an agent and all its replicas, AGENT/2 for one replica, or inbox:NAME
+        #[arg(value_name = "ADDRESS")]
+        name: Address,
+        #[command(flatten)]
+        sure: Sure,
+    },
 }
 
 /// What can be done with inboxes.
@@ -242,7 +261,22 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         Verb::Send(asked) => send::send(context, *asked).await,
         Verb::Request(asked) => send::request(context, *asked).await,
         Verb::Subscribe(asked) => subscribe::run(context, asked).await,
-        Verb::Mailbox { name, listing } => {
+        Verb::Mailbox {
+            verb: Some(MailboxVerb::Purge { name, sure }),
+            ..
+        } => {
+            sure.warn(&format!(
+                "All messages for {name} will be dropped, and cannot be resent."
+            ))
+            .await?;
+            let purged = client.purge_mailbox(&name).await?;
+            output.said(&format!("messages purged from {name}: {}", purged.count), &purged)
+        }
+        Verb::Mailbox {
+            name,
+            listing,
+            verb: None,
+        } => {
             let fetch = async |page: &Page| client.mailboxes(name.as_ref(), page).await;
             listing.show(output, Labelled::Not, fetch).await
         }

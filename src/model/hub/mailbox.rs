@@ -40,11 +40,11 @@ pub struct LetterCounts {
     pub redelivered: u64,
     /// Their receivers are done with them.
     pub acknowledged: u64,
-    /// They became dead letters.
+    /// They became dead letters, or were purged from their mailbox.
     pub dead_lettered: u64,
     /// Dead letters that were sent again.
     pub resent: u64,
-    /// Dead letters that an operator has removed, or that were kept for 14 days.
+    /// Dead letters that an operator has removed, or that were kept for 14 days, and messages that were purged from their mailbox.
     pub purged: u64,
 }
 

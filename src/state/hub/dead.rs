@@ -10,7 +10,7 @@ use crate::{
     command::{Outcome, Rejection},
     model::{
         EventType, Millis, ObjectKind, Subject,
-        hub::{DeadLetter, DeadReason, MailboxId},
+        hub::{Address, DeadLetter, DeadReason, MailboxId},
     },
     state::{Decision, State},
 };
@@ -41,15 +41,19 @@ impl HubIndex {
 }
 
 impl State {
-    /// Keeps a letter that has left its mailbox undelivered. Its blob stays named.
-    pub(super) fn keep_dead(&mut self, id: &MailboxId, letter: Letter, reason: DeadReason) {
+    /// Keeps a letter that has left its mailbox undelivered, and sends its receipt. Its blob stays named.
+    pub(super) fn keep_dead(
+        &mut self,
+        id: &MailboxId,
+        address: Option<&Address>,
+        letter: Letter,
+        reason: DeadReason,
+    ) {
+        self.send_receipt(address, &letter.message, "failed", reason);
         let dead = DeadLetter {
             number: self.next_number(),
             mailbox: id.clone(),
-            // A mailbox is removed before its owner.
-            address: self
-                .address_of(id)
-                .unwrap_or_else(|| letter.message.post.to.clone()),
+            address: address.unwrap_or(&letter.message.post.to).clone(),
             reason,
             detail: letter.failure,
             at: self.now,

@@ -398,10 +398,9 @@ impl Mailbox {
         Some(1)
     }
 
-    /// Ends all letters.
-    pub(super) fn empty(&mut self, reason: DeadReason, fates: &mut Fates) {
-        let letters = std::mem::take(&mut self.letters).into_iter();
-        fates.extend(letters.map(|(_, letter)| (Fate::Dead(reason), letter)));
+    /// Removes all letters and holds.
+    pub(super) fn take_letters(&mut self) -> OrdMap<u64, Letter> {
         (self.holds, self.index) = Default::default();
+        std::mem::take(&mut self.letters)
     }
 }

@@ -12,12 +12,13 @@
 //!
 //! - A letter is handed out by an entry of the log. So each manager knows who has it, and that the next time is a duplicate.
 //! - One receiver at a time holds letters of a series, and it gets no more of them until it has settled those.
-//! - A letter leaves its mailbox by an acknowledgement or as a dead letter, and the counts add up.
+//! - A letter leaves its mailbox by an acknowledgement, by a purge or as a dead letter, and the counts add up.
 //! - An entry does a bounded amount of [`Work`]. What is left over is asked for again.
 //!
 //! It leaves out transient messages, and waiting.
 
 mod dead;
+mod discard;
 mod mailbox;
 mod party;
 mod position;
@@ -27,6 +28,7 @@ mod room;
 mod seen;
 mod send;
 mod subscriptions;
+mod timers;
 
 use std::sync::Arc;
 
@@ -34,23 +36,23 @@ use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use self::mailbox::{Fate, Letter};
 pub(super) use self::seen::RecentMessageIds;
+use self::{
+    discard::Discarded,
+    mailbox::{Fate, Letter},
+};
 pub use self::{
     mailbox::Mailbox,
     party::Correspondent,
     position::{Position, Unsettled},
     room::Usage,
 };
-use super::{Decision, Index, State};
+use super::{Decision, Index, State, table};
 use crate::{
     command::{Errand, ErrandAnswer, HubCommand, Outcome},
     model::{
         Millis, ObjectKind, Tables,
-        hub::{
-            Address, DeadReason, HubAnswer, HubError, LetterCounts, MailboxId, MailboxPolicy, Message, Party,
-            Sender,
-        },
+        hub::{Address, HubAnswer, HubError, LetterCounts, MailboxId, MailboxPolicy, Message, Party, Sender},
         named::named,
     },
 };
@@ -58,8 +60,8 @@ use crate::{
 /// What all mailboxes and dead letters may take together, in bytes.
 pub const MAX_HUB_BYTES: u64 = 512 << 20;
 
-/// The hub's single numbers.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+/// The state of the hub outside its tables.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub(super) struct HubHead {
     /// The last number that was given to a message, a cursor or a dead letter.
@@ -71,9 +73,12 @@ pub(super) struct HubHead {
     /// The time of the last recovery.
     #[serde(default)]
     recovered_at: Millis,
+    /// Letters of deleted and purged mailboxes, in the order in which they are disposed of.
+    #[serde(default, deserialize_with = "table::read")]
+    discarded: OrdMap<u64, Discarded>,
 }
 
-named!(HubHead, omit & ["recovered_number", "recovered_at"]);
+named!(HubHead, omit & ["recovered_number", "recovered_at", "discarded"]);
 
 /// What can be computed from the hub's tables.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -88,6 +93,8 @@ pub(super) struct HubIndex {
     inboxes: usize,
     waiting: Usage,
     replies: Usage,
+    /// Purged letters that are still in memory.
+    purged: Usage,
     dead: Usage,
     dead_of: OrdMap<MailboxId, Usage>,
 }
@@ -147,6 +154,7 @@ impl State {
             HubCommand::DeleteInbox(name) => self.delete_inbox(name),
             HubCommand::Resend(numbers) => self.resend(numbers),
             HubCommand::Purge(numbers) => Ok(self.purge(numbers)),
+            HubCommand::PurgeMailbox(address) => self.purge_mailbox(address),
             // The audit has it from the proposal.
             HubCommand::NoteRefusal { .. } => Ok(Outcome::Done),
         }
@@ -185,49 +193,6 @@ impl State {
             }
         };
         Some(answer)
-    }
-
-    fn tick(&mut self, work: &mut Work) {
-        while let Some((due, id)) = self.index.hub.due.get_min().cloned()
-            && due <= self.now
-            && !work.is_done()
-        {
-            self.catch_up(&id, work);
-        }
-        self.forget_dead_letters(work);
-        self.forget_quiet_senders(work);
-    }
-
-    /// Does what is due in a mailbox, as far as there is work left, and says whether that was all.
-    fn catch_up(&mut self, id: &MailboxId, work: &mut Work) -> bool {
-        let now = self.now;
-        let is_due = |state: &Self| {
-            state
-                .mailbox(id)
-                .and_then(|one| one.due())
-                .is_some_and(|due| due <= now)
-        };
-        if is_due(self) {
-            self.change_mailbox(id, |mailbox, fates| {
-                while !work.is_done()
-                    && let Some(touched) = mailbox.step(now, fates)
-                {
-                    work.spend(touched.max(1));
-                }
-            });
-        }
-        !is_due(self)
-    }
-
-    /// The log time at which a [`HubCommand::Tick`] will next have something to do.
-    pub fn hub_due(&self) -> Option<Millis> {
-        let index = &self.index.hub;
-        let mailbox = index.due.get_min().map(|(due, _)| *due);
-        let sender = index.quiet.get_min().map(|(due, _)| *due);
-        [mailbox, sender, self.dead_letters_due()]
-            .into_iter()
-            .flatten()
-            .min()
     }
 
     fn next_number(&mut self) -> u64 {
@@ -277,30 +242,14 @@ impl State {
             Fate::Accepted | Fate::Resent => self.name_payload(&letter.message),
             Fate::Refused => {}
             Fate::Delivered if letter.deliveries > 1 => {}
-            Fate::Delivered => self.send_receipt(id, &letter.message, "delivered", None),
+            Fate::Delivered => self.confirm(id, &letter.message, "delivered"),
             Fate::Acknowledged => {
                 self.forget_payload(&letter.message);
-                self.send_receipt(id, &letter.message, "acknowledged", None);
+                self.confirm(id, &letter.message, "acknowledged");
             }
             Fate::Dead(_) if matches!(id, MailboxId::Replies(_)) => self.forget_payload(&letter.message),
-            Fate::Dead(reason) => {
-                self.send_receipt(id, &letter.message, "failed", Some(reason));
-                self.keep_dead(id, letter, reason);
-            }
+            Fate::Dead(reason) => self.keep_dead(id, self.address_of(id).as_ref(), letter, reason),
         }
-    }
-
-    /// Removes a mailbox while its owner is still known. What waits in it becomes dead letters.
-    fn remove_mailbox(&mut self, id: &MailboxId) {
-        self.set_subscriptions(id, Arc::default(), Arc::default());
-        self.change_mailbox(id, |mailbox, _| mailbox.positions.clear());
-        // Its own receipts may come back to it.
-        while self.mailbox(id).is_some_and(|one| one.usage().messages > 0) {
-            self.change_mailbox(id, |mailbox, fates| {
-                mailbox.empty(DeadReason::MailboxRemoved, fates)
-            });
-        }
-        self.mailboxes.remove(id);
     }
 
     fn name_payload(&mut self, message: &Message) {
@@ -375,7 +324,7 @@ impl State {
             counts: self.hub.counts,
             waiting: index.waiting,
             dead: index.dead,
-            bytes: index.waiting.bytes + index.dead.bytes + index.replies.bytes,
+            bytes: index.waiting.bytes + index.dead.bytes + index.replies.bytes + index.purged.bytes,
             subscriptions: index.subscribers.len(),
             inboxes: index.inboxes,
         }
@@ -397,6 +346,7 @@ impl State {
             let blobs = mailbox.messages().filter_map(|message| message.post.blob);
             blobs.for_each(|blob| index.name_blob(blob));
         }
+        self.hub.discarded.values().for_each(|batch| batch.add_to(index));
         for dead in self.dead_letters.values() {
             index.hub.note_dead(dead);
             dead.message

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use serde::Serialize;
 use serde_json::json;
 use smol_str::{SmolStr, format_smolstr};
 
@@ -228,20 +229,26 @@ impl State {
         Some(&letter.message)
     }
 
+    /// Sends the receipt for a delivery or an acknowledgement.
+    pub(super) fn confirm(&mut self, id: &MailboxId, of: &Message, status: &str) {
+        if of.receipts_to.is_some() {
+            self.send_receipt(self.address_of(id).as_ref(), of, status, None::<DeadReason>);
+        }
+    }
+
     /// Tells the sender of a message what has become of it in a mailbox, if it has asked for that.
     pub(super) fn send_receipt(
         &mut self,
-        id: &MailboxId,
+        mailbox: Option<&Address>,
         of: &Message,
         status: &str,
-        reason: Option<DeadReason>,
+        reason: impl Serialize,
     ) {
         let is_there = |to: &&MailboxId| self.mailbox(to).is_some() || self.owner(to).is_some();
         let to = of.receipts_to.as_ref().filter(is_there);
         let Some((to, address)) = to.and_then(|to| Some((to, self.address_of(to)?))) else {
             return;
         };
-        let mailbox = self.address_of(id);
         let told = json!({"id": of.post.id, "mailbox": mailbox, "number": of.number, "reason": reason, "status": status});
         let post = Post {
             kind: MessageKind::Receipt,

@@ -168,7 +168,7 @@ impl State {
             kind: ObjectKind::Mailbox,
             name: format!("inbox:{name}"),
         })?;
-        self.remove_mailbox(&id);
+        self.remove_mailbox(&id, &mut self.work_for_removal());
         self.index.hub.inboxes -= 1;
         Ok(Outcome::Done)
     }
@@ -206,14 +206,6 @@ impl State {
             .collect();
         if *declared != *spec.subscribe || allowed != chosen {
             self.set_subscriptions(&id, spec.subscribe.as_slice().into(), allowed);
-        }
-    }
-
-    /// Removes the mailboxes of an agent that is about to go.
-    pub(in crate::state) fn drop_mailboxes(&mut self, agent: AgentId) {
-        // A receipt for a letter of one may make another one.
-        while let Some(id) = { self.mailboxes_of(agent).next().map(|(id, _)| id.clone()) } {
-            self.remove_mailbox(&id);
         }
     }
 }

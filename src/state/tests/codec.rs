@@ -26,7 +26,7 @@ fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
 }
 
 /// Every kind of command; a new one does not compile until it stands here, and then has to be generated.
-pub(super) const COMMANDS: usize = 89;
+pub(super) const COMMANDS: usize = 90;
 
 pub(super) fn number(command: &Command) -> usize {
     use {
@@ -128,6 +128,7 @@ pub(super) fn number(command: &Command) -> usize {
         Command::Hub(HubCommand::Resend(_)) => 84,
         Command::Hub(HubCommand::Purge(_)) => 85,
         Command::Hub(HubCommand::NoteRefusal { .. }) => 86,
+        Command::Hub(HubCommand::PurgeMailbox(_)) => 89,
         // Of the next version.
         #[cfg(feature = "planted")]
         Command::Cluster(U::Newer(_)) => COMMANDS,
@@ -178,6 +179,7 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::Errands(hub_commands::answers()),
         Outcome::InboxPut { created: true },
         Outcome::DeadLetters(12),
+        Outcome::MailboxPurged(13),
     ];
     let number = |outcome: &Outcome| match outcome {
         Outcome::Done => 0,
@@ -198,6 +200,7 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::Errands(_) => 15,
         Outcome::InboxPut { .. } => 16,
         Outcome::DeadLetters(_) => 17,
+        Outcome::MailboxPurged(_) => 18,
     };
     assert!(all.iter().map(number).eq(0..all.len()));
     all

@@ -30,6 +30,7 @@ pub(super) fn hub() -> impl Strategy<Value = Command> {
             name, subscribe, policy: MailboxPolicy { max_messages, ..MailboxPolicy::default() },
         }),
         1 => name().prop_map(HubCommand::DeleteInbox),
+        1 => name().prop_map(|name| HubCommand::PurgeMailbox(Address::Agent(name))),
         1 => numbers().prop_map(HubCommand::Resend),
         1 => numbers().prop_map(HubCommand::Purge),
         1 => (id(), offence, option::of(Just("x".into()))).prop_map(|(n, offence, target)| {
