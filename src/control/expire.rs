@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 use super::{Replica, log_clock::LogClock};
 use crate::{
     command::{Command, HubCommand, Loop},
-    model::{ObjectKind, Tables},
+    model::{ObjectKind, Tables, hub::OUTAGE_DELAY},
 };
 
 /// Between two looks, at least.
@@ -29,6 +29,9 @@ pub(super) async fn run<R: Replica>(replica: R) {
         };
         if !left.is_zero() {
             let _ = timeout(left, changes.changed()).await;
+        } else if !replica.has_quorum().await {
+            // A tick that is appended now would commit after the outage with a punctual timestamp, and cost attempts.
+            sleep(OUTAGE_DELAY).await;
         } else if let Err(error) = replica
             .propose(Loop::Expire, Command::Hub(HubCommand::Tick))
             .await

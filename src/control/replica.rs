@@ -29,6 +29,11 @@ pub trait Replica: Clone + Send + Sync + 'static {
     /// Where runners reach the managers.
     fn session_addresses(&self) -> Vec<String>;
 
+    /// Whether a quorum confirms the leader now.
+    fn has_quorum(&self) -> impl Future<Output = bool> + Send {
+        async { true }
+    }
+
     /// This manager's wall clock.
     fn wall(&self) -> Millis {
         SystemTime::now().into()
@@ -38,6 +43,10 @@ pub trait Replica: Clone + Send + Sync + 'static {
 impl Replica for Consensus {
     async fn propose(&self, by: Loop, command: Command) -> Result<Reply, ProposeError> {
         Self::propose(self, Principal::Loop(by), None, command).await
+    }
+
+    async fn has_quorum(&self) -> bool {
+        self.read().await.is_ok()
     }
 
     fn state(&self) -> Arc<State> {

@@ -1,6 +1,6 @@
 //! Mailboxes by their ids, what is counted of them, and dead letters.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
@@ -8,6 +8,9 @@ use utoipa::ToSchema;
 
 use super::{Address, Message, Sender};
 use crate::model::{AgentId, Millis, Name, ReplicaId, named::named};
+
+/// A healthy leader commits the end of a deadline at once. One that is committed this much later has passed during an outage.
+pub const OUTAGE_DELAY: Duration = Duration::from_secs(2);
 
 /// Which mailbox.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

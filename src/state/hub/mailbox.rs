@@ -241,6 +241,15 @@ impl Mailbox {
         held.filter_map(|(_, _, series)| Some((*series, self.hold(*series)?)))
     }
 
+    /// The holds among the first `limit` timers that are due.
+    pub(super) fn overdue(&self, now: Millis, limit: usize) -> impl Iterator<Item = (Series, Hold)> {
+        let timers = self.index.timers.iter().take_while(move |(due, _)| *due <= now);
+        timers.take(limit).filter_map(|(_, timer)| match timer {
+            Timer::Hold(series) => Some((*series, self.hold(*series)?)),
+            Timer::Letter(_) => None,
+        })
+    }
+
     fn taken_of(&self, series: Series, at_most: u32) -> Vec<u64> {
         let taken = self
             .queue(series)

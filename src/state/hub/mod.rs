@@ -76,9 +76,23 @@ pub(super) struct HubHead {
     /// Letters of deleted and purged mailboxes, in the order in which they are disposed of.
     #[serde(default, deserialize_with = "table::read")]
     discarded: OrdMap<u64, Discarded>,
+    /// The term of the last batch or tick, and the log time of the first one in that term.
+    #[serde(default)]
+    term: u64,
+    #[serde(default)]
+    term_since: Millis,
 }
 
-named!(HubHead, omit & ["recovered_number", "recovered_at", "discarded"]);
+named!(
+    HubHead,
+    omit & [
+        "recovered_number",
+        "recovered_at",
+        "discarded",
+        "term",
+        "term_since"
+    ]
+);
 
 /// What can be computed from the hub's tables.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -137,12 +151,14 @@ impl State {
         let work = &mut Work(Work::ENTRY);
         match command {
             HubCommand::Batch(errands) => {
+                self.note_leader();
                 let answers = errands
                     .iter()
                     .map(|(party, errand)| self.run(party, errand, work));
                 Ok(Outcome::Errands(answers.collect()))
             }
             HubCommand::Tick => {
+                self.note_leader();
                 self.tick(work);
                 Ok(Outcome::Done)
             }

@@ -94,6 +94,11 @@ impl Position {
         self.hold.map(|hold| hold.until)
     }
 
+    /// The receiver that holds messages, and its deadline.
+    pub(super) fn holder(&self) -> Option<(Holder, Millis)> {
+        self.hold.and_then(|hold| Some((hold.by?, hold.until)))
+    }
+
     fn is_held_by(&self, holder: Holder) -> bool {
         self.hold
             .and_then(|hold| hold.by)
@@ -253,7 +258,7 @@ impl State {
     }
 
     /// Frees the positions of a mailbox for which `failed` says something: whether their receiver has crashed.
-    fn free_positions(&mut self, id: &MailboxId, failed: impl Fn(&Position) -> Option<bool>) {
+    pub(super) fn free_positions(&mut self, id: &MailboxId, failed: impl Fn(&Position) -> Option<bool>) {
         let positions = self
             .mailbox(id)
             .into_iter()

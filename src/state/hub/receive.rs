@@ -204,7 +204,7 @@ impl State {
         Some(fetched)
     }
 
-    fn give_back(&mut self, id: &MailboxId, all: Vec<(Series, bool)>) -> usize {
+    pub(super) fn give_back(&mut self, id: &MailboxId, all: Vec<(Series, bool)>) -> usize {
         if all.is_empty() {
             return 0;
         }

@@ -1,8 +1,13 @@
 //! What happens as log time passes: deadlines, delays and times to live end.
+//!
+//! A missed acknowledgement deadline costs an attempt, unless the cluster may have kept the receiver from acknowledging.
 
-use super::Work;
+use super::{Work, party::Holder, send::seconds};
 use crate::{
-    model::{Millis, hub::MailboxId},
+    model::{
+        ContainerState, Millis,
+        hub::{MailboxId, OUTAGE_DELAY, Sender},
+    },
     state::State,
 };
 
@@ -29,6 +34,9 @@ impl State {
                 .is_some_and(|due| due <= now)
         };
         if is_due(self) {
+            if self.is_v2() {
+                self.release_interrupted(id, work);
+            }
             let offered = self.letters_offered();
             self.change_mailbox(id, |mailbox, fates| {
                 while !work.is_done()
@@ -42,6 +50,48 @@ impl State {
             }
         }
         !is_due(self)
+    }
+
+    /// Records a change of leader. Every entry that can start or end a hold calls this first.
+    pub(super) fn note_leader(&mut self) {
+        if self.is_v2() && self.hub.term != self.term {
+            (self.hub.term, self.hub.term_since) = (self.term, self.now);
+        }
+    }
+
+    /// Ends the overdue holds that a failure of the cluster has affected, without counting an attempt.
+    fn release_interrupted(&mut self, id: &MailboxId, work: &mut Work) {
+        let Some(mailbox) = self.mailbox(id) else {
+            return;
+        };
+        let is_interrupted = |(by, until): (Holder, Millis)| {
+            let spans_election = until.before(seconds(mailbox.policy.ack_seconds)) < self.hub.term_since;
+            spans_election || self.now.since(until) >= OUTAGE_DELAY || self.is_disconnected(by.who)
+        };
+        let overdue = mailbox.overdue(self.now, work.0);
+        let series: Vec<_> = overdue
+            .filter(|(_, hold)| hold.by.is_some_and(|by| is_interrupted((by, hold.until))))
+            .map(|(series, _)| (series, false))
+            .collect();
+        let positions = mailbox
+            .positions
+            .values()
+            .filter_map(|position| position.holder());
+        let positions: Vec<_> = positions
+            .filter(|held| held.1 <= self.now && is_interrupted(*held))
+            .collect();
+        work.spend(self.give_back(id, series));
+        self.free_positions(id, |position| {
+            positions.contains(&position.holder()?).then_some(false)
+        });
+    }
+
+    fn is_disconnected(&self, receiver: Sender) -> bool {
+        let Sender::Replica(replica) = receiver else {
+            return false;
+        };
+        let container = self.active(replica).and_then(|one| self.container(one.container));
+        container.is_some_and(|one| one.state != ContainerState::Ready)
     }
 
     /// The log time at which a [`Tick`](crate::command::HubCommand::Tick) will next have something to do.

@@ -1,6 +1,7 @@
 //! How the hub hands messages out: their order, their attempts, and what becomes of them when a receiver moves or crashes.
 
 mod discard;
+mod outages;
 mod room;
 
 use serde_json::json;
