@@ -31,7 +31,7 @@ use crate::{
     },
     model::{
         Name,
-        hub::{DeadLetter, Delivery, MAX_BATCH},
+        hub::{DeadLetter, DeadReason, Delivery, HubErrorKind, MAX_BATCH},
     },
     security::Action,
     state,
@@ -81,7 +81,7 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     }))
 }
 
-/// Reads a dead letter, with its whole payload.
+/// Reads a dead letter, with its whole payload unless that is lost.
 #[utoipa::path(get, path = "/api/v1/hub/dead-letters/{number}", tag = "hub",
     operation_id = "dead_letters.get", security(("token" = ["operator"])),
     params(("number" = u64, Path, description = "the dead letter's own number"), Fresh),
@@ -102,19 +102,26 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     let absent = || Problem::new(Code::NotFound, format!("there is no dead letter {number}"));
     let mut dead = DeadLetter::clone(view.state.dead_letter(number).ok_or_else(absent)?);
     let mut whole = Delivery::first(dead.message);
-    app.hub().load_payload(&mut whole).await?;
+    let payload_lost = match app.hub().load_payload(&mut whole).await {
+        Ok(()) => false,
+        Err(why) if why.kind == HubErrorKind::NotFound || dead.reason == DeadReason::PayloadLost => true,
+        Err(why) => return Err(why.into()),
+    };
     dead.message = whole.message;
-    Ok(view.json(&DeadLetterView::new(&dead, clock())))
+    Ok(view.json(&DeadLetterView {
+        payload_lost,
+        ..DeadLetterView::new(&dead, clock())
+    }))
 }
 
-/// Puts dead letters into their mailboxes again. With `all`, those stay dead whose receiver is gone or stopped.
+/// Puts dead letters into their mailboxes again. With `all`, those stay dead whose receiver is gone or stopped, or whose payload is lost.
 #[utoipa::path(post, path = "/api/v1/hub/dead-letters/resend", tag = "hub",
     operation_id = "dead_letters.resend",
     params(Keyed),
     request_body = DeadLettersRequest,
     responses(
         (status = 200, body = DeadLettersChanged),
-        (status = 409, description = "`busy`: the receiver of one is gone or stopped, and none was sent"),
+        (status = 409, description = "`busy`: the receiver of one is gone or stopped, or its payload is lost, and none was sent"),
     ))]
 pub(super) async fn resend(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     change(&app, request, HubCommand::Resend, deliverable).await
@@ -135,14 +142,15 @@ fn every_one(state: &state::State, name: Option<&Name>) -> Vec<u64> {
     all.map(|dead| dead.number).collect()
 }
 
-/// Those that have a receiver. Where none has, it is the first of the others: its refusal says why.
+/// Those that have a receiver and a payload. Where none has, it is the first of the others: its refusal says why.
 fn deliverable(state: &state::State, name: Option<&Name>) -> Vec<u64> {
     let all = || state.dead_letters(None).filter(|dead| is_of(name, dead));
     let mut listens = BTreeMap::new();
     let found = all().filter(|&dead| {
-        *listens
-            .entry(&dead.address)
-            .or_insert_with(|| state.recipients(&dead.address).is_ok())
+        dead.reason != DeadReason::PayloadLost
+            && *listens
+                .entry(&dead.address)
+                .or_insert_with(|| state.recipients(&dead.address).is_ok())
     });
     let mut numbers: Vec<_> = found.map(|dead| dead.number).collect();
     if numbers.is_empty() {
@@ -156,6 +164,28 @@ fn count_of(accepted: &Accepted) -> Result<u64, Problem> {
         Outcome::DeadLetters(count) => Ok(count.into()),
         _ => Err(accepted.unexpected()),
     }
+}
+
+/// Proposes a resend or a purge. A letter whose payload was lost is resent only if a manager has the file again.
+async fn write(app: &App, origin: Origin, command: HubCommand) -> Result<Accepted, Problem> {
+    if let HubCommand::Resend(numbers) = &command {
+        let state = app.consensus().read().await?;
+        for &number in numbers {
+            if let Some(dead) = state.dead_letter(number)
+                && dead.reason == DeadReason::PayloadLost
+                && let Err(why) = app
+                    .hub()
+                    .load_payload(&mut Delivery::first(dead.message.clone()))
+                    .await
+            {
+                let detail = format!(
+                    "dead letter {number} cannot be resent: {why}; remove it with `quorate hub dead-letters purge {number}`"
+                );
+                return Err(Problem::new(Code::Busy, detail));
+            }
+        }
+    }
+    app.write(origin, Command::Hub(command), |_| None).await
 }
 
 async fn change(
@@ -173,9 +203,7 @@ async fn change(
         return Err(Problem::new(Code::InvalidField, detail));
     }
     if !all {
-        let accepted = app
-            .write(origin, Command::Hub(command(numbers)), |_| None)
-            .await?;
+        let accepted = write(app, origin, command(numbers)).await?;
         let count = count_of(&accepted)?;
         return Ok(accepted.json(StatusCode::OK, &DeadLettersChanged { count }));
     }
@@ -197,9 +225,7 @@ async fn change(
             by: origin.by.clone(),
             key: None,
         };
-        let written = app
-            .write(origin, Command::Hub(command(some.to_vec())), |_| None)
-            .await;
+        let written = write(app, origin, command(some.to_vec())).await;
         let accepted = written.map_err(|problem| broken_off(problem, count))?;
         (revision, count) = (accepted.revision, count + count_of(&accepted)?);
     }

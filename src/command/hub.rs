@@ -78,6 +78,15 @@ pub enum Errand {
     },
     /// Takes messages that a manager has found in a stream, and makes dead letters of those that are over.
     TakeFromNats(NatsReading),
+    /// Takes back messages that a manager has left out of an answer because it could not read a payload.
+    Withdraw {
+        /// The cursor of that answer.
+        cursor: u64,
+        /// Messages whose payload no manager has. They become dead letters.
+        lost: Vec<u64>,
+        /// Messages that are retried after a delay, in the order of the answer.
+        deferred: Vec<u64>,
+    },
 }
 
 impl Errand {

@@ -171,6 +171,13 @@ impl Command {
                 },
             ) => spec.since(),
             Self::Hub(HubCommand::PurgeMailbox(_)) => 2,
+            Self::Hub(HubCommand::Batch(errands))
+                if errands
+                    .iter()
+                    .any(|(_, errand)| matches!(errand, Errand::Withdraw { .. })) =>
+            {
+                2
+            }
             #[cfg(feature = "planted")]
             Self::Cluster(ClusterCommand::Newer(_)) => crate::model::next::SINCE,
             _ => 1,

@@ -34,7 +34,11 @@ use std::{
 use tokio::time::{MissedTickBehavior, interval};
 
 use self::{
-    batch::Batcher, payload::Payloads, relay::Relays, transient::Transients, waiters::Waiters,
+    batch::Batcher,
+    payload::{LOAD_TIMEOUT, Payloads},
+    relay::Relays,
+    transient::Transients,
+    waiters::Waiters,
     watchers::Watchers,
 };
 pub use self::{
@@ -149,9 +153,9 @@ impl Hub {
     /// Puts the payload back into a message that has a blob in its place.
     ///
     /// # Errors
-    /// `Unavailable`.
+    /// `NotFound` if the payload is lost, and `Unavailable` if it cannot be read now.
     pub async fn load_payload(&self, delivery: &mut Delivery) -> Result<(), HubError> {
-        self.payloads.load(delivery).await
+        Ok(self.payloads.load(delivery, LOAD_TIMEOUT).await?)
     }
 
     async fn wake(&self) {

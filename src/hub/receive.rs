@@ -1,14 +1,22 @@
 //! Receiving messages, and settling them.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
+use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Hub, misunderstood};
+use super::{
+    Hub, misunderstood,
+    payload::{LOAD_TIMEOUT, LoadError},
+};
 use crate::{
     command::Errand,
     consensus::DEADLINE,
-    model::hub::{FIRST_IN_NATS, Fetch, Fetched, HubAnswer, HubError, Party, Sender, Verdict, is_transient},
+    model::hub::{
+        Address, Delivery, FIRST_IN_NATS, Fetch, Fetched, HubAnswer, HubError, HubErrorKind, Party, Sender,
+        Series, Verdict, is_transient,
+    },
+    state::Correspondent,
 };
 
 impl Hub {
@@ -37,6 +45,17 @@ impl Hub {
                 fetched = self.fetch(party, Fetch { ack, ..fetch }).await?;
                 unknown.append(&mut fetched.unknown);
                 is_fresh = true;
+            }
+            if fetched
+                .deliveries
+                .iter()
+                .any(|one| one.message.post.blob.is_some())
+            {
+                Box::pin(self.load_payloads(party, &who, &mut fetched)).await?;
+                if fetched.deliveries.is_empty() && Instant::now() < deadline + DEADLINE {
+                    // Other messages may wait behind those that were withdrawn.
+                    continue;
+                }
             }
             if let (Sender::Replica(replica), true) = (who.sender, who.receives) {
                 self.transients
@@ -71,7 +90,7 @@ impl Hub {
     }
 
     async fn fetch(&self, party: &Party, fetch: Fetch) -> Result<Fetched, HubError> {
-        let (HubAnswer::Fetched(mut fetched), revision) =
+        let (HubAnswer::Fetched(fetched), revision) =
             self.receives.run_errand(party, Errand::Fetch(fetch)).await?
         else {
             return Err(misunderstood());
@@ -80,11 +99,68 @@ impl Hub {
             // Before that, this manager's state may show mail that is gone.
             let _ = self.consensus.at_least(revision, Instant::now() + DEADLINE).await;
         }
-        for delivery in &mut fetched.deliveries {
-            // Where it fails the answer counts as lost: the receiver's next call gets the same letters.
-            self.payloads.load(delivery).await?;
-        }
         Ok(fetched)
+    }
+
+    /// Loads the large payloads of an answer, and withdraws the messages that cannot be delivered. After an error the whole answer
+    /// counts as lost, and the receiver's next call gets the same letters.
+    async fn load_payloads(
+        &self,
+        party: &Party,
+        who: &Correspondent,
+        fetched: &mut Fetched,
+    ) -> Result<(), HubError> {
+        let within = self.load_timeout(who);
+        let loads: Vec<_> = fetched
+            .deliveries
+            .iter_mut()
+            .map(|one| self.payloads.load(one, within))
+            .collect();
+        let results = join_all(loads).await;
+        let Some(error) = results.iter().find_map(|result| result.as_ref().err()) else {
+            return Ok(());
+        };
+        if !self.consensus.objects().is_v2() {
+            return Err(HubErrorKind::Unavailable.because(format!(
+                "{error}; run `quorate cluster finalize` so that other messages can pass this one"
+            )));
+        }
+        tracing::warn!(receiver = %who.from, %error, "a message was not delivered");
+        let (mut lost, mut deferred, mut blocked) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (delivery, result) in std::mem::take(&mut fetched.deliveries).into_iter().zip(results) {
+            match result {
+                Ok(()) if !blocked.contains(&queue_of(&delivery)) => fetched.deliveries.push(delivery),
+                Err(LoadError::Lost) => lost.push(delivery.message.number),
+                _ => {
+                    blocked.insert(queue_of(&delivery));
+                    deferred.push(delivery.message.number);
+                }
+            }
+        }
+        let cursor = fetched.cursor.ok_or_else(misunderstood)?;
+        let (_, revision) = self
+            .receives
+            .run_errand(
+                party,
+                Errand::Withdraw {
+                    cursor,
+                    lost,
+                    deferred,
+                },
+            )
+            .await?;
+        // The caller looks for more mail in this manager's state.
+        let _ = self.consensus.at_least(revision, Instant::now() + DEADLINE).await;
+        Ok(())
+    }
+
+    /// The acknowledgement deadline runs while payloads are loaded, so loading may use half of it at most.
+    fn load_timeout(&self, who: &Correspondent) -> Duration {
+        let state = self.consensus.objects();
+        let mailboxes = who.mailboxes.iter().filter_map(|id| state.mailbox(id));
+        mailboxes.fold(LOAD_TIMEOUT, |shortest, one| {
+            shortest.min(Duration::from_secs(one.policy.ack_seconds.into()) / 2)
+        })
     }
 
     pub(super) async fn settle(
@@ -115,4 +191,14 @@ impl Hub {
         }
         Ok(settled)
     }
+}
+
+/// Messages of one answer must stay in order if they have the same series and come from the same mailbox.
+fn queue_of(delivery: &Delivery) -> (Series, bool) {
+    let message = &delivery.message;
+    let is_for_replica = matches!(
+        message.post.to,
+        Address::Replica(..) | Address::Container(_) | Address::All
+    );
+    (message.series, is_for_replica)
 }

@@ -167,8 +167,12 @@ impl Hub {
         loop {
             let reply = self.consensus.objects().reply_to(sender, request).cloned();
             if let Some(mut reply) = reply.map(Delivery::first) {
-                let loaded = self.payloads.load(&mut reply).await;
-                loaded.map_err(|why| HubErrorKind::Unknown.because(why.detail))?;
+                let loaded = self.load_payload(&mut reply).await;
+                loaded.map_err(|why| {
+                    HubErrorKind::Unknown.because(format!(
+                        "the request was handled, but its reply cannot be read: {why}"
+                    ))
+                })?;
                 return Ok(Some(reply));
             }
             if timeout_at(deadline, waiter.changed()).await.is_err() {

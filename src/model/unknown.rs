@@ -12,6 +12,7 @@ const EQUIVALENTS: &[(&str, &str, &str)] = &[
     ("AgentState", "paused", "stopped"),
     ("AgentState", "unschedulable", "pending"),
     ("ContainerState", "stopped", "lost"),
+    ("DeadReason", "payload_lost", "attempts"),
     ("Desired", "paused", "stopped"),
     ("EventType", "crash_loop", "failed"),
     ("EventType", "paused", "stopped"),

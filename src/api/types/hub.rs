@@ -136,6 +136,9 @@ pub struct DeadLetterView {
     pub age_seconds: u64,
     /// How many attempts have failed.
     pub attempts: u32,
+    /// Whether the payload is left out because it is lost. Lists show this only for the reason `payload_lost`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub payload_lost: bool,
     /// The message.
     pub message: MessageView,
 }
@@ -156,6 +159,7 @@ impl DeadLetterView {
             died_at: dead.at,
             age_seconds: age(dead.at, now),
             attempts: dead.attempts,
+            payload_lost: dead.reason == DeadReason::PayloadLost,
             message: MessageView::from(&last),
         }
     }

@@ -161,6 +161,9 @@ fn details(dead: &DeadLetterView) -> String {
         .into_iter()
         .chain(headers)
         .map(|(name, value)| vec![name.to_owned(), value]);
+    if dead.payload_lost {
+        return aligned(rows) + &format!("\n(the payload of {} is lost)\n", bytes(message.bytes));
+    }
     // In the table it would make each line as long as itself.
     aligned(rows) + &format!("\n{}\n", escaped_text(&payload(message)))
 }

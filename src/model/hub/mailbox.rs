@@ -65,6 +65,8 @@ pub enum DeadReason {
     Rejected,
     /// Its agent or its inbox was deleted.
     MailboxRemoved,
+    /// No manager has an intact copy of its payload.
+    PayloadLost,
 }
 
 /// A letter that was not delivered, and waits for an operator.

@@ -29,6 +29,7 @@ mod seen;
 mod send;
 mod subscriptions;
 mod timers;
+mod withdraw;
 
 use std::sync::Arc;
 
@@ -200,6 +201,15 @@ impl State {
                 Ok(HubAnswer::Sent(Default::default()))
             }
             Errand::TakeFromNats(reading) => self.take_from_nats(&who, reading, work).map(HubAnswer::Fetched),
+            Errand::Withdraw {
+                cursor,
+                lost,
+                deferred,
+            } => {
+                work.spend(lost.len() + deferred.len());
+                self.withdraw(&who, *cursor, lost, deferred);
+                Ok(HubAnswer::Fetched(Default::default()))
+            }
             Errand::Subscribe { add, remove } => {
                 work.spend(add.len() + remove.len());
                 // All of them are indexed anew.

@@ -26,7 +26,7 @@ fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
 }
 
 /// Every kind of command; a new one does not compile until it stands here, and then has to be generated.
-pub(super) const COMMANDS: usize = 90;
+pub(super) const COMMANDS: usize = 91;
 
 pub(super) fn number(command: &Command) -> usize {
     use {
@@ -121,6 +121,7 @@ pub(super) fn number(command: &Command) -> usize {
             Errand::Subscribe { .. } => 80,
             Errand::OpenPositions { .. } => 87,
             Errand::TakeFromNats(_) => 88,
+            Errand::Withdraw { .. } => 90,
         },
         Command::Hub(HubCommand::Tick) => 81,
         Command::Hub(HubCommand::PutInbox { .. }) => 82,

@@ -100,6 +100,7 @@ fn errand() -> impl Strategy<Value = Errand> {
             Errand::Fetch(Fetch { ack, max, after })
         }),
         3 => (numbers(), verdict).prop_map(|(numbers, verdict)| Errand::Settle(numbers, verdict)),
+        1 => (1..9u64, numbers(), numbers()).prop_map(|(cursor, lost, deferred)| Errand::Withdraw { cursor, lost, deferred }),
         1 => (patterns(), patterns()).prop_map(|(add, remove)| Errand::Subscribe { add, remove }),
         1 => (name(), 1..4u64).prop_map(|(name, next)| {
             Errand::OpenPositions { stream: "S".into(), mailboxes: vec![MailboxId::Inbox(name)], next }

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use crate::{
+    command::Errand,
     model::{ContainerState, hub::DeadReason},
     state::{bench::StateBench, tests::hub_bench::*},
 };
@@ -37,4 +38,33 @@ fn an_election_before_the_delivery_excuses_nothing() {
     assert_eq!(bench.take(&bench.process(2, 1), 1), "a");
     bench.tick_after(30);
     assert_eq!(bench.dead(), [("a", DeadReason::Attempts)]);
+}
+
+#[test]
+fn withdrawn_messages_keep_their_order_and_their_attempts() {
+    let mut bench = StateBench::with_hub(&[2], json!({"mailbox": {"max_attempts": 1}}));
+    let receiver = bench.process(2, 1);
+    let [a, b, c, d] = bench.mail("a2", ["a", "b", "c", "d"]);
+    let withdrawal = |bench: &mut StateBench| Errand::Withdraw {
+        cursor: bench.fetched(&receiver, fetching(&[], 9, None)).cursor.unwrap(),
+        lost: vec![a],
+        deferred: vec![c, d],
+    };
+    let first = withdrawal(&mut bench);
+    bench.errands(&receiver, vec![first.clone(); 2]);
+    assert_eq!(bench.take(&receiver, 9), "", "b is still held");
+    assert!(bench.ack(&receiver, &[b]));
+    let second = withdrawal(&mut bench);
+    bench.fetched(&receiver, first);
+    assert_eq!(
+        bench.state.mailbox(&SHARED).unwrap().taken(),
+        2,
+        "a late repeat has no effect"
+    );
+    bench.fetched(&receiver, second);
+    bench.tick_after(3);
+    assert_eq!(bench.take(&receiver, 9), "");
+    bench.tick_after(1);
+    assert_eq!(bench.take(&receiver, 9), "c* d*");
+    assert_eq!(bench.dead(), [("a", DeadReason::PayloadLost)]);
 }
