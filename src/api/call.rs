@@ -113,6 +113,11 @@ impl Call {
         Ok(())
     }
 
+    /// Hands over the quota that the body has taken, for a call that frees the body before it ends.
+    pub fn take_body_room(&mut self) -> Share {
+        self.body_room.split_off()
+    }
+
     /// The headers.
     pub fn headers(&self) -> &HeaderMap {
         &self.parts.headers

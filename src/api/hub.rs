@@ -52,7 +52,9 @@ async fn sending(app: &App, request: Request, verb: HubVerb, known: &[&str]) -> 
     call.key(&[])?;
     let body = call.large_bytes(MAX_BODY_BYTES).await?;
     let asked = if body.len() <= QUICKLY_READ {
-        verb.call(call.headers(), &params, &body)?
+        let asked = verb.call(call.headers(), &params, &body)?;
+        drop(body);
+        asked
     } else {
         let headers = call.headers().clone();
         let read = spawn_blocking(move || verb.call(&headers, &params, &body)).await;
@@ -85,8 +87,9 @@ async fn serve(
         return verb.response(app.hub().call(&party, asked).await?);
     }
     call.stand_aside(&app.quotas().waits)?;
+    let permit = Box::new(call.take_body_room());
     tokio::select! {
-        answer = app.hub().call(&party, asked) => {
+        answer = app.hub().call_with_permit(&party, asked, permit) => {
             let answer = answer?;
             if !app.still_welcome(&call.caller, &app.consensus().objects()) {
                 let detail = "the token has ended while this call waited, so its answer is not shown: use another token";

@@ -83,6 +83,17 @@ impl Share {
         self.quota.by_token.get(self.bucket)
     }
 
+    /// Moves all that was taken into a new share, which can be dropped earlier than this one.
+    #[must_use]
+    pub fn split_off(&mut self) -> Self {
+        Self {
+            quota: Arc::clone(&self.quota),
+            bucket: self.bucket,
+            ceiling: self.ceiling,
+            taken: std::mem::take(&mut self.taken),
+        }
+    }
+
     /// Takes so much more, if there is as much left.
     pub fn take(&mut self, amount: u64) -> bool {
         let most_of_one = self.quota.most.div_ceil(2);

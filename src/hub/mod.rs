@@ -113,11 +113,25 @@ impl Hub {
     ///
     /// # Errors
     /// [`HubError`]. Only `Unknown` may have had an effect, and a receive may have acknowledged before it fails.
-    pub async fn call(&self, party: &Party, mut call: HubCall) -> Result<HubAnswer, HubError> {
+    pub async fn call(&self, party: &Party, call: HubCall) -> Result<HubAnswer, HubError> {
+        self.call_with_permit(party, call, Box::new(())).await
+    }
+
+    /// Like [`Self::call`]. `permit` accounts for the memory of the call. A request drops it together with its payload once it is
+    /// accepted, and does not hold it while it waits for the reply.
+    pub(crate) async fn call_with_permit(
+        &self,
+        party: &Party,
+        mut call: HubCall,
+        permit: Box<dyn Send>,
+    ) -> Result<HubAnswer, HubError> {
         call.check()?;
         match call {
             HubCall::Send(posts) => self.send(party, posts).await.map(HubAnswer::Sent),
-            HubCall::Request(post, wait) => self.request(party, *post, wait).await.map(HubAnswer::Replied),
+            HubCall::Request(post, wait) => self
+                .request(party, *post, wait, permit)
+                .await
+                .map(HubAnswer::Replied),
             HubCall::Receive(fetch, wait) => self.receive(party, fetch, wait).await.map(HubAnswer::Fetched),
             HubCall::Settle(numbers, verdict) => {
                 self.settle(party, numbers, verdict).await.map(HubAnswer::Fetched)

@@ -134,6 +134,7 @@ impl Hub {
         party: &Party,
         post: Post,
         wait: Duration,
+        permit: Box<dyn Send>,
     ) -> Result<Option<Delivery>, HubError> {
         let reaches_somebody = |accepted: &Accepted| match accepted.recipients {
             0 => {
@@ -144,10 +145,12 @@ impl Hub {
         if post.transient {
             let mut awaited = self.transients.await_reply();
             reaches_somebody(&self.send_transient(party, &post, awaited.number).await?)?;
+            let traceparent = post.traceparent.clone();
+            drop((post, permit));
             let reply = timeout(wait, awaited.reply()).await.ok().flatten();
             return Ok(reply.map(|mut reply| {
                 let inherited = &mut Arc::make_mut(&mut reply).post.traceparent;
-                *inherited = inherited.take().or(post.traceparent);
+                *inherited = inherited.take().or(traceparent);
                 Delivery::first(reply)
             }));
         }
@@ -155,6 +158,7 @@ impl Hub {
         self.send_durable(party, std::slice::from_ref(&post), &mut accepted)
             .await?;
         let request = reaches_somebody(accepted.first().ok_or_else(misunderstood)?)?;
+        drop((post, permit));
         let sender = self
             .look(|state| state.correspondent(party))
             .await

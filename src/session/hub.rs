@@ -3,7 +3,7 @@
 //! The runner says which process calls. Its container and its start are taken from the session, so it can speak only for
 //! its own placements. What it is refused for that, and what its agents' policies refuse, goes into the audit.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{
     FutureExt, StreamExt,
@@ -13,6 +13,7 @@ use futures::{
 use smol_str::{SmolStr, ToSmolStr};
 use tokio::{
     io::split,
+    sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout_at},
 };
 
@@ -29,9 +30,9 @@ use crate::{
 /// Calls of one runner at a time. Each of its agents may wait for messages.
 const CALLS: usize = 8192;
 
-/// No more is read while the calls under way have so many bytes. It is more than a runner lets one process have: its requests
-/// count while they wait, and would keep out the calls of all its neighbours, and so their replies.
-const CALL_BYTES: u64 = 32 << 20;
+/// No more is read while the calls under way have so many bytes. It is more than a runner lets one process have. A request
+/// counts only until it is accepted.
+const CALL_BYTES: usize = 32 << 20;
 
 /// No more calls are finished while so many bytes wait for the runner.
 const UNSENT_BYTES: usize = 1 << 20;
@@ -54,14 +55,16 @@ async fn carry(core: &Core, author: &Author, stream: Stream) -> Result<(), WireE
     let mut reader = FramedReader::new(read, MAX_HUB_FRAME_BYTES);
     let mut writer = FramedWriter::new(write, MAX_HUB_FRAME_BYTES);
     let (mut calls, mut cancels) = (FuturesUnordered::new(), BTreeMap::<u64, AbortHandle>::new());
-    let (mut bytes, mut pushed) = (0, Instant::now());
+    // A frame is read only while there is room for the largest one.
+    let room = Arc::new(Semaphore::new(CALL_BYTES + MAX_HUB_FRAME_BYTES));
+    let mut pushed = Instant::now();
     loop {
         let (taken, unsent) = (reader.taken(), writer.pending());
+        let has_room = room.available_permits() >= MAX_HUB_FRAME_BYTES;
         tokio::select! {
             // Answers first, so that those of one entry go out together.
             biased;
-            Some((number, size, answer)) = calls.next(), if unsent < UNSENT_BYTES => {
-                bytes -= size;
+            Some((number, answer)) = calls.next(), if unsent < UNSENT_BYTES => {
                 cancels.remove(&number);
                 pushed = Instant::now();
                 if let Ok(answer) = answer {
@@ -69,13 +72,15 @@ async fn carry(core: &Core, author: &Author, stream: Stream) -> Result<(), WireE
                 }
             }
             written = timeout_at(pushed + WRITE, writer.flush()), if unsent > 0 => written.map_err(std::io::Error::from)??,
-            frame = reader.read(), if calls.len() < CALLS && bytes < CALL_BYTES => match frame? {
+            _ = room.acquire_many(MAX_HUB_FRAME_BYTES as u32), if !has_room => {}
+            frame = reader.read(), if calls.len() < CALLS && has_room => match frame? {
                 None => return Ok(()),
                 Some(HubFrame::Call(number, stamp, call)) => {
-                    let (size, (answer, cancel)) = (reader.taken() - taken, abortable(answer(core, author, stamp, call)));
-                    bytes += size;
+                    let size = (reader.taken() - taken).min(MAX_HUB_FRAME_BYTES as u64) as u32;
+                    let permit = room.clone().try_acquire_many_owned(size).map_err(std::io::Error::other)?;
+                    let (answer, cancel) = abortable(answer(core, author, stamp, call, permit));
                     cancels.insert(number, cancel);
-                    calls.push(answer.map(move |answer| (number, size, answer)));
+                    calls.push(answer.map(move |answer| (number, answer)));
                 }
                 Some(HubFrame::Cancel(number)) => cancels.remove(&number).iter().for_each(AbortHandle::abort),
                 Some(HubFrame::ForeignToken(stamp)) => {
@@ -90,13 +95,22 @@ async fn carry(core: &Core, author: &Author, stream: Stream) -> Result<(), WireE
     }
 }
 
-async fn answer(core: &Core, author: &Author, stamp: Stamp, call: HubCall) -> Result<HubAnswer, HubError> {
+async fn answer(
+    core: &Core,
+    author: &Author,
+    stamp: Stamp,
+    call: HubCall,
+    permit: OwnedSemaphorePermit,
+) -> Result<HubAnswer, HubError> {
     let targets: Vec<Address> = match &call {
         HubCall::Send(posts) => posts.iter().map(|post| post.to.clone()).collect(),
         HubCall::Request(post, _) => vec![post.to.clone()],
         _ => Vec::new(),
     };
-    let answer = core.hub.call(&author.party(stamp), call).await;
+    let answer = core
+        .hub
+        .call_with_permit(&author.party(stamp), call, Box::new(permit))
+        .await;
     let refused = match &answer {
         Ok(HubAnswer::Sent(Sent { accepted, refusal })) => refusal.as_ref().map(|why| (why, accepted.len())),
         Ok(_) => None,
