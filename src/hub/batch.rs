@@ -186,9 +186,10 @@ impl Batcher {
         jobs
     }
 
-    /// Answers the callers. What the entry has not got to goes first with the next one.
+    /// Answers the callers. What the entry has not got to goes first with the next one. An errand that had the whole entry and
+    /// is still unfinished goes last, or it would take the next entries too.
     fn hand_back(&self, jobs: Vec<Job>, answers: Vec<ErrandAnswer>, revision: Revision) {
-        let mut left = Vec::new();
+        let (mut left, first_took_all) = (Vec::new(), matches!(answers.first(), Some(None)));
         for (job, answer) in jobs.into_iter().zip(answers) {
             match answer {
                 Some(answer) => job.answer(answer.map(|answer| (answer, revision))),
@@ -196,7 +197,9 @@ impl Batcher {
             }
         }
         let mut queue = lock(&self.queue);
-        left.into_iter().rev().for_each(|job| queue.push(job, true));
+        for (place, job) in left.into_iter().enumerate().rev() {
+            queue.push(job, place > 0 || !first_took_all);
+        }
     }
 }
 
@@ -222,7 +225,24 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::model::hub::{Address, Post};
+    use crate::model::hub::{Address, Fetch, Post};
+
+    #[tokio::test]
+    async fn an_errand_that_takes_a_whole_entry_lets_the_others_go_first() {
+        let batcher = Batcher::default();
+        for token in [1, 2, 3].map(TokenId) {
+            let (party, ack) = (Party::Operator { token, inbox: None }, vec![1]);
+            let fetch = Errand::Fetch(Fetch {
+                ack,
+                max: 1,
+                after: None,
+            });
+            assert!(batcher.run_errand(&party, fetch).now_or_never().is_none());
+        }
+        batcher.hand_back(batcher.next_batch(), vec![None; 3], 1);
+        let sources: Vec<_> = batcher.next_batch().iter().map(Job::source).collect();
+        assert_eq!(sources, [2, 3, 1].map(|token| Source::Operator(TokenId(token))));
+    }
 
     /// A runner that sent and cancelled, again and again, could fill the queue of all.
     #[tokio::test]
