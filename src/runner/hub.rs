@@ -3,31 +3,30 @@
 //! The runner stamps each call with the placement and the epoch, makes it again while a manager is replaced, and keeps the cursor
 //! of what has reached the process. So an agent notices the loss of a manager only as a pause.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+mod credit;
+mod stream;
 
-use bytes::Bytes;
-use futures::{StreamExt, stream};
+use std::{sync::Arc, time::Duration};
+
 use tokio::{
     sync::{Mutex, watch},
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::{context::Facilities, health::Signs, lease::Lease};
+use self::credit::{Settlement, Unsettled};
+use super::{agent::Order, context::Facilities, health::Signs, lease::Lease};
 use crate::{
     backoff::Backoff,
     budget::{Budget, Pace},
     http::{
-        Body, Code, IntoResponse, Lasting, Problem, Request, Response, body, header,
+        Body, Code, Problem, Request, Response, body,
         messages::{HubVerb, MAX_BODY_BYTES, WAIT},
         params::Params,
         quota::Quota,
     },
     model::{
         PlacementId, Revision, Role, TokenId,
-        hub::{
-            Fetch, Fetched, HubAnswer, HubCall, HubError, HubErrorKind, HubFrame, MessageView, Sent, Stamp,
-            Verdict,
-        },
+        hub::{Fetch, Fetched, HubAnswer, HubCall, HubError, HubErrorKind, HubFrame, Sent, Stamp, Verdict},
     },
 };
 
@@ -38,9 +37,6 @@ const PATIENCE: Duration = Duration::from_secs(15);
 
 /// What the bodies of one process's calls may take at a time, in bytes.
 const BODY_BYTES: u64 = 4 * MAX_BODY_BYTES as u64;
-
-/// After so long without a message a stream sends a comment, so that both ends notice a dead connection.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// How many calls with a foreign token a manager is told of.
 const FOREIGN_TOKENS: Pace = Pace {
@@ -59,6 +55,7 @@ pub(super) struct AgentHub {
     /// That of the last messages that have reached this runner. It is held while more are waited for: a second call that knew
     /// nothing of the first one's answer would have it taken for lost.
     cursor: Mutex<u64>,
+    unsettled: Unsettled,
     bodies: Arc<Quota>,
     foreign_tokens: Mutex<Budget>,
 }
@@ -80,6 +77,7 @@ impl AgentHub {
             signs,
             lease,
             cursor: Mutex::new(0),
+            unsettled: Unsettled::default(),
             bodies: Quota::new(BODY_BYTES),
             foreign_tokens: Mutex::new(Budget::whole(FOREIGN_TOKENS)),
         })
@@ -125,6 +123,7 @@ impl AgentHub {
         self: &Arc<Self>,
         request: &Request<()>,
         body: Body,
+        orders: &watch::Receiver<Order>,
     ) -> Result<Response, Problem> {
         let (uri, headers) = (request.uri(), request.headers());
         let verb = match (
@@ -144,7 +143,7 @@ impl AgentHub {
                 let (add, remove) = Default::default();
                 return HubVerb::Subscribe.response(self.call(HubCall::Subscribe { add, remove }).await?);
             }
-            ("GET", "stream") => return self.stream(&Params::of(uri, &["max"])?).await,
+            ("GET", "stream") => return self.stream(&Params::of(uri, &["max"])?, orders.clone()).await,
             _ => {
                 return Err(Problem::new(
                     Code::NoSuchPath,
@@ -170,10 +169,14 @@ impl AgentHub {
         {
             self.signs.send_modify(|signs| signs.settled += 1);
         }
-        verb.response(match call {
-            HubCall::Receive(fetch, wait) => HubAnswer::Fetched(self.receive(fetch, wait).await?),
-            call => self.call(call).await?,
-        })
+        let settlement = Settlement::of(&call);
+        let answer = match call {
+            HubCall::Receive(fetch, wait) => self.receive(fetch, wait).await.map(HubAnswer::Fetched),
+            call => self.call(call).await,
+        };
+        // Also after an error, such as a reply to a purged request: the process has finished with these messages.
+        self.unsettled.settle(&settlement);
+        verb.response(answer?)
     }
 
     async fn receive(&self, mut fetch: Fetch, wait: Duration) -> Result<Fetched, HubError> {
@@ -196,44 +199,6 @@ impl AgentHub {
         *cursor = fetched.cursor.unwrap_or(*cursor);
         fetched.unknown.append(&mut unknown);
         Ok(fetched)
-    }
-
-    /// Messages as server-sent events. More are taken once those before have been written.
-    async fn stream(self: &Arc<Self>, params: &Params) -> Result<Response, Problem> {
-        let max = params.parse("max", "a number")?.unwrap_or(1);
-        let fetch = Fetch {
-            ack: Vec::new(),
-            max,
-            after: None,
-        };
-        let events = |fetched: Fetched| -> Bytes {
-            let events = fetched
-                .deliveries
-                .iter()
-                .map(|one| MessageView::from(one).as_event());
-            let events = events.collect::<Vec<_>>().concat();
-            if events.is_empty() {
-                Bytes::from_static(b": still here\n\n")
-            } else {
-                events.into()
-            }
-        };
-        HubCall::Receive(fetch.clone(), Duration::ZERO).check()?;
-        let first = events(self.receive(fetch.clone(), Duration::ZERO).await?);
-        let more = stream::unfold(Some((self.clone(), fetch)), move |going| async move {
-            let (hub, fetch) = going?;
-            Some(match hub.receive(fetch.clone(), KEEP_ALIVE).await {
-                Ok(fetched) => (events(fetched), Some((hub, fetch))),
-                Err(why) => (
-                    format!("event: error\ndata: {}\n\n", Problem::from(why).json()).into(),
-                    None,
-                ),
-            })
-        });
-        let body = Body::from_stream(stream::iter([first]).chain(more).map(Ok::<_, Infallible>));
-        let mut response = ([(header::CONTENT_TYPE, "text/event-stream")], body).into_response();
-        response.extensions_mut().insert(Lasting);
-        Ok(response)
     }
 
     /// Makes a call until a manager has decided it. One with a transient message is not made again where it may have had its effect.
