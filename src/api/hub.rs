@@ -22,7 +22,7 @@ use crate::{
     command::{Command, HubCommand, Outcome},
     http::{
         Code, Problem, body,
-        messages::{HubVerb, MAX_BODY_BYTES},
+        messages::{HubVerb, MAX_BODY_BYTES, advise_on_size},
     },
     model::{
         Name,
@@ -50,7 +50,7 @@ async fn sending(app: &App, request: Request, verb: HubVerb, known: &[&str]) -> 
     let params = call.params(known)?;
     let inbox = params.parse("inbox", "a name")?;
     call.key(&[])?;
-    let body = call.large_bytes(MAX_BODY_BYTES).await?;
+    let body = call.large_bytes(MAX_BODY_BYTES).await.map_err(advise_on_size)?;
     let asked = if body.len() <= QUICKLY_READ {
         let asked = verb.call(call.headers(), &params, &body)?;
         drop(body);

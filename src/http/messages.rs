@@ -57,6 +57,16 @@ fn code_of(kind: HubErrorKind) -> Code {
     }
 }
 
+/// Adds advice to the refusal of a body over [`MAX_BODY_BYTES`], which a payload within its own limit can cause.
+pub fn advise_on_size(problem: Problem) -> Problem {
+    if !problem.is(Code::TooLarge) {
+        return problem;
+    }
+    problem.detail(format!(
+        "the body is larger than {MAX_BODY_BYTES} bytes. A payload can have {MAX_PAYLOAD_BYTES} bytes, but JSON escapes count towards the body: send it as unescaped UTF-8 or in `base64`, and split large batches"
+    ))
+}
+
 impl From<HubError> for Problem {
     fn from(error: HubError) -> Self {
         Self::new(code_of(error.kind), error.detail)
@@ -130,7 +140,7 @@ impl HubVerb {
             }
             HubAnswer::Replied(Some(reply)) => Json(MessageView::from(&reply)).into_response(),
             HubAnswer::Replied(None) => {
-                let detail = "nobody has replied in time, and the request may be handled all the same: make it again with the same `id` to go on waiting";
+                let detail = "nobody has replied in time, and the request may be handled all the same. If it was sent with a longer `ttl_seconds`, repeat it with the same `id` to keep waiting. Otherwise it has expired unless a receiver has taken it, and only a new `id` sends it again";
                 return Err(Problem::new(Code::NoReply, detail));
             }
             HubAnswer::Fetched(fetched) if self == Self::Receive => Json(ReceivedMessages {
@@ -185,7 +195,7 @@ fn request(mut post: Post, params: &Params) -> Result<HubCall, Problem> {
         .unwrap_or(WAIT.as_secs());
     if !(1..=longest).contains(&seconds) {
         let detail = format!(
-            "`timeout` is 1 to {longest} seconds: to wait for longer, make the request again with the same `id`"
+            "`timeout` is 1 to {longest} seconds: to wait for longer, set `ttl_seconds` and repeat the request with the same `id`"
         );
         return Err(Problem::new(Code::InvalidParameter, detail));
     }

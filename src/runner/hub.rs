@@ -20,7 +20,7 @@ use crate::{
     budget::{Budget, Pace},
     http::{
         Body, Code, Problem, Request, Response, body,
-        messages::{HubVerb, MAX_BODY_BYTES, WAIT},
+        messages::{HubVerb, MAX_BODY_BYTES, WAIT, advise_on_size},
         params::Params,
         quota::Quota,
     },
@@ -160,7 +160,9 @@ impl AgentHub {
             },
         )?;
         let mut room = self.bodies.share(TokenId(0), Role::Admin);
-        let json = body::read(headers, body, MAX_BODY_BYTES, WAIT, &mut room).await?;
+        let json = body::read(headers, body, MAX_BODY_BYTES, WAIT, &mut room)
+            .await
+            .map_err(advise_on_size)?;
         let mut call = verb.call(headers, &params, &json)?;
         drop(json);
         call.check()?;

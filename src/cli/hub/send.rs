@@ -170,7 +170,7 @@ fn failure(error: ClientError, message: &NewMessage) -> Failure {
         ),
         _ if error.had_no_effect() => None,
         (Some(id), Some("no_reply")) if !message.transient => Some(format!(
-            "repeat it with `--id {id}` to go on waiting; if nobody took it in time, `quorate hub dead-letters ls` has it"
+            "if a receiver has taken it, or its --ttl is longer than --wait, repeat it with `--id {id}` to keep waiting; otherwise it has expired, and `quorate hub dead-letters ls` has it"
         )),
         (Some(id), _) if !message.transient => {
             Some(format!("repeat it with `--id {id}`: it then has one effect"))
