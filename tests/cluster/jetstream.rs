@@ -191,14 +191,7 @@ async fn topics_in_jetstream_keep_our_promises() {
     (0..3).for_each(|at| servers.run(at, true));
     let nats = servers.client().await;
     for (name, replicas) in [("TICKS", 3), ("SINGLE", 1)] {
-        let subjects = [format!("{}.>", name.to_lowercase())];
-        let config = json!({"name": name, "subjects": subjects, "num_replicas": replicas, "allow_direct": true, "allow_atomic": true});
-        let made = async || {
-            ask(&nats, &format!("STREAM.CREATE.{name}"), config.clone())
-                .await
-                .is_some()
-        };
-        cluster.eventually("the stream is made", made).await;
+        create_stream(&cluster, &nats, name, replicas).await;
     }
     refused(&cluster, "topic:single.a", "not_listening", "three replicas").await;
     refused(&cluster, "topic:absent.a", "not_listening", "does not exist").await;
@@ -219,6 +212,40 @@ async fn topics_in_jetstream_keep_our_promises() {
     )
     .await;
     assert!(!cluster.log(0).contains("open-sesame"));
+}
+
+async fn create_stream(cluster: &Cluster, nats: &async_nats::Client, name: &str, replicas: u32) {
+    let subjects = [format!("{}.>", name.to_lowercase())];
+    let config = json!({"name": name, "subjects": subjects, "num_replicas": replicas, "allow_direct": true, "allow_atomic": true});
+    let made = async || {
+        ask(nats, &format!("STREAM.CREATE.{name}"), config.clone())
+            .await
+            .is_some()
+    };
+    cluster.eventually("the stream is made", made).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_account_is_reported_as_a_full_mailbox() {
+    let Some(mut servers) = NatsServers::new() else {
+        return;
+    };
+    servers.account_limits = "{ max_file: 10000 }";
+    (0..3).for_each(|at| servers.run(at, true));
+    let topics = format!("[{}]", servers.topics("ticks.>", "TICKS"));
+    let cluster = Cluster::of(1).set("hub.topics", topics).start().await;
+    create_stream(&cluster, &servers.client().await, "TICKS", 3).await;
+    send(&cluster, vec![tick("small")]).await;
+    let large = NewMessage {
+        text: Some("x".repeat(60_000)),
+        ..tick("large")
+    };
+    let refusal = cluster
+        .patient_client(0)
+        .hub_send(&large, None)
+        .await
+        .unwrap_err();
+    assert_eq!(refusal.code(), Some("mailbox_full"), "{refusal}");
 }
 
 async fn subscribers_get_what_is_theirs_once(cluster: &Cluster, reader: &mut Reader) {

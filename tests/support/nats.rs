@@ -21,6 +21,8 @@ pub struct NatsServers {
     dir: TempDir,
     ports: Ports,
     children: [Option<Child>; 3],
+    /// The JetStream limits of the account, for servers that start from now on.
+    pub account_limits: &'static str,
 }
 
 impl Drop for NatsServers {
@@ -42,6 +44,7 @@ impl NatsServers {
             dir,
             ports,
             children: [None, None, None],
+            account_limits: "enabled",
         };
         fs::write(servers.password_file(), format!("{PASSWORD}\n")).unwrap();
         Some(servers)
@@ -71,6 +74,7 @@ impl NatsServers {
         let (dir, port) = (self.dir.path().join(at.to_string()), self.ports.first + at as u16);
         fs::create_dir_all(&dir).unwrap();
         let (sync, routes, route_port) = (if syncs { "always" } else { "2m" }, self.urls(3), port + 3);
+        let limits = self.account_limits;
         let config = format!(
             r#"server_name: "{at}"
 listen: "127.0.0.1:{port}"
@@ -78,7 +82,7 @@ jetstream {{ store_dir: {dir:?}, sync_interval: "{sync}" }}
 cluster {{ name: test, listen: "127.0.0.1:{route_port}", routes: {routes:?} }}
 system_account: SYS
 accounts {{
-  APP {{ jetstream: enabled, users: [{{ user: app, password: "{PASSWORD}" }}] }}
+  APP {{ jetstream: {limits}, users: [{{ user: app, password: "{PASSWORD}" }}] }}
   SYS {{ users: [{{ user: check, password: "{PASSWORD}", permissions: {{ publish: "$SYS.REQ.SERVER.PING.JSZ", subscribe: "_INBOX.>" }} }}] }}
 }}
 "#
