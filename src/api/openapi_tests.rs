@@ -133,8 +133,10 @@ fn every_change_has_a_name_for_the_audit() {
             // It sends bytes to a container and back, and changes nothing.
             let changes = !place.starts_with("get ") && id != "containers.echo";
             // Each message names its sender, and there are too many for the audit.
-            let is_message =
-                place.contains("/hub/") && place.starts_with("post ") && !id.starts_with("dead_letters.");
+            let is_message = place.contains("/hub/")
+                && place.starts_with("post ")
+                && !id.starts_with("dead_letters.")
+                && id != "mailboxes.purge";
             let changes = changes && !is_message;
             let enters = [".exec", ".proxy", ".port_forward"]
                 .iter()
