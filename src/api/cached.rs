@@ -90,7 +90,7 @@ impl Cached for Agent {
     }
 
     fn is_veiled(view: &AgentView) -> bool {
-        view.has_environment()
+        view.has_environment() || view.has_output()
     }
 }
 

@@ -6,7 +6,8 @@ use super::choice::Choice;
 use crate::{
     command::{Command, MigrationCommand, Move},
     model::{
-        AgentId, ContainerId, DrainState, Migration, MigrationCause, MigrationStep, Placement, text::foreign,
+        AgentId, ContainerId, DrainState, Migration, MigrationCause, MigrationStep, Placement,
+        text::{foreign, without_output},
     },
     state::State,
 };
@@ -101,7 +102,7 @@ fn plan_move(
     if let Some(last) =
         undone(supposed, source).filter(|last| supposed.now().since(last.stepped_at) < AFTER_UNDO)
     {
-        return Err(supposed.awaited(last));
+        return Err(without_output(&supposed.awaited(last)));
     }
     if let Some(why) = stopped.get(&replica.agent) {
         return Err(why.clone());

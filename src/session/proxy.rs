@@ -25,7 +25,7 @@ use crate::{
         PlacementId, PlacementRole, ProxyCall, ProxyChoice, ProxyError, ProxyPeer, ProxyTarget, ReplicaId,
         StreamService,
         hub::{HubError, HubErrorKind},
-        text::foreign,
+        text::{foreign, without_output},
         with_causes,
     },
     state::State,
@@ -195,7 +195,12 @@ fn placements(state: &State, agent: &Agent, ordinal: Option<u32>) -> Result<Vec<
                 ))
             })?;
         let placement = replica.active.filter(|placement| !placement.is_over());
-        let why = || format!("`{name}/{ordinal}` has no process: {}", replica.reason);
+        let why = || {
+            format!(
+                "`{name}/{ordinal}` has no process: {}",
+                without_output(&replica.reason)
+            )
+        };
         return Ok(vec![placement.ok_or_else(|| ProxyError::NotRunning(why()))?]);
     }
     let runs = |one: &&Arc<Placement>| {
