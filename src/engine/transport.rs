@@ -153,6 +153,16 @@ impl Way {
             }
         };
         request.headers_mut().insert(HOST, host);
+        // bollard encodes the login as Base64. Docker expects Base64url, and pulls without a login that it cannot decode.
+        if let Some(login) = request.headers_mut().get_mut("x-registry-auth") {
+            let url_safe = login
+                .to_str()
+                .unwrap_or_default()
+                .replace('+', "-")
+                .replace('/', "_");
+            *login =
+                HeaderValue::from_str(&url_safe).map_err(|error| unsent(NotSent::Broken(error.into())))?;
+        }
         Ok(sender.send_request(request).await?)
     }
 }
