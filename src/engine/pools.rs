@@ -146,6 +146,27 @@ impl PoolEngine {
         digest.ok_or_else(|| PoolError::Engine("it tells no digest of the image".into()))
     }
 
+    /// Makes sure that the engine has a pinned image, and returns a reference to it.
+    ///
+    /// The containerd image store gives a local image the digest `name@id`, which stops resolving when its tag moves.
+    /// No registry has that image, so the id is tried first.
+    async fn provide<'a>(
+        &self,
+        pinned: &'a str,
+        login: Option<&RegistryLogin>,
+    ) -> Result<&'a str, PoolError> {
+        let id = pinned.split_once('@').map(|(_, id)| id);
+        for reference in [pinned].into_iter().chain(id) {
+            match self.connection.inspect_image(reference).await {
+                Ok(_) => return Ok(reference),
+                Err(error) if error.is_not_found() => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        self.pull(pinned, login).await?;
+        Ok(pinned)
+    }
+
     async fn pull(&self, image: &str, login: Option<&RegistryLogin>) -> Result<(), PoolError> {
         if login.is_some() && self.is_plain_tcp {
             return Err(PoolError::Exposed);
@@ -220,9 +241,9 @@ impl PoolEngine {
             Some("created") => {}
             Some(_) => return Ok(()),
             None => {
-                self.digest(digest, login).await?;
+                let image = self.provide(digest, login).await?;
                 let options = CreateContainerOptionsBuilder::new().name(&name).build();
-                match changed(docker.create_container(Some(options), body(pool, digest))).await {
+                match changed(docker.create_container(Some(options), body(pool, image))).await {
                     // The leader before is making it. The next look finds it, and only if it is the pool's.
                     Err(error) if error.status() == Some(409) => return Ok(()),
                     made => made.map_err(of_making)?,
