@@ -7,15 +7,12 @@
 use std::{io, path::Path, time::Duration};
 
 use futures::future::join_all;
-use tokio::{
-    net::TcpStream,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 use super::{IdentityError, identity};
 use crate::{
     consensus::{Fatal, Remains, StartError, Stores},
-    model::{ManagerId, PeerInfo, Revision},
+    model::{ManagerId, PeerInfo, Revision, dns},
     security::{Fingerprint, encode_id},
 };
 
@@ -142,7 +139,7 @@ pub(super) async fn nobody_listens(
 ) -> Result<(), RecoveryError> {
     let tried = managers.map(async |(id, info)| {
         let address = info.peer.clone();
-        match timeout(DIAL, TcpStream::connect(&address)).await {
+        match timeout(DIAL, dns::connect(&address)).await {
             Ok(Ok(_)) => Err(RecoveryError::Lives { id, address }),
             _ => Ok(()),
         }
