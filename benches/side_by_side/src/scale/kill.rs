@@ -117,9 +117,10 @@ pub async fn run(stage: &mut Stage, victim: Victim, progress: &Progress) -> Resu
             .iter()
             .max()
             .map_or(0.0, |longest| longest.as_secs_f64() * 1e3),
+        // Agents get their stop signal after seven eighths of the lease.
         lapsed: longest
             .iter()
-            .filter(|longest| **longest > windows.self_stop)
+            .filter(|longest| **longest > windows.self_stop * 7 / 8)
             .count(),
         misjudged: verdicts(stage) - judged,
         failures: fleet.failures(),
