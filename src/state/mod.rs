@@ -79,7 +79,7 @@ use self::{
     answers::Answers,
     audit::Audit,
     events::Events,
-    hub::{HubHead, RecentMessageIds},
+    hub::{Discarded, HubHead, RecentMessageIds},
     index::Index,
     part::{Part, part},
     placement::Placements,
@@ -164,6 +164,8 @@ pub struct State {
     sent: OrdMap<Sender, Arc<RecentMessageIds>>,
     /// What runners were refused. It is kept apart, so that they can't push out what people have done.
     refusals: Audit,
+    /// Letters of deleted and purged mailboxes, in the order in which they are disposed of.
+    discarded: OrdMap<u64, Discarded>,
     /// When each loss was recorded.
     lost_blobs: OrdMap<BlobId, Millis>,
     index: Index,
@@ -202,6 +204,7 @@ const PARTS: &[Part] = &[
     part!(sent, table "sent"),
     part!(refusals, value "refusals"),
     part!(lost_blobs, table "lost-blobs", Checkpoint),
+    part!(discarded, table "discarded"),
 ];
 
 impl State {

@@ -35,7 +35,7 @@ enum Cause {
 
 /// Letters that were detached from their mailbox.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Discarded {
+pub(in crate::state) struct Discarded {
     mailbox: MailboxId,
     /// The address cannot be looked up once the agent is deleted.
     address: Option<Address>,
@@ -179,7 +179,7 @@ impl State {
         work.spend(numbers.len() + (self.letters_offered() - offered) as usize);
         if !batch.letters.is_empty() {
             let place = self.next_number();
-            self.hub.discarded.insert(place, batch);
+            self.discarded.insert(place, batch);
         }
         self.touch(ObjectKind::Message);
     }
@@ -187,8 +187,8 @@ impl State {
     pub(super) fn dispose_discarded(&mut self) {
         let work = &mut Work(PER_ENTRY);
         while !work.is_done()
-            && let Some(place) = self.hub.discarded.get_min().map(|(place, _)| *place)
-            && let Some(batch) = self.hub.discarded.remove(&place)
+            && let Some(place) = self.discarded.get_min().map(|(place, _)| *place)
+            && let Some(batch) = self.discarded.remove(&place)
         {
             self.dispose(batch, work);
         }
@@ -196,7 +196,7 @@ impl State {
 
     /// Whether letters of a deleted mailbox have yet to become dead letters. `name` selects one agent or inbox.
     pub fn has_pending_dead_letters(&self, name: Option<&Name>) -> bool {
-        self.hub.discarded.values().any(|batch| {
+        self.discarded.values().any(|batch| {
             let owner = batch.address.as_ref().and_then(Address::name);
             batch.cause == Cause::Removed && (name.is_none() || name == owner)
         })

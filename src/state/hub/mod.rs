@@ -37,18 +37,15 @@ use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-pub(super) use self::seen::RecentMessageIds;
-use self::{
-    discard::Discarded,
-    mailbox::{Fate, Letter},
-};
+use self::mailbox::{Fate, Letter};
+pub(super) use self::{discard::Discarded, seen::RecentMessageIds};
 pub use self::{
     mailbox::Mailbox,
     party::Correspondent,
     position::{Position, Unsettled},
     room::Usage,
 };
-use super::{Decision, Index, State, table};
+use super::{Decision, Index, State};
 use crate::{
     command::{Errand, ErrandAnswer, HubCommand, Outcome},
     model::{
@@ -61,8 +58,8 @@ use crate::{
 /// What all mailboxes and dead letters may take together, in bytes.
 pub const MAX_HUB_BYTES: u64 = 512 << 20;
 
-/// The state of the hub outside its tables.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+/// The hub's single numbers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub(super) struct HubHead {
     /// The last number that was given to a message, a cursor or a dead letter.
@@ -74,9 +71,6 @@ pub(super) struct HubHead {
     /// The time of the last recovery.
     #[serde(default)]
     recovered_at: Millis,
-    /// Letters of deleted and purged mailboxes, in the order in which they are disposed of.
-    #[serde(default, deserialize_with = "table::read")]
-    discarded: OrdMap<u64, Discarded>,
     /// The term of the last batch or tick, and the log time of the first one in that term.
     #[serde(default)]
     term: u64,
@@ -86,13 +80,7 @@ pub(super) struct HubHead {
 
 named!(
     HubHead,
-    omit & [
-        "recovered_number",
-        "recovered_at",
-        "discarded",
-        "term",
-        "term_since"
-    ]
+    omit & ["recovered_number", "recovered_at", "term", "term_since"]
 );
 
 /// What can be computed from the hub's tables.
@@ -372,7 +360,7 @@ impl State {
             let blobs = mailbox.messages().filter_map(|message| message.post.blob);
             blobs.for_each(|blob| index.name_blob(blob));
         }
-        self.hub.discarded.values().for_each(|batch| batch.add_to(index));
+        self.discarded.values().for_each(|batch| batch.add_to(index));
         for dead in self.dead_letters.values() {
             index.hub.note_dead(dead);
             dead.message

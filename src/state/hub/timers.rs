@@ -99,7 +99,7 @@ impl State {
         let index = &self.index.hub;
         let mailbox = index.due.get_min().map(|(due, _)| *due);
         let sender = index.quiet.get_min().map(|(due, _)| *due);
-        let discarded = (!self.hub.discarded.is_empty()).then_some(self.now);
+        let discarded = (!self.discarded.is_empty()).then_some(self.now);
         [mailbox, sender, discarded, self.dead_letters_due()]
             .into_iter()
             .flatten()

@@ -15,7 +15,7 @@ use super::{
     commands::{command, proposal_of},
     property, *,
 };
-use crate::{model::golden::golden, state::sections::Reader};
+use crate::{command::HubCommand, model::golden::golden, state::sections::Reader};
 
 /// Proposals as they come, always the same.
 fn proposals() -> Vec<(u64, Proposal)> {
@@ -72,11 +72,26 @@ fn snapshots() -> BTreeMap<String, Vec<u8>> {
     let busy = property::bytes(&StateBench::with_busy_hub().state);
     let of_hub = ["hub", "mailboxes", "dead-letters", "sent", "refusals"];
     let mut found = BTreeMap::from(of_hub.map(|name| (name.to_owned(), busy.clone())));
+    found.insert("discarded".to_owned(), during_a_purge());
     // In several short runs: a long one has soon used up the few ids of scans.
     proposals()
         .chunks(200)
         .for_each(|run| note_snapshots(run, &mut found));
     found
+}
+
+/// A snapshot with one letter that a purge has left for the next tick.
+fn during_a_purge() -> Vec<u8> {
+    let mut bench = StateBench::with_hub(&[2], serde_json::json!({}));
+    let posts = (0..1025).map(|n| hub_bench::post(&n.to_string(), "a2")).collect();
+    bench
+        .send_all(&hub_bench::operator(None), hub_bench::sending(posts))
+        .unwrap();
+    let purge = HubCommand::PurgeMailbox("a2".parse().unwrap());
+    bench.apply(Command::Hub(purge)).unwrap();
+    // Their ids would only make the file large.
+    bench.state.sent.clear();
+    property::bytes(&bench.state)
 }
 
 fn note_snapshots(run: &[(u64, Proposal)], found: &mut BTreeMap<String, Vec<u8>>) {
@@ -96,7 +111,7 @@ fn note_snapshots(run: &[(u64, Proposal)], found: &mut BTreeMap<String, Vec<u8>>
 }
 
 /// Sections that a snapshot can have.
-const SECTIONS: usize = 30;
+const SECTIONS: usize = 31;
 
 #[test]
 fn snapshots_of_before_are_read_as_they_were_written() {
