@@ -111,7 +111,7 @@ def reporter() -> None:
     @agent.on_request
     def report(_: Message) -> object:
         agent.state["asked"] += 1
-        return {"asked": agent.state["asked"], "pid": os.getpid(), "report": "r" * 10_000}
+        return {"asked": agent.state["asked"], "pid": os.getpid(), "report": "r" * 100_000}
 
     agent.run()
 

@@ -14,7 +14,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from importlib import metadata
 from itertools import islice
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 from cluster import PACKAGE, PATIENCE, Cluster, until
 
@@ -345,6 +345,14 @@ class Checkpoints(unittest.TestCase):
         self.assertLess(len(ledger.checkpoint()), 10 << 20)
         self.assertTrue(all(map(ledger.knows, requests)))
         self.assertEqual([ledger.owes_reply(request) for request in requests], [False] * 3 + [True] * 3)
+
+    def test_a_small_reply_survives_while_its_request_is_a_dead_letter(self) -> None:
+        ledger = Ledger({})
+        ledger.restore(b'{"state": {}, "handled": {"1 a": {"text": "small"}, "2 a": {"text": "%b"}}}' % (b"r" * 100_000))
+        send = Mock(side_effect=quorate.NotFound("not_found", "no request waits"))
+        ledger.resend_replies(send)
+        send.assert_called_once_with(2, {"text": "r" * 100_000})
+        self.assertEqual(ledger.reply_to(Message.of({"number": 1, "id": "a", "from": "x/1"})), "small")
 
 
 class Metadata(unittest.TestCase):

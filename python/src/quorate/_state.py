@@ -13,6 +13,8 @@ from ._message import Message, payload_of
 REMEMBERED = 1000
 # Replies that could not be sent yet, apart from the newest one. A checkpoint holds 64 MiB.
 REPLY_BYTES = 8 << 20
+# Replies of earlier processes. Most were sent, but a request that became a dead letter may be resent.
+RESTORED_REPLY_BYTES = 16 << 10
 # Stands for a reply that is no longer kept. If its request comes again, it is acknowledged without one.
 DROPPED = {"dropped": True}
 
@@ -37,12 +39,10 @@ class Ledger:
         self._saved_keys = set(self._handled)
 
     def resend_replies(self, send: Callable[[int, dict[str, Any]], None]) -> None:
-        """Sends the replies of a restored checkpoint, which may be owed still, so that later checkpoints do without them."""
-        for key, reply in list(self._handled.items()):
-            if reply in ({}, DROPPED):
-                continue
+        """Sends the large or old replies of a restored checkpoint, so that later checkpoints can omit them."""
+        for key in self._replies_beyond(RESTORED_REPLY_BYTES):
             try:
-                send(int(key.partition(" ")[0]), reply)
+                send(int(key.partition(" ")[0]), self._handled[key])
                 del self._handled[key]
             except NotFound:
                 # The request was answered, or it is a dead letter. That may be resent, so the id stays.
@@ -75,16 +75,21 @@ class Ledger:
     def remember(self, message: Message, reply: dict[str, Any]) -> None:
         """Notes a message that was handled, with the field that carries its reply."""
         if reply:
-            self._drop_old_replies()
+            self._handled.update(dict.fromkeys(self._replies_beyond(REPLY_BYTES), DROPPED))
         self._handled[_key(message)] = reply
         if len(self._handled) > REMEMBERED:
             del self._handled[next(iter(self._handled))]
 
-    def _drop_old_replies(self) -> None:
-        size = 0
+    def _replies_beyond(self, budget: int) -> list[str]:
+        """The keys of the replies that do not fit into `budget` bytes. Newer replies take precedence."""
+        beyond = []
         for key, reply in reversed(self._handled.items()):
-            if reply not in ({}, DROPPED) and (size := size + len(json.dumps(reply))) > REPLY_BYTES:
-                self._handled[key] = DROPPED
+            size = 0 if reply in ({}, DROPPED) else len(json.dumps(reply))
+            if size > budget:
+                beyond.append(key)
+            else:
+                budget -= size
+        return beyond
 
     def knows(self, message: Message) -> bool:
         return _key(message) in self._handled

@@ -317,6 +317,8 @@ class Worker:
             try:
                 if self._ledger.owes_reply(message):
                     self._mailbox.reply(message, self._ledger.reply_to(message))
+                elif message.kind == "request":
+                    log.warning("request %d was handled before, and its reply is no longer kept", message.number)
             except NotFound:
                 log.warning("nobody waits for the reply to request %d any more", message.number)
             except Fenced:
