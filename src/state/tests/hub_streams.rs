@@ -131,7 +131,7 @@ fn deadlines_and_delays_end_in_a_stream_and_a_dead_letter_is_made_once() {
         "it is still held"
     );
     assert_eq!(bench.dead(), []);
-    bench.tick_after(6);
+    bench.tick_after(4);
     assert_eq!(
         bench.streamed(&receiver, reading(&[], 9, None)),
         "",
@@ -146,6 +146,17 @@ fn deadlines_and_delays_end_in_a_stream_and_a_dead_letter_is_made_once() {
     bench.all_dead(HubCommand::Resend).unwrap();
     assert_eq!(shown(&bench.consume(&receiver)), "1* 3*");
     assert_eq!(bench.state.hub_violation(), None);
+}
+
+#[test]
+fn a_deadline_that_ends_late_costs_a_message_of_a_stream_no_attempt() {
+    for (seconds, expected) in [(10, "1*!"), (12, "1*")] {
+        let mut bench = StateBench::with_stream(&[2], json!({"ack_seconds": 10}));
+        let receiver = bench.process(2, 1);
+        assert_eq!(bench.streamed(&receiver, reading(&[], 1, None)), "1");
+        bench.tick_after(seconds);
+        assert_eq!(bench.streamed(&receiver, reading(&[], 1, None)), expected);
+    }
 }
 
 #[test]
