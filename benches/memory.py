@@ -40,7 +40,7 @@ def measure(directory: Path, minutes: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", help="the quorate binary")
-    parser.add_argument("--minutes", type=int, default=110, help="how long to run (default: %(default)s)")
+    parser.add_argument("--minutes", type=int, default=90, help="how long to run (default: %(default)s)")
     parser.add_argument("--port", default="7600", help="the first manager's API port (default: %(default)s)")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
