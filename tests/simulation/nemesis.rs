@@ -77,6 +77,14 @@ impl Nemesis {
         for node in world.borrow().nodes.values() {
             node.storage.live_on();
         }
+        // A manager that cannot store a received snapshot rejects it and keeps running, so its disk would stay dead.
+        // After an error of the log, it has to stop by itself.
+        let running = world.borrow().running();
+        for id in running {
+            if world.borrow().nodes[&id].storage.only_snapshots_failed() {
+                stop(id, CrashKind::Power, 0, &mut self.rng, sim, world);
+            }
+        }
         restart(sim, world, u64::MAX);
     }
 

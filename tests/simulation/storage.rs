@@ -84,6 +84,7 @@ struct State {
     /// Changing calls so far.
     steps: u64,
     dies_at: Option<u64>,
+    log_failed: bool,
     plant: Plant,
     lost: u64,
 }
@@ -122,6 +123,11 @@ impl Storage {
         state.dies_at.is_some_and(|at| state.steps > at)
     }
 
+    /// Whether it is dead, but has only refused calls for snapshot files so far.
+    pub fn only_snapshots_failed(&self) -> bool {
+        self.is_dead() && !self.state().log_failed
+    }
+
     /// Changes that power cuts took back so far.
     pub fn lost(&self) -> u64 {
         self.state().lost
@@ -131,6 +137,7 @@ impl Storage {
     pub fn end(&self, how: CrashKind, rng: &mut StdRng) {
         let mut state = self.state();
         state.dies_at = None;
+        state.log_failed = false;
         let plant = state.plant;
         if how == CrashKind::Power {
             let lost = state.log.cut(plant, rng) + state.files.cut(rng);
@@ -145,6 +152,10 @@ impl Storage {
             Some(at) if state.steps > at => Err(io::Error::other("the simulated storage died")),
             _ => Ok(state),
         }
+    }
+
+    fn log_step(&self) -> io::Result<MutexGuard<'_, State>> {
+        self.step().inspect_err(|_| self.state().log_failed = true)
     }
 }
 
@@ -276,7 +287,7 @@ impl LogDisk for Storage {
     }
 
     fn apply(&self, changes: Vec<Change>) -> io::Result<()> {
-        let mut state = self.step()?;
+        let mut state = self.log_step()?;
         let mut undo = Vec::with_capacity(changes.len());
         for change in changes {
             state.log.change(change, &mut undo);
@@ -286,7 +297,7 @@ impl LogDisk for Storage {
     }
 
     fn sync(&self) -> io::Result<()> {
-        let mut state = self.step()?;
+        let mut state = self.log_step()?;
         let (plant, steps) = (state.plant, state.steps);
         state.log.remember(plant, steps);
         if plant != Plant::SyncIgnored {
@@ -300,7 +311,7 @@ impl LogDisk for Storage {
     }
 
     fn write_mark(&self, mark: &[u8]) -> io::Result<()> {
-        self.step()?.log.mark = mark.to_vec();
+        self.log_step()?.log.mark = mark.to_vec();
         Ok(())
     }
 }
