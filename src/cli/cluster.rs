@@ -238,11 +238,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         }
         Verb::RemoveManager { id, force, sure } => {
             sure.ask(async || removal::of_manager(client, id).await).await?;
-            let changed = if force {
-                client.force_remove_manager(id).await?
-            } else {
-                managers::remove(client, id).await?
-            };
+            let changed = managers::remove(client, id, force).await?;
             let said = format!(
                 "manager {id} was removed for ever, and join tokens have ended; revoke API tokens that it may have seen \
                  (`quorate token ls`)"

@@ -123,10 +123,15 @@ pub(super) fn remarks(status: &ClusterStatus) -> String {
 }
 
 /// Removes a manager, and waits while the others verify or fetch blobs.
-pub(super) async fn remove(client: &Client, id: ManagerId) -> Result<Changed, ClientError> {
+pub(super) async fn remove(client: &Client, id: ManagerId, force: bool) -> Result<Changed, ClientError> {
     let (mut last_progress, mut since) = (String::new(), Instant::now());
     loop {
-        let busy = match client.remove_manager(id).await {
+        let result = if force {
+            client.force_remove_manager(id).await
+        } else {
+            client.remove_manager(id).await
+        };
+        let busy = match result {
             Err(error) if error.code() == Some("busy") && since.elapsed() < STALLED => error.to_string(),
             result => return result,
         };
