@@ -103,6 +103,8 @@ pub mod admission;
 #[cfg(feature = "program")]
 pub mod api;
 #[cfg(feature = "program")]
+pub mod api_types;
+#[cfg(feature = "program")]
 pub mod blobs;
 #[cfg(feature = "program")]
 pub mod budget;

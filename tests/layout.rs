@@ -317,7 +317,7 @@ fn nothing_is_looked_up_through_nss() {
 fn what_others_say_is_cleaned_in_one_place() {
     let mut wrong = Vec::new();
     // `wire` knows nothing of ours. What it says goes through `model::text` like any other's words.
-    let others = |source: &Source| source.module != "wire" && !source.path.ends_with("model/text.rs");
+    let others = |source: &Source| source.module != "wire" && !source.path.ends_with("model/primitives/text.rs");
     for Source { path, code, .. } in sources().into_iter().filter(others) {
         if code.contains("is_control") {
             wrong.push(format!("{}: use `model::text`", path.display()));

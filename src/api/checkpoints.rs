@@ -11,13 +11,15 @@ use tokio::io::AsyncSeekExt;
 
 use super::{
     App, Routes,
-    call::{self, Call, Origin},
-    freshness::LIST,
-    parameters::{Expecting, Fresh, FromOffset, InParts, Keyed, OfReplica, OnlyCreate, Paged},
-    resource::{self, Named},
-    types::{Changed, CheckpointView, ConfigBytes, List, Received},
+    openapi::parameters::{Expecting, Fresh, FromOffset, InParts, Keyed, OfReplica, OnlyCreate, Paged},
+    request::{
+        context::{self, Call, Origin},
+        freshness::LIST,
+        resource::{self, Named},
+    },
 };
 use crate::{
+    api_types::{Changed, CheckpointView, ConfigBytes, List, Received},
     blobs::{BlobError, Uploader},
     command::{CheckpointCommand, Command, Condition, Outcome, Stored},
     http::{
@@ -188,7 +190,7 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
     }
     if upload.left() > 0 {
         let (received, max_part) = (upload.received(), app.limits().body);
-        return Ok(call::json(
+        return Ok(context::json(
             StatusCode::ACCEPTED,
             state.revision(),
             &Received { received, max_part },

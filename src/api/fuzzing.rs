@@ -4,13 +4,17 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, header};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    call::Call,
-    configs,
-    freshness::{Freshness, LABELLED_LIST, only_local},
-    headers::IDEMPOTENCY_KEY,
-    types::{ApproveRequest, ContainerRequest, EngineRequest, JoinTokenRequest, ScanRequest, TokenRequest},
+    configs::values,
+    request::{
+        context::Call,
+        freshness::{Freshness, LABELLED_LIST, only_local},
+        headers::IDEMPOTENCY_KEY,
+    },
 };
 use crate::{
+    api_types::{
+        ApproveRequest, ContainerRequest, EngineRequest, JoinTokenRequest, ScanRequest, TokenRequest,
+    },
     command::{AgentCommand, Command, Condition, ContainerCommand, DiscoveryCommand, Proposal},
     http::{
         body,
@@ -193,7 +197,7 @@ pub fn api_params(data: &[u8]) {
     }
     conditions(&parts.headers);
     let _ = body::expect_json(&parts.headers);
-    let _ = configs::content_type(&parts.headers);
+    let _ = values::content_type(&parts.headers);
     if let Ok(params) = Params::of(&parts.uri, LABELLED_LIST) {
         let _ = Freshness::of(&params);
         let _ = only_local(&params);

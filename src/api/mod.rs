@@ -13,7 +13,7 @@ macro_rules! routes {
     ($routes:ident: $($handler:ident),+) => {
         $routes$(.routes({
             // `utoipa_axum` finds the description by the handler's name.
-            let $handler = super::serving::ErasedHandler(|request, app| {
+            let $handler = crate::api::request::serving::ErasedHandler(|request, app| {
                 axum::handler::Handler::call($handler, request, app)
             });
             utoipa_axum::routes!($handler)
@@ -21,70 +21,23 @@ macro_rules! routes {
     };
 }
 
-mod agent_changes;
+mod access;
 mod agents;
-mod approve;
-mod audit;
-mod auth;
-mod authority;
-mod backup;
-mod breaker;
-mod cached;
-mod call;
 mod checkpoints;
 mod cluster;
 mod configs;
 mod containers;
 mod deprecated;
-mod discovery;
-mod drains;
-mod echo;
 mod engines;
-mod errors;
-mod events;
-mod examples;
-mod exec;
-mod freshness;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-mod headers;
-mod health;
 mod hub;
-mod hub_dead;
-mod hub_stats;
-mod hub_watch;
-mod join_tokens;
 mod liveness;
-mod logs;
-mod metrics;
 mod migrations;
-mod names;
-mod networks;
-mod new_tokens;
 mod openapi;
-mod ops;
-mod parameters;
-mod peer_queries;
-mod pools;
-mod proxy;
-mod quotas;
-mod reasons;
-mod rebalance;
-mod refusals;
 mod released;
-mod resource;
-mod roll_call;
-mod secrets;
-mod serving;
-mod shapes;
-mod stats;
-mod tokens;
-mod topology;
-pub mod types;
-mod verified;
-mod view;
-mod watch;
-mod write;
+mod request;
+mod streams;
 
 use std::{fmt, sync::Arc};
 
@@ -93,8 +46,16 @@ use tokio_util::sync::CancellationToken;
 use utoipa_axum::router::OpenApiRouter;
 
 pub use self::deprecated::*;
-use self::{auth::Confirm, metrics::ReadMetrics, quotas::Quotas, roll_call::RollCall, verified::Verified};
-pub use self::{peer_queries::PeerQueries, serving::serve, shapes::ApiShapes};
+use self::{
+    access::{auth::Confirm, token_cache::Verified},
+    cluster::member_status::RollCall,
+    request::{metrics::ReadMetrics, quotas::Quotas},
+};
+pub use self::{
+    cluster::peer_queries::PeerQueries,
+    request::{cache_shapes::ApiShapes, serving::serve},
+};
+pub use crate::api_types as types;
 pub use crate::http::{Hosts, Limits, Transport};
 use crate::{
     blobs::Blobs,
@@ -179,7 +140,7 @@ struct Shared {
     openapi: Bytes,
     limits: Limits,
     quotas: Quotas,
-    proxied: proxy::Proxied,
+    proxied: streams::proxy::Proxied,
     stopping: CancellationToken,
 }
 
@@ -214,7 +175,7 @@ impl App {
             openapi,
             limits,
             quotas: Quotas::new(&limits),
-            proxied: proxy::Proxied::new(is_secure),
+            proxied: streams::proxy::Proxied::new(is_secure),
             stopping,
         }))
     }
@@ -243,7 +204,7 @@ impl App {
         &self.0.quotas
     }
 
-    fn proxied(&self) -> &proxy::Proxied {
+    fn proxied(&self) -> &streams::proxy::Proxied {
         &self.0.proxied
     }
 
@@ -311,38 +272,38 @@ impl App {
 
 /// Every route, with its description.
 fn routes() -> Routes {
-    let routes = cluster::routes(openapi::described());
-    let routes = topology::routes(routes);
-    let routes = audit::routes(routes);
-    let routes = authority::routes(routes);
-    let routes = breaker::routes(routes);
-    let routes = liveness::routes(routes);
-    let routes = join_tokens::routes(routes);
-    let routes = tokens::routes(routes);
-    let routes = configs::routes(routes);
-    let routes = containers::routes(routes);
-    let routes = stats::routes(routes);
-    let routes = echo::routes(routes);
-    let routes = approve::routes(routes);
-    let routes = discovery::routes(routes);
-    let routes = agents::routes(routes);
-    let routes = agent_changes::routes(routes);
+    let routes = cluster::managers::routes(openapi::described());
+    let routes = cluster::topology::routes(routes);
+    let routes = access::audit::routes(routes);
+    let routes = access::authority::routes(routes);
+    let routes = liveness::breaker::routes(routes);
+    let routes = liveness::timeouts::routes(routes);
+    let routes = access::join_tokens::routes(routes);
+    let routes = access::tokens::routes(routes);
+    let routes = configs::values::routes(routes);
+    let routes = containers::registry::routes(routes);
+    let routes = containers::stats::routes(routes);
+    let routes = streams::echo::routes(routes);
+    let routes = containers::approve::routes(routes);
+    let routes = engines::discovery::routes(routes);
+    let routes = agents::read::routes(routes);
+    let routes = agents::write::routes(routes);
     let routes = checkpoints::routes(routes);
-    let routes = migrations::routes(routes);
-    let routes = drains::routes(routes);
-    let routes = rebalance::routes(routes);
-    let routes = pools::routes(routes);
-    let routes = backup::routes(routes);
-    let routes = logs::routes(routes);
-    let routes = exec::routes(routes);
-    let routes = proxy::routes(routes);
-    let routes = secrets::routes(routes);
-    let routes = engines::routes(routes);
-    let routes = networks::routes(routes);
-    let routes = events::routes(routes);
-    let routes = hub::routes(routes);
-    let routes = hub_watch::routes(routes);
-    let routes = hub_stats::routes(routes);
-    let routes = hub_dead::routes(routes);
-    ops::routes(routes)
+    let routes = migrations::migrate::routes(routes);
+    let routes = migrations::drains::routes(routes);
+    let routes = migrations::rebalance::routes(routes);
+    let routes = engines::pools::routes(routes);
+    let routes = cluster::backup::routes(routes);
+    let routes = streams::logs::routes(routes);
+    let routes = streams::exec::routes(routes);
+    let routes = streams::proxy::routes(routes);
+    let routes = configs::secrets::routes(routes);
+    let routes = engines::registry::routes(routes);
+    let routes = engines::networks::routes(routes);
+    let routes = cluster::events::routes(routes);
+    let routes = hub::messages::routes(routes);
+    let routes = hub::watch::routes(routes);
+    let routes = hub::stats::routes(routes);
+    let routes = hub::dead_letters::routes(routes);
+    cluster::ops::routes(routes)
 }

@@ -11,17 +11,17 @@
 //! - A blob that an entry names was on a quorum of disks before that entry was proposed. A power cut of all loses none.
 //! - Nothing is handed out that was not held against its name just before. A damaged file is deleted and fetched anew.
 //! - Each manager verifies its files in the background, and the leader records the blobs that no manager has.
-//! - A blob is deleted by what the log says, never by a clock alone: see `state/checkpoint.rs`.
+//! - A blob is deleted by what the log says, never by a clock alone: see `state/checkpoints/checkpoint.rs`.
 //! - Transfers go on where they broke off, for as long as the receiving process lives. No blob is in memory as a whole.
 //!
 //! It leaves out what blobs mean, and who may write or read them.
 
 mod fetch;
 mod loss;
+mod reconcile;
 mod removal;
 mod scrub;
 mod store;
-mod tend;
 #[cfg(test)]
 mod tests;
 mod upload;

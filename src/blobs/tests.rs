@@ -1,4 +1,4 @@
-//! The files of blobs, on a real disk. What happens between managers is in `tests/agents/checkpoints.rs`.
+//! The files of blobs, on a real disk. What happens between managers is in `tests/agents/checkpoints/saving.rs`.
 
 use std::{
     fs,

@@ -6,8 +6,8 @@ use clap::{Args, Subcommand};
 
 use super::{
     Context, Failure,
+    access::token::lifetime,
     output::{Row, or_dash},
-    token::lifetime,
 };
 use crate::{
     client::{

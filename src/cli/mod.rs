@@ -4,60 +4,27 @@
 //! makes a bundle before there is a cluster to speak to, through `security`. Processes (`manager`,
 //! `runner`, `dev`) are none of its business; `main` puts them beside these nouns.
 
-mod agent;
-mod audit;
-mod authority;
+mod access;
+mod agents;
+mod args;
 mod cluster;
-mod completion;
-mod config;
-mod confirm;
-mod connect;
-mod container;
-mod container_details;
-mod contexts;
-mod destination;
-mod discovery;
-mod drain;
-mod echo;
-mod engine;
-mod events;
-mod exec;
-mod failure;
-mod format;
-mod help;
+mod configs;
+mod connection;
+mod containers;
+mod engines;
 mod hub;
-mod input;
 mod interrupt;
-mod join_token;
-mod listing;
 mod liveness;
-mod login;
-mod managers;
-mod migration;
-mod names;
-mod network;
+mod migrations;
 mod output;
-mod patience;
-mod pool;
-mod progress;
-mod removal;
-mod secret;
-mod snapshot;
-mod stats;
-mod token;
-mod topology;
-mod units;
-mod version;
+mod streams;
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-pub use self::{connect::Connect, help::with_examples, snapshot::Restore};
-use self::{
-    failure::Failure,
-    output::{Format, Output},
-};
+use self::output::{Format, Output, error::Failure};
+pub use self::{args::help::with_examples, cluster::snapshot::Restore, connection::connect::Connect};
 use crate::{client::Client, model::text::escaped};
 
 /// What scripts may rely on, for `--help`.
@@ -80,7 +47,7 @@ pub struct Global {
     #[command(flatten)]
     pub connect: Connect,
     /// How long the managers are asked for one answer; verbs that wait or follow go on for longer
-    #[arg(id = "request_timeout", long = "timeout", alias = "request-timeout", global = true, value_name = "TIME", default_value = "5s", value_parser = patience::timeout, help_heading = "Cluster")]
+    #[arg(id = "request_timeout", long = "timeout", alias = "request-timeout", global = true, value_name = "TIME", default_value = "5s", value_parser = connection::timeouts::timeout, help_heading = "Cluster")]
     timeout: Duration,
     /// Tell each request on standard error: to whom it went, how long it took, and what came of it
     #[arg(short, long, global = true, help_heading = "Output")]
@@ -105,7 +72,7 @@ pub struct Global {
 
 impl Global {
     /// A client for a cluster, as the options want it.
-    fn client(&self, target: &connect::Target) -> Result<Client, Failure> {
+    fn client(&self, target: &connection::connect::Target) -> Result<Client, Failure> {
         let mut builder = target.builder()?.timeout(self.timeout);
         if self.verbose {
             builder = builder.trace(|line| eprintln!("> {}", escaped(line)));
@@ -119,77 +86,77 @@ impl Global {
 pub enum Noun {
     /// The cluster itself: status, health, managers, the breaker, join tokens, and a new cluster's bundle
     #[command(subcommand, visible_alias = "clusters")]
-    Cluster(cluster::Verb),
+    Cluster(cluster::commands::Verb),
     /// Configs: named, versioned values that agents read and watch
     #[command(subcommand, visible_alias = "configs")]
-    Config(config::Verb),
+    Config(configs::config::Verb),
     /// Containers that can host agents
     #[command(subcommand, visible_alias = "containers")]
-    Container(container::Verb),
+    Container(containers::container::Verb),
     /// Containers that are not known yet: scans of networks, candidates
     #[command(subcommand)]
-    Discovery(discovery::Verb),
+    Discovery(engines::discovery::Verb),
     /// Agents: deploy, run, update, scale, read their output
     #[command(subcommand, visible_alias = "agents")]
-    Agent(agent::Verb),
+    Agent(agents::Verb),
     /// Migrations: replicas that are moved to another container, or were
     #[command(subcommand, visible_alias = "migrations")]
-    Migration(migration::Verb),
+    Migration(migrations::migration::Verb),
     /// Pools: containers that are made from an image when agents need them
     #[command(subcommand, visible_alias = "pools")]
-    Pool(pool::Verb),
+    Pool(engines::pool::Verb),
     /// Messages: send, request, subscribe, mailboxes and dead letters
     #[command(subcommand)]
     Hub(hub::Verb),
     /// Creates or updates the agents and configs of files
-    Apply(agent::apply::Apply),
+    Apply(agents::apply::Apply),
     /// Shows what `apply` would change, field by field; exits with 1 if anything differs
-    Diff(agent::apply::Files),
+    Diff(agents::apply::Files),
     /// Secrets: values that only the agents get that name them
     #[command(subcommand, visible_alias = "secrets")]
-    Secret(secret::Verb),
+    Secret(configs::secret::Verb),
     /// Prints how an agent calls its local API
     AgentApi,
     /// Docker Engines whose containers are watched
     #[command(subcommand, visible_alias = "engines")]
-    Engine(engine::Verb),
+    Engine(engines::engine::Verb),
     /// What happened to containers, agents, engines, pools, mailboxes and the breaker, and what happens
     #[command(visible_alias = "event")]
-    Events(events::Asked),
+    Events(cluster::events::Asked),
     /// API tokens
     #[command(subcommand, visible_alias = "tokens")]
-    Token(token::Verb),
+    Token(access::token::Verb),
     /// Keeps a cluster's managers, CA and your API token, for all that follows
-    Login(login::Asked),
+    Login(access::login::Asked),
     /// The clusters that you have logged in to
     #[command(subcommand, visible_alias = "contexts")]
-    Context(login::Verb),
+    Context(access::login::Verb),
     /// Prints what a shell needs to complete commands, and names from the cluster
-    Completion(completion::Asked),
+    Completion(args::completion::Asked),
     /// Writes a manual page for each noun and verb
-    Man(help::Manual),
+    Man(args::help::Manual),
     /// The version of this program, and of each manager
-    Version(version::Asked),
+    Version(cluster::version::Asked),
 }
 
 /// The verbs that work on a manager's data, and so are not for [`run`].
 #[derive(Debug)]
 pub enum OnData<'a> {
     /// `cluster recover`.
-    Recover(&'a cluster::Recover),
+    Recover(&'a cluster::commands::Recover),
     /// `cluster snapshot restore`.
     Restore(&'a Restore),
     /// `cluster upgrade-data`.
-    Upgrade(&'a cluster::UpgradeData),
+    Upgrade(&'a cluster::commands::UpgradeData),
 }
 
 impl Noun {
     /// The arguments of a verb that works on a manager's data.
     pub fn on_data(&self) -> Option<OnData<'_>> {
         match self {
-            Self::Cluster(cluster::Verb::Recover(asked)) => Some(OnData::Recover(asked)),
-            Self::Cluster(cluster::Verb::UpgradeData(asked)) => Some(OnData::Upgrade(asked)),
-            Self::Cluster(cluster::Verb::Snapshot(snapshot::Verb::Restore(asked))) => {
+            Self::Cluster(cluster::commands::Verb::Recover(asked)) => Some(OnData::Recover(asked)),
+            Self::Cluster(cluster::commands::Verb::UpgradeData(asked)) => Some(OnData::Upgrade(asked)),
+            Self::Cluster(cluster::commands::Verb::Snapshot(cluster::snapshot::Verb::Restore(asked))) => {
                 Some(OnData::Restore(asked))
             }
             _ => None,
@@ -199,19 +166,19 @@ impl Noun {
     /// The command that lists its objects.
     fn list(&self) -> Option<&'static str> {
         Some(match self {
-            Self::Cluster(cluster::Verb::JoinToken(_)) => "cluster join-token ls",
+            Self::Cluster(cluster::commands::Verb::JoinToken(_)) => "cluster join-token ls",
             Self::Cluster(_) => "cluster managers",
             Self::Config(_) => "config ls",
             Self::Container(_) => "container ls",
             Self::Discovery(_) => "discovery status",
-            Self::Agent(agent::Verb::Checkpoint(_)) => "agent checkpoint ls AGENT",
+            Self::Agent(agents::Verb::Checkpoint(_)) => "agent checkpoint ls AGENT",
             Self::Agent(_) => "agent ls",
             Self::Migration(_) => "migration ls",
             Self::Pool(_) => "pool ls",
             Self::Hub(hub::Verb::DeadLetters(_)) => "hub dead-letters ls",
             Self::Hub(hub::Verb::Inbox(_) | hub::Verb::Subscribe(_)) => "hub mailbox",
             Self::Secret(_) => "secret ls",
-            Self::Engine(engine::Verb::Network(_)) => "engine network ls ENGINE",
+            Self::Engine(engines::engine::Verb::Network(_)) => "engine network ls ENGINE",
             Self::Engine(_) => "engine ls",
             Self::Token(_) => "token ls",
             _ => return None,
@@ -246,16 +213,18 @@ async fn dispatch(global: Global, noun: Noun, command: &mut clap::Command) -> Re
     };
     let output = Output::new(format).headers(!global.no_headers);
     let noun = match noun {
-        Noun::Completion(asked) => return completion::run(&asked, command).await,
-        Noun::Cluster(cluster::Verb::Init(asked)) => return cluster::init(&asked, &output),
-        Noun::Cluster(cluster::Verb::Snapshot(snapshot::Verb::Inspect(asked))) => {
-            return snapshot::inspect(&asked, &output);
+        Noun::Completion(asked) => return args::completion::run(&asked, command).await,
+        Noun::Cluster(cluster::commands::Verb::Init(asked)) => {
+            return cluster::commands::init(&asked, &output);
+        }
+        Noun::Cluster(cluster::commands::Verb::Snapshot(cluster::snapshot::Verb::Inspect(asked))) => {
+            return cluster::snapshot::inspect(&asked, &output);
         }
         Noun::AgentApi => return output::print(include_bytes!("../../docs/local-api.md")),
-        Noun::Login(asked) => return login::login(&global, asked, &output).await,
-        Noun::Context(verb) => return login::run(verb, &output).await,
-        Noun::Man(asked) => return help::manual(&asked, command, &output),
-        Noun::Version(asked) => return version::run(&global, &asked, &output).await,
+        Noun::Login(asked) => return access::login::login(&global, asked, &output).await,
+        Noun::Context(verb) => return access::login::run(verb, &output).await,
+        Noun::Man(asked) => return args::help::manual(&asked, command, &output),
+        Noun::Version(asked) => return cluster::version::run(&global, &asked, &output).await,
         noun => noun,
     };
     let target = global.connect.target()?;
@@ -271,20 +240,20 @@ async fn dispatch(global: Global, noun: Noun, command: &mut clap::Command) -> Re
 /// Does what is done by asking the managers.
 async fn ask(context: &Context, noun: Noun) -> Result<(), Failure> {
     match noun {
-        Noun::Cluster(verb) => cluster::run(context, verb).await,
-        Noun::Config(verb) => config::run(context, verb).await,
-        Noun::Container(verb) => container::run(context, verb).await,
-        Noun::Discovery(verb) => discovery::run(context, verb).await,
-        Noun::Agent(verb) => agent::run(context, verb).await,
-        Noun::Migration(verb) => migration::run(context, verb).await,
-        Noun::Pool(verb) => pool::run(context, verb).await,
+        Noun::Cluster(verb) => cluster::commands::run(context, verb).await,
+        Noun::Config(verb) => configs::config::run(context, verb).await,
+        Noun::Container(verb) => containers::container::run(context, verb).await,
+        Noun::Discovery(verb) => engines::discovery::run(context, verb).await,
+        Noun::Agent(verb) => agents::run(context, verb).await,
+        Noun::Migration(verb) => migrations::migration::run(context, verb).await,
+        Noun::Pool(verb) => engines::pool::run(context, verb).await,
         Noun::Hub(verb) => hub::run(context, verb).await,
-        Noun::Apply(asked) => agent::apply::apply(context, asked).await,
-        Noun::Diff(files) => agent::apply::diff(context, files).await,
-        Noun::Secret(verb) => secret::run(context, verb).await,
-        Noun::Engine(verb) => engine::run(context, verb).await,
-        Noun::Events(asked) => events::run(context, asked).await,
-        Noun::Token(verb) => token::run(context, verb).await,
+        Noun::Apply(asked) => agents::apply::apply(context, asked).await,
+        Noun::Diff(files) => agents::apply::diff(context, files).await,
+        Noun::Secret(verb) => configs::secret::run(context, verb).await,
+        Noun::Engine(verb) => engines::engine::run(context, verb).await,
+        Noun::Events(asked) => cluster::events::run(context, asked).await,
+        Noun::Token(verb) => access::token::run(context, verb).await,
         // They are done before a client is made.
         Noun::AgentApi
         | Noun::Login(_)

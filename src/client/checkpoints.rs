@@ -8,9 +8,11 @@ use tokio::time::timeout;
 
 use super::{
     Client, ClientError, Condition, Page,
-    lenient::decode,
+    request::{
+        lenient::decode,
+        send::{Outgoing, chain, refused},
+    },
     resources::at,
-    send::{Outgoing, chain, refused},
     types::{Changed, CheckpointView, List, Received},
 };
 use crate::model::{Blob, Revision, digest::Digest};

@@ -6,8 +6,8 @@ use reqwest::Method;
 
 use super::{
     Client, ClientError, Condition, Page,
+    request::send::Outgoing,
     resources::at,
-    send::Outgoing,
     types::{
         Changed, ContainerRequest, ContainerStats, ContainerView, CordonRequest, Created, EchoRequest,
         EchoView, LabelRequest, List,

@@ -9,12 +9,12 @@ use smol_str::format_smolstr;
 
 use super::{
     Client, ClientError, Page,
-    send::Outgoing,
+    agents::updates::with_unknown,
+    request::send::Outgoing,
     types::{
         Changed, DeadLetterView, DeadLettersChanged, DeadLettersRequest, HubStats, InboxRequest, List,
         MailboxPurged, MailboxView, PurgeMailboxRequest, TopicView,
     },
-    updates::with_unknown,
     watch::Feed,
 };
 use crate::model::{

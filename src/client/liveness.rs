@@ -5,9 +5,9 @@ use serde_json::json;
 
 use super::{
     Client, ClientError, Condition,
-    send::Outgoing,
+    agents::updates::with_unknown,
+    request::send::Outgoing,
     types::{Changed, LivenessView, LivenessWindows},
-    updates::with_unknown,
 };
 
 const PATH: &str = "/api/v1/cluster/liveness";

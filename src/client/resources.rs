@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::{
     Answer, AuditFilter, Client, ClientError, Condition, EventFilter, Page,
-    send::Outgoing,
+    request::send::Outgoing,
     types::{
         AuditView, BreakerView, CaCertificate, Changed, ClusterStatus, ConfigPut, ConfigView, Created,
         EngineRequest, EngineView, EventView, Finalized, Health, JoinTokenRequest, JoinTokenView, List,

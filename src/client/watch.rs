@@ -12,9 +12,11 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     Client, ClientError,
-    lenient::decode,
-    request_options::EventFilter,
-    send::{Outgoing, refused},
+    request::{
+        lenient::decode,
+        options::EventFilter,
+        send::{Outgoing, refused},
+    },
     types::{ConfigValue, EventView, LogLine},
 };
 use crate::model::{Millis, OutputLine, OutputSource};

@@ -5,38 +5,34 @@
 //! [`Rejection`] is a result like any other: it is decided in apply, in log order, and is the same
 //! on every manager.
 
-mod agent;
-mod checkpoint;
+mod access;
+mod agents;
+mod checkpoints;
 mod cluster;
-mod condition;
-mod config;
-mod container;
+mod configs;
+mod containers;
 mod deprecated;
-mod discovery;
-mod engine;
+mod engines;
 mod hub;
-mod migration;
-mod operation;
-mod pool;
-mod principal;
-mod secret;
+mod migrations;
+mod precondition;
 
 use serde::{Deserialize, Serialize};
 
-pub use agent::*;
-pub use checkpoint::*;
+pub use access::operation::Operation;
+pub use access::principal::*;
+pub use agents::*;
+pub use checkpoints::*;
 pub use cluster::*;
-pub use config::*;
-pub use container::*;
+pub use configs::config::*;
+pub use configs::secret::*;
+pub use containers::*;
 pub use deprecated::*;
-pub use discovery::*;
-pub use engine::*;
+pub use engines::discovery::*;
+pub use engines::engine::*;
+pub use engines::pool::*;
 pub use hub::*;
-pub use migration::*;
-pub use operation::Operation;
-pub use pool::*;
-pub use principal::*;
-pub use secret::*;
+pub use migrations::*;
 
 pub use crate::model::Condition;
 use crate::model::{

@@ -22,23 +22,22 @@ use tokio::{
 };
 
 use super::{
-    append,
-    clocks::Clocks,
+    cluster::{clocks::Clocks, status::Fatal},
     error::{MembershipError, ReadError},
     handle::{MembershipRequest, Shared},
     log_store::LogStore,
-    proposer,
-    questions::{
-        AskStanding, AskStatus, Change, ForwardError, Join, Probe, Probed, Propose, ReadIndex, SnapshotTurn,
+    replication::{
+        append, proposer, reads,
+        requests::{
+            AskStanding, AskStatus, Change, ForwardError, Join, Probe, Probed, Propose, ReadIndex,
+            SnapshotTurn,
+        },
+        runtime::blocking,
+        snapshot_lane,
+        terms::Terms,
     },
-    reads,
-    room::Rooms,
-    runtime::blocking,
-    snapshot_lane,
     snapshot_store::{Incoming, SnapshotFile, SnapshotStore},
-    status::Fatal,
-    terms::Terms,
-    turns::Turns,
+    storage::{pressure::Rooms, snapshot_scheduler::Turns},
     types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote},
 };
 use crate::{
@@ -290,7 +289,7 @@ impl Core {
     async fn answer_proposals(&self, proposals: Vec<Proposal>) -> Vec<Result<Reply, ForwardError>> {
         #[cfg(feature = "planted")]
         let proposals = if planted!(IdempotencyIgnoredOnForward) {
-            super::planted::without_keys(proposals)
+            super::replication::injected_bugs::without_keys(proposals)
         } else {
             proposals
         };
@@ -376,7 +375,7 @@ pub(super) fn register(core: &Arc<Core>) {
     peers.take(Lane::SNAPSHOT, core, |core, _, stream| {
         snapshot_lane::serve(core, stream)
     });
-    super::rpc::register(core);
+    super::replication::rpc::register(core);
     peers.answer(Lane::FORWARD, core, |core, _, Propose(proposals)| async move {
         Ok(core.answer_proposals(proposals).await)
     });

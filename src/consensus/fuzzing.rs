@@ -12,10 +12,12 @@ use openraft::{
 pub use super::log_store::fuzzing::{log_rows, log_seeds};
 use super::{
     handle::MembershipRequest,
-    questions::{AskVote, Change, Probe, Propose, ReadIndex},
-    snapshot_lane::{Piece, Taken},
+    replication::{
+        requests::{AskVote, Change, Probe, Propose, ReadIndex},
+        snapshot_lane::{Piece, Taken},
+    },
     snapshot_store::{SnapshotFile, format},
-    state_machine::{decode_meta, read_state},
+    storage::state_machine::{decode_meta, read_state},
     types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote},
 };
 use crate::{

@@ -17,11 +17,10 @@ use tokio::{
 };
 
 use super::{
-    clocks::TOGETHER,
+    cluster::{clocks::TOGETHER, vitals::Noted},
     error::{MembershipError, ProposeError, ReadError},
     metrics::ConsensusMetrics,
-    tables::TableWatches,
-    vitals::Noted,
+    storage::tables::TableWatches,
 };
 use crate::{
     command::{Command, Principal, Proposal, Reply, RequestKey},

@@ -6,7 +6,7 @@ use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
 use super::{
     handle::{Consensus, Status},
-    room::Level,
+    storage::pressure::Level,
 };
 use crate::{
     model::{AgentState, ContainerState, ObjectKind, Tables},

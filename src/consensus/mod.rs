@@ -9,62 +9,38 @@
 //!   share, and then waits until the local state has applied that index;
 //! - apply publishes an immutable [`State`] after each batch: readers never block it.
 
-mod append;
-mod bootstrap;
-mod clocks;
+mod cluster;
 mod core;
 mod deprecated;
-mod durable;
 mod error;
-mod fetching;
-mod finalize;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod handle;
 pub mod log_store;
-mod membership;
 mod metrics;
-mod network;
-#[cfg(feature = "planted")]
-mod planted;
-mod proposer;
-mod questions;
-mod queues;
-mod reads;
-mod recovery;
-mod room;
-mod rpc;
-mod runtime;
-mod seed;
-mod snapshot_lane;
+mod replication;
 pub mod snapshot_store;
 mod start;
-mod state_machine;
-mod status;
-mod step_down;
-mod tables;
-mod terms;
+mod storage;
 #[cfg(test)]
 mod tests;
-mod trim;
-mod turns;
 mod types;
-mod vitals;
 
 #[cfg(test)]
-pub(crate) use self::tables::TableWatches;
+pub(crate) use self::storage::tables::TableWatches;
 pub use self::{
-    bootstrap::BootstrapMode,
-    clocks::Clock,
+    cluster::{
+        bootstrap::BootstrapMode,
+        clocks::Clock,
+        recovery::Remains,
+        status::{Fatal, Halt},
+        vitals::Vitals,
+    },
     deprecated::*,
     error::{MembershipError, ProposeError, ReadError},
     handle::{Consensus, DEADLINE, Leadership, MAX_PROPOSAL_BYTES, ManagerStatus, Status},
-    questions::AskFetching,
-    recovery::Remains,
-    room::{Gauge, Level, Levels},
-    runtime::Runtime,
+    replication::{requests::AskFetching, runtime::Runtime},
     start::{Options, RaftSettings, Running, StartError, Stores},
-    status::{Fatal, Halt},
+    storage::pressure::{Gauge, Level, Levels},
     types::TypeConfig,
-    vitals::Vitals,
 };

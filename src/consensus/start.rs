@@ -12,25 +12,26 @@ use tokio::{sync::Semaphore, task::JoinHandle, time::Instant};
 use tracing::warn;
 
 use super::{
-    bootstrap::{self, BootstrapMode},
-    clocks::{self, Clock, Clocks},
+    cluster::{
+        bootstrap::{self, BootstrapMode},
+        clocks::{self, Clock, Clocks},
+        finalize::is_newer,
+        membership,
+        status::{self, Fatal, Halt},
+        step_down,
+    },
     core::{Core, register},
-    finalize::is_newer,
     handle::{Consensus, ENTRIES_TOGETHER, Shared},
     log_store::{Failure, LogStore, OpenError},
-    membership,
     metrics::show_objects,
-    network::Network,
-    proposer, reads,
-    room::{self, Gauge, Rooms},
-    runtime::blocking,
+    replication::{network::Network, proposer, reads, runtime::blocking, terms::Terms},
     snapshot_store::{SnapshotError, SnapshotStore},
-    state_machine::{SnapshotFiles, StateMachine},
-    status::{self, Fatal, Halt},
-    step_down,
-    terms::Terms,
-    trim,
-    turns::Turns,
+    storage::{
+        pressure::{self, Gauge, Rooms},
+        snapshot_scheduler::Turns,
+        state_machine::{SnapshotFiles, StateMachine},
+        trim,
+    },
     types::{Raft, TypeConfig},
 };
 use crate::{
@@ -169,7 +170,7 @@ impl Running {
 
     /// Minds from now on what `gauge` shows to be left of disk and memory. `data_dir` is that of the stores.
     pub fn mind_room(&mut self, data_dir: PathBuf, gauge: Gauge) {
-        let minding = room::run(self.core.clone(), data_dir, gauge);
+        let minding = pressure::run(self.core.clone(), data_dir, gauge);
         self.tasks.push(spawn_boxed(minding));
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use openraft::alias::{LogIdOf, StoredMembershipOf, VoteOf};
 
-use super::{snapshot_store::SnapshotFile, state_machine::StateMachine};
+use super::{snapshot_store::SnapshotFile, storage::state_machine::StateMachine};
 use crate::{
     command::{Proposal, Reply},
     model::{ManagerId, Member},
@@ -21,7 +21,7 @@ openraft::declare_raft_types!(
         // One leader a term, as in Raft itself: whatever compares terms relies on it. Openraft's default
         // lets a second one be elected within a term.
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, ManagerId>,
-        AsyncRuntime = super::runtime::Runtime,
+        AsyncRuntime = super::replication::runtime::Runtime,
 );
 
 /// The raft core's handle.

@@ -9,10 +9,13 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    EngineTrips, LivenessTable, Rebalancing, Replica, Scanning, Unseal,
-    adopt::{self, Adopter},
-    adopt_sightings::Sightings,
-    agent_loops, discover, forget, migrate, pool, scan,
+    EngineTrips, LivenessTable, Rebalancing, Replica, Scanning, Unseal, agent_loops, containers,
+    engines::{
+        adopt::{self, Adopter},
+        adopt_sightings::Sightings,
+        discover, pool, scan,
+    },
+    migrations,
 };
 use crate::{
     consensus::Leadership,
@@ -81,8 +84,8 @@ async fn follow<R: Replica>(replica: R, deps: Deps) {
             for one in agent_loops(&replica, &deps.table, term) {
                 loops.spawn_boxed(one);
             }
-            loops.spawn_boxed(forget::run(replica.clone(), deps.forget_stopped));
-            loops.spawn_boxed(migrate::run(replica.clone(), deps.rebalancing));
+            loops.spawn_boxed(containers::run(replica.clone(), deps.forget_stopped));
+            loops.spawn_boxed(migrations::run(replica.clone(), deps.rebalancing));
             let (access, adopter) = (deps.engines.clone(), deps.adopter.clone());
             loops.spawn_boxed(pool::run(replica.clone(), access, adopter, deps.unseal.clone()));
             let sightings = Arc::<Sightings>::default();

@@ -11,10 +11,10 @@ use crate::{
     engine::EngineAccess,
     model::{ContainerId, FoundState, Revision, Tables},
     probe::Prober,
-    state::{State, bench::StateBench},
+    state::{State, fixture::StateBench},
 };
 
-pub(super) use crate::state::bench::TERM;
+pub(super) use crate::state::fixture::TERM;
 
 /// No scans but those that are asked for.
 pub(super) fn scanning() -> Scanning {

@@ -4,43 +4,22 @@
 //! Each loop starts with leadership and ends with it. A loop has no input: it looks at the state,
 //! decides, proposes, and looks again, woken by a signal or by its period, whichever comes first.
 //! It may be stopped anywhere and started anywhere; a proposal that fails is not repeated inside,
-//! because the next look decides anew. No loop but [`adopt`] and that of pools touches a container: what it proposes changes
+//! because the next look decides anew. No loop but [`engines::adopt`] and that of pools touches a container: what it proposes changes
 //! the desired state, and runners converge.
 
-mod breaker;
-mod earlier_fence;
-mod expire;
+mod agents;
+mod engines;
+mod hub;
 pub mod liveness;
 mod log_clock;
-mod replica;
-mod rollout;
-mod schedule;
+mod state_handle;
 
-// What the simulation does without.
 #[cfg(feature = "program")]
-pub mod adopt;
-#[cfg(feature = "program")]
-mod adopt_queue;
-#[cfg(feature = "program")]
-mod adopt_sightings;
+mod containers;
 #[cfg(feature = "program")]
 mod controller;
 #[cfg(feature = "program")]
-mod discover;
-#[cfg(feature = "program")]
-mod engine_trips;
-#[cfg(feature = "program")]
-mod forget;
-#[cfg(feature = "program")]
-mod migrate;
-#[cfg(feature = "program")]
-mod pool;
-#[cfg(feature = "program")]
-mod pool_work;
-#[cfg(feature = "program")]
-mod scan;
-#[cfg(feature = "program")]
-mod scan_pace;
+mod migrations;
 
 use std::sync::Arc;
 
@@ -48,14 +27,14 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 #[cfg(feature = "program")]
+pub use self::engines::adopt;
+#[cfg(feature = "program")]
 pub use self::{
     controller::{Controller, Deps},
-    engine_trips::EngineTrips,
-    migrate::Rebalancing,
-    pool_work::Unseal,
-    scan::Scanning,
+    engines::{pool_work::Unseal, round_trips::EngineTrips, scan::Scanning},
+    migrations::Rebalancing,
 };
-pub use self::{liveness::LivenessTable, replica::Replica};
+pub use self::{liveness::LivenessTable, state_handle::Replica};
 
 /// The loops that keep agents running, for the leader of `term`: they place, roll out, end the deadlines of messages, and judge containers. They need
 /// nothing but the state and the heartbeats, so the simulation runs them, too.
@@ -67,15 +46,13 @@ pub fn agent_loops<R: Replica>(
     // Whoever led before may have acknowledged heartbeats until a moment ago.
     table.grant(Instant::now());
     [
-        Box::pin(schedule::run(replica.clone())),
-        Box::pin(rollout::run(replica.clone())),
-        Box::pin(expire::run(replica.clone())),
+        Box::pin(agents::schedule::run(replica.clone())),
+        Box::pin(agents::rollout::run(replica.clone())),
+        Box::pin(hub::run(replica.clone())),
         Box::pin(liveness::run(replica.clone(), table.clone(), term)),
     ]
 }
 
-#[cfg(test)]
-mod breaker_tests;
 #[cfg(test)]
 mod fixture;
 #[cfg(test)]

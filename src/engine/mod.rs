@@ -1,8 +1,8 @@
 //! Docker Engines: watching their containers, and making those of pools. The only user of bollard.
 //!
 //! An engine may lie, and so may what answers in its place. Each answer has a bound on its bytes, on its elements and on what
-//! is made of them ([`ask`], [`answers`]); its words go no further than the log ([`fault`]); and what a runner says of its
-//! container is looked up in that container ([`proof`]).
+//! is made of them ([`connection::query`], [`connection::responses`]); its words go no further than the log ([`connection::error`]); and what a runner says of its
+//! container is looked up in that container ([`adoption::proof`]).
 //!
 //! What an engine says is proof only when it says it: an engine that hangs, answers nonsense or goes
 //! away says nothing about its containers, and is reported as unreachable, never as empty. So is another
@@ -16,38 +16,30 @@
 //! and stays open while the list is read, the list is read again shortly after, and then every 30 s. An event that
 //! arrives while a list is under way is newer than the list, and wins.
 
-mod access;
-pub mod adopt;
-mod answers;
-mod archive;
-mod ask;
-mod calls;
+mod adoption;
 mod connection;
-mod fault;
-mod found;
-mod inside;
-mod install_dir;
-mod looks;
+mod last_poll;
 mod networks;
-mod pieces;
+mod observed;
 mod pools;
-mod program;
-mod proof;
-mod resident;
-mod transport;
 mod watch;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
+pub use self::adoption::adopt;
 pub use self::{
-    access::{Endpoint, EngineAccess, Relay},
+    adoption::{
+        program::{Program, ProgramError},
+        proof::ProofError,
+    },
+    connection::{
+        access::{Endpoint, EngineAccess, Relay},
+        transport::Stream,
+    },
     networks::{EngineCallError, EngineNetwork, NewNetwork},
     pools::{PoolEngine, PoolError, RegistryLogin},
-    program::{Program, ProgramError},
-    proof::ProofError,
-    transport::Stream,
     watch::watch,
 };
 use crate::model::Found;
@@ -93,8 +85,8 @@ pub enum EngineNews {
 }
 
 #[cfg(test)]
-pub(crate) mod pretended;
+pub(crate) mod fake;
 #[cfg(test)]
-mod pretended_tests;
+mod fake_tests;
 #[cfg(test)]
 mod tests;

@@ -13,9 +13,11 @@ use tokio::time::timeout;
 
 use super::{
     Endpoint, EngineAccess,
-    answers::Network,
-    connection::{Connection, MOST, count_labels, limited},
-    fault::CallError,
+    connection::{
+        calls::{Connection, MOST, count_labels, limited},
+        error::CallError,
+        responses::Network,
+    },
 };
 use crate::{
     model::{Labels, NetworkName, text::foreign},

@@ -19,7 +19,11 @@ use serde_json::json;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::{Endpoint, connection::Connection, fault::CallError, found::ENABLED};
+use super::{
+    Endpoint,
+    connection::{calls::Connection, error::CallError},
+    observed::ENABLED,
+};
 use crate::model::{EngineUrl, POOL_LABEL, Pool, PoolId, text::is_plain};
 
 /// For a container to be made, started or removed, on a machine that is busy.
@@ -198,7 +202,7 @@ impl PoolEngine {
             let is_ours = one
                 .labels
                 .is_some_and(|labels| labels.get(POOL_LABEL) == Some(&owner));
-            let called = super::found::own_name(one.names);
+            let called = super::observed::own_name(one.names);
             let called = called.trim_start_matches('/');
             let id = one
                 .id

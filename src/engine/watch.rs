@@ -19,12 +19,14 @@ use tokio::{
 
 use super::{
     Endpoint, EngineNews,
-    answers::{Event, Inspection},
-    connection::{Connection, MOST},
-    fault::{CallError, Excess},
-    found::{self, Meaning},
-    looks::{Look, Looks},
-    transport::Heard,
+    connection::{
+        calls::{Connection, MOST},
+        error::{CallError, Excess},
+        responses::{Event, Inspection},
+        transport::Heard,
+    },
+    last_poll::{Look, Looks},
+    observed::{self, Meaning},
 };
 use crate::{
     backoff::Backoff,
@@ -242,7 +244,7 @@ impl<'a> Follower<'a> {
 
     async fn hear(&mut self, event: Event) -> Result<(), Unheard> {
         self.heard += 1;
-        match found::of_event(event) {
+        match observed::of_event(event) {
             Some(Meaning::Happened(container)) => self.inspect(container),
             Some(Meaning::Stopped(container)) => {
                 self.stopped.insert(container.clone());
@@ -303,7 +305,7 @@ impl<'a> Follower<'a> {
         if again {
             self.inspect(container);
         }
-        match answer.map(found::of_inspection) {
+        match answer.map(observed::of_inspection) {
             Ok(Some(mut found)) => {
                 if found.state == FoundState::Dead {
                     found.in_order |= stopped;

@@ -6,7 +6,10 @@ use axum::http::HeaderMap;
 use sha2::{Digest, Sha256};
 use smol_str::{SmolStr, format_smolstr};
 
-use super::{Code, IntoResponse, Json, Problem, Response, body, params::Params};
+use super::{
+    Code, IntoResponse, Json, Problem, Response,
+    request::{body, params::Params},
+};
 use crate::model::hub::{
     AcceptedMessages, Fetch, HubAnswer, HubCall, HubError, HubErrorKind, MAX_HUB_WAIT, MAX_PAYLOAD_BYTES,
     MessageKind, MessageNumbers, MessageRefusal, MessageView, NackRequest, NewMessage, NewMessages, Post,

@@ -9,27 +9,20 @@
 //! Nothing here knows a resource, a command or who may call: `api` does, and whatever else is served beside it. The one
 //! exception is `messages`: two servers have those calls, and must not differ in them.
 
-mod activity;
-pub mod body;
-mod close_signal;
-mod gather;
-mod hosts;
-mod listener;
 pub mod messages;
-pub mod params;
-pub mod path;
-pub mod precondition;
 mod problem;
 pub mod proxy;
-mod proxy_rules;
 pub mod quota;
 pub mod rate;
-pub mod semantics;
-mod server;
-mod splice;
-mod unread;
+mod request;
+mod serving;
 pub mod websocket;
 
+pub use self::request::body;
+pub use self::request::params;
+pub use self::request::path;
+pub use self::request::precondition;
+pub use self::request::semantics;
 pub use axum::{
     Json,
     body::Body,
@@ -39,9 +32,11 @@ pub use axum::{
 };
 
 pub use self::{
-    hosts::Hosts,
-    listener::{Listener, Transport, UnixSocket},
     problem::{Code, Problem},
-    server::{ConnectionGuard, Lasting, Limits, PeerAddress, Serve, routed, serve},
-    splice::splice,
+    proxy::splice::splice,
+    serving::{
+        hosts::Hosts,
+        listener::{Listener, Transport, UnixSocket},
+        server::{ConnectionGuard, Lasting, Limits, PeerAddress, Serve, routed, serve},
+    },
 };

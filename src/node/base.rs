@@ -8,8 +8,13 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    NodeError, authority, bounds::Bounds, engine_sockets::EngineSockets, identity::Identity, keys::KnownKeys,
-    peer_port::TlsDial, peer_queries::Local, ports::Ports,
+    NodeError,
+    access::{authority, identity::Identity, keys::KnownKeys},
+    connection_limits::Bounds,
+    engines::sockets::EngineSockets,
+    peer_port::TlsDial,
+    peer_queries::Local,
+    ports::Ports,
 };
 use crate::{
     blobs::Blobs,

@@ -1,31 +1,23 @@
 //! One manager process, put together: identity, stores, listeners, loops; and its orderly end.
 //!
 //! Nothing is decided here. [`run`] reads as the list of what a manager is made of. It binds the three [`ports`]
-//! before anything else, so that a taken port costs nothing. Then it finds out who it is ([`identity`]) and starts
+//! before anything else, so that a taken port costs nothing. Then it finds out who it is ([`access::identity`]) and starts
 //! consensus ([`base`]). On that it starts all other parts ([`start`]): the peer port, control loops, sessions, the
 //! read cache and the API. On a stop it hands leadership over first, so that nobody has to wait for an election.
 
-mod adoption;
-mod authority;
+mod access;
 mod base;
-mod bounds;
-mod engine_sockets;
-mod first_tokens;
-mod identity;
+mod connection_limits;
+mod engines;
 mod jetstream;
-mod join;
-mod keys;
+mod liveness;
 mod outages;
 mod peer_port;
 mod peer_queries;
 mod ports;
 mod process_metrics;
 mod recovery;
-mod restore;
-mod rotation;
 mod start;
-mod upgrade;
-mod windows;
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -33,7 +25,7 @@ use tokio::{task::JoinHandle, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{info, warn};
 
-use self::{base::Base, bounds::Bounds, identity::Identity, ports::Ports};
+use self::{access::identity::Identity, base::Base, connection_limits::Bounds, ports::Ports};
 use crate::{
     api,
     cache::{self, Cache},
@@ -47,11 +39,12 @@ use crate::{
 };
 
 pub use self::{
-    identity::IdentityError,
-    join::JoinError,
-    recovery::{Recovery, RecoveryError},
-    restore::{Restore, RestoreError},
-    upgrade::{UpgradeError, Upgraded, upgrade_data},
+    access::{identity::IdentityError, join::JoinError},
+    recovery::{
+        recover::{Recovery, RecoveryError},
+        restore::{Restore, RestoreError},
+        upgrade::{UpgradeError, Upgraded, upgrade_data},
+    },
 };
 
 /// How long handing over leadership may hold up a stop.
@@ -138,12 +131,12 @@ pub async fn run(
     shutdown: CancellationToken,
 ) -> Result<(), NodeError> {
     // Before anything can write to the directory.
-    identity::refuse_old_format(&config.data_dir)?;
+    access::identity::refuse_old_format(&config.data_dir)?;
     let started = std::time::SystemTime::now();
     let metrics = std::sync::Arc::new(move || metrics() + &process_metrics::render(started));
     let bounds = Bounds::find(config.api.max_connections)?;
     let ports = Ports::bind(&config).await?;
-    let program = adoption::program(&config.adoption)?;
+    let program = engines::adoption::program(&config.adoption)?;
     let identity = Identity::find(&config).await?;
     let me = ports.info.clone();
     let (mut base, consensus) =

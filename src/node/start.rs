@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::{NodeError, adoption, base::Base, first_tokens, peer_port, windows};
+use super::{NodeError, access::first_tokens, base::Base, engines::adoption, liveness, peer_port};
 use crate::{
     api,
     cache::{self, Cache},
@@ -43,7 +43,7 @@ impl Base {
     /// Tells whoever configured windows that this cluster does not go by.
     pub fn compare_windows(&self) -> impl Future<Output = ()> + use<> {
         let configured = self.config.liveness.clone();
-        windows::compare(configured, self.consensus.clone(), self.shutdown.clone())
+        liveness::compare(configured, self.consensus.clone(), self.shutdown.clone())
     }
 
     /// The control loops, which run while this manager leads. They bring `program` into containers.

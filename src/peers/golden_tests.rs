@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{
     hello::{Hello, Welcome},
-    question::{Answered, Asked},
+    request::{Answered, Asked},
     *,
 };
 use crate::model::golden::stays;

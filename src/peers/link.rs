@@ -28,7 +28,7 @@ use tokio::{
 use super::{
     AskError, BoxedStream, Channel, Lane, MAX_FRAME_BYTES, Question, QuestionId,
     hello::Dialer,
-    question::{Answered, Asked, Look, decode, encode},
+    request::{Answered, Asked, Look, decode, encode},
 };
 use crate::{
     model::{ManagerId, Member, whole_millis},

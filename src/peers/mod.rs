@@ -22,7 +22,7 @@ mod golden_tests;
 mod hello;
 mod link;
 mod links;
-mod question;
+mod request;
 mod serve;
 mod services;
 #[cfg(test)]
@@ -38,11 +38,11 @@ use tokio::{
     time::Instant,
 };
 
-use self::{hello::Dialer, links::Links, question::Look, services::Services};
+use self::{hello::Dialer, links::Links, request::Look, services::Services};
 pub use self::{
     hello::Lane,
     link::Link,
-    question::{Answers, AskError, Question, QuestionId},
+    request::{Answers, AskError, Question, QuestionId},
 };
 use crate::{
     model::{ManagerId, Member, PeerInfo, ShutOut, Versions},
@@ -52,7 +52,7 @@ use crate::{
 #[cfg(feature = "fuzzing")]
 pub use self::{
     hello::{Hello, Welcome},
-    question::{Answered, Asked},
+    request::{Answered, Asked},
 };
 
 /// The largest frame between managers, in bytes: a batch of entries, each with a config of up to 256 KiB.

@@ -12,7 +12,7 @@ use tracing::{debug, warn};
 use super::{
     BoxedStream, Channel, Lane, Peers, Standing,
     hello::{self, Caller},
-    question::{Answered, Asked},
+    request::{Answered, Asked},
     transit::Transit,
 };
 use crate::{

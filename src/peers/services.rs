@@ -10,7 +10,7 @@ use futures::{FutureExt, future::BoxFuture};
 
 use super::{
     BoxedStream, Lane, Question, QuestionId,
-    question::{Answered, Look, decode, encode},
+    request::{Answered, Look, decode, encode},
 };
 use crate::model::{ManagerId, Versions};
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{io::AsyncReadExt, io::AsyncWriteExt, task::JoinSet};
 
 use super::{
-    question::{Answered, Asked},
+    request::{Answered, Asked},
     *,
 };
 
@@ -370,7 +370,7 @@ async fn a_question_that_was_long_on_its_way_is_not_answered_and_the_next_connec
             let asked = Asked {
                 number,
                 id: Double::ID,
-                body: question::encode(&Double(number)).unwrap(),
+                body: super::request::encode(&Double(number)).unwrap(),
                 sent: crate::model::whole_millis(began.elapsed()) - delay,
                 limit: 600,
             };

@@ -6,41 +6,31 @@
 
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
-mod breaker;
-mod choice;
-mod class;
+mod agents;
 mod deprecated;
-mod drain;
-mod dry_run;
-mod explain;
-mod fleet;
-mod health;
-mod load;
-mod place;
+mod liveness;
+mod migrations;
 mod pool;
-mod preempt;
-mod rebalance;
-mod refusals;
-mod score;
-mod waits;
 
 pub use self::{
-    breaker::{Quiet, Tally, tally},
+    agents::{
+        dry_run::dry_run,
+        explain::{Verdict, explain},
+        load::Load,
+        place::{Plan, Planner, Waiting},
+        waits::{Wait, Waits},
+    },
     deprecated::*,
-    drain::{drains, handovers, target},
-    dry_run::dry_run,
-    explain::{Verdict, explain},
-    health::{Health, Judgement, judge, verdict},
-    load::Load,
-    place::{Plan, Planner, Waiting},
+    liveness::{
+        breaker::{Quiet, Tally, tally},
+        health::{Health, Judgement, judge, verdict},
+    },
+    migrations::{
+        drain::{drains, handovers, target},
+        rebalance::{RebalancePlan, imbalance, rebalance},
+    },
     pool::{Demand, demands},
-    rebalance::{RebalancePlan, imbalance, rebalance},
-    waits::{Wait, Waits},
 };
 
-#[cfg(test)]
-mod moving_tests;
-#[cfg(test)]
-mod rollout_tests;
 #[cfg(test)]
 mod script_tests;

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use super::{explain, place::place};
+use super::{agents::place::place, explain};
 use crate::{
     command::{
         AgentCommand, Binding, Command, Condition, ConfigCommand, ContainerCommand, Outcome, Principal,
@@ -21,7 +21,7 @@ use crate::{
         Agent, AgentId, Capabilities, Container, ContainerId, ContainerState, Desired, DisconnectPolicy,
         EventId, Labels, ReplicaId, Resources, Revision, Start, TokenId, session::PlacementReport,
     },
-    state::bench::{StateBench, TERM, spec},
+    state::fixture::{StateBench, TERM, spec},
 };
 
 const UPDATE: &str = "UPDATE_SCRIPTS";

@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf, time::Duration};
 
-use super::pace::UNANSWERED;
+use super::connection::pace::UNANSWERED;
 use crate::{model::with_causes, security::SecurityError, wire::WireError};
 
 /// Why a runner can't go on.

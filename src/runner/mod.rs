@@ -9,73 +9,23 @@
 //!
 //! - The runner dials out, to any manager, and goes on to the next one when a session breaks. Agents
 //!   do not notice.
-//! - Exclusive agents act only under a lease ([`lease`]) that acknowledged heartbeats renew.
+//! - Exclusive agents act only under a lease ([`liveness::lease`]) that acknowledged heartbeats renew.
 //! - What shall run comes as a whole list, what is observed goes as the latest report of each agent:
 //!   both are levels, so a lost frame or session costs time and nothing else.
-//! - Agents end with all that they started ([`keeper`]). They outlive a runner that dies or is upgraded, for as long as
-//!   their lease does, and the next one takes them up ([`tether`]).
+//! - Agents end with all that they started ([`process::shim`]). They outlive a runner that dies or is upgraded, for as long as
+//!   their lease does, and the next one takes them up ([`process::shim_link`]).
 
-mod account;
-mod agent;
-mod assess;
-mod checkpoint;
-mod command;
-mod confinement;
-mod context;
-mod deadline;
-mod dirs;
-mod engine_proof;
+mod access;
+mod agents;
+mod checkpoints;
+mod connection;
+mod containers;
 mod error;
-pub mod exec;
-mod fence;
-mod gpus;
-mod groups;
-mod health;
 mod hub;
-mod hub_link;
-mod identity;
-mod inputs;
-mod interpreters;
-mod join_listener;
-mod keeper;
-mod last_words;
-mod launch;
-mod lease;
-mod leaving;
-mod life;
-mod limits;
-mod link;
-mod list;
-mod local_api;
-mod look;
-mod memory_watch;
-mod moment;
-mod output;
-pub mod pace;
+mod isolation;
+mod liveness;
 mod process;
-mod program;
-mod proxy;
-mod readmission;
-mod record;
-mod removal;
-mod renewal;
-mod reports;
-mod sampler;
-mod second_opinion;
-mod separation;
-mod session;
-mod setup;
-mod start;
-mod stray;
 mod streams;
-mod supervisor;
-mod terminal;
-mod tether;
-mod token;
-mod transfer;
-mod unrunnable;
-mod uplink;
-mod user_db;
 
 use std::{
     fs::File,
@@ -90,24 +40,33 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+pub use self::connection::pace;
 pub use self::error::RunnerError;
+pub use self::process::exec;
 use self::{
-    context::{AgentContext, Facilities},
+    access::{
+        identity::{Identity, Managers},
+        join_listener::JoinListener,
+        token::join_token,
+    },
+    agents::{
+        context::{AgentContext, Facilities},
+        supervisor::Supervisor,
+    },
+    connection::{
+        link::{Asking, Pinned},
+        reports::Reports,
+        session::Session,
+    },
+    containers::{
+        drain::Leaving,
+        incarnation::ThisStart,
+        inspection::{Looking, Looks},
+        sampler::Sampling,
+        termination_log::LastWords,
+    },
     error::SessionError,
-    fence::Fence,
-    identity::{Identity, Managers},
-    join_listener::JoinListener,
-    last_words::LastWords,
-    lease::Lease,
-    leaving::Leaving,
-    link::{Asking, Pinned},
-    look::{Looking, Looks},
-    reports::Reports,
-    sampler::Sampling,
-    session::Session,
-    start::ThisStart,
-    supervisor::Supervisor,
-    token::join_token,
+    liveness::{fence::Fence, lease::Lease},
 };
 use crate::{
     config::RunnerConfig,
@@ -145,7 +104,7 @@ pub async fn run_with_shim(
 ) -> Result<(), RunnerError> {
     let dir = config.data_dir.clone();
     files::claim_dir(&dir)?;
-    let held = start::lock(&dir)?;
+    let held = containers::incarnation::lock(&dir)?;
     let adopted = config.adopted.is_some().then_some(&*dir);
     let last_words = LastWords::new(adopted);
     let mut runner = Runner::new(&config, shim, &held).inspect_err(|error| last_words.say(error))?;
@@ -207,16 +166,19 @@ struct Runner {
 impl Runner {
     fn new(config: &RunnerConfig, shim: PathBuf, held: &File) -> Result<Self, RunnerError> {
         let root = Path::new("/");
-        let found = assess::resources(root);
+        let found = containers::host_info::resources(root);
         let mut about = Hello {
             name: config.name.parse().map_err(|e| RunnerError::config("name", e))?,
             // Zero stands for no start at all.
             boot: rand::random_range(1..=u64::MAX),
             start: Start::default(),
-            engine_container: config.adopted.clone().or_else(|| assess::engine_container(root)),
+            engine_container: config
+                .adopted
+                .clone()
+                .or_else(|| containers::host_info::engine_container(root)),
             engine_proof: None,
             labels: Labels::new(config.labels.clone()).map_err(|e| RunnerError::config("labels", e))?,
-            capabilities: assess::capabilities(),
+            capabilities: containers::host_info::capabilities(),
             resources: Resources {
                 cpu_millis: config.capacity.cpu_millis.unwrap_or(found.cpu_millis),
                 memory_bytes: config.capacity.memory.map_or(found.memory_bytes, |size| size.0),
@@ -232,7 +194,7 @@ impl Runner {
         };
         let dir = std::path::absolute(&config.data_dir).map_err(data)?;
         if about.engine_container.is_some() {
-            about.engine_proof = engine_proof::leave(&dir);
+            about.engine_proof = containers::engine_proof::leave(&dir);
         }
         let facilities = Facilities::new(config, &dir, shim, held, about.resources).map_err(data)?;
         let looks = Looks {
@@ -366,7 +328,7 @@ impl Runner {
             () = shutdown.cancelled() => return Ok(()),
         };
         // Not before: managers may not want what an earlier start kept (see `may_join_anew`).
-        token::forget(config);
+        access::token::forget(config);
         tracing::info!(manager = %address, container = %identity.container, "the session is open");
         session.serve(shutdown).await
     }

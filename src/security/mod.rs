@@ -18,44 +18,35 @@
 //! It leaves out: who may do what with which object (the API does that, with [`Action`]), where
 //! hashes are kept (the replicated state), and when certificates are renewed (their holders).
 
-mod acquaintance;
 pub mod backup;
 mod bundle;
-mod ca;
-mod credentials;
-mod engine;
+mod certificates;
 mod error;
 pub mod files;
-mod first_ca;
-mod keyring;
-mod leaf;
-mod peer;
 mod role;
 mod seal;
-mod stranger;
 #[cfg(test)]
 mod tests;
 mod tls;
 mod token;
-mod trust;
 
 pub use crate::model::session::RUNNER_LIFETIME;
-pub use acquaintance::{KeyPins, NoPins};
 pub use bundle::{
     ADMIN_TOKEN_FILE, Bundle, Founding, JOIN_TOKEN_FILE, KnownToken, read_tokens, write_tokens,
 };
-pub use ca::{CA_CERT_FILE, CA_KEY_FILE, Ca};
-pub use credentials::Credentials;
-pub use engine::{EngineKeysError, engine_client};
+pub use certificates::ca::{CA_CERT_FILE, CA_KEY_FILE, Ca};
+pub use certificates::credentials::Credentials;
+pub use certificates::keyring::{Keyring, TokenMaker};
+pub use certificates::leaf::{KeyRequest, Leaf, MANAGER_CERT_FILE, MANAGER_KEY_FILE};
+pub use certificates::peer::{PeerIdentity, PeerRole, requested_key};
+pub use certificates::trust::{Fingerprint, Trust};
 pub use error::SecurityError;
-pub use keyring::{Keyring, TokenMaker};
-pub use leaf::{KeyRequest, Leaf, MANAGER_CERT_FILE, MANAGER_KEY_FILE};
-pub use peer::{PeerIdentity, PeerRole, requested_key};
 pub use role::Action;
-pub use stranger::{channel_binding, probe_client, probe_key, probe_server, probed_key, speaks_probe};
+pub use tls::engine::{EngineKeysError, engine_client};
+pub use tls::key_pinning::{KeyPins, NoPins};
+pub use tls::scan::{channel_binding, probe_client, probe_key, probe_server, probed_key, speaks_probe};
 pub use tls::{manager_name, out_of_date, pinned_client, session_client, shown_ca, shut_out, signing_ca};
 pub use token::{ApiToken, JoinToken, TokenError, decode_id, encode_id};
-pub use trust::{Fingerprint, Trust};
 
 /// The name every manager's certificate carries and every connection inside the cluster asks for.
 pub const MANAGER_NAME: &str = "manager.quorate.internal";

@@ -1,6 +1,6 @@
 //! Bytes from runners, and from whoever else finds the session port.
 
-use super::introduction;
+use super::connection::introduction;
 use crate::{
     model::{
         AgentId, Assessment, Labels, ManagerId, PeerInfo, PlacementId, PlacementRole, ReplicaId, Sample,

@@ -17,7 +17,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{Core, author::Author};
+use super::{Core, access::proposer::Author};
 use crate::{
     command::Offence,
     model::hub::{

@@ -23,41 +23,20 @@
 //!   runner may have one is decided in `state`; see there (`starts`).
 //! - Whoever has no certificate gets one short frame, one answer and a few seconds.
 //! - What a runner says costs nobody else anything: what is not about a placement in its container is dropped before it is
-//!   proposed, and all else has a budget ([`allowance`]).
+//!   proposed, and all else has a budget ([`access::limits`]).
 //! - A session holds at most one list and one batch of reports in memory, and an hour of samples; a runner
 //!   that does not take what is sent to it is cut off.
 //!
 //! It leaves out: judging silence (the leader's control loops) and placing agents.
 
-mod accept;
-mod admit;
-mod allowance;
-mod assessed;
-mod author;
-mod calls;
-mod certified;
-mod channel;
-mod desired;
-mod echo;
-mod end;
-mod fan_in;
+mod access;
+mod agents;
+mod connection;
+mod containers;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-mod heartbeats;
 mod hub;
-mod introduction;
-mod list;
-mod open;
-mod outbox;
-mod place;
-mod proxy;
-mod readmit;
-mod reports;
-mod rival;
-mod roster;
-mod samples;
-mod serve;
-mod spread;
+mod liveness;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -68,16 +47,16 @@ use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-pub use self::{
-    accept::CONNECTIONS,
-    fan_in::Count,
-    place::FindRunner,
-    proxy::Destination,
-    roster::Roster,
-    samples::Samples,
-    streams::{MeasureError, Measured, OpenError, Streams},
+use self::{
+    access::limits::Allowances,
+    liveness::{fan_in::FanIn, heartbeats::Heartbeats},
 };
-use self::{allowance::Allowances, fan_in::FanIn, heartbeats::Heartbeats};
+pub use self::{
+    connection::{accept::CONNECTIONS, registry::Roster},
+    containers::{location::FindRunner, samples::Samples},
+    liveness::fan_in::Count,
+    streams::{MeasureError, Measured, OpenError, Streams, proxy::Destination},
+};
 use crate::{
     admission::Complaints, blobs::Blobs, consensus::Consensus, hub::Hub, model::session::FromManager,
     peers::Peers, security::Keyring, task::SpawnBoxed,
@@ -171,7 +150,7 @@ impl SessionServer {
         });
         let tasks = TaskTracker::new();
         let acceptor = TlsAcceptor::from(tls);
-        tasks.spawn_boxed(accept::run(
+        tasks.spawn_boxed(connection::accept::run(
             listeners,
             acceptor,
             core.clone(),
@@ -179,7 +158,7 @@ impl SessionServer {
             tasks.clone(),
         ));
         tasks.spawn_boxed(fan_out(core.clone()));
-        let spreading = spread::run(core.clone(), peers);
+        let spreading = connection::rebalance::run(core.clone(), peers);
         tasks.spawn_boxed(core.shutdown.clone().run_until_cancelled_owned(spreading));
         tasks.spawn_boxed(count_heartbeats(core, fan_in));
         tasks.close();

@@ -1,6 +1,6 @@
 //! What must hold of every state, after any commands in any order.
 
-use super::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY, State, placement::of_replica};
+use super::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY, State, agents::placement::of_replica};
 use crate::model::{Agent, Container, ContainerState, Desired, Placement, PlacementRole};
 
 /// An invariant that does not hold.

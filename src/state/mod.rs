@@ -10,79 +10,34 @@
 
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
-mod adopt;
-mod agent;
-mod answers;
-mod assess;
-mod audit;
-mod authority;
-mod breaker;
-mod budget;
-mod changes;
-mod checkpoint;
+mod access;
+mod agents;
+mod checkpoints;
 mod cluster;
-mod company;
-mod config;
-mod container;
-mod container_index;
-mod cordon;
-mod cut_off;
+mod configs;
+mod containers;
 mod deprecated;
-mod discovery;
-mod drain;
-mod drain_index;
-mod engine;
-mod enroll;
-mod events;
-pub mod fit;
-mod give_way;
+mod engines;
 mod hub;
-#[cfg(feature = "program")]
-mod import;
-mod index;
-mod input;
 mod invariants;
-mod label;
 mod liveness;
-mod locate;
-mod lost_blobs;
-mod migration;
-mod moving_events;
-mod naming;
-mod observe;
-mod part;
-mod pins;
-mod placement;
-mod pool;
-mod quota;
-mod recovery;
-mod replica;
-mod report;
-mod rollback;
-mod rollout;
-mod saga;
-mod secret;
-mod sections;
-mod snapshot;
-mod starts;
-mod stopped;
-mod successor;
-mod table;
-mod touched;
-mod update;
+mod migrations;
+mod store;
 
 use std::{net::SocketAddr, sync::Arc};
 
 use imbl::OrdMap;
 
 use self::{
-    answers::Answers,
-    audit::Audit,
-    events::Events,
+    access::audit::Audit,
+    agents::placement::Placements,
+    cluster::events::Events,
     hub::{Discarded, HubHead, RecentMessageIds},
-    index::Index,
-    part::{Part, part},
-    placement::Placements,
+    store::{
+        idempotency::Answers,
+        index::Index,
+        part::{Part, part},
+    },
 };
 use crate::{
     command::{Command, Outcome, Proposal, Rejection, Reply, RequestKey},
@@ -95,25 +50,29 @@ use crate::{
     },
 };
 
-pub use self::audit::AuditRecord;
-#[cfg(feature = "program")]
-pub(crate) use self::import::Import;
-pub use self::invariants::Violation;
-pub use self::quota::{
+pub use self::access::audit::AuditRecord;
+pub use self::agents::fit;
+pub use self::cluster::quota::{
     MAX_AGENTS, MAX_CONFIG_TOTAL_BYTES, MAX_CONTAINER_TOTAL_BYTES, MAX_CONTAINERS, MAX_ENGINES, MAX_JOINED,
     MAX_SPEC_TOTAL_BYTES, MAX_TOKENS,
 };
-pub use self::sections::SnapshotError;
+pub use self::invariants::Violation;
+#[cfg(feature = "program")]
+pub(crate) use self::store::import::Import;
+pub use self::store::sections::SnapshotError;
 pub use self::{
-    budget::SETTLED,
-    changes::{Changes, Counts},
-    discovery::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY},
+    agents::replica::{ReplicaStatus, UNSCHEDULABLE_AFTER},
+    engines::{
+        discovery::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY},
+        pool::is_retired,
+    },
     hub::{Correspondent, HubTotals, MAX_HUB_BYTES, Mailbox, Position, Unsettled, Usage},
-    index::Placed,
-    migration::MAX_MOVING,
-    pool::is_retired,
-    replica::{ReplicaStatus, UNSCHEDULABLE_AFTER},
-    touched::{ByState, TableRevisions},
+    migrations::{disruption_budget::SETTLED, migration::MAX_MOVING},
+    store::{
+        changes::{Changes, Counts},
+        index::Placed,
+        touched::{ByState, TableRevisions},
+    },
 };
 
 /// Whatever apply decides for one command.
@@ -371,6 +330,6 @@ impl State {
 }
 
 #[cfg(test)]
-pub(crate) mod bench;
+pub(crate) mod fixture;
 #[cfg(test)]
 mod tests;

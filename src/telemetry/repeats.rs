@@ -28,7 +28,7 @@ const CIRCUMSTANCES: [&str; 3] = ["error", "left_out", "tried"];
 const CALLERS: [&str; 2] = ["address", "from"];
 
 /// Targets that complain of what an orderly end takes away from them.
-const UPSET_BY_THE_END: [&str; 2] = ["openraft", "quorate::consensus::network"];
+const UPSET_BY_THE_END: [&str; 2] = ["openraft", "quorate::consensus::replication::network"];
 
 /// A line that has not come for so long has stopped. Some come once a minute.
 const OVER: Duration = Duration::from_secs(150);

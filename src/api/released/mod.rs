@@ -22,7 +22,10 @@ use futures::TryStreamExt;
 use serde_json::{Value, json};
 
 use self::shape::{Plan, Shape};
-use super::{App, call::Call, quotas::Visitor};
+use super::{
+    App,
+    request::{context::Call, quotas::Visitor},
+};
 use crate::{
     http::{Code, Problem, body, params::Params, proxy::Relayed},
     model::{

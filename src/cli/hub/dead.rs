@@ -10,8 +10,10 @@ use super::subscribe::{as_value, payload, trace_id};
 use crate::{
     cli::{
         Context, Failure,
-        confirm::Sure,
-        listing::{Labelled, Listing},
+        args::{
+            confirm::Sure,
+            listing::{Labelled, Listing},
+        },
         output::{Row, age, aligned, bytes, moment, or_dash, print, word},
     },
     client::{

@@ -8,11 +8,13 @@ use clap::{Args, Subcommand};
 
 use super::{
     Context, Failure,
-    confirm::Sure,
-    listing::{Labelled, Listing},
+    access::token::lifetime,
+    args::{
+        confirm::Sure,
+        listing::{Labelled, Listing},
+        units::size,
+    },
     output::{Row, age, all_pages, bytes, or_dash},
-    token::lifetime,
-    units::size,
 };
 use crate::{
     client::{

@@ -15,11 +15,10 @@ use super::subscribe::{as_value, payload};
 use crate::{
     cli::{
         Context, Failure,
-        container::pair,
-        input,
+        access::token::lifetime,
+        args::{input, units::seconds},
+        containers::container::pair,
         output::{print, print_raw},
-        token::lifetime,
-        units::seconds,
     },
     client::ClientError,
     model::{

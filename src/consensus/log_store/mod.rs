@@ -24,10 +24,10 @@ mod error;
 #[cfg(feature = "fuzzing")]
 pub(super) mod fuzzing;
 mod index;
+#[cfg(feature = "planted")]
+mod injected_bugs;
 mod load;
 mod pack;
-#[cfg(feature = "planted")]
-mod planted;
 mod raft;
 mod read;
 mod row;

@@ -21,10 +21,12 @@
 //! is written. A second power cut within the few milliseconds of the opening itself is not covered: the
 //! watermark then refuses what is left, and the manager is joined anew.
 
-use super::disk::{Change, LogDisk};
-use super::error::{Damage, OpenError};
-use super::watermark::{WatermarkError, WatermarkFile};
-use crate::consensus::durable::{create_dir, sync_dir};
+use super::{
+    disk::{Change, LogDisk},
+    error::{Damage, OpenError},
+    watermark::{WatermarkError, WatermarkFile},
+};
+use crate::consensus::storage::durable::{create_dir, sync_dir};
 use std::any::Any;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Seek, SeekFrom, Write};

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     command::Principal,
-    consensus::{room::Room, snapshot_lane},
+    consensus::{replication::snapshot_lane, storage::pressure::Room},
     peers::{AskError, Members},
 };
 

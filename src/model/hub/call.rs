@@ -10,7 +10,7 @@ use super::{
     Address, MAX_BATCH, MAX_PAYLOAD_BYTES, MAX_SUBSCRIPTIONS, MAX_TTL_SECONDS, Message, Post, TopicPattern,
     is_transient,
 };
-use crate::model::{ContainerId, Name, PlacementId, Revision, TokenId, text::foreign};
+use crate::model::{ContainerId, Name, PlacementId, Revision, TokenId, primitives::text::foreign};
 
 /// The largest [`HubFrame`], and the largest answer to one, in bytes.
 pub const MAX_HUB_FRAME_BYTES: usize = MAX_PAYLOAD_BYTES + (4 << 20);

@@ -40,7 +40,7 @@ use as_text;
 
 /// The beginning of a text that was refused. A hostile one must not fill an answer.
 fn shortened(text: &str) -> String {
-    super::text::foreign(text, 80)
+    super::primitives::text::foreign(text, 80)
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -6,7 +6,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Address, CLUSTER_TOKEN, TopicPattern, as_text, shortened};
-use crate::model::{AgentSpec, Name, NamePattern, SpecError, named::named, schema::text_schema, spec_check};
+use crate::model::{
+    AgentSpec, Name, NamePattern, SpecError,
+    agents::spec_validation,
+    encoding::{named::named, schema::text_schema},
+};
 
 /// The subscriptions of one agent or inbox at most, and the entries of each list of [`Allow`].
 pub const MAX_SUBSCRIPTIONS: usize = 256;
@@ -136,10 +140,10 @@ impl MailboxPolicy {
     /// # Errors
     /// [`SpecError::Range`].
     pub fn check(&self) -> Result<(), SpecError> {
-        spec_check::within("mailbox.ack_seconds", self.ack_seconds, 1..=86_400)?;
-        spec_check::within("mailbox.max_attempts", self.max_attempts, 1..=1000)?;
-        spec_check::within("mailbox.max_messages", self.max_messages, 1..=1_000_000)?;
-        spec_check::within("mailbox.max_bytes", self.max_bytes, 1024..=256 << 20)
+        spec_validation::within("mailbox.ack_seconds", self.ack_seconds, 1..=86_400)?;
+        spec_validation::within("mailbox.max_attempts", self.max_attempts, 1..=1000)?;
+        spec_validation::within("mailbox.max_messages", self.max_messages, 1..=1_000_000)?;
+        spec_validation::within("mailbox.max_bytes", self.max_bytes, 1024..=256 << 20)
     }
 }
 
@@ -186,11 +190,11 @@ impl AgentSpec {
     }
 
     pub(in crate::model) fn check_hub(&self) -> Result<(), SpecError> {
-        spec_check::bounded("subscribe", self.subscribe.len(), MAX_SUBSCRIPTIONS)?;
+        spec_validation::bounded("subscribe", self.subscribe.len(), MAX_SUBSCRIPTIONS)?;
         if let Some(allow) = &self.allow {
-            spec_check::bounded("allow.send", allow.send.len(), MAX_SUBSCRIPTIONS)?;
-            spec_check::bounded("allow.call", allow.call.len(), MAX_SUBSCRIPTIONS)?;
-            spec_check::bounded("allow.read", allow.read.len(), MAX_SUBSCRIPTIONS)?;
+            spec_validation::bounded("allow.send", allow.send.len(), MAX_SUBSCRIPTIONS)?;
+            spec_validation::bounded("allow.call", allow.call.len(), MAX_SUBSCRIPTIONS)?;
+            spec_validation::bounded("allow.read", allow.read.len(), MAX_SUBSCRIPTIONS)?;
         }
         self.mailbox.as_deref().map_or(Ok(()), MailboxPolicy::check)
     }

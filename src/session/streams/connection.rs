@@ -6,13 +6,17 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::server::TlsStream;
 
-use super::Slot;
+use super::{Slot, calls};
 use crate::{
     model::{
         ContainerId, PROXIED_IN, PROXIED_OUT, StreamTicket,
         session::{FromManager, MAX_FRAME_BYTES},
     },
-    session::{Core, Refusal, accept::refuse, author::Author, calls, serve::stopping},
+    session::{
+        Core, Refusal,
+        access::proposer::Author,
+        connection::{accept::refuse, serve::stopping},
+    },
     wire::{
         self,
         streams::{Limits, Mux, Role},

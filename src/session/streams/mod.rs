@@ -13,10 +13,12 @@
 //! - A stream that ends or breaks on one side of this manager does so on the other.
 //! - Whoever opens a stream gets it, or an answer why not, within a few seconds.
 
+mod calls;
 mod connection;
 mod error;
 mod managers;
 mod measure;
+pub(super) mod proxy;
 mod slot;
 
 use std::{sync::Arc, time::Duration};

@@ -29,7 +29,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::sync::CancellationToken;
 
 use self::peer::Peer;
-use super::{Deps, Roster, SessionServer, Streams, heartbeats::DigestEntry};
+use super::{Deps, Roster, SessionServer, Streams, liveness::heartbeats::DigestEntry};
 use crate::{
     command::{
         AgentCommand, Binding, ClusterCommand, Command, Condition, ContainerCommand, EngineAnswer, Outcome,

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     model::{ContainerState, Windows},
-    session::{Count, fan_in::FanIn},
+    session::{Count, liveness::fan_in::FanIn},
 };
 
 #[tokio::test(flavor = "multi_thread")]

@@ -19,7 +19,7 @@ use crate::{
         AgentId, Name, ObjectKind, ReplicaId,
         hub::{Address, DeadReason, MailboxId},
     },
-    state::{Decision, Index, State, table},
+    state::{Decision, Index, State, store::table},
 };
 
 /// The number of discarded letters that one entry disposes of.

@@ -6,13 +6,13 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smol_str::SmolStr;
 
-use super::{Position, Usage, party::Holder};
+use super::{Position, Usage, caller::Holder};
 use crate::{
     model::{
         Millis, Revision,
         hub::{DeadReason, LetterCounts, MailboxPolicy, Message, Sender, Series, TopicPattern},
     },
-    state::table,
+    state::store::table,
 };
 
 /// No further series is handed out while receivers hold so many letters of a mailbox. One entry may have to give all of them back.

@@ -17,15 +17,15 @@
 //!
 //! It leaves out transient messages, and waiting.
 
+mod caller;
+mod capacity;
 mod dead;
+mod deduplication;
 mod discard;
 mod mailbox;
-mod party;
 mod position;
 mod receive;
 mod recovery;
-mod room;
-mod seen;
 mod send;
 mod subscriptions;
 mod timers;
@@ -38,13 +38,13 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use self::mailbox::{Fate, Letter};
-pub(super) use self::{discard::Discarded, seen::RecentMessageIds};
 pub use self::{
+    caller::Correspondent,
+    capacity::Usage,
     mailbox::Mailbox,
-    party::Correspondent,
     position::{Position, Unsettled},
-    room::Usage,
 };
+pub(super) use self::{deduplication::RecentMessageIds, discard::Discarded};
 use super::{Decision, Index, State};
 use crate::{
     command::{Errand, ErrandAnswer, HubCommand, Outcome},

@@ -11,10 +11,10 @@ use smol_str::SmolStr;
 
 use super::{
     Correspondent, Mailbox, Work,
+    caller::Holder,
+    capacity::FanOut,
     mailbox::{Fate, Letter},
-    party::Holder,
     receive::CRASHED,
-    room::FanOut,
     send::seconds,
 };
 use crate::{

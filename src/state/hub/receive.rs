@@ -4,8 +4,8 @@ use smol_str::SmolStr;
 
 use super::{
     Correspondent, Mailbox, Work,
+    caller::Holder,
     mailbox::{Fate, Fates, Hold, Letter, Stage},
-    party::Holder,
     send::seconds,
 };
 use crate::{

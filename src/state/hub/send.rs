@@ -8,8 +8,8 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::{
     Correspondent, Work,
+    capacity::FanOut,
     mailbox::{Fate, Letter, Stage},
-    room::FanOut,
 };
 use crate::{
     model::{

@@ -11,7 +11,7 @@ use crate::{
         Agent, AgentId, Name, ObjectKind, ReplicaId,
         hub::{HubError, HubErrorKind, MAX_SUBSCRIPTIONS, MailboxId, MailboxPolicy, Topic, TopicPattern},
     },
-    state::{Decision, State, quota::room},
+    state::{Decision, State, cluster::quota::room},
 };
 
 /// Above so many subscriptions in the cluster no call makes another one. Those of specs are bounded by what specs may take.

@@ -2,7 +2,7 @@
 //!
 //! A missed acknowledgement deadline costs an attempt, unless the cluster may have kept the receiver from acknowledging.
 
-use super::{Work, party::Holder, send::seconds};
+use super::{Work, caller::Holder, send::seconds};
 use crate::{
     model::{
         ContainerState, Millis,

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{
+    migration_fixture::{saving, stored, writer},
     migrations::{at, migration},
-    moving_bench::{saving, stored, writer},
     *,
 };
 use crate::{
@@ -244,7 +244,7 @@ fn the_loss_of_a_needed_blob_is_recorded_once_and_survives_a_snapshot() {
     put(&mut bench, by, stored(1)).unwrap();
     for _ in 0..2 {
         bench.apply(record_losses(&[1, 2], &[])).unwrap();
-        bench.state = State::read_from(&*property::bytes(&bench.state)).unwrap();
+        bench.state = State::read_from(&*super::property::invariants::bytes(&bench.state)).unwrap();
     }
     assert_eq!(Vec::from_iter(bench.state.lost_blobs()), [stored(1).blob.id]);
     let events = bench.state.events(None).unwrap();

@@ -9,7 +9,7 @@ use crate::{
         Desired, Migration,
         MigrationStep::{self, Done, Failed, Freeze, Prepare, Release, Undo, Undone, Verify},
     },
-    state::saga::SAGA,
+    state::migrations::saga::SAGA,
 };
 
 pub(super) fn migration(bench: &StateBench) -> Migration {
@@ -148,7 +148,7 @@ fn whatever_fails_at_any_step_the_replica_runs_once_and_no_room_stays_taken() {
                 fault.ends(step),
                 "{fault:?} at {step:?}, {overlaps}"
             );
-            events::tell_the_whole_story(&bench.state);
+            super::cluster::events::tell_the_whole_story(&bench.state);
         }
     }
 }
@@ -186,7 +186,7 @@ fn what_led_to_a_step_changes_nothing_when_it_comes_again() {
 fn another_leader_goes_on_from_a_snapshot_at_any_step() {
     for (step, overlaps) in stops() {
         let [mut bench, mut twin] = [(); 2].map(|()| at(step, overlaps).unwrap().0);
-        bench.state = State::read_from(&*property::bytes(&bench.state)).unwrap();
+        bench.state = State::read_from(&*super::property::invariants::bytes(&bench.state)).unwrap();
         bench.elections += 1;
         assert_eq!([finish(&mut bench), finish(&mut twin)], [undisturbed(step); 2]);
         assert_eq!(bench.state.placements, twin.state.placements);

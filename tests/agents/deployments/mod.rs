@@ -1,5 +1,11 @@
 //! Outcomes of deployments, rollbacks waits and calls.
 
+mod bad_input;
+mod jobs;
+mod placement;
+mod updates;
+mod waits;
+
 use std::fs::File;
 
 use axum::body::Body;
@@ -8,8 +14,8 @@ use quorate::model::RolloutState;
 use serde_json::json;
 
 use crate::{
-    proxy_ends::{Caller, Target},
     stage::{IDLE, Stage, epochs},
+    streams::proxy_ends::{Caller, Target},
     support::ports::Ports,
 };
 

@@ -4,10 +4,8 @@ use nix::sys::signal::Signal;
 use quorate::model::AgentState;
 use serde_json::json;
 
-use crate::{
-    local_api::LocalApi,
-    stage::{IDLE, Stage},
-};
+use super::local_api::LocalApi;
+use crate::stage::{IDLE, Stage};
 
 /// Freezes the managers until no keeper is left.
 async fn outage(stage: &Stage) {

@@ -1,9 +1,15 @@
 //! Signals, exits and output of an agent's processes.
 
+mod checks;
+mod inputs;
 mod leases;
+mod limits;
+pub(super) mod local_api;
+mod logs;
 mod output;
 mod privacy;
 mod signals;
+mod supervision;
 
 use crate::stage::Stage;
 

@@ -6,8 +6,8 @@ use quorate::{
 };
 use serde_json::json;
 
+use super::local_api::LocalApi;
 use crate::{
-    local_api::LocalApi,
     stage::{IDLE, Stage},
     support::{Cluster, redis::RedisServer},
 };

@@ -2,12 +2,13 @@
 
 use serde_json::{Value, json};
 
+use super::fixture::*;
 use crate::{
     command::{Command, HubCommand, Outcome, Rejection},
     model::{Desired, hub::DeadReason},
     state::{
-        bench::{Result, StateBench},
-        tests::{hub_bench::*, moving_bench::stored},
+        fixture::{Result, StateBench},
+        tests::migration_fixture::stored,
     },
 };
 

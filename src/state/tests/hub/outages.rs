@@ -2,10 +2,11 @@
 
 use serde_json::json;
 
+use super::fixture::*;
 use crate::{
     command::Errand,
     model::{ContainerState, hub::DeadReason},
-    state::{bench::StateBench, tests::hub_bench::*},
+    state::fixture::StateBench,
 };
 
 #[test]

@@ -2,11 +2,8 @@
 
 use serde_json::json;
 
-use crate::state::{
-    MAX_HUB_BYTES,
-    bench::StateBench,
-    tests::{hub_bench::*, moving_bench::stored},
-};
+use super::fixture::*;
+use crate::state::{MAX_HUB_BYTES, fixture::StateBench, tests::migration_fixture::stored};
 
 /// A cluster with 600 inboxes that subscribe to `t` and are never read.
 fn with_stuck_subscribers(version: u16) -> StateBench {

@@ -1,0 +1,276 @@
+//! `/api/v1/audit`: who has changed what. What was refused to whom goes to the log of the manager that was asked, under the
+//! target `audit`: nobody can fill the state with what he may not do.
+
+use std::{
+    net::IpAddr,
+    str::FromStr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use axum::{
+    extract::{Request, State},
+    http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header},
+    response::Response,
+};
+
+use super::auth::bearer;
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::{Fresh, Paged},
+        request::context::Call,
+    },
+    api_types::{AuditView, List},
+    command::{ClusterCommand, Command, Principal},
+    http::{
+        Code, PeerAddress, Problem,
+        params::{Paging, write_continue},
+        rate::Rates,
+    },
+    model::{Name, Revision, TokenId},
+    security::Action,
+    state::{self, AuditRecord},
+};
+
+const ASKED: &[&str] = &[
+    "consistency",
+    "min_revision",
+    "limit",
+    "continue",
+    "token",
+    "object",
+    "operation",
+];
+
+/// Refusals of one token that are logged in a second: those for who it is, and those for what it asked for. A program that
+/// competes for a config is refused all the time.
+const FORBIDDEN_A_SECOND: u32 = 10;
+const OTHERS_A_SECOND: u32 = 1;
+
+/// Characters of a path that are logged.
+const PATH: usize = 200;
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: list)
+}
+
+/// An operation, such as `tokens.revoke`, or all of a noun, such as `tokens`.
+#[derive(Debug)]
+struct Operations(String);
+
+impl FromStr for Operations {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let word = |byte: u8| byte.is_ascii_lowercase() || matches!(byte, b'_' | b'.');
+        let fits = (1..=64).contains(&text.len()) && text.bytes().all(word);
+        fits.then(|| Self(text.to_owned())).ok_or(())
+    }
+}
+
+impl Operations {
+    fn has(&self, operation: &str) -> bool {
+        let rest = operation.strip_prefix(self.0.as_str());
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    }
+}
+
+/// Lists who has changed what through the API, and from where, the newest first. For 90 days the last 20,000 changes are kept
+/// that admins made of the cluster and its engines, as many of configs, and as many of everything else. Values are never among
+/// them. What the hub has refused to runners is here, too, as `hub.refused.…`.
+#[utoipa::path(get, path = "/api/v1/audit", tag = "cluster",
+    operation_id = "audit.list", security(("token" = ["admin"])),
+    params(
+        ("token" = Option<Name>, Query, description = "only what was done with the API token of this name or id, or was refused to the runner of this container"),
+        ("object" = Option<Name>, Query, description = "only what was done to the object of this name or id"),
+        ("operation" = Option<String>, Query, description = "only this operation, such as `tokens.revoke`, or all of a noun, such as `tokens`",
+            pattern = "^[a-z_.]{1,64}$"),
+        Fresh,
+        Paged,
+    ),
+    responses((status = 200, body = List<AuditView>)))]
+pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Admin).await?;
+    let params = call.params(ASKED)?;
+    let paging = Paging::of(&params)?;
+    let token: Option<Name> = params.parse("token", "a name or an id")?;
+    let object: Option<Name> = params.parse("object", "a name or an id")?;
+    let operation: Option<Operations> = params.parse("operation", "an operation such as `tokens.revoke`")?;
+    let before = paging.after::<Revision>()?;
+    let view = app.view(&params).await?;
+    let alias = object.as_ref().and_then(|id| name_of(&view.state, id));
+    let wanted = |record: &AuditView| {
+        let same = |wanted: &Option<Name>, name: &Option<Name>, id: Option<&str>| {
+            wanted
+                .as_ref()
+                .is_none_or(|wanted| name.as_ref() == Some(wanted) || id == Some(wanted.as_str()))
+        };
+        let by = record.token.map(|id| id.to_string());
+        let runner = record.container.map(|id| id.to_string());
+        (same(&token, &record.token_name, by.as_deref())
+            || same(&token, &record.container_name, runner.as_deref()))
+            && object
+                .as_ref()
+                .is_none_or(|object| is_about(record, object, alias))
+            && operation
+                .as_ref()
+                .is_none_or(|wanted| wanted.has(&record.operation))
+    };
+    let show = |record: &Arc<AuditRecord>| AuditView::new(record, &view.state);
+    // One more than is shown tells whether there is another page.
+    let found = view.state.audit(before).map(show).filter(wanted);
+    let mut items: Vec<_> = found.take(paging.limit + 1).collect();
+    let more = items.len() > paging.limit;
+    items.truncate(paging.limit);
+    let next = items.last().filter(|_| more);
+    let next = next.map(|last| write_continue(&last.revision.to_string()));
+    Ok(view.json(&List {
+        items,
+        next,
+        revision: view.state.revision(),
+    }))
+}
+
+/// The name of the agent, container or engine with this id.
+fn name_of<'a>(state: &'a state::State, id: &Name) -> Option<&'a Name> {
+    let agent = state.find_agent(id).map(|agent| &agent.spec.name);
+    agent
+        .or_else(|| state.find_container(id).map(|container| &container.name))
+        .or_else(|| state.find_engine(id).map(|engine| &engine.name))
+}
+
+/// Whether a record is about an object. A request that is not a command is recorded as a path of names, such as `web/1` or
+/// `engine/network/container`, so an id finds it through its `alias`.
+fn is_about(record: &AuditView, object: &Name, alias: Option<&Name>) -> bool {
+    let has = |name: &Name| {
+        record
+            .object
+            .as_ref()
+            .is_some_and(|path| path.split('/').any(|part| part == name.as_str()))
+    };
+    record.name.as_ref() == Some(object) || has(object) || alias.is_some_and(has)
+}
+
+impl App {
+    /// Notes that somebody asks for what is no command of the log, before it is done: nothing happens that nobody can be
+    /// asked about.
+    ///
+    /// # Errors
+    /// As [`App::write`]; then it must not be done.
+    pub(in crate::api) fn note_request(
+        &self,
+        call: &Call,
+        operation: &str,
+        object: Option<&str>,
+    ) -> impl Future<Output = Result<(), Problem>> + Send + use<> {
+        let command = Command::Cluster(ClusterCommand::NoteRequest {
+            operation: operation.into(),
+            object: object.map(Into::into),
+        });
+        let (consensus, by) = (self.consensus().clone(), call.by());
+        async move {
+            match consensus.propose(by, None, command).await {
+                Ok(_) => Ok(()),
+                // Whether it was noted is not known. That nothing else was done is.
+                Err(error) => Err(Problem::new(
+                    Code::NoQuorum,
+                    format!("nothing was changed, as it could not be noted who asks for it: {error}"),
+                )),
+            }
+        }
+    }
+}
+
+/// What was asked for, for the case that it is refused.
+pub(in crate::api) struct Asked {
+    method: Method,
+    uri: Uri,
+    from: Option<IpAddr>,
+    token: Option<HeaderValue>,
+}
+
+impl Asked {
+    pub fn of(request: &Request) -> Self {
+        let from = request.extensions().get::<PeerAddress>();
+        Self {
+            method: request.method().clone(),
+            uri: request.uri().clone(),
+            from: from.map(|PeerAddress(address)| *address),
+            token: request.headers().get(header::AUTHORIZATION).cloned(),
+        }
+    }
+
+    /// Who asked, if the token is one of this cluster. Some refusals come before anybody has looked at it.
+    fn by(&self, app: &App) -> Option<(TokenId, Principal)> {
+        let headers = HeaderMap::from_iter([(header::AUTHORIZATION, self.token.clone()?)]);
+        let shown = bearer(&headers).ok()?;
+        let id = TokenId(shown.id());
+        let state = app.consensus().objects();
+        let known = state.token(id).filter(|known| shown.verify(&known.hash))?;
+        let by = Principal::Token {
+            id,
+            name: known.name.clone(),
+            from: self.from,
+        };
+        Some((id, by))
+    }
+}
+
+/// Logs refusals.
+#[derive(Debug)]
+pub(in crate::api) struct Refusals {
+    forbidden: Rates,
+    others: Rates,
+    /// Those that were too many to be logged, since the last one that was.
+    unsaid: AtomicU64,
+}
+
+impl Default for Refusals {
+    fn default() -> Self {
+        Self {
+            forbidden: Rates::new(FORBIDDEN_A_SECOND),
+            others: Rates::new(OTHERS_A_SECOND),
+            unsaid: AtomicU64::new(0),
+        }
+    }
+}
+
+impl Refusals {
+    /// Logs what was refused to somebody whose token is one of this cluster: anything for who it is, and any change.
+    pub fn note(&self, app: &App, asked: &Asked, status: StatusCode) {
+        let rates = match status {
+            StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => &self.forbidden,
+            // A condition that does not hold is an ordinary answer: it is how compare-and-swap works.
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::PRECONDITION_FAILED => return,
+            _ if status.is_client_error() && !asked.method.is_safe() => &self.others,
+            _ => return,
+        };
+        let Some((id, by)) = asked.by(app) else { return };
+        if !rates.admit(id) {
+            self.unsaid.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        let (method, status) = (&asked.method, status.as_u16());
+        let path: String = asked.uri.path().chars().take(PATH).collect();
+        let unsaid = self.unsaid.swap(0, Ordering::Relaxed);
+        tracing::info!(target: "audit", %by, %method, path, status, unsaid, "a request was refused");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operation_or_all_of_a_noun_may_be_asked_for() {
+        let has = |asked: &str, operation| asked.parse::<Operations>().unwrap().has(operation);
+        assert!(has("tokens", "tokens.revoke") && has("tokens.revoke", "tokens.revoke"));
+        assert!(!has("token", "tokens.revoke") && !has("tokens.create", "tokens.revoke"));
+        for bad in ["", "A", "tokens revoke", &"a".repeat(65)] {
+            assert!(bad.parse::<Operations>().is_err(), "{bad}");
+        }
+    }
+}

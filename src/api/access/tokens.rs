@@ -1,0 +1,146 @@
+//! `/api/v1/tokens`: API tokens. Only administrators see or change them.
+
+use std::sync::Arc;
+
+use axum::{
+    extract::{Request, State},
+    http::{HeaderMap, StatusCode},
+    response::Response,
+};
+
+use super::{
+    auth::clock,
+    new_tokens::{end_of, gone, shown_once},
+};
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::{Fresh, Keyed, Paged},
+        request::resource::{self, Named, Resource},
+    },
+    api_types::{Changed, List, NewToken, TokenRequest, TokenView},
+    command::{ClusterCommand, Command, Condition, Outcome},
+    http::{Problem, precondition},
+    model::{Name, ObjectKind, Revision, Token, TokenId},
+    security::Action,
+    state,
+};
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: list, create, revoke)
+}
+
+impl Resource for Token {
+    type Id = TokenId;
+    type Key = TokenId;
+    type View = TokenView;
+
+    const READ: Action = Action::Admin;
+    const WRITE: Action = Action::Admin;
+
+    fn id(number: u64) -> TokenId {
+        TokenId(number)
+    }
+
+    fn made(outcome: &Outcome) -> Option<TokenId> {
+        match outcome {
+            Outcome::TokenCreated(id) => Some(*id),
+            _ => None,
+        }
+    }
+
+    fn all(state: &state::State, after: Option<TokenId>) -> impl Iterator<Item = &Arc<Self>> {
+        let all = state.tokens();
+        all.filter(move |token| after.is_none_or(|after| token.id > after))
+    }
+
+    fn key(&self) -> TokenId {
+        self.id
+    }
+
+    fn view(&self, _: &state::State) -> TokenView {
+        TokenView::from(self)
+    }
+}
+
+impl Named for Token {
+    const KIND: ObjectKind = ObjectKind::Token;
+    const AT: &'static str = "/api/v1/tokens/";
+
+    fn find(state: &state::State, name: &Name) -> Option<TokenId> {
+        let by_name = state
+            .tokens()
+            .find(|token| token.name == *name)
+            .map(|token| token.id);
+        by_name.or_else(|| name.parse().ok().filter(|id| state.token(*id).is_some()))
+    }
+
+    fn of(state: &state::State, id: TokenId) -> Option<&Arc<Self>> {
+        state.token(id)
+    }
+
+    fn version(&self) -> Revision {
+        self.version
+    }
+
+    /// There is nothing about a token that changes.
+    fn condition(headers: &HeaderMap) -> Result<Condition, Problem> {
+        precondition::none(headers).map(|()| Condition::Any)
+    }
+}
+
+/// Lists API tokens by id, without their secrets.
+#[utoipa::path(get, path = "/api/v1/tokens", tag = "tokens",
+    operation_id = "tokens.list", security(("token" = ["admin"])),
+    params(
+        Fresh,
+        Paged,
+    ),
+    responses((status = 200, body = List<TokenView>)))]
+pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    resource::list::<Token>(&app, request).await
+}
+
+/// Makes an API token. The answer is the only place where its text is shown.
+#[utoipa::path(post, path = "/api/v1/tokens", tag = "tokens",
+    operation_id = "tokens.create", security(("token" = ["admin"])),
+    params(Keyed),
+    request_body = TokenRequest,
+    responses((status = 201, body = NewToken), (status = 409, description = "`already_exists`: the name is taken; `quota_exceeded`: there are too many; `busy`: this request was answered before, and its token can't be shown again")))]
+pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let new = app.new_tokens(request.headers())?;
+    let asked = resource::make::<Token, TokenRequest, ()>(&app, request, |asked, id| {
+        let token = Token {
+            id,
+            name: asked.name,
+            role: asked.role,
+            hash: new.api_token(id).hash(),
+            expires_at: end_of(asked.expires_in_seconds, clock())?,
+            version: 0,
+        };
+        Ok(((), Command::Cluster(ClusterCommand::CreateToken(token))))
+    });
+    let (accepted, id, ()) = asked.await?;
+    let token = new.accepted_api_token(&app, &accepted, id).await;
+    let token = token.ok_or_else(gone)?;
+    Ok(shown_once(&accepted, id.to_string(), token.to_string()))
+}
+
+/// Revokes an API token, by id or name. It is refused wherever the revocation has been applied.
+#[utoipa::path(delete, path = "/api/v1/tokens/{id}", tag = "tokens",
+    operation_id = "tokens.revoke", security(("token" = ["admin"])),
+    params(
+        ("id" = Name, Path, description = "id or name"),
+        Keyed,
+    ),
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such token"),
+        (status = 409, description = "`busy`: it is the last administrator's"),
+    ))]
+pub(super) async fn revoke(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    resource::change::<Token>(&app, request, StatusCode::OK, |id, _| {
+        Command::Cluster(ClusterCommand::RevokeToken(id))
+    })
+    .await
+}

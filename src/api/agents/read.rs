@@ -1,0 +1,226 @@
+//! `/api/v1/agents`: what can be read of agents. Their changes are in `agent_changes`.
+
+use std::sync::Arc;
+
+use axum::{
+    extract::{Request, State},
+    response::Response,
+};
+
+use super::reasons::Reasons;
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::{Fresh, Limited, Paged, Selected, UnlessKnown},
+        request::{
+            cached,
+            freshness::LABELLED_LIST,
+            read::View,
+            resource::{self, Named, Resource},
+        },
+    },
+    api_types::{AgentView, Explained, GenerationView, List, hide_environment},
+    command::Outcome,
+    http::{
+        Code, Problem,
+        params::{Paging, Params},
+    },
+    model::{Agent, AgentId, Name, ObjectKind, Revision},
+    plan,
+    security::Action,
+    state::{self, ReplicaStatus},
+};
+
+/// The parameters of an explanation.
+const EXPLAIN: &[&str] = &["consistency", "min_revision", "limit"];
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: list, get, explain, history)
+}
+
+impl Resource for Agent {
+    type Id = AgentId;
+    type Key = Name;
+    type View = AgentView;
+
+    const LIST: &'static [&'static str] = LABELLED_LIST;
+
+    fn id(number: u64) -> AgentId {
+        AgentId(number)
+    }
+
+    fn made(outcome: &Outcome) -> Option<AgentId> {
+        match outcome {
+            Outcome::AgentDeployed(id) => Some(*id),
+            _ => None,
+        }
+    }
+
+    fn all(state: &state::State, after: Option<Name>) -> impl Iterator<Item = &Arc<Self>> {
+        state.agents(after.as_ref())
+    }
+
+    fn key(&self) -> Name {
+        self.spec.name.clone()
+    }
+
+    fn label(&self, key: &str) -> Option<&str> {
+        self.spec.labels.get(key)
+    }
+
+    fn view(&self, state: &state::State) -> AgentView {
+        AgentView::new(self, state)
+    }
+
+    fn completer(state: &state::State) -> impl FnMut(&mut AgentView) {
+        let mut reasons = Reasons::new(state);
+        move |view| reasons.complete(view)
+    }
+
+    fn veil(view: &mut AgentView) {
+        view.hide_environment();
+        view.hide_output();
+    }
+}
+
+impl Named for Agent {
+    const KIND: ObjectKind = ObjectKind::Agent;
+    const AT: &'static str = "/api/v1/agents/";
+
+    fn find(state: &state::State, name: &Name) -> Option<AgentId> {
+        state.find_agent(name).map(|agent| agent.id)
+    }
+
+    fn of(state: &state::State, id: AgentId) -> Option<&Arc<Self>> {
+        state.agent(id)
+    }
+
+    fn version(&self) -> Revision {
+        self.version
+    }
+}
+
+/// Lists agents by name. Viewers see the names of environment variables, and `(hidden)` for their values
+/// and for output in reasons.
+#[utoipa::path(get, path = "/api/v1/agents", tag = "agents",
+    operation_id = "agents.list",
+    params(
+        Fresh,
+        Paged,
+        Selected,
+    ),
+    responses((status = 200, body = List<AgentView>)))]
+pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    cached::list::<Agent>(&app, request).await
+}
+
+/// Reads an agent by name or id. Viewers see the names of environment variables, and `(hidden)` for their values
+/// and for output in reasons.
+#[utoipa::path(get, path = "/api/v1/agents/{name}", tag = "agents",
+    operation_id = "agents.get",
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        Fresh,
+        UnlessKnown,
+    ),
+    responses((status = 200, body = AgentView), (status = 304, description = "The version is the one of `If-None-Match`"), (status = 404, description = "`not_found`: there is no such agent")))]
+pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    cached::get::<Agent>(&app, request).await
+}
+
+/// Says of containers why each would or would not get the agent now: the one that has it first, then
+/// those that could, the best first, then the others.
+#[utoipa::path(get, path = "/api/v1/agents/{name}/explain", tag = "agents",
+    operation_id = "agents.explain",
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        Fresh,
+        Limited,
+    ),
+    responses((status = 200, body = List<Explained>), (status = 404, description = "`not_found`: there is no such agent")))]
+pub(super) async fn explain(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    let name: Name = call.name_in(Agent::AT)?;
+    let params = call.params(EXPLAIN)?;
+    let limit = Paging::of(&params)?.limit;
+    let view = app.view(&params).await?;
+    let agent = resource::named::<Agent>(&view, &name)?;
+    Ok(view.json(&List {
+        items: explanation(&view.state, agent, limit),
+        next: None,
+        revision: view.state.revision(),
+    }))
+}
+
+pub(super) fn explanation(state: &state::State, agent: &Agent, limit: usize) -> Vec<Explained> {
+    let verdicts = plan::explain(state, agent).into_iter().take(limit);
+    let explained = verdicts.map(|(id, verdict)| Explained {
+        container: id,
+        container_name: state.container(id).map(|container| container.name.clone()),
+        fits: verdict.fits(),
+        verdict: verdict.to_string(),
+        why: serde_json::json!(verdict),
+    });
+    explained.collect()
+}
+
+/// Lists an agent's spec and the ten before it, oldest first.
+#[utoipa::path(get, path = "/api/v1/agents/{name}/history", tag = "agents",
+    operation_id = "agents.history",
+    params(("name" = Name, Path, description = "name or id"), Fresh),
+    responses((status = 200, body = List<GenerationView>), (status = 404, description = "`not_found`: there is no such agent")))]
+pub(in crate::api) async fn history(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    let name: Name = call.name_in(Agent::AT)?;
+    let params = call.params(&["consistency", "min_revision"])?;
+    let view = app.view(&params).await?;
+    let agent = resource::named::<Agent>(&view, &name)?;
+    let past = agent
+        .history
+        .iter()
+        .map(|past| (past.generation, Some(past.until), past.spec.clone()));
+    let items =
+        past.chain([(agent.generation, None, agent.spec.clone())])
+            .map(|(generation, until, mut spec)| {
+                if !call.caller.role.allows(Agent::WRITE) {
+                    hide_environment(&mut spec);
+                }
+                let placed = view
+                    .state
+                    .placements_of(agent.id)
+                    .filter(|one| one.generation == generation)
+                    .count();
+                GenerationView {
+                    generation,
+                    until,
+                    placed,
+                    spec,
+                }
+            });
+    Ok(view.json(&List {
+        items: items.collect(),
+        next: None,
+        revision: view.state.revision(),
+    }))
+}
+
+/// The replica of an agent that the parameter `replica` names.
+///
+/// # Errors
+/// `not_found`, `invalid_parameter`.
+pub(in crate::api) fn replica_named(
+    view: &View,
+    name: &Name,
+    params: &Params,
+) -> Result<ReplicaStatus, Problem> {
+    let asked: u64 = params.parse("replica", "a number")?.unwrap_or(1);
+    let agent = resource::named::<Agent>(view, name)?;
+    let id = agent.replica_ids().find(|id| u64::from(id.ordinal) == asked);
+    id.and_then(|id| view.state.replica(id)).ok_or_else(|| {
+        let count = agent.replicas.len();
+        Problem::new(
+            Code::NotFound,
+            format!("agent `{name}` has no replica {asked}: it has 1 to {count}"),
+        )
+    })
+}

@@ -1,0 +1,112 @@
+//! What is added to the reasons of an agent when it is read: why it waits now, and what to do.
+//!
+//! It depends on the containers, so neither the state nor Redis has it, and it changes without a new version.
+
+use crate::{
+    api_types::{AgentView, ReplicaView},
+    model::{Agent, AgentKind, AgentState, ContainerState, Desired, text::without_output},
+    plan::{Wait, Waits},
+    state::State,
+};
+
+/// Completes the agents of one answer.
+pub(in crate::api) struct Reasons<'a> {
+    state: &'a State,
+    waits: Waits<'a>,
+}
+
+impl<'a> Reasons<'a> {
+    pub(in crate::api) fn new(state: &'a State) -> Self {
+        Self {
+            state,
+            waits: Waits::new(state),
+        }
+    }
+
+    /// Leaves a view as it is that shows another version than the state has, as one from Redis may.
+    pub(in crate::api) fn complete(&mut self, view: &mut AgentView) {
+        let known = self.state.agent(view.id);
+        let Some(agent) = known.filter(|agent| agent.version == view.version) else {
+            return;
+        };
+        let remedy = self.tell_waiting(agent, &mut view.replicas);
+        let Some(telling) = ReplicaView::telling(&view.replicas) else {
+            return;
+        };
+        let next = match telling.state {
+            AgentState::Pending | AgentState::Unschedulable => remedy.map(str::to_owned),
+            AgentState::Assigned | AgentState::Stopping => self.silent_runner(telling),
+            _ => way_out(agent, telling),
+        };
+        view.reason = telling.as_reason_of(view.replicas.len());
+        if let Some(next) = next {
+            view.reason += &format!("; {next}");
+        }
+    }
+
+    /// Says why of one replica that waits, and refers the others to it: there may be a thousand. Gives the remedy.
+    fn tell_waiting(&mut self, agent: &'a Agent, replicas: &mut [ReplicaView]) -> Option<&'static str> {
+        let first_of = |state| replicas.iter().position(|replica| replica.state == state);
+        let first = first_of(AgentState::Unschedulable).or_else(|| first_of(AgentState::Pending))?;
+        let first = replicas[first].ordinal;
+        let (why, remedy) = match self.waits.of(agent) {
+            Wait::Refused { why, remedy } => (why.to_string(), Some(remedy)),
+            Wait::Fits => (
+                "a container can take it, and the leader is about to place it".into(),
+                None,
+            ),
+            Wait::Unknown => return Some("`quorate agent get` says why it waits now"),
+        };
+        let waits = |replica: &&mut ReplicaView| {
+            matches!(replica.state, AgentState::Pending | AgentState::Unschedulable)
+        };
+        for replica in replicas.iter_mut().filter(waits) {
+            let now = if replica.ordinal == first {
+                why.clone()
+            } else {
+                format!("waits like replica {first}")
+            };
+            // What is kept of an unschedulable one is an older answer to the same question.
+            let kept = agent.replica(replica.ordinal).filter(|kept| !kept.unschedulable);
+            replica.reason = match kept.and_then(|kept| kept.reason.as_ref()) {
+                // A view from the cache is completed after it was veiled.
+                Some(before) => format!("{}; {now}", without_output(before)),
+                None => now,
+            };
+        }
+        remedy
+    }
+
+    /// Why a replica gets no further, where its runner does not answer.
+    fn silent_runner(&self, replica: &ReplicaView) -> Option<String> {
+        let container = self.state.container(replica.container?)?;
+        let is_silent = matches!(container.state, ContainerState::Suspect | ContainerState::Lost);
+        let name = &container.name;
+        is_silent.then(|| format!("its runner does not answer: see `quorate container get {name}`"))
+    }
+}
+
+/// The verb that leads out of a state in which nothing happens by itself.
+fn way_out(agent: &Agent, replica: &ReplicaView) -> Option<String> {
+    let name = &agent.spec.name;
+    let logs = || match agent.spec.replicas {
+        1 => format!("`quorate agent logs {name}` shows its output"),
+        _ => format!(
+            "`quorate agent logs {name} --replica {}` shows its output",
+            replica.ordinal
+        ),
+    };
+    let is_over = agent.replica(replica.ordinal)?.ended.is_some();
+    Some(match (agent.desired, replica.state) {
+        (Desired::Paused, AgentState::Paused) => format!("`quorate agent resume {name}` lets it go on"),
+        (Desired::Stopped, AgentState::Stopped) => format!("`quorate agent start {name}` starts it"),
+        (Desired::Running, AgentState::Stopped) if is_over && agent.spec.kind != AgentKind::Job => {
+            format!("`quorate agent restart {name}` runs it again")
+        }
+        (Desired::Running, AgentState::Failed) if is_over => {
+            format!("{}, and `restart` or `update` tries again", logs())
+        }
+        (Desired::Running, AgentState::Failed | AgentState::CrashLoop) => logs(),
+        _ => return None,
+    })
+}

@@ -1,0 +1,324 @@
+//! `/api/v1/agents`: all that changes an agent. Each call takes `dry_run`.
+
+use std::sync::Arc;
+
+use axum::{
+    extract::{Request, State},
+    http::StatusCode,
+    response::Response,
+};
+use bytes::Bytes;
+use serde_json::json;
+use tokio::task::spawn_blocking;
+
+use super::read::explanation;
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::{Expecting, Keyed, Tried},
+        released::Release,
+        request::{
+            context::Call,
+            names::fresh_id,
+            quotas,
+            read::View,
+            resource::{self, Named, Resource},
+        },
+    },
+    api_types::{Changed, Created, DryRun, RollbackRequest, ScaleRequest},
+    command::{AgentCommand, AgentEdit, Command, Condition},
+    http::{Code, Problem, body, params::DEFAULT_LIMIT, precondition, quota::Share},
+    model::{Agent, AgentId, AgentSpec, Constraints, Desired, Name},
+    plan, state,
+};
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: deploy, update, scale, rollback, restart, start, stop, pause, resume, delete)
+}
+
+/// Deploys an agent. Its replicas are placed as soon as containers have room for them.
+#[utoipa::path(post, path = "/api/v1/agents", tag = "agents",
+    operation_id = "agents.deploy",
+    params(Tried, Keyed),
+    request_body = AgentSpec,
+    responses(
+        (status = 200, body = DryRun),
+        (status = 201, body = Created),
+        (status = 409, description = "`already_exists`: the name is taken; `quota_exceeded`: there are too many"),
+        (status = 422, description = "`invalid_spec`: it can't be run"),
+    ))]
+pub(in crate::api) async fn deploy(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut change = Change::admit(app, request).await?;
+    precondition::none(change.call.headers())?;
+    let (spec, body) = change.spec().await?;
+    let (id, name, origin) = (AgentId(fresh_id()), spec.name.clone(), change.call.origin(&body)?);
+    let command = Command::Agent(AgentCommand::Deploy { id, spec });
+    if let Some(trial) = change.trial {
+        return trial.answer(id, command).await;
+    }
+    let accepted = change.app.write(origin, command, |_| None).await?;
+    // A repeat gives the first request's id, not the one just made.
+    let id = Agent::made(&accepted.outcome).ok_or_else(|| accepted.unexpected())?;
+    let (id, version) = (id.to_string(), accepted.revision);
+    Ok(accepted.object(StatusCode::CREATED, &Created { id, name, version }))
+}
+
+/// Gives an agent another spec. Replicas are replaced by its update policy, if the change needs that.
+#[utoipa::path(put, path = "/api/v1/agents/{name}", tag = "agents",
+    operation_id = "agents.update",
+    params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
+    request_body = AgentSpec,
+    responses(
+        (status = 200, body = DryRun),
+        (status = 202, body = Changed),
+        (status = 404, description = "`not_found`: there is no such agent"),
+        (status = 409, description = "`busy`: it is being deleted, or the spec has another name; `quota_exceeded`: the cluster holds too much"),
+        (status = 422, description = "`invalid_spec`: it can't be run"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(in crate::api) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut change = Change::admit(app, request).await?;
+    let (mut spec, body) = change.spec().await?;
+    if let Some(release) = Release::of_call(&change.call) {
+        let name: Name = change.call.name_in(Agent::AT)?;
+        let current = |state: &state::State| Some(json!(Agent::of(state, Agent::find(state, &name)?)?.spec));
+        if let Some(whole) = release
+            .complete(&change.app, "AgentSpec", &body, &current)
+            .await?
+        {
+            spec = Arc::new(body::parse(&whole)?);
+            spec.check()?;
+        }
+    }
+    change.make(&body, edit(AgentEdit::Update(spec))).await
+}
+
+/// Gives an agent another number of replicas. Those that stay are not restarted.
+#[utoipa::path(post, path = "/api/v1/agents/{name}/scale", tag = "agents",
+    operation_id = "agents.scale",
+    params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
+    request_body = ScaleRequest,
+    responses(
+        (status = 200, body = DryRun),
+        (status = 202, body = Changed),
+        (status = 404, description = "`not_found`: there is no such agent"),
+        (status = 409, description = "`busy`: it is being deleted; `quota_exceeded`: the cluster holds too much"),
+        (status = 422, description = "`invalid_spec`: it can't be run"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(super) async fn scale(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut change = Change::admit(app, request).await?;
+    let (ScaleRequest { replicas }, body) = change.call.json().await?;
+    AgentSpec::check_replicas(replicas)?;
+    change.make(&body, edit(AgentEdit::Scale(replicas))).await
+}
+
+/// Makes an earlier spec an agent's next generation. The number of replicas stays.
+#[utoipa::path(post, path = "/api/v1/agents/{name}/rollback", tag = "agents",
+    operation_id = "agents.rollback",
+    params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
+    request_body = Option<RollbackRequest>,
+    responses(
+        (status = 200, body = DryRun),
+        (status = 202, body = Changed),
+        (status = 404, description = "`not_found`: there is no such agent"),
+        (status = 409, description = "`busy`: it is being deleted, or keeps no such generation; `quota_exceeded`: the cluster holds too much"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(super) async fn rollback(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut change = Change::admit(app, request).await?;
+    let (RollbackRequest { generation }, body) = change.call.json_or_default().await?;
+    change.make(&body, edit(AgentEdit::Rollback(generation))).await
+}
+
+/// Replaces all replicas of an agent by its update policy, and starts those that have ended.
+#[utoipa::path(post, path = "/api/v1/agents/{name}/restart", tag = "agents",
+    operation_id = "agents.restart",
+    params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
+    responses(
+        (status = 200, body = DryRun),
+        (status = 202, body = Changed),
+        (status = 404, description = "`not_found`: there is no such agent"),
+        (status = 409, description = "`busy`: it is still stopping, or being deleted"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(super) async fn restart(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    without_body(app, request, edit(AgentEdit::Restart)).await
+}
+
+/// Starts a stopped agent, or those of its replicas that have ended.
+#[utoipa::path(post, path = "/api/v1/agents/{name}/start", tag = "agents",
+    operation_id = "agents.start",
+    params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
+    responses(
+        (status = 200, body = DryRun),
+        (status = 202, body = Changed),
+        (status = 404, description = "`not_found`: there is no such agent"),
+        (status = 409, description = "`busy`: it is still stopping, or being deleted"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(in crate::api) async fn start(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    without_body(app, request, desire(Desired::Running)).await
+}
+
+/// Stops an agent; it stays known.
+#[utoipa::path(post, path = "/api/v1/agents/{name}/stop", tag = "agents",
+    operation_id = "agents.stop",
+    params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
+    responses(
+        (status = 200, body = DryRun),
+        (status = 202, body = Changed),
+        (status = 404, description = "`not_found`: there is no such agent"),
+        (status = 409, description = "`busy`: it is being deleted"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(super) async fn stop(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    without_body(app, request, desire(Desired::Stopped)).await
+}
+
+/// Stops an agent's processes for now. Replicas that have finished stay finished.
+#[utoipa::path(post, path = "/api/v1/agents/{name}/pause", tag = "agents",
+    operation_id = "agents.pause",
+    params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
+    responses(
+        (status = 200, body = DryRun),
+        (status = 202, body = Changed),
+        (status = 404, description = "`not_found`: there is no such agent"),
+        (status = 409, description = "`busy`: it is being deleted"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(super) async fn pause(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    without_body(app, request, desire(Desired::Paused)).await
+}
+
+/// Lets a paused agent go on, or its paused roll-out.
+#[utoipa::path(post, path = "/api/v1/agents/{name}/resume", tag = "agents",
+    operation_id = "agents.resume",
+    params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
+    responses(
+        (status = 200, body = DryRun),
+        (status = 202, body = Changed),
+        (status = 404, description = "`not_found`: there is no such agent"),
+        (status = 409, description = "`busy`: it is still stopping, or being deleted"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(super) async fn resume(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    without_body(app, request, edit(AgentEdit::Resume)).await
+}
+
+/// Deletes an agent: it is stopped, and forgotten once that is done.
+#[utoipa::path(delete, path = "/api/v1/agents/{name}", tag = "agents",
+    operation_id = "agents.delete",
+    params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
+    responses(
+        (status = 200, body = DryRun),
+        (status = 202, body = Changed),
+        (status = 404, description = "`not_found`: there is no such agent"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(in crate::api) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    without_body(app, request, desire(Desired::Removed)).await
+}
+
+fn edit(change: AgentEdit) -> impl FnOnce(AgentId, Condition) -> AgentCommand {
+    |id, condition| AgentCommand::Change {
+        id,
+        change,
+        condition,
+    }
+}
+
+fn desire(desired: Desired) -> impl FnOnce(AgentId, Condition) -> AgentCommand {
+    move |id, condition| AgentCommand::SetDesired {
+        id,
+        desired,
+        condition,
+    }
+}
+
+async fn without_body(
+    app: App,
+    request: Request,
+    command: impl FnOnce(AgentId, Condition) -> AgentCommand,
+) -> Result<Response, Problem> {
+    let mut change = Change::admit(app, request).await?;
+    let body = change.call.bytes(0).await?;
+    change.make(&body, command).await
+}
+
+/// A request for a change.
+struct Change {
+    app: App,
+    call: Call,
+    /// If it is only to be tried.
+    trial: Option<Trial>,
+}
+
+impl Change {
+    async fn admit(app: App, request: Request) -> Result<Self, Problem> {
+        let call = app.admit(request, Agent::WRITE).await?;
+        let params = call.params(&["dry_run"])?;
+        let mut trial = None;
+        if params.flag("dry_run")? {
+            let place = quotas::share(&app.quotas().dry_runs, &call.caller, 1, "dry runs at a time")?;
+            trial = Some(Trial {
+                view: app.view(&params).await?,
+                _place: place,
+            });
+        }
+        Ok(Self { app, call, trial })
+    }
+
+    async fn spec(&mut self) -> Result<(Arc<AgentSpec>, Bytes), Problem> {
+        let read = self.call.json::<AgentSpec>().await;
+        let (spec, body) =
+            read.map_err(|problem| problem.recoded(Constraints::REFUSED, Code::InvalidSpec))?;
+        spec.check()?;
+        Ok((Arc::new(spec), body))
+    }
+
+    /// Changes the agent that the path names.
+    async fn make(
+        self,
+        body: &[u8],
+        command: impl FnOnce(AgentId, Condition) -> AgentCommand,
+    ) -> Result<Response, Problem> {
+        let name: Name = self.call.name_in(Agent::AT)?;
+        let (condition, origin) = (Agent::condition(self.call.headers())?, self.call.origin(body)?);
+        let command = |id| Command::Agent(command(id, condition));
+        let Some(trial) = self.trial else {
+            return resource::changed::<Agent>(&self.app, origin, &name, StatusCode::ACCEPTED, command).await;
+        };
+        let id = resource::named::<Agent>(&trial.view, &name)?.id;
+        trial.answer(id, command(id)).await
+    }
+}
+
+/// A dry run.
+struct Trial {
+    view: View,
+    /// Held until the plan is made, also when the caller has gone.
+    _place: Share,
+}
+
+impl Trial {
+    async fn answer(self, id: AgentId, command: Command) -> Result<Response, Problem> {
+        let planned = spawn_blocking(move || self.plan(id, &command)).await;
+        planned.map_err(|_| Problem::new(Code::Internal, "the dry run failed; nothing was changed"))?
+    }
+
+    fn plan(self, id: AgentId, command: &Command) -> Result<Response, Problem> {
+        let after = plan::dry_run(&self.view.state, command, id)?;
+        let agent = after.agent(id);
+        let live = after.placements_of(id).filter(|one| !one.is_over());
+        let stopped =
+            live.filter(|one| !after.shall_run(one) || agent.is_some_and(|agent| agent.is_outdated(one)));
+        Ok(self.view.json(&DryRun {
+            agent: agent.map(|agent| agent.whole_view(&after)),
+            stops: stopped.count(),
+            explanation: agent
+                .map(|agent| explanation(&after, agent, DEFAULT_LIMIT))
+                .unwrap_or_default(),
+        }))
+    }
+}

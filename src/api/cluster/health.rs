@@ -1,0 +1,225 @@
+//! The checks of `cluster health`. Each line that is not well says what is wrong, and what to do.
+
+use std::time::{Duration, SystemTime};
+
+use crate::{
+    api_types::{Check, Health, ManagerView},
+    consensus::Status,
+    model::{BlobOwner, ContainerState, EngineState, Millis},
+    state::State,
+};
+
+/// Before a certificate ends there is a warning for so long. Managers' are renewed months before.
+const WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// The most lost checkpoints and messages that get a line of their own.
+const MAX_LOSSES: usize = 20;
+
+/// What to do where there is no quorum.
+const NO_QUORUM: &str = "start the managers that are down, and see that they reach each other's peer ports";
+
+/// The checks, for whoever knows whether a quorum confirms the leader. Certificates are checked where the CA's end is given.
+pub(in crate::api) fn health_of(
+    state: &State,
+    status: &Status,
+    managers: &[ManagerView],
+    quorum: Result<(), String>,
+    ca_ends_at: Option<Millis>,
+) -> Health {
+    let has_quorum = quorum.is_ok();
+    let mut checks = vec![
+        match quorum {
+            Ok(()) => check("quorum", true, "a quorum confirms the leader".into()),
+            Err(why) => check("quorum", false, format!("{why}; {NO_QUORUM}")),
+        },
+        check(
+            "bootstrap",
+            state.cluster_id().is_some(),
+            state.cluster_id().map_or_else(
+                || "the cluster has no identity yet: the leader makes it once there is one".into(),
+                |id| format!("cluster {id}"),
+            ),
+        ),
+    ];
+    checks.extend(managers_checks(status, managers, has_quorum));
+    checks.extend(room_checks(managers));
+    checks.extend(blobs_checks(state));
+    checks.push(clocks_check(status));
+    checks.extend(engines_checks(state));
+    checks.push(containers_check(state));
+    checks.push(breaker_check(state));
+    checks.extend(
+        ca_ends_at
+            .into_iter()
+            .flat_map(|end| certificates_checks(end, managers)),
+    );
+    let healthy = checks.iter().all(|check| check.healthy);
+    Health { healthy, checks }
+}
+
+fn check(name: &str, healthy: bool, detail: String) -> Check {
+    Check {
+        name: name.to_owned(),
+        healthy,
+        detail,
+    }
+}
+
+/// A line for each thing that is wrong. Where nothing is, the line that says so, if there is one.
+fn lines(name: &str, wrong: impl Iterator<Item = String>, well: Option<String>) -> Vec<Check> {
+    let mut checks: Vec<_> = wrong.map(|detail| check(name, false, detail)).collect();
+    if checks.is_empty() {
+        checks.extend(well.map(|detail| check(name, true, detail)));
+    }
+    checks
+}
+
+fn managers_checks(status: &Status, managers: &[ManagerView], has_quorum: bool) -> Vec<Check> {
+    let unwell = managers.iter().filter_map(|manager| {
+        let (ManagerView { id, peer, .. }, reason) = (manager, manager.reason.as_ref()?);
+        let away = format!("manager {id} {reason} at {peer}: start it, or look at its log and the network");
+        Some(if manager.answered {
+            format!("manager {id} {reason}: it has to reach a majority of the voters; look at its log")
+        } else if has_quorum {
+            format!("{away}; if it is gone for good, run `quorate cluster remove-manager {id}`")
+        } else {
+            format!("{away}; if too many are gone for good, see `quorate cluster recover --help`")
+        })
+    });
+    let count = managers.len();
+    let well = match status.leader {
+        Some(leader) => format!("{count} of {count} are healthy, and manager {leader} leads"),
+        None => format!("{count} of {count} are healthy, and they elect a leader"),
+    };
+    lines("managers", unwell, Some(well))
+}
+
+fn room_checks(managers: &[ManagerView]) -> Vec<Check> {
+    let short = managers.iter().filter_map(|manager| {
+        let (id, left) = (manager.id, manager.no_room.as_ref()?);
+        Some(format!(
+            "manager {id} has {left}: free some, or delete what is not needed"
+        ))
+    });
+    let disks = managers.iter().filter_map(|manager| manager.disk);
+    let least = disks.map(|disk| disk.free_bytes >> 20).min();
+    lines(
+        "room",
+        short,
+        least.map(|free| format!("the fullest disk has {free} MiB left")),
+    )
+}
+
+fn blobs_checks(state: &State) -> Vec<Check> {
+    if state.lost_blobs().next().is_none() {
+        return Vec::new();
+    }
+    let owners = state.blob_owners(&|id| state.is_blob_lost(id));
+    let lost = owners.iter().take(MAX_LOSSES).map(|(blob, owner)| {
+        let accept = match owner {
+            BlobOwner::Checkpoint { name, version, .. } => {
+                format!("run `quorate agent checkpoint rm {name} {version}`")
+            }
+            BlobOwner::Message { address, .. } => format!("purge the dead letter that it becomes at its next delivery, or drop all messages with `quorate hub mailbox purge {address}`"),
+            BlobOwner::DeadLetter { number, .. } => format!("run `quorate hub dead-letters purge {number}`"),
+        };
+        format!("{owner} is lost on all managers (blob {blob}); to accept the loss, {accept}")
+    });
+    let more = owners.len().saturating_sub(MAX_LOSSES);
+    let more = (more > 0).then(|| format!("{more} more checkpoints or messages are lost"));
+    lines("blobs", lost.chain(more), None)
+}
+
+fn certificates_checks(ca_ends_at: Millis, managers: &[ManagerView]) -> Vec<Check> {
+    let now = Millis::from(SystemTime::now());
+    let days = |left: Duration| left.as_secs() / 86_400;
+    let ca = ca_ends_at.since(now);
+    if ca < WARNING {
+        let detail = format!(
+            "the cluster's CA ends in {} days: run `quorate cluster ca rotate`",
+            days(ca)
+        );
+        return vec![check("certificates", false, detail)];
+    }
+    let own = managers
+        .iter()
+        .filter_map(|one| Some((one.id, one.certificate_ends_at?.since(now))));
+    let ending = own.clone().filter(|(_, left)| *left < WARNING).map(|(id, left)| {
+        format!(
+            "manager {id}'s certificate ends in {} days and is not renewed: its log says why",
+            days(left)
+        )
+    });
+    let first = own.map(|(_, left)| left).min();
+    let well = first.map(|left| {
+        format!(
+            "those of the managers last {} days or more, and the CA lasts {}",
+            days(left),
+            days(ca)
+        )
+    });
+    lines("certificates", ending, well)
+}
+
+fn clocks_check(status: &Status) -> Check {
+    let wrong = status.managers.values().filter(|m| !m.clock_is_right());
+    let wrong: Vec<_> = wrong
+        .map(|m| {
+            let ahead = m.clock_ahead.unwrap_or_default();
+            let side = if ahead < 0 { "behind" } else { "ahead of" };
+            format!(
+                "manager {}'s is {} s {side} most managers'",
+                m.id,
+                ahead.unsigned_abs() / 1000
+            )
+        })
+        .collect();
+    let detail = if wrong.is_empty() {
+        "the managers' wall clocks are together".to_owned()
+    } else {
+        format!("{}: set it, best by NTP", wrong.join(", "))
+    };
+    check("clocks", wrong.is_empty(), detail)
+}
+
+fn engines_checks(state: &State) -> Vec<Check> {
+    let away = state
+        .engines()
+        .filter(|engine| engine.state == EngineState::Unreachable);
+    let away = away.map(|engine| {
+        let (name, reason) = (&engine.name, &engine.reason);
+        format!("engine `{name}` is unreachable ({reason}): bring it back, or run `quorate engine rm {name}`")
+    });
+    let total = state.engines().count();
+    lines(
+        "engines",
+        away,
+        (total > 0).then(|| format!("{total} watched, none unreachable")),
+    )
+}
+
+fn containers_check(state: &State) -> Check {
+    let of = |wanted| state.by_state().containers(wanted);
+    let (suspect, lost) = (of(ContainerState::Suspect), of(ContainerState::Lost));
+    let mut detail = format!(
+        "{} ready, {suspect} suspect, {lost} lost, {} stopped",
+        of(ContainerState::Ready),
+        of(ContainerState::Stopped)
+    );
+    if suspect + lost > 0 {
+        detail += ": `quorate container ls` says why; start their runners, or `quorate container rm` those that are gone";
+    }
+    check("containers", suspect + lost == 0, detail)
+}
+
+fn breaker_check(state: &State) -> Check {
+    let detail = match &state.breaker().open {
+        None => "closed".to_owned(),
+        Some(open) => format!(
+            "open: {}; none of them is lost by silence, and no agent of theirs moves, until they are back or \
+             somebody who knows that they are gone runs `quorate cluster breaker lift`",
+            open.reason
+        ),
+    };
+    check("breaker", state.breaker().open.is_none(), detail)
+}

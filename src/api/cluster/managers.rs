@@ -1,0 +1,236 @@
+//! `/api/v1/cluster`: status, health, managers, leadership.
+
+use axum::{
+    extract::{Request, State},
+    http::{HeaderValue, StatusCode},
+    response::Response,
+};
+
+use tokio::time::Instant;
+
+use super::health::health_of;
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::Local,
+        request::{cached, context, freshness::only_local, headers::QUORATE_SOURCE},
+    },
+    api_types::{
+        BlobUsage, CacheView, Changed, ClusterStatus, Finalized, Health, List, ManagerView, MassSilenceView,
+        TransferRequest,
+    },
+    blobs::RemovalCheck,
+    cache::Reader,
+    consensus::{DEADLINE, MembershipError, ReadError},
+    http::{Code, Problem, precondition},
+    model::ManagerId,
+    security::Action,
+    task::run_blocking,
+};
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: status, health, managers, remove_manager, transfer, finalize)
+}
+
+/// Says that an answer is what this manager sees.
+pub(in crate::api) fn local(mut response: Response) -> Response {
+    response
+        .headers_mut()
+        .insert(QUORATE_SOURCE, HeaderValue::from_static("local"));
+    response
+}
+
+/// The cluster as the answering manager sees it. It asks the other managers how they are, and waits a quarter of a second
+/// for them. Needs no quorum, so the rest may be old.
+#[utoipa::path(get, path = "/api/v1/cluster/status", tag = "cluster",
+    operation_id = "cluster.status",
+    params(Local),
+    responses((status = 200, body = ClusterStatus)))]
+pub(in crate::api) async fn status(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    only_local(&call.params(&["consistency"])?)?;
+    let (status, managers) = app.roll_call().take().await;
+    let state = app.consensus().state();
+    let answer = ClusterStatus {
+        cluster_id: state.cluster_id().map(str::to_owned),
+        answered_by: status.id,
+        leader: status.leader,
+        term: status.term,
+        revision: state.revision(),
+        version: state.cluster_version(),
+        managers,
+        blobs: BlobUsage {
+            bytes: state.blob_bytes(),
+            quota: app.blobs().quota(),
+        },
+        breaker: state.breaker().open.as_ref().map(MassSilenceView::from),
+        ca: Some(app.ca_view()),
+        cache: app.cache().map(cache_view),
+    };
+    Ok(local(context::json(StatusCode::OK, state.revision(), &answer)))
+}
+
+fn cache_view(reader: &Reader) -> CacheView {
+    let progress = reader.progress();
+    CacheView {
+        connected: reader.connected(),
+        projection: progress.phase.word().to_owned(),
+        revision: progress.revision,
+        detail: progress.detail,
+    }
+}
+
+/// Whether all is well, check by check. Always 200: `healthy` has the verdict.
+#[utoipa::path(get, path = "/api/v1/cluster/health", tag = "cluster",
+    operation_id = "cluster.health",
+    params(Local),
+    responses((status = 200, body = Health)))]
+pub(in crate::api) async fn health(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    let params = call.params(&["consistency"])?;
+    only_local(&params)?;
+    let miss = match cached::health(&app, &params).await? {
+        Ok(answer) => return Ok(answer),
+        Err(miss) => miss,
+    };
+    let quorum = app
+        .probe()
+        .lately(app.consensus(), Instant::now() + DEADLINE)
+        .await;
+    let quorum = quorum.map_err(|error| match error {
+        // Its own words end with advice for a read.
+        ReadError::NoQuorum(why) => format!("no quorum confirms a leader ({why})"),
+        other => other.to_string(),
+    });
+    let (status, managers) = app.roll_call().take().await;
+    let state = app.consensus().state();
+    let (revision, ca_ends_at) = (state.revision(), app.ca_view().ends_at);
+    // While a blob is lost, this scans all messages.
+    let health = run_blocking(move || health_of(&state, &status, &managers, quorum, Some(ca_ends_at))).await;
+    let health = health.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+    let answer = context::json(StatusCode::OK, revision, &health);
+    Ok(cached::explained(answer, miss))
+}
+
+/// Lists the managers as `status` shows them. Needs no quorum.
+#[utoipa::path(get, path = "/api/v1/cluster/managers", tag = "cluster",
+    operation_id = "cluster.managers",
+    params(Local),
+    responses((status = 200, body = List<ManagerView>)))]
+pub(in crate::api) async fn managers(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    only_local(&call.params(&["consistency"])?)?;
+    let (_, items) = app.roll_call().take().await;
+    let revision = app.consensus().state().revision();
+    let list = List {
+        items,
+        next: None,
+        revision,
+    };
+    Ok(local(context::json(StatusCode::OK, revision, &list)))
+}
+
+/// Removes a manager for ever; its id is never given out again. Refused when it would cost the quorum, or the only copy of a
+/// checkpoint or a message.
+#[utoipa::path(delete, path = "/api/v1/cluster/managers/{id}", tag = "cluster",
+    operation_id = "cluster.remove_manager", security(("token" = ["admin"])),
+    params(
+        ("id" = u64, Path),
+        ("force" = Option<bool>, Query, description = "Do not verify that the remaining managers have every checkpoint and message"),
+    ),
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such manager"),
+        (status = 409, description = "`quorum_at_risk`: it would cost the quorum; `only_copy`: it may have the only copy of a blob; `busy`: blobs are being verified or fetched, so repeat the request; `change_in_progress`: another change is under way"),
+        (status = 503, description = "`no_quorum`: no leader took it; nothing was changed"),
+        (status = 504, description = "`outcome_unknown`: look before you try again"),
+    ))]
+pub(super) async fn remove_manager(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Admin).await?;
+    let id: ManagerId = call.name_in("/api/v1/cluster/managers/")?;
+    let force = call.params(&["force"])?.flag("force")?;
+    precondition::none(call.headers())?;
+    call.no_key()?;
+    call.bytes(0).await?;
+    if !force {
+        check_blobs(&app, id).await?;
+    }
+    app.note_request(&call, "cluster.remove_manager", Some(&id.to_string()))
+        .await?;
+    app.consensus().remove_manager(id).await?;
+    Ok(changed(&app))
+}
+
+async fn check_blobs(app: &App, leaving: ManagerId) -> Result<(), Problem> {
+    let (code, detail) = match app.blobs().check_removal(leaving).await {
+        RemovalCheck::Safe => return Ok(()),
+        RemovalCheck::Running { verified, total } => (
+            Code::Busy,
+            format!("verifying blobs before the removal: {verified} of {total}"),
+        ),
+        RemovalCheck::AtRisk { owner, cause } => (
+            Code::OnlyCopy,
+            format!("manager {leaving} may have the only copy of {owner} ({cause})"),
+        ),
+    };
+    Err(Problem::new(code, detail))
+}
+
+/// Hands leadership to another manager.
+#[utoipa::path(post, path = "/api/v1/cluster/transfer", tag = "cluster",
+    operation_id = "cluster.transfer", security(("token" = ["admin"])),
+    request_body = TransferRequest,
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such manager"),
+        (status = 409, description = "`busy`: it has not answered lately, or no other voter has; `change_in_progress`: another change is under way"),
+        (status = 503, description = "`no_quorum`: no leader took it; nothing was changed"),
+        (status = 504, description = "`outcome_unknown`: look before you try again"),
+    ))]
+pub(super) async fn transfer(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Admin).await?;
+    call.params(&[])?;
+    precondition::none(call.headers())?;
+    call.no_key()?;
+    let (wanted, _) = call.json::<TransferRequest>().await?;
+    let to = wanted.to.map(|id| id.to_string());
+    app.note_request(&call, "cluster.transfer", to.as_deref()).await?;
+    app.consensus().transfer_leadership(wanted.to).await?;
+    Ok(changed(&app))
+}
+
+/// Finalizes an upgrade: raises the cluster version to the last one that all managers speak. Managers with an older
+/// program can't take part any more. Does nothing where that is so already.
+#[utoipa::path(post, path = "/api/v1/cluster/finalize", tag = "cluster",
+    operation_id = "cluster.finalize", security(("token" = ["admin"])),
+    responses(
+        (status = 200, body = Finalized),
+        (status = 409, description = "`busy`: a manager is older than others, or does not answer; `change_in_progress`: another change is under way"),
+        (status = 503, description = "`no_quorum`: no leader took it; nothing was changed"),
+        (status = 504, description = "`outcome_unknown`: look before you try again"),
+    ))]
+pub(in crate::api) async fn finalize(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Admin).await?;
+    call.params(&[])?;
+    precondition::none(call.headers())?;
+    call.no_key()?;
+    call.bytes(0).await?;
+    let before = app.consensus().read().await?.cluster_version();
+    app.note_request(&call, "cluster.finalize", None).await?;
+    app.consensus().finalize().await?;
+    // It is done by now: nobody may take an error for a word that nothing was changed.
+    let unconfirmed = |error: ReadError| MembershipError::Unconfirmed(error.to_string());
+    let state = app.consensus().read().await.map_err(unconfirmed)?;
+    let finalized = Finalized {
+        revision: state.revision(),
+        version: state.cluster_version(),
+        before,
+    };
+    Ok(context::json(StatusCode::OK, state.revision(), &finalized))
+}
+
+/// Changes of the managers are not commands, so the local revision is all there is to tell.
+fn changed(app: &App) -> Response {
+    let revision = app.consensus().state().revision();
+    context::json(StatusCode::OK, revision, &Changed { revision })
+}

@@ -1,0 +1,249 @@
+//! How the managers are at this moment: whoever is asked for the status asks all others.
+//!
+//! What raft knows is made for deciding, and is slow on purpose. A new leader has heard of nobody yet, and a dead manager
+//! counts for two more seconds. So it is shown only of a manager that neither answers in time nor is known to be away.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::{sync::Mutex, time::Instant};
+
+use crate::{
+    api::Deps,
+    api_types::{DiskView, ManagerView},
+    blobs::{BlobCounts, Blobs},
+    consensus::{Consensus, ManagerStatus, Status},
+    model::{ManagerId, Millis, Revision, named::named},
+    peers::{AskError, Lane, Peers, Question, QuestionId},
+    security::{Credentials, Leaf},
+};
+
+/// For a manager to answer. A longer silence would make `peers` drop a connection that others share.
+const ANSWER: Duration = Duration::from_millis(250);
+
+/// For one that is not healthy and has let [`ANSWER`] pass within [`REMEMBERED`]: it must not hold up every call.
+const BRIEFLY: Duration = Duration::from_millis(20);
+const REMEMBERED: Duration = Duration::from_secs(3);
+
+/// How a manager is.
+#[derive(Debug, Serialize, Deserialize)]
+struct AskReport;
+
+impl Question for AskReport {
+    const ID: QuestionId = QuestionId(60);
+    type Answer = Report;
+}
+
+/// What a manager says of itself.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+struct Report {
+    release: String,
+    applied: Revision,
+    led: bool,
+    certificate_ends_at: Millis,
+    /// Free bytes, and all.
+    disk: Option<(u64, u64)>,
+    short: Option<String>,
+    blobs: Option<BlobCounts>,
+}
+
+named!(Report, omit & []);
+
+/// What came of asking a manager.
+#[derive(Debug, Clone)]
+enum Heard {
+    Said(Report),
+    /// There is no connection to it.
+    Away,
+    /// It is slow, or does not know the question.
+    Nothing,
+}
+
+/// The last time that all were asked.
+#[derive(Debug, Default)]
+struct Round {
+    began: Option<Instant>,
+    heard: BTreeMap<ManagerId, Heard>,
+    /// When each one last let all of its time pass.
+    silent: BTreeMap<ManagerId, Instant>,
+}
+
+/// Asks the other managers, and answers them.
+pub(in crate::api) struct RollCall {
+    consensus: Consensus,
+    credentials: Arc<Credentials>,
+    blobs: Arc<Blobs>,
+    peers: Peers,
+    last: Mutex<Round>,
+}
+
+impl RollCall {
+    /// From here on other managers are answered.
+    pub(in crate::api) fn start(
+        Deps {
+            consensus,
+            credentials,
+            blobs,
+            peers,
+            ..
+        }: Deps,
+    ) -> Arc<Self> {
+        let roll = Arc::new(Self {
+            consensus,
+            credentials,
+            blobs,
+            peers: peers.clone(),
+            last: Mutex::default(),
+        });
+        peers.answer(Lane::FORWARD, &roll, |roll, _, AskReport| async move {
+            Ok(roll.report())
+        });
+        roll
+    }
+
+    /// The status, and its managers as they are after this call began.
+    pub(in crate::api) async fn take(&self) -> (Status, Vec<ManagerView>) {
+        let mut heard = self.round().await;
+        let status = self.consensus.status();
+        heard.insert(status.id, Heard::Said(self.report()));
+        let views = status.managers.values().map(|manager| {
+            let heard = heard.remove(&manager.id).unwrap_or(Heard::Nothing);
+            view(manager, status.leader, heard)
+        });
+        let views = views.collect();
+        (status, views)
+    }
+
+    fn report(&self) -> Report {
+        let vitals = self.consensus.vitals();
+        Report {
+            release: env!("CARGO_PKG_VERSION").into(),
+            applied: self.consensus.state().revision(),
+            led: vitals.led,
+            certificate_ends_at: self.credentials.with_leaf(Leaf::not_after).into(),
+            disk: vitals.disk.map(|disk| (disk.free, disk.size)),
+            short: vitals.short,
+            blobs: Some(self.blobs.counts()),
+        }
+    }
+
+    /// One round is under way at a time, and all who waited for it share the next: callers can't flood the managers.
+    async fn round(&self) -> BTreeMap<ManagerId, Heard> {
+        let arrived = Instant::now();
+        let mut last = self.last.lock().await;
+        if last.began.is_some_and(|began| began > arrived) {
+            return last.heard.clone();
+        }
+        let (began, status) = (Instant::now(), self.consensus.status());
+        last.silent.retain(|_, at| at.elapsed() < REMEMBERED);
+        let others = status.managers.values().filter(|other| other.id != status.id);
+        let asked = others.map(|other| {
+            let is_silent = !other.healthy && last.silent.contains_key(&other.id);
+            self.ask(other.id, if is_silent { BRIEFLY } else { ANSWER })
+        });
+        let asked: Vec<_> = asked.collect();
+        let heard: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
+        for (id, heard) in &heard {
+            if matches!(heard, Heard::Nothing) {
+                last.silent.entry(*id).or_insert(began);
+            } else {
+                last.silent.remove(id);
+            }
+        }
+        (last.began, last.heard) = (Some(began), heard.clone());
+        heard
+    }
+
+    async fn ask(&self, id: ManagerId, limit: Duration) -> (ManagerId, Heard) {
+        let began = Instant::now();
+        let heard = match self.peers.ask_aside(id, &AskReport, limit).await {
+            Ok(report) => Heard::Said(report),
+            Err(AskError::Refused(_)) => Heard::Nothing,
+            Err(AskError::Lost(_)) if began.elapsed() >= limit => Heard::Nothing,
+            Err(AskError::Lost(_) | AskError::NotSent(_)) => Heard::Away,
+        };
+        (id, heard)
+    }
+}
+
+/// The managers by what raft knows alone.
+pub(in crate::api) fn unasked(status: &Status) -> Vec<ManagerView> {
+    let managers = status.managers.values();
+    managers
+        .map(|manager| view(manager, status.leader, Heard::Nothing))
+        .collect()
+}
+
+fn view(known: &ManagerStatus, leader: Option<ManagerId>, heard: Heard) -> ManagerView {
+    let (unwell, report) = match heard {
+        Heard::Said(report) => ((!report.led).then_some("knows no leader"), Some(report)),
+        Heard::Away => (Some("can't be reached"), None),
+        Heard::Nothing => ((!known.healthy).then_some("does not answer"), None),
+    };
+    let report = report.as_ref();
+    let disk = report.and_then(|report| report.disk);
+    ManagerView {
+        id: known.id,
+        api: known.info.api.clone(),
+        peer: known.info.peer.clone(),
+        session: known.info.session.clone(),
+        voter: known.voter,
+        leader: leader == Some(known.id),
+        healthy: unwell.is_none(),
+        reason: unwell.map(str::to_owned),
+        answered: report.is_some(),
+        applied: report.map(|report| report.applied).or(known.applied),
+        version: known.version,
+        release: report.map(|report| report.release.clone()),
+        certificate_ends_at: report.map(|report| report.certificate_ends_at),
+        disk: disk.map(|(free_bytes, size_bytes)| DiskView {
+            free_bytes,
+            size_bytes,
+        }),
+        blobs: report.and_then(|report| report.blobs),
+        no_room: report.and_then(|report| report.short.clone()),
+        clock_ahead: known.clock_ahead,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// After a hand-over the living read unhealthy, and after a death the dead one read healthy.
+    #[test]
+    fn what_is_heard_now_counts_before_what_raft_knows() {
+        let said = |led| {
+            Heard::Said(Report {
+                release: "1.0.0".into(),
+                applied: 9,
+                led,
+                certificate_ends_at: Millis::default(),
+                disk: None,
+                short: None,
+                blobs: None,
+            })
+        };
+        for (by_raft, heard, expected) in [
+            (false, said(true), (true, Some(9))),
+            (true, said(false), (false, Some(9))),
+            (true, Heard::Away, (false, Some(5))),
+            (true, Heard::Nothing, (true, Some(5))),
+            (false, Heard::Nothing, (false, Some(5))),
+        ] {
+            let known = ManagerStatus {
+                id: 2,
+                info: Default::default(),
+                voter: true,
+                healthy: by_raft,
+                applied: Some(5),
+                version: None,
+                clock_ahead: None,
+            };
+            let shown = view(&known, Some(1), heard.clone());
+            assert_eq!((shown.healthy, shown.applied), expected, "{by_raft} {heard:?}");
+        }
+    }
+}

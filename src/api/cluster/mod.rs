@@ -1,0 +1,10 @@
+//! The endpoints for the cluster itself: status, health, membership, topology, backups, events, probes and metrics.
+
+pub(super) mod backup;
+pub(super) mod events;
+pub(super) mod health;
+pub(super) mod managers;
+pub(super) mod member_status;
+pub(super) mod ops;
+pub(super) mod peer_queries;
+pub(super) mod topology;

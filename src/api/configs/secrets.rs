@@ -1,0 +1,144 @@
+//! `/api/v1/secrets`: put, list, delete. A value is sealed before it is proposed, and is never given back.
+
+use axum::{
+    extract::{Request, State},
+    http::{StatusCode, header},
+    response::Response,
+};
+use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
+
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::{Excluding, Expecting, Fresh, Keyed, Paged},
+        request::{context::Origin, freshness::LIST, write::Accepted},
+    },
+    api_types::{Changed, ConfigBytes, List, SecretView},
+    command::{Command, SecretCommand},
+    http::{Code, Problem, params::Paging, precondition},
+    model::{MAX_SECRET_BYTES, Name, Sealed, with_causes},
+    security::Action,
+};
+
+const AT: &str = "/api/v1/secrets/";
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: list, put, delete)
+}
+
+/// Lists the names and versions of secrets.
+#[utoipa::path(get, path = "/api/v1/secrets", tag = "secrets",
+    operation_id = "secrets.list",
+    params(Fresh, Paged),
+    responses((status = 200, body = List<SecretView>)))]
+pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let params = app.admit(request, Action::Read).await?.params(LIST)?;
+    let paging = Paging::of(&params)?;
+    let after = paging.after::<Name>()?;
+    let view = app.view(&params).await?;
+    Ok(view.list(
+        &paging,
+        view.state.secrets(after.as_ref()),
+        |_, _| None,
+        |secret| secret.name.to_string(),
+        |secret| SecretView::new(secret, &view.state),
+    ))
+}
+
+/// Makes a secret, or gives it another value. Agents that name it get a changed value as their specs say.
+#[utoipa::path(put, path = "/api/v1/secrets/{name}", tag = "secrets",
+    operation_id = "secrets.put",
+    params(("name" = Name, Path), Expecting, Excluding, Keyed),
+    request_body(content = ConfigBytes, content_type = "application/octet-stream", description = "The value"),
+    responses(
+        (status = 200, body = Changed, description = "The revision is its version"),
+        (status = 409, description = "`quota_exceeded`: there are too many; `busy`: the keys were just replaced"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 413, description = "`too_large`: over 64 KiB"),
+    ))]
+pub(in crate::api) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    let name: Name = call.name_in(AT)?;
+    call.params(&[])?;
+    let condition = match precondition::excluded(call.headers())? {
+        Some(versions) => {
+            let state = app.consensus().read().await?;
+            precondition::none_of(&versions, state.secret(&name).map(|known| known.version))
+        }
+        None => precondition::for_write(call.headers())?,
+    };
+    let value = call.bytes(MAX_SECRET_BYTES).await?;
+    // The request's fingerprint stands in the log. With the caller's token in it, nobody can try guesses against it.
+    let token = call
+        .headers()
+        .get(header::AUTHORIZATION)
+        .map(|token| token.as_bytes());
+    let origin = call.origin(&Zeroizing::new([token.unwrap_or_default(), &value].concat()))?;
+    let sealed = seal(&app, &name, &value).await?;
+    let accepted = write(
+        &app,
+        origin,
+        &name,
+        SecretCommand::Put {
+            name: name.clone(),
+            sealed,
+            condition,
+        },
+    )
+    .await?;
+    let revision = accepted.revision;
+    Ok(accepted.object(StatusCode::OK, &Changed { revision }))
+}
+
+/// Reuses the stored ciphertext for an unchanged value. That is how the state, which has no key, recognises one.
+async fn seal(app: &App, name: &Name, value: &[u8]) -> Result<Sealed, Problem> {
+    let state = app.consensus().read().await?;
+    if let Some(stored) = state.secret(name)
+        && let Ok(known) = app.keyring().unseal(name, &stored.sealed)
+        && bool::from(value.ct_eq(&known[..]))
+    {
+        return Ok(stored.sealed.clone());
+    }
+    let sealed = app.keyring().seal(name, value);
+    sealed.map_err(|error| Problem::new(Code::Internal, with_causes(&error)))
+}
+
+/// Deletes a secret that no agent names.
+#[utoipa::path(delete, path = "/api/v1/secrets/{name}", tag = "secrets",
+    operation_id = "secrets.delete",
+    params(("name" = Name, Path), Expecting, Keyed),
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such secret"),
+        (status = 409, description = "`busy`: an agent names it"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(in crate::api) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    let name: Name = call.name_in(AT)?;
+    call.params(&[])?;
+    let condition = precondition::for_change(call.headers())?;
+    let body = call.bytes(0).await?;
+    let origin = call.origin(&body)?;
+    let accepted = write(
+        &app,
+        origin,
+        &name,
+        SecretCommand::Delete {
+            name: name.clone(),
+            condition,
+        },
+    )
+    .await?;
+    let revision = accepted.revision;
+    Ok(accepted.json(StatusCode::OK, &Changed { revision }))
+}
+
+async fn write(app: &App, origin: Origin, name: &Name, command: SecretCommand) -> Result<Accepted, Problem> {
+    let written = app.write(origin, Command::Secret(command), |state| {
+        let secret = state.secret(name)?;
+        Some((secret.version, serde_json::json!(SecretView::new(secret, state))))
+    });
+    written.await
+}

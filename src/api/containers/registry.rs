@@ -1,0 +1,252 @@
+//! `/api/v1/containers`: the registry of containers.
+
+use std::sync::Arc;
+
+use axum::{
+    extract::{Request, State},
+    http::StatusCode,
+    response::Response,
+};
+
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::{Expecting, Fresh, Keyed, Paged, Selected, UnlessKnown},
+        request::{
+            cached,
+            freshness::LABELLED_LIST,
+            resource::{self, Named, Resource},
+        },
+    },
+    api_types::{Changed, ContainerRequest, ContainerView, CordonRequest, Created, LabelRequest, List},
+    command::{Command, ContainerCommand, Outcome},
+    http::Problem,
+    model::{Container, ContainerId, Name, ObjectKind, Resources, Revision},
+    state,
+};
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: list, register, get, remove, cordon, uncordon, label, limit)
+}
+
+impl Resource for Container {
+    type Id = ContainerId;
+    type Key = ContainerId;
+    type View = ContainerView;
+
+    const LIST: &'static [&'static str] = LABELLED_LIST;
+
+    fn id(number: u64) -> ContainerId {
+        ContainerId(number)
+    }
+
+    fn made(outcome: &Outcome) -> Option<ContainerId> {
+        match outcome {
+            Outcome::Enrolled(id) => Some(*id),
+            _ => None,
+        }
+    }
+
+    fn all(state: &state::State, after: Option<ContainerId>) -> impl Iterator<Item = &Arc<Self>> {
+        state.containers(after)
+    }
+
+    fn key(&self) -> ContainerId {
+        self.id
+    }
+
+    fn label(&self, key: &str) -> Option<&str> {
+        self.labels.get(key)
+    }
+
+    fn view(&self, state: &state::State) -> ContainerView {
+        let placed = state.placed(self.id);
+        ContainerView::new(
+            self,
+            placed.map(|placed| placed.used).unwrap_or_default(),
+            placed.map_or(0, |placed| placed.placements.len()),
+        )
+    }
+}
+
+impl Named for Container {
+    const KIND: ObjectKind = ObjectKind::Container;
+    const AT: &'static str = "/api/v1/containers/";
+
+    fn find(state: &state::State, name: &Name) -> Option<ContainerId> {
+        state.find_container(name).map(|container| container.id)
+    }
+
+    fn of(state: &state::State, id: ContainerId) -> Option<&Arc<Self>> {
+        state.container(id)
+    }
+
+    fn version(&self) -> Revision {
+        self.version
+    }
+}
+
+/// Lists containers by id.
+#[utoipa::path(get, path = "/api/v1/containers", tag = "containers",
+    operation_id = "containers.list",
+    params(
+        Fresh,
+        Paged,
+        Selected,
+    ),
+    responses((status = 200, body = List<ContainerView>)))]
+pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    cached::list::<Container>(&app, request).await
+}
+
+/// Registers a container before its runner comes; the runner then joins under the same name, with a join token that was
+/// made for it.
+#[utoipa::path(post, path = "/api/v1/containers", tag = "containers",
+    operation_id = "containers.register",
+    params(Keyed),
+    request_body = ContainerRequest,
+    responses((status = 201, body = Created), (status = 409, description = "`already_exists`: the name is taken; `quota_exceeded`: there are too many")))]
+pub(super) async fn register(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    resource::create::<Container, ContainerRequest>(&app, request, |asked, id| {
+        let name = asked.name.clone();
+        let command = ContainerCommand::Register {
+            id,
+            name: asked.name,
+            labels: asked.labels,
+        };
+        Ok((name, Command::Container(command)))
+    })
+    .await
+}
+
+/// Reads a container by name or id.
+#[utoipa::path(get, path = "/api/v1/containers/{name}", tag = "containers",
+    operation_id = "containers.get",
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        Fresh,
+        UnlessKnown,
+    ),
+    responses((status = 200, body = ContainerView), (status = 304, description = "The version is the one of `If-None-Match`"), (status = 404, description = "`not_found`: there is no such container")))]
+pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    cached::get::<Container>(&app, request).await
+}
+
+/// Forgets a container that has no agents.
+#[utoipa::path(delete, path = "/api/v1/containers/{name}", tag = "containers",
+    operation_id = "containers.remove",
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        Expecting,
+        Keyed,
+    ),
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such container"),
+        (status = 409, description = "`busy`: it still has agents"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(in crate::api) async fn remove(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    resource::change::<Container>(&app, request, StatusCode::OK, |id, condition| {
+        Command::Container(ContainerCommand::Remove { id, condition })
+    })
+    .await
+}
+
+/// Keeps new agents out of a container; those that are there stay. It may be cordoned already: the new reason
+/// then takes the place of the old one.
+#[utoipa::path(post, path = "/api/v1/containers/{name}/cordon", tag = "containers",
+    operation_id = "containers.cordon",
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        Expecting,
+        Keyed,
+    ),
+    request_body = Option<CordonRequest>,
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such container"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(super) async fn cordon(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    resource::change_to::<Container, CordonRequest>(&app, request, StatusCode::OK, |id, condition, asked| {
+        Command::Container(ContainerCommand::Cordon {
+            id,
+            reason: asked.reason,
+            condition,
+        })
+    })
+    .await
+}
+
+/// Lets new agents into a container again.
+#[utoipa::path(post, path = "/api/v1/containers/{name}/uncordon", tag = "containers",
+    operation_id = "containers.uncordon",
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        Expecting,
+        Keyed,
+    ),
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such container"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(super) async fn uncordon(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    resource::change::<Container>(&app, request, StatusCode::OK, |id, condition| {
+        Command::Container(ContainerCommand::Uncordon { id, condition })
+    })
+    .await
+}
+
+/// Gives a container these labels, in place of all that operators gave it before. Those that its engine, its join
+/// token or its runner tells stay, and yield to these.
+#[utoipa::path(put, path = "/api/v1/containers/{name}/labels", tag = "containers",
+    operation_id = "containers.label",
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        Expecting,
+        Keyed,
+    ),
+    request_body = LabelRequest,
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such container"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(in crate::api) async fn label(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    resource::replace::<Container, LabelRequest>(&app, request, StatusCode::OK, |id, condition, asked| {
+        Command::Container(ContainerCommand::Label {
+            id,
+            labels: asked.labels,
+            condition,
+        })
+    })
+    .await
+}
+
+/// Says what a container hosts at most, whatever its runner says, in place of what operators said before; zero of
+/// something is no bound. Agents that are there stay.
+#[utoipa::path(put, path = "/api/v1/containers/{name}/capacity", tag = "containers",
+    operation_id = "containers.limit",
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        Expecting,
+        Keyed,
+    ),
+    request_body = Resources,
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such container"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(in crate::api) async fn limit(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    resource::replace::<Container, Resources>(&app, request, StatusCode::OK, |id, condition, capacity| {
+        Command::Container(ContainerCommand::Limit {
+            id,
+            capacity,
+            condition,
+        })
+    })
+    .await
+}

@@ -1,0 +1,166 @@
+//! `/api/v1/pools`. Whoever changes one starts any image on an engine, on any of its networks: that is for admins.
+
+use std::sync::Arc;
+
+use axum::{
+    extract::{Request, State},
+    http::StatusCode,
+    response::Response,
+};
+use serde_json::json;
+
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::{Expecting, Fresh, Keyed, Paged, UnlessKnown},
+        released::Release,
+        request::resource::{self, Named, Resource},
+    },
+    api_types::{Changed, Created, HIDDEN, List, PoolView},
+    command::{Command, Outcome, PoolCommand},
+    http::{Problem, body},
+    model::{Name, ObjectKind, Pool, PoolId, PoolSpec, Revision},
+    security::Action,
+    state,
+};
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: list, create, get, update, delete)
+}
+
+impl Resource for Pool {
+    type Id = PoolId;
+    type Key = PoolId;
+    type View = PoolView;
+
+    const WRITE: Action = Action::Admin;
+
+    fn id(number: u64) -> PoolId {
+        PoolId(number)
+    }
+
+    fn made(outcome: &Outcome) -> Option<PoolId> {
+        match outcome {
+            Outcome::PoolCreated(id) => Some(*id),
+            _ => None,
+        }
+    }
+
+    fn all(state: &state::State, after: Option<PoolId>) -> impl Iterator<Item = &Arc<Self>> {
+        state.pools().filter(move |pool| Some(pool.id) > after)
+    }
+
+    fn key(&self) -> PoolId {
+        self.id
+    }
+
+    fn view(&self, state: &state::State) -> PoolView {
+        PoolView::new(self, state)
+    }
+
+    fn veil(view: &mut PoolView) {
+        let env = &mut Arc::make_mut(&mut view.spec).env;
+        env.values_mut().for_each(|value| HIDDEN.clone_into(value));
+    }
+}
+
+impl Named for Pool {
+    const KIND: ObjectKind = ObjectKind::Pool;
+    const AT: &'static str = "/api/v1/pools/";
+
+    fn find(state: &state::State, name: &Name) -> Option<PoolId> {
+        state.find_pool(name).map(|pool| pool.id)
+    }
+
+    fn of(state: &state::State, id: PoolId) -> Option<&Arc<Self>> {
+        state.pool(id)
+    }
+
+    fn version(&self) -> Revision {
+        self.version
+    }
+}
+
+/// Lists pools by id.
+#[utoipa::path(get, path = "/api/v1/pools", tag = "pools",
+    operation_id = "pools.list",
+    params(Fresh, Paged),
+    responses((status = 200, body = List<PoolView>)))]
+pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    resource::list::<Pool>(&app, request).await
+}
+
+/// Creates a pool. It makes containers for its `min`, and for replicas that fit nowhere and would fit there.
+#[utoipa::path(post, path = "/api/v1/pools", tag = "pools",
+    operation_id = "pools.create",
+    security(("token" = ["admin"])),
+    params(Keyed),
+    request_body = PoolSpec,
+    responses(
+        (status = 201, body = Created),
+        (status = 409, description = "`already_exists`: the name is taken; `busy`: there is no such engine; `quota_exceeded`: there are too many"),
+        (status = 422, description = "`invalid_spec`: no pool can be so"),
+    ))]
+pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    resource::create::<Pool, Arc<PoolSpec>>(&app, request, |spec, id| {
+        spec.check()?;
+        Ok((spec.name.clone(), Command::Pool(PoolCommand::Create { id, spec })))
+    })
+    .await
+}
+
+/// Reads a pool by name or id.
+#[utoipa::path(get, path = "/api/v1/pools/{name}", tag = "pools",
+    operation_id = "pools.get",
+    params(("name" = Name, Path, description = "name or id"), Fresh, UnlessKnown),
+    responses(
+        (status = 200, body = PoolView),
+        (status = 304, description = "The version is the one of `If-None-Match`"),
+        (status = 404, description = "`not_found`: there is no such pool"),
+    ))]
+pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    resource::get::<Pool>(&app, request).await
+}
+
+/// Gives a pool another spec. The containers that it has stay as they are, but for those beyond its `max`.
+#[utoipa::path(put, path = "/api/v1/pools/{name}", tag = "pools",
+    operation_id = "pools.update",
+    security(("token" = ["admin"])),
+    params(("name" = Name, Path, description = "name or id"), Expecting, Keyed),
+    request_body = PoolSpec,
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such pool"),
+        (status = 409, description = "`busy`: it is being deleted, the spec has another name, or there is no such engine"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 422, description = "`invalid_spec`: no pool can be so"),
+    ))]
+pub(in crate::api) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Pool::WRITE).await?;
+    let (name, condition) = resource::to_change::<Pool>(&call)?;
+    let (mut spec, body) = call.json::<Arc<PoolSpec>>().await?;
+    if let Some(release) = Release::of_call(&call) {
+        let current = |state: &state::State| Some(json!(state.find_pool(&name)?.spec));
+        if let Some(whole) = release.complete(&app, "PoolSpec", &body, &current).await? {
+            spec = body::parse(&whole)?;
+        }
+    }
+    spec.check()?;
+    let update = |id| Command::Pool(PoolCommand::Update { id, spec, condition });
+    resource::changed::<Pool>(&app, call.origin(&body)?, &name, StatusCode::OK, update).await
+}
+
+/// Deletes a pool. Its containers are drained for two minutes at most, and removed; then it is forgotten.
+#[utoipa::path(delete, path = "/api/v1/pools/{name}", tag = "pools",
+    operation_id = "pools.delete",
+    security(("token" = ["admin"])),
+    params(("name" = Name, Path, description = "name or id"), Expecting, Keyed),
+    responses(
+        (status = 202, body = Changed),
+        (status = 404, description = "`not_found`: there is no such pool"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(in crate::api) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let delete = |id, condition| Command::Pool(PoolCommand::Delete { id, condition });
+    resource::change::<Pool>(&app, request, StatusCode::ACCEPTED, delete).await
+}

@@ -1,0 +1,158 @@
+//! `/api/v1/engines`: Docker Engines whose containers are watched.
+
+use std::sync::Arc;
+
+use axum::{
+    extract::{Request, State},
+    http::StatusCode,
+    response::Response,
+};
+
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::{Expecting, Fresh, Keyed, Paged, UnlessKnown},
+        request::{
+            cached,
+            resource::{self, Named, Resource},
+        },
+    },
+    api_types::{Changed, Created, EngineRequest, EngineView, List},
+    command::{Command, EngineCommand, Outcome},
+    http::Problem,
+    model::{Engine, EngineId, EngineUrl, Name, ObjectKind, Revision},
+    security::Action,
+    state,
+};
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: list, add, get, remove)
+}
+
+impl Resource for Engine {
+    type Id = EngineId;
+    type Key = EngineId;
+    type View = EngineView;
+
+    // Who rules an engine rules its machine, and is believed what he says of containers.
+    const WRITE: Action = Action::Admin;
+
+    fn id(number: u64) -> EngineId {
+        EngineId(number)
+    }
+
+    fn made(outcome: &Outcome) -> Option<EngineId> {
+        match outcome {
+            Outcome::EngineAdded(id) => Some(*id),
+            _ => None,
+        }
+    }
+
+    fn all(state: &state::State, after: Option<EngineId>) -> impl Iterator<Item = &Arc<Self>> {
+        // There are few engines, so those before are passed over one by one.
+        let all = state.engines();
+        all.filter(move |engine| after.is_none_or(|after| engine.id > after))
+    }
+
+    fn key(&self) -> EngineId {
+        self.id
+    }
+
+    fn view(&self, _: &state::State) -> EngineView {
+        EngineView::from(self)
+    }
+}
+
+impl Named for Engine {
+    const KIND: ObjectKind = ObjectKind::Engine;
+    const AT: &'static str = "/api/v1/engines/";
+
+    fn find(state: &state::State, name: &Name) -> Option<EngineId> {
+        state.find_engine(name).map(|engine| engine.id)
+    }
+
+    fn of(state: &state::State, id: EngineId) -> Option<&Arc<Self>> {
+        state.engine(id)
+    }
+
+    fn version(&self) -> Revision {
+        self.version
+    }
+}
+
+/// Lists engines by id.
+#[utoipa::path(get, path = "/api/v1/engines", tag = "engines",
+    operation_id = "engines.list",
+    params(
+        Fresh,
+        Paged,
+    ),
+    responses((status = 200, body = List<EngineView>)))]
+pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    cached::list::<Engine>(&app, request).await
+}
+
+/// Adds an engine: from now on its containers with the label `quorate.enable=true` are found. Only for admins, as whoever
+/// rules an engine is believed what it says of containers. A Unix socket is one on the machine of the manager that is asked;
+/// the others reach it through that one. Managers dial no link-local address and no port of their own, and loopback only as
+/// configured (`destinations.loopback`).
+#[utoipa::path(post, path = "/api/v1/engines", tag = "engines",
+    operation_id = "engines.add", security(("token" = ["admin"])),
+    params(Keyed),
+    request_body = EngineRequest,
+    responses((status = 201, body = Created), (status = 409, description = "`already_exists`: the name or address is taken; `quota_exceeded`: there are too many")))]
+pub(in crate::api) async fn add(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let me = app.consensus().id();
+    resource::create::<Engine, EngineRequest>(&app, request, |asked, id| {
+        let name = asked.name.clone();
+        let EngineRequest { name: called, url } = asked;
+        let command = match url {
+            EngineUrl::Unix(_) => EngineCommand::AddSocket {
+                id,
+                name: called,
+                url,
+                manager: me,
+            },
+            EngineUrl::Tcp(_) | EngineUrl::Tls(_) => EngineCommand::Add {
+                id,
+                name: called,
+                url,
+            },
+        };
+        Ok((name, Command::Engine(command)))
+    })
+    .await
+}
+
+/// Reads an engine by name or id.
+#[utoipa::path(get, path = "/api/v1/engines/{name}", tag = "engines",
+    operation_id = "engines.get",
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        Fresh,
+        UnlessKnown,
+    ),
+    responses((status = 200, body = EngineView), (status = 304, description = "The version is the one of `If-None-Match`"), (status = 404, description = "`not_found`: there is no such engine")))]
+pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    cached::get::<Engine>(&app, request).await
+}
+
+/// Stops watching an engine, only for admins; its containers stay registered, its candidates are forgotten.
+#[utoipa::path(delete, path = "/api/v1/engines/{name}", tag = "engines",
+    operation_id = "engines.remove", security(("token" = ["admin"])),
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        Expecting,
+        Keyed,
+    ),
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such engine"),
+        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+    ))]
+pub(in crate::api) async fn remove(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    resource::change::<Engine>(&app, request, StatusCode::OK, |id, condition| {
+        Command::Engine(EngineCommand::Remove { id, condition })
+    })
+    .await
+}

@@ -1,0 +1,297 @@
+//! `/api/v1/hub`: operators send messages, and read them from inboxes.
+//!
+//! These are the calls that agents have, and `http::messages` takes them apart for both. What is added here is who calls, and
+//! that a call which waits leaves its place to others. Single messages are not in the audit: each one names its sender.
+
+use axum::{
+    extract::{Request, State},
+    http::StatusCode,
+    response::Response,
+};
+use serde_json::json;
+use tokio::task::spawn_blocking;
+
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::{Keyed, OfInbox, ReplyWithin},
+        released::Release,
+        request::context::Call,
+    },
+    api_types::{Changed, InboxRequest, MailboxPurged, PurgeMailboxRequest},
+    command::{Command, HubCommand, Outcome},
+    http::{
+        Code, Problem, body,
+        messages::{HubVerb, MAX_BODY_BYTES, advise_on_size},
+    },
+    model::{
+        Name,
+        hub::{
+            Accepted, AcceptedMessages, HubCall, MAX_SUBSCRIPTIONS, MailboxId, MessageNumbers, MessageView,
+            NackRequest, NewMessage, NewMessages, Party, ReceiveRequest, ReceivedMessages, SettledMessages,
+        },
+    },
+    security::Action,
+    state,
+};
+
+const INBOXES: &str = "/api/v1/hub/inboxes/";
+
+/// A larger body is taken apart on a thread of its own, in bytes.
+const QUICKLY_READ: usize = 256 << 10;
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: send, batch, ask, put_inbox, delete_inbox, purge_mailbox, receive, ack, nack, extend)
+}
+
+/// Serves a call that sends. `?inbox=` names its inbox.
+async fn sending(app: &App, request: Request, verb: HubVerb, known: &[&str]) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    let params = call.params(known)?;
+    let inbox = params.parse("inbox", "a name")?;
+    call.key(&[])?;
+    let body = call.large_bytes(MAX_BODY_BYTES).await.map_err(advise_on_size)?;
+    let asked = if body.len() <= QUICKLY_READ {
+        let asked = verb.call(call.headers(), &params, &body)?;
+        drop(body);
+        asked
+    } else {
+        let headers = call.headers().clone();
+        let read = spawn_blocking(move || verb.call(&headers, &params, &body)).await;
+        read.map_err(|_| Problem::new(Code::Stopping, "this manager is stopping: ask another one"))??
+    };
+    serve(app, call, inbox, verb, asked).await
+}
+
+/// Serves a call that reads the inbox in its path. A repeat does no harm, so a key is passed over.
+async fn reading(app: &App, request: Request, verb: HubVerb) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    let inbox = call.name_in(INBOXES)?;
+    let params = call.params(&[])?;
+    call.key(&[])?;
+    let body = call.bytes(QUICKLY_READ).await?;
+    let asked = verb.call(call.headers(), &params, &body)?;
+    serve(app, call, Some(inbox), verb, asked).await
+}
+
+async fn serve(
+    app: &App,
+    mut call: Call,
+    inbox: Option<Name>,
+    verb: HubVerb,
+    mut asked: HubCall,
+) -> Result<Response, Problem> {
+    let token = call.caller.token;
+    let party = Party::Operator { token, inbox };
+    if asked.wait_mut().is_none_or(|wait| wait.is_zero()) {
+        return verb.response(app.hub().call(&party, asked).await?);
+    }
+    call.stand_aside(&app.quotas().waits)?;
+    let permit = Box::new(call.take_body_room());
+    tokio::select! {
+        answer = app.hub().call_with_permit(&party, asked, permit) => {
+            let answer = answer?;
+            if !app.still_welcome(&call.caller, &app.consensus().objects()) {
+                let detail = "the token has ended while this call waited, so its answer is not shown: use another token";
+                return Err(Problem::new(Code::OutcomeUnknown, detail));
+            }
+            verb.response(answer)
+        }
+        () = app.stopping() => Err(match verb {
+            HubVerb::Request => Problem::new(
+                Code::OutcomeUnknown,
+                "this manager is stopping: make the request again at another one, with the same `id`",
+            ),
+            _ => Problem::new(Code::Stopping, "this manager is stopping: go on at another one"),
+        }),
+    }
+}
+
+/// Sends a message. A durable one is accepted once a quorum has it on disk. `Idempotency-Key` stands for its `id`.
+#[utoipa::path(post, path = "/api/v1/hub/send", tag = "hub",
+    operation_id = "hub.send",
+    params(OfInbox, Keyed),
+    request_body = NewMessage,
+    responses(
+        (status = 200, body = Accepted),
+        (status = 404, description = "`not_found`: there is no such agent, replica, container, inbox or request"),
+        (status = 409, description = "`mailbox_full`: it holds as much as it may; `not_listening`: the receiver is stopped; `quota_exceeded`: there are too many recipients"),
+        (status = 413, description = "`too_large`: the payload is over 8 MiB, or over 64 KiB in a transient message"),
+    ))]
+pub(in crate::api) async fn send(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    sending(&app, request, HubVerb::Send, &["inbox"]).await
+}
+
+/// Sends up to 1,000 messages in their order, and stops at the first one that is refused.
+#[utoipa::path(post, path = "/api/v1/hub/batch", tag = "hub",
+    operation_id = "hub.batch",
+    params(OfInbox, Keyed),
+    request_body = NewMessages,
+    responses(
+        (status = 200, body = AcceptedMessages, description = "The first one at least was accepted"),
+        (status = 404, description = "`not_found`: nothing has the address of the first one, or there is no such inbox"),
+        (status = 409, description = "`mailbox_full`: it holds as much as it may; `not_listening`: the receiver is stopped; `quota_exceeded`: there are too many recipients"),
+        (status = 413, description = "`too_large`: a payload is over its bound, or all together are over 10 MiB"),
+    ))]
+pub(in crate::api) async fn batch(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    sending(&app, request, HubVerb::Batch, &["inbox"]).await
+}
+
+/// Sends a request, and waits for its first reply. A durable one that is made again with the same `id` gets the same reply.
+#[utoipa::path(post, path = "/api/v1/hub/request", tag = "hub",
+    operation_id = "hub.request",
+    params(ReplyWithin, OfInbox, Keyed),
+    request_body = NewMessage,
+    responses(
+        (status = 200, body = MessageView, description = "The reply"),
+        (status = 404, description = "`not_found`: there is no such agent, replica, container or inbox"),
+        (status = 409, description = "`mailbox_full`: it holds as much as it may; `not_listening`: nobody gets it; `quota_exceeded`: there are too many recipients"),
+        (status = 413, description = "`too_large`: the payload is over 8 MiB, or over 64 KiB in a transient message"),
+        (status = 504, description = "`no_reply`: none came in time, and the request may be handled all the same"),
+    ))]
+pub(in crate::api) async fn ask(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    sending(&app, request, HubVerb::Request, &["inbox", "timeout"]).await
+}
+
+/// Makes an inbox, or changes it. An inbox keeps messages for a program that is no agent.
+#[utoipa::path(put, path = "/api/v1/hub/inboxes/{name}", tag = "hub",
+    operation_id = "inboxes.put",
+    params(("name" = Name, Path), Keyed),
+    request_body = Option<InboxRequest>,
+    responses(
+        (status = 200, body = Changed, description = "It was changed"),
+        (status = 201, body = Changed, description = "It was made"),
+        (status = 409, description = "`quota_exceeded`: there are too many inboxes or subscriptions"),
+        (status = 422, description = "`invalid_spec`: a number of `mailbox` is outside its bounds"),
+    ))]
+pub(super) async fn put_inbox(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    let name: Name = call.name_in(INBOXES)?;
+    call.params(&[])?;
+    let (mut asked, body) = call.json_or_default::<InboxRequest>().await?;
+    if let Some(release) = Release::of_call(&call) {
+        let current = |state: &state::State| {
+            let inbox = state.mailbox(&MailboxId::Inbox(name.clone()))?;
+            Some(json!(InboxRequest {
+                subscribe: inbox.subscriptions().cloned().collect(),
+                mailbox: inbox.policy,
+            }))
+        };
+        if let Some(whole) = release.complete(&app, "InboxRequest", &body, &current).await? {
+            asked = body::parse(&whole)?;
+        }
+    }
+    let InboxRequest {
+        subscribe,
+        mailbox: policy,
+    } = asked;
+    policy.check()?;
+    // What apply would refuse is kept out of the log.
+    if subscribe.len() > MAX_SUBSCRIPTIONS {
+        let detail = format!("a mailbox has {MAX_SUBSCRIPTIONS} subscriptions at most: use wildcards");
+        return Err(Problem::new(Code::QuotaExceeded, detail));
+    }
+    let command = Command::Hub(HubCommand::PutInbox {
+        name,
+        subscribe,
+        policy,
+    });
+    let accepted = app.write(call.origin(&body)?, command, |_| None).await?;
+    let status = match accepted.outcome {
+        Outcome::InboxPut { created: true } => StatusCode::CREATED,
+        _ => StatusCode::OK,
+    };
+    let revision = accepted.revision;
+    Ok(accepted.json(status, &Changed { revision }))
+}
+
+/// Deletes an inbox. What waits in it becomes dead letters.
+#[utoipa::path(delete, path = "/api/v1/hub/inboxes/{name}", tag = "hub",
+    operation_id = "inboxes.delete",
+    params(("name" = Name, Path), Keyed),
+    responses(
+        (status = 200, body = Changed),
+        (status = 404, description = "`not_found`: there is no such inbox"),
+    ))]
+pub(super) async fn delete_inbox(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Write).await?;
+    let name = call.name_in(INBOXES)?;
+    call.params(&[])?;
+    let command = Command::Hub(HubCommand::DeleteInbox(name));
+    let accepted = app.write(call.origin(&[])?, command, |_| None).await?;
+    let revision = accepted.revision;
+    Ok(accepted.json(StatusCode::OK, &Changed { revision }))
+}
+
+/// Drops all messages of a mailbox, including delayed ones and those that a receiver holds. Dead letters and subscriptions stay.
+#[utoipa::path(post, path = "/api/v1/hub/mailboxes/purge", tag = "hub",
+    operation_id = "mailboxes.purge",
+    params(Keyed),
+    request_body = PurgeMailboxRequest,
+    responses(
+        (status = 200, body = MailboxPurged),
+        (status = 404, description = "`not_found`: the address names no agent, replica or inbox"),
+    ))]
+pub(super) async fn purge_mailbox(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    call.params(&[])?;
+    let (PurgeMailboxRequest { address }, body) = call.json().await?;
+    let command = Command::Hub(HubCommand::PurgeMailbox(address));
+    let accepted = app.write(call.origin(&body)?, command, |_| None).await?;
+    match accepted.outcome {
+        Outcome::MailboxPurged(count) => Ok(accepted.json(StatusCode::OK, &MailboxPurged { count })),
+        _ => Err(accepted.unexpected()),
+    }
+}
+
+/// Acknowledges messages of an inbox, and takes the next ones. It may wait for them.
+#[utoipa::path(post, path = "/api/v1/hub/inboxes/{name}/receive", tag = "hub",
+    operation_id = "inboxes.receive",
+    params(("name" = Name, Path), Keyed),
+    request_body = Option<ReceiveRequest>,
+    responses(
+        (status = 200, body = ReceivedMessages),
+        (status = 404, description = "`not_found`: there is no such inbox"),
+    ))]
+pub(super) async fn receive(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    reading(&app, request, HubVerb::Receive).await
+}
+
+/// Acknowledges messages of an inbox.
+#[utoipa::path(post, path = "/api/v1/hub/inboxes/{name}/ack", tag = "hub",
+    operation_id = "inboxes.ack",
+    params(("name" = Name, Path), Keyed),
+    request_body = MessageNumbers,
+    responses(
+        (status = 200, body = SettledMessages),
+        (status = 404, description = "`not_found`: there is no such inbox"),
+    ))]
+pub(super) async fn ack(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    reading(&app, request, HubVerb::Ack).await
+}
+
+/// Refuses messages of an inbox. They are handed out again, or become dead letters.
+#[utoipa::path(post, path = "/api/v1/hub/inboxes/{name}/nack", tag = "hub",
+    operation_id = "inboxes.nack",
+    params(("name" = Name, Path), Keyed),
+    request_body = NackRequest,
+    responses(
+        (status = 200, body = SettledMessages),
+        (status = 404, description = "`not_found`: there is no such inbox"),
+    ))]
+pub(super) async fn nack(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    reading(&app, request, HubVerb::Nack).await
+}
+
+/// Gives the reader of an inbox `ack_seconds` once more for messages that it holds.
+#[utoipa::path(post, path = "/api/v1/hub/inboxes/{name}/extend", tag = "hub",
+    operation_id = "inboxes.extend",
+    params(("name" = Name, Path), Keyed),
+    request_body = MessageNumbers,
+    responses(
+        (status = 200, body = SettledMessages),
+        (status = 404, description = "`not_found`: there is no such inbox"),
+    ))]
+pub(in crate::api) async fn extend(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    reading(&app, request, HubVerb::Extend).await
+}

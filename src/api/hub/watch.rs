@@ -1,0 +1,92 @@
+//! `/api/v1/hub/watch`: the messages on some topics, as they go by.
+//!
+//! The hub keeps what a watcher has not read yet, and drops one that falls behind. A stream ends with that, with its token, or
+//! when the manager stops. It can't be resumed: that is what inboxes are for.
+
+use axum::{
+    extract::{Request, State},
+    response::Response,
+};
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use tokio::{sync::watch::Receiver, time::sleep};
+
+use crate::{
+    api::{
+        App, Routes,
+        access::auth::Caller,
+        request::{
+            quotas,
+            watch::{KEEP_ALIVE, STILL_HERE, event_stream},
+        },
+    },
+    http::{Problem, params::refused, quota::Share},
+    hub::Watcher,
+    model::{ObjectKind, Revision, Tables, hub::TopicPattern},
+    security::Action,
+};
+
+/// The first comment. Who has read it misses nothing that is sent later.
+const BEGUN: Bytes = Bytes::from_static(b": watching\n\n");
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: watch)
+}
+
+struct Watching {
+    app: App,
+    caller: Caller,
+    tokens: Receiver<Revision>,
+    watcher: Watcher,
+    _place: Share,
+}
+
+impl Watching {
+    /// The next events, or `None` when the stream ends.
+    async fn next(&mut self) -> Option<Bytes> {
+        let events = tokio::select! {
+            biased;
+            () = self.app.stopping() => return None,
+            events = self.watcher.next() => events?,
+            changed = self.tokens.changed() => changed.ok().map(|()| STILL_HERE)?,
+            () = sleep(KEEP_ALIVE) => STILL_HERE,
+        };
+        let is_welcome = self
+            .app
+            .still_welcome(&self.caller, &self.app.consensus().objects());
+        is_welcome.then_some(events)
+    }
+}
+
+/// Shows the messages on some topics from now on, as server-sent events whose data is a message. It takes nothing out of a
+/// mailbox. A watcher that falls 2 MiB behind gets a last event called `dropped`.
+#[utoipa::path(get, path = "/api/v1/hub/watch", tag = "hub",
+    operation_id = "hub.watch", security(("token" = ["operator"])),
+    params(("topic" = TopicPattern, Query, description = "which topics, such as `market.>`")),
+    responses((status = 200, description = "Server-sent events, each with a `MessageView`", content_type = "text/event-stream", body = String)))]
+pub(in crate::api) async fn watch(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Write).await?;
+    let params = call.params(&["topic"])?;
+    let topics = params
+        .get("topic")
+        .ok_or_else(|| refused("say what to watch, such as `?topic=market.>`".into()))?;
+    let topics = topics
+        .parse::<TopicPattern>()
+        .map_err(|why| refused(why.to_string()))?;
+    let place = quotas::share(&app.quotas().topic_watches, &call.caller, 1, "watches of topics")?;
+    let tokens = app.consensus().watch(Tables::of(&[ObjectKind::Token]));
+    // A manager without a quorum would show nothing, and its watchers would not know why.
+    let view = app.view(&params).await?;
+    let watching = Watching {
+        watcher: app.hub().watch(topics).await,
+        app,
+        caller: call.caller,
+        tokens,
+        _place: place,
+    };
+    let events = stream::unfold(watching, |mut watching| async move {
+        let events = watching.next().await?;
+        Some((events, watching))
+    });
+    Ok(event_stream(&view, stream::iter([BEGUN]).chain(events)))
+}

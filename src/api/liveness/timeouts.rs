@@ -1,0 +1,88 @@
+//! `/api/v1/cluster/liveness`: how long runners may be silent.
+
+use axum::{
+    extract::{Request, State},
+    http::StatusCode,
+    response::Response,
+};
+use serde_json::json;
+
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
+        released::Release,
+        request::freshness::READ,
+    },
+    api_types::{Changed, LivenessView, LivenessWindows},
+    command::{ClusterCommand, Command},
+    http::{Code, Problem, body, precondition},
+    model::Windows,
+    security::Action,
+    state,
+};
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: get, set)
+}
+
+/// Shows how long runners may be silent, and what the cluster does then.
+#[utoipa::path(get, path = "/api/v1/cluster/liveness", tag = "cluster",
+    operation_id = "liveness.get",
+    params(
+        Fresh,
+        UnlessKnown,
+    ),
+    responses((status = 200, body = LivenessView), (status = 304, description = "The version is the one of `If-None-Match`")))]
+pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    let unless = precondition::for_read(call.headers())?;
+    let view = app.view(&call.params(READ)?).await?;
+    let liveness = view.state.liveness();
+    Ok(view.object(&unless, liveness.version, &LivenessView::from(liveness)))
+}
+
+/// Changes how long runners may be silent, for all managers and runners at once. It is safe at any moment: leases that
+/// were given before stay good, and nobody's agents are replaced before those have ended.
+#[utoipa::path(put, path = "/api/v1/cluster/liveness", tag = "cluster",
+    operation_id = "liveness.set", security(("token" = ["admin"])),
+    params(
+        Expecting,
+        Keyed,
+    ),
+    request_body = LivenessWindows,
+    responses(
+        (status = 200, body = Changed),
+        (status = 400, description = "`invalid_field`: the windows don't go together; the detail says which"),
+        (status = 412, description = "`precondition_failed`: they are not at the expected version; `current` has them"),
+    ))]
+pub(in crate::api) async fn set(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Admin).await?;
+    call.params(&[])?;
+    let condition = precondition::for_change(call.headers())?;
+    let (mut asked, body) = call.json::<LivenessWindows>().await?;
+    if let Some(release) = Release::of_call(&call) {
+        let current = |state: &state::State| Some(json!(LivenessView::from(state.liveness()).windows));
+        if let Some(whole) = release.complete(&app, "LivenessWindows", &body, &current).await? {
+            asked = body::parse(&whole)?;
+        }
+    }
+    let origin = call.origin(&body)?;
+    let windows = Windows::from(&asked);
+    let problems = windows.problems().into_iter();
+    let problems: Vec<_> = problems
+        .map(|(key, reason)| format!("`{key}` {reason}"))
+        .collect();
+    if !problems.is_empty() {
+        return Err(Problem::new(Code::InvalidField, problems.join("; ")));
+    }
+    let command = Command::Cluster(ClusterCommand::SetWindows { windows, condition });
+    let current = |state: &state::State| {
+        let liveness = LivenessView::from(state.liveness());
+        Some((liveness.version, serde_json::to_value(&liveness).ok()?))
+    };
+    let accepted = app.write(origin, command, current).await?;
+    let revision = accepted.revision;
+    tracing::warn!(token = %call.caller.token, revision, ?windows, "an operator changed how long runners may be silent");
+    Ok(accepted.json(StatusCode::OK, &Changed { revision }))
+}

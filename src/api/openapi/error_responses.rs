@@ -1,0 +1,158 @@
+//! What each call may be refused for, in the description: every `code` with its status.
+//!
+//! What is special about a call stands with its handler, where a description begins with the code in backticks. What
+//! follows from what a call takes (a token, a body, a condition, a key) is the same everywhere, and is added here.
+
+use std::collections::BTreeMap;
+
+use utoipa::{
+    PartialSchema, ToSchema,
+    openapi::{
+        Content, HttpMethod, ObjectBuilder, Ref, RefOr, Response, Schema, Type,
+        extensions::ExtensionsBuilder,
+        path::{Operation, ParameterIn},
+        schema::AdditionalProperties,
+    },
+};
+
+use super::is_open;
+use crate::http::Code;
+
+/// An error answer, as the description shows it.
+pub(in crate::api) struct Problem;
+
+impl ToSchema for Problem {}
+
+impl PartialSchema for Problem {
+    fn schema() -> RefOr<Schema> {
+        let text = |about: &str| {
+            ObjectBuilder::new()
+                .schema_type(Type::String)
+                .description(Some(about))
+        };
+        let codes = text("What went wrong, as programs may rely on it.");
+        let status = ObjectBuilder::new()
+            .schema_type(Type::Integer)
+            .description(Some("The HTTP status."));
+        ObjectBuilder::new()
+            .schema_type(Type::Object)
+            .description(Some(
+                "Why a request was refused (RFC 9457). Beside what is named here some codes have members of their own, \
+                 such as `current`, the object whose version was not the expected one.",
+            ))
+            .property("type", text("`urn:quorate:problem:` and the code."))
+            .property("title", text("What is the same for every problem with this code."))
+            .property("status", status)
+            .property("code", codes.enum_values(Some(Code::ALL.iter().map(|code| code.as_str()))))
+            .property("detail", text("What went wrong, and what to do."))
+            .additional_properties(Some(AdditionalProperties::FreeForm(true)))
+            .required("type")
+            .required("title")
+            .required("status")
+            .required("code")
+            .required("detail")
+            .into()
+    }
+}
+
+/// The codes that a description names, in backticks.
+pub(in crate::api) fn named(description: &str) -> impl Iterator<Item = Code> {
+    let words = description.split('`').skip(1).step_by(2);
+    words.filter_map(|word| Code::ALL.iter().copied().find(|code| code.as_str() == word))
+}
+
+/// What the call of any method may be refused for, by what it takes.
+fn general(method: &HttpMethod, operation: &Operation) -> Vec<Code> {
+    use Code as C;
+    let parameters = operation.parameters.iter().flatten();
+    let parameters: Vec<_> = parameters
+        .filter_map(|parameter| match parameter {
+            RefOr::T(parameter) => Some(parameter),
+            RefOr::Ref(_) => None,
+        })
+        .collect();
+    let takes = |name: &str| parameters.iter().any(|parameter| parameter.name == name);
+    let mut codes = vec![
+        C::InvalidParameter,
+        C::Misdirected,
+        C::Unauthenticated,
+        C::TokenExpired,
+        C::Forbidden,
+        C::Overloaded,
+        C::RateLimited,
+        C::Internal,
+        C::NoQuorum,
+        C::Stopping,
+    ];
+    let mut add = |when: bool, more: &[Code]| {
+        if when {
+            codes.extend(more);
+        }
+    };
+    let has_path = parameters
+        .iter()
+        .any(|parameter| parameter.parameter_in == ParameterIn::Path);
+    add(has_path, &[C::InvalidName]);
+    add(takes("min_revision"), &[C::Ahead, C::Behind]);
+    add(takes("after") || takes("since"), &[C::Ahead]);
+    add(takes("Last-Event-ID"), &[C::InvalidRequest]);
+    let changes = *method != HttpMethod::Get;
+    add(changes || takes("If-None-Match"), &[C::InvalidPrecondition]);
+    // Those that take no key refuse one, and those that take no body all of it.
+    let sent = [
+        C::InvalidRequest,
+        C::InvalidIdempotencyKey,
+        C::BodyTimeout,
+        C::TooLarge,
+        C::NoRoom,
+    ];
+    add(changes, &sent);
+    add(
+        takes("Idempotency-Key"),
+        &[C::NotFinalized, C::IdempotencyKeyReused, C::OutcomeUnknown],
+    );
+    if let Some(RefOr::T(body)) = &operation.request_body {
+        let is_json = body.content.contains_key("application/json");
+        add(true, &[C::UnsupportedMediaType]);
+        add(is_json, &[C::MalformedJson, C::UnknownField, C::InvalidField]);
+    }
+    codes
+}
+
+/// Adds all that a call may be refused for to its answers.
+pub(super) fn describe(method: &HttpMethod, operation: &mut Operation) {
+    // Without a token nothing is refused.
+    if is_open(operation) {
+        return;
+    }
+    let mut all: BTreeMap<String, Vec<Code>> = BTreeMap::new();
+    for code in general(method, operation) {
+        all.entry(code.status().as_str().to_owned())
+            .or_default()
+            .push(code);
+    }
+    let answers = &mut operation.responses.responses;
+    for (status, answer) in answers.iter() {
+        if let (true, RefOr::T(answer)) = (status.as_str() >= "400", answer) {
+            let own = all.entry(status.clone()).or_default();
+            own.retain(|code| !named(&answer.description).any(|named| named == *code));
+        }
+    }
+    for (status, codes) in all {
+        let answer = answers
+            .entry(status)
+            .or_insert_with(|| RefOr::T(Response::default()));
+        let RefOr::T(answer) = answer else { continue };
+        let own = Some(std::mem::take(&mut answer.description)).filter(|own| !own.is_empty());
+        let added = codes
+            .iter()
+            .map(|code| format!("`{}`: {}", code.as_str(), code.title()));
+        answer.description = own.into_iter().chain(added).collect::<Vec<_>>().join("; ");
+        let codes: Vec<_> = named(&answer.description).map(Code::as_str).collect();
+        answer.extensions = Some(ExtensionsBuilder::new().add("x-codes", codes).build());
+        let problem = Content::new(Some(Ref::from_schema_name("Problem")));
+        answer
+            .content
+            .insert("application/problem+json".to_owned(), RefOr::T(problem));
+    }
+}

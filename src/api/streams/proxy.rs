@@ -1,0 +1,300 @@
+//! `…/proxy` of agents and containers, and `…/port-forward`: calls to what listens there. `docs/proxy.md` says what holds.
+//!
+//! The audit says who has called what, before anything is sent, and once in a while: the log is no access log. A call is cut off
+//! when its token ends, when another placement acts for its exclusive replica, and when this manager stops.
+
+use std::{
+    collections::HashMap,
+    net::IpAddr,
+    num::NonZeroU16,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use axum::{
+    extract::{Request, State},
+    response::Response,
+    routing::any,
+};
+use tokio::{
+    sync::OnceCell,
+    time::{Instant, sleep},
+};
+
+use crate::{
+    api::{
+        App, Routes,
+        access::auth::Caller,
+        request::{context::Call, quotas, resource::Named},
+    },
+    http::{
+        Code, PeerAddress, Problem,
+        proxy::{Outbound, Tunnel},
+        quota::Share,
+    },
+    model::{Agent, Container, Name, ProxyChoice, ProxyError, StreamService, TokenId},
+    security::Action,
+    session::Destination,
+    state,
+    wire::streams::Stream,
+};
+
+/// Between two looks at whether a call may go on.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// For how long one record of the audit stands for the same calls.
+const NOTED_FOR: Duration = Duration::from_secs(600);
+
+/// Records that are remembered. One that is forgotten is only made once more.
+const REMEMBERED: usize = 4096;
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    let mut routes = routes!(routes: port_forward);
+    // A description knows neither "any method" nor "the rest of the path", so these are described and routed apart.
+    let described: [utoipa_axum::router::UtoipaMethodRouter<App>; 2] =
+        [utoipa_axum::routes!(to_agent), utoipa_axum::routes!(to_container)];
+    for (_, paths, _) in described {
+        routes.get_openapi_mut().paths.paths.extend(paths.paths);
+    }
+    ["", "/", "/{*path}"].into_iter().fold(routes, |routes, rest| {
+        routes
+            .route(&format!("/api/v1/agents/{{name}}/proxy{rest}"), any(to_agent))
+            .route(
+                &format!("/api/v1/containers/{{name}}/proxy/{{port}}{rest}"),
+                any(to_container),
+            )
+    })
+}
+
+/// Passes a request on to a replica that runs: to the first port of its spec, or else to its socket. It takes any method, query and
+/// body, and upgrades. The answer is the agent's if it has the header `Quorate-Target`.
+#[utoipa::path(get, path = "/api/v1/agents/{name}/proxy/{path}", tag = "agents",
+    operation_id = "agents.proxy", security(("token" = ["operator"])),
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        ("path" = String, Path, description = "the path that the agent sees; it may be empty, and may have slashes"),
+        ("Quorate-Replica" = Option<u32>, Header, description = "which replica; any that runs when left out", minimum = 1),
+        ("Quorate-Port" = Option<u16>, Header, description = "another port of its spec", minimum = 1, maximum = 65535),
+        ("Quorate-Timeout" = Option<u32>, Header, description = "seconds until the answer has to begin; 120 when left out", minimum = 1, maximum = 120),
+    ),
+    responses(
+        (status = 200, description = "The agent's answer, with whatever status it has"),
+        (status = 400, description = "`invalid_request`: the path goes up, or a header of the proxy is not valid"),
+        (status = 404, description = "`not_found`: there is no such agent or replica"),
+        (status = 409, description = "`busy`: no replica runs"),
+        (status = 502, description = "`target_unreachable`: nothing listens there"),
+        (status = 503, description = "`no_session`: its runner is away; `stream_failed`: it was not reached"),
+        (status = 504, description = "`no_reply`: the answer has not begun in time; `outcome_unknown`: the connection broke"),
+        (status = 508, description = "`loop_detected`: the call has passed the proxy too often"),
+    ))]
+pub(super) async fn to_agent(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    let name: Name = call.name_in(Agent::AT)?;
+    let outbound = outbound(&app, &mut call, 5)?;
+    let choice = outbound.choice;
+    let reached = reach(&app, &call.caller, |state| {
+        Destination::of_agent(state, &name, choice)
+    })
+    .await?;
+    let name = &reached.destination.peer.name;
+    let note = app.note_request(&call, "agents.proxy", Some(name));
+    app.proxied().note(&call, Way::Agent, name, note).await?;
+    reached.send(app, call.caller, outbound).await
+}
+
+/// Passes a request on to a port on a container's loopback. It takes any method, query and body, and upgrades. The answer is the
+/// container's if it has the header `Quorate-Target`.
+#[utoipa::path(get, path = "/api/v1/containers/{name}/proxy/{port}/{path}", tag = "containers",
+    operation_id = "containers.proxy", security(("token" = ["admin"])),
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        ("port" = u16, Path, description = "a port on its loopback", minimum = 1, maximum = 65535),
+        ("path" = String, Path, description = "the path that the server there sees; it may be empty, and may have slashes"),
+        ("Quorate-Timeout" = Option<u32>, Header, description = "seconds until the answer has to begin; 120 when left out", minimum = 1, maximum = 120),
+    ),
+    responses(
+        (status = 200, description = "The answer of the server there, with whatever status it has"),
+        (status = 400, description = "`invalid_request`: the path goes up, or the port or a header of the proxy is not valid"),
+        (status = 404, description = "`not_found`: there is no such container"),
+        (status = 502, description = "`target_unreachable`: nothing listens there"),
+        (status = 503, description = "`no_session`: its runner is away; `stream_failed`: it was not reached"),
+        (status = 504, description = "`no_reply`: the answer has not begun in time; `outcome_unknown`: the connection broke"),
+        (status = 508, description = "`loop_detected`: the call has passed the proxy too often"),
+    ))]
+pub(super) async fn to_container(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Admin).await?;
+    let name: Name = call.name_in(Container::AT)?;
+    let port = call.parts.uri.path().split('/').nth(6);
+    let port = port.and_then(|port| port.parse::<NonZeroU16>().ok());
+    let port = port.ok_or_else(|| {
+        Problem::new(
+            Code::InvalidRequest,
+            "after `proxy/` comes a port from 1 to 65535",
+        )
+    })?;
+    let outbound = outbound(&app, &mut call, 6)?;
+    let reached = reach(&app, &call.caller, |state| {
+        Destination::of_container(state, &name, port.get())
+    })
+    .await?;
+    let name = &reached.destination.peer.name;
+    let note = app.note_request(&call, "containers.proxy", Some(name));
+    app.proxied().note(&call, Way::Container, name, note).await?;
+    reached.send(app, call.caller, outbound).await
+}
+
+/// Opens a TCP connection to a port beside a replica. The request has `Upgrade: tcp`, and after the answer the bytes are that connection's.
+#[utoipa::path(get, path = "/api/v1/agents/{name}/port-forward", tag = "agents",
+    operation_id = "agents.port_forward", security(("token" = ["operator"])),
+    params(
+        ("name" = Name, Path, description = "name or id"),
+        ("replica" = Option<u32>, Query, description = "which replica; any that runs when left out", minimum = 1),
+        ("port" = Option<u16>, Query, description = "any port on its container's loopback; the first of its spec, or else its socket, when left out", minimum = 1, maximum = 65535),
+    ),
+    responses(
+        (status = 101, description = "The connection is open"),
+        (status = 404, description = "`not_found`: there is no such agent or replica"),
+        (status = 409, description = "`busy`: no replica runs"),
+        (status = 426, description = "`upgrade_required`: the request does not ask for the upgrade"),
+        (status = 502, description = "`target_unreachable`: nothing listens there"),
+        (status = 503, description = "`no_session`: its runner is away; `stream_failed`: it was not reached"),
+    ))]
+pub(super) async fn port_forward(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Write).await?;
+    let name: Name = call.name_in(Agent::AT)?;
+    let params = call.params(&["replica", "port"])?;
+    let port: Option<NonZeroU16> = params.parse("port", "a port from 1 to 65535")?;
+    let choice = ProxyChoice {
+        replica: params.parse("replica", "a number")?,
+        port: None,
+    };
+    let tunnel = Tunnel::of(&call.parts)?;
+    // The port need not be in the spec: whoever may do this may run a command there, too.
+    let find = |state: &state::State| {
+        let mut found = Destination::of_agent(state, &name, choice)?;
+        for Destination { peer, .. } in &mut found {
+            peer.port = port.map(NonZeroU16::get).or(peer.port);
+        }
+        Ok(found)
+    };
+    let Reached {
+        stream,
+        destination,
+        place,
+    } = reach(&app, &call.caller, find).await?;
+    let peer = destination.peer.clone();
+    let note = app.note_request(&call, "agents.port_forward", Some(&peer.name));
+    app.proxied().note(&call, Way::Tunnel, &peer.name, note).await?;
+    Ok(tunnel.open(stream, &peer, while_welcome(app, call.caller, destination, place)))
+}
+
+fn outbound(app: &App, call: &mut Call, segments: usize) -> Result<Outbound, Problem> {
+    let outbound = Outbound::of(
+        call.parts.clone(),
+        call.take_body(),
+        segments,
+        app.proxied().scheme,
+    )?;
+    Ok(outbound.by(&format!("token:{}", call.caller.name)))
+}
+
+/// A stream to a target, and the caller's place for it.
+struct Reached {
+    stream: Stream,
+    destination: Destination,
+    place: Share,
+}
+
+async fn reach(
+    app: &App,
+    caller: &Caller,
+    find: impl Fn(&state::State) -> Result<Vec<Destination>, ProxyError>,
+) -> Result<Reached, Problem> {
+    let place = quotas::share(&app.quotas().proxied, caller, 1, "calls through the proxy")?;
+    let (stream, destination) = app
+        .streams()
+        .reach(app.consensus(), StreamService::Proxy, find)
+        .await?;
+    Ok(Reached {
+        stream,
+        destination,
+        place,
+    })
+}
+
+impl Reached {
+    async fn send(self, app: App, caller: Caller, outbound: Outbound) -> Result<Response, Problem> {
+        let peer = self.destination.peer.clone();
+        let until = while_welcome(app, caller, self.destination, self.place);
+        outbound.send(self.stream, &peer, until).await
+    }
+}
+
+/// Ends when a call must not go on.
+async fn while_welcome(app: App, caller: Caller, destination: Destination, _place: Share) {
+    let may_go_on =
+        |state: &state::State| app.still_welcome(&caller, state) && !destination.is_superseded(state);
+    while may_go_on(&app.consensus().objects()) {
+        tokio::select! {
+            () = sleep(LOOK) => {}
+            () = app.stopping() => return,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Way {
+    Agent,
+    Container,
+    Tunnel,
+}
+
+/// Calls that one record of the audit stands for.
+type Same = (TokenId, Option<IpAddr>, Way, Name);
+
+/// Since when a record stands, and whether it is made.
+type Noted = (Instant, Arc<OnceCell<()>>);
+
+/// What the proxy of one manager keeps.
+#[derive(Debug)]
+pub(in crate::api) struct Proxied {
+    /// How this manager is called.
+    scheme: &'static str,
+    noted: Mutex<HashMap<Same, Noted>>,
+}
+
+impl Proxied {
+    pub fn new(is_secure: bool) -> Self {
+        Self {
+            scheme: if is_secure { "https" } else { "http" },
+            noted: Mutex::default(),
+        }
+    }
+
+    /// Makes the record, unless one stands for this call. Calls that come together wait for the same one.
+    fn note<F>(
+        &self,
+        call: &Call,
+        way: Way,
+        object: &Name,
+        note: F,
+    ) -> impl Future<Output = Result<(), Problem>> + use<F>
+    where
+        F: Future<Output = Result<(), Problem>>,
+    {
+        let from = call.parts.extensions.get::<PeerAddress>().map(|from| from.0);
+        let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
+        if noted.len() >= REMEMBERED {
+            noted.clear();
+        }
+        let fresh = || (Instant::now(), Arc::default());
+        let record = noted
+            .entry((call.caller.token, from, way, object.clone()))
+            .or_insert_with(fresh);
+        if record.0.elapsed() >= NOTED_FOR {
+            *record = fresh();
+        }
+        let made = record.1.clone();
+        async move { made.get_or_try_init(|| note).await.map(drop) }
+    }
+}

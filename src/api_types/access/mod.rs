@@ -1,0 +1,4 @@
+//! Request and response types for tokens and the audit log.
+
+pub(super) mod audit;
+pub(super) mod token;

@@ -1,0 +1,5 @@
+//! Request and response types for containers and engines, resource usage and latency tests.
+
+pub(super) mod echo;
+pub(super) mod registry;
+pub(super) mod stats;

@@ -1,0 +1,83 @@
+//! `quorate cluster ca`.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+use crate::{
+    cli::{
+        Context, Failure,
+        output::{Row, destination::Destination, end, or_dash, print_lines},
+    },
+    client::types::CaView,
+    security::files::Access,
+};
+
+/// What can be done with the CA.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Has another CA take the place of this one, without a connection lost
+    Rotate,
+    /// Writes the CA's certificate to a file, for clients that check managers by it
+    Save {
+        /// The file; `-` is standard output
+        file: PathBuf,
+    },
+}
+
+impl Row for CaView {
+    fn head(_: bool) -> Vec<&'static str> {
+        vec!["FINGERPRINT", "ENDS", "EARLIER", "TO RENEW", "REPLACING"]
+    }
+
+    fn cells(&self, _: bool) -> Vec<String> {
+        vec![
+            self.fingerprint.clone(),
+            end(Some(self.ends_at)),
+            self.earlier.to_string(),
+            self.runners_to_renew.to_string(),
+            or_dash(self.replacing.as_ref()),
+        ]
+    }
+}
+
+pub(in crate::cli) async fn run(context: &Context, verb: Option<Verb>) -> Result<(), Failure> {
+    let (client, output) = (&context.client, &context.output);
+    match verb {
+        None => output.one(&client.ca().await?.ca),
+        Some(Verb::Save { file }) => {
+            let shown = client.ca().await?;
+            let destination = Destination::open(&file)?;
+            destination.write(&file, shown.certificate.as_bytes(), Access::Public)?;
+            if destination.is_stdout() {
+                return Ok(());
+            }
+            let sentence = format!(
+                "the certificate of CA {} is in {}",
+                shown.ca.fingerprint,
+                file.display()
+            );
+            output.said(&sentence, &shown.ca)
+        }
+        Some(Verb::Rotate) => {
+            let changed = client.rotate_ca().await?;
+            output.changed(
+                "another CA is about to take over; `quorate cluster status` shows when it has",
+                &changed,
+            )
+        }
+    }
+}
+
+/// Tells of a CA that is being replaced, above the managers.
+pub(in crate::cli) fn tell(ca: &CaView) -> Result<(), Failure> {
+    let line = match (&ca.replacing, ca.earlier) {
+        (Some(why), _) => format!("another CA is about to take over, because {why}\n\n"),
+        (None, 0) => return Ok(()),
+        (None, _) => format!(
+            "another CA has taken over; runners that have no certificate of it yet: {}\n\n",
+            ca.runners_to_renew
+        ),
+    };
+    print_lines(&line)
+}

@@ -1,0 +1,270 @@
+//! `quorate login` and `quorate context`: clusters that their user has a token for.
+
+use std::{ffi::OsString, path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use serde_json::json;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use crate::{
+    cli::{
+        Failure, Global,
+        args::confirm::Sure,
+        connection::contexts::{self, Contexts, Login},
+        output::{Output, Row, or_dash},
+    },
+    model::{Name, TokenId, dns, with_causes},
+    security::{self, ApiToken, Fingerprint, Trust},
+};
+
+/// What to log in to.
+#[derive(Debug, Args)]
+pub struct Asked {
+    /// What to call the cluster here [default: the context that is asked, or `default`]
+    #[arg(long)]
+    name: Option<Name>,
+    /// The fingerprint of the cluster's CA certificate, in place of --ca: `quorate cluster init` shows it, and every join
+    /// token ends with it
+    #[arg(long, value_name = "HEX")]
+    fingerprint: Option<Fingerprint>,
+}
+
+/// What can be done with contexts.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Lists the clusters that you have logged in to
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Chooses the one that counts where nothing else is said
+    Use {
+        /// Its name
+        name: Name,
+    },
+    /// Forgets one, and its token, here; the token stays valid
+    #[command(visible_aliases = ["remove", "delete"])]
+    Rm {
+        /// Its name
+        name: Name,
+        #[command(flatten)]
+        sure: Sure,
+    },
+    /// Shows one, without its token
+    #[command(visible_aliases = ["get", "inspect", "describe"])]
+    Show {
+        /// Its name; the current one when left out
+        name: Option<Name>,
+    },
+}
+
+/// A context as it is shown.
+#[derive(Debug, Serialize)]
+struct Shown {
+    name: Name,
+    current: bool,
+    endpoints: Vec<String>,
+    /// The cluster's own id.
+    cluster: Option<String>,
+    /// The public half of the token.
+    token: Option<TokenId>,
+    /// The fingerprint of the CA certificate.
+    ca: Option<String>,
+}
+
+impl Row for Shown {
+    fn head(wide: bool) -> Vec<&'static str> {
+        let mut head = vec!["NAME", "CURRENT", "ENDPOINTS"];
+        if wide {
+            head.extend(["CLUSTER", "TOKEN", "CA"]);
+        }
+        head
+    }
+
+    fn cells(&self, wide: bool) -> Vec<String> {
+        let current = if self.current { "yes" } else { "" };
+        let mut cells = vec![
+            self.name.to_string(),
+            current.to_owned(),
+            self.endpoints.join(","),
+        ];
+        if wide {
+            cells.extend([
+                or_dash(self.cluster.as_ref()),
+                or_dash(self.token),
+                or_dash(self.ca.as_ref()),
+            ]);
+        }
+        cells
+    }
+}
+
+impl Shown {
+    fn of(contexts: &Contexts, name: &Name, login: &Login) -> Self {
+        let token = login.token.parse::<ApiToken>().ok();
+        let ca = login.ca.as_deref().and_then(|pem| Trust::from_pem(pem).ok());
+        Self {
+            name: name.clone(),
+            current: contexts.current.as_ref() == Some(name),
+            endpoints: login.endpoints.clone(),
+            cluster: login.cluster.clone(),
+            token: token.map(|token| TokenId(token.id())),
+            ca: ca.map(|ca| ca.fingerprint().to_string()),
+        }
+    }
+}
+
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name)
+}
+
+fn path() -> Result<PathBuf, Failure> {
+    contexts::path(&variable).ok_or_else(|| {
+        Failure::usage(
+            "there is no place for contexts",
+            "set HOME or XDG_CONFIG_HOME to a directory of yours",
+        )
+    })
+}
+
+/// What a cluster is called that nobody has named.
+const UNNAMED: &str = "default";
+
+/// Looks whether a token is good where it is for, and keeps both.
+pub(in crate::cli) async fn login(global: &Global, asked: Asked, output: &Output) -> Result<(), Failure> {
+    let mut target = global.connect.target()?;
+    if let Some(fingerprint) = asked.fingerprint {
+        target.ca = Some(shown_ca(&target.endpoints, fingerprint, global.timeout).await?);
+    }
+    let Some(token) = target.token.clone() else {
+        return Err(Failure::usage(
+            "there is no API token to log in with",
+            "give one with --token-file FILE; `-` is standard input",
+        ));
+    };
+    let client = global.client(&target)?;
+    let cluster = client.cluster_status().await?.cluster_id;
+    let ca = if target.ca.is_some() {
+        // The one that signs now: it may have taken over from the one that was given.
+        Some(client.ca().await?.certificate)
+    } else {
+        None
+    };
+    // A constant, which is a name.
+    let unnamed = || UNNAMED.parse().expect("a name");
+    let name = asked.name.or(target.context).unwrap_or_else(unnamed);
+    let path = path()?;
+    let mut contexts = Contexts::read(&path)?;
+    let known = contexts.contexts.get(&name);
+    let known = known.and_then(|login| login.cluster.as_ref());
+    if known.is_some() && known != cluster.as_ref() {
+        return Err(Failure::usage(
+            format!("context `{name}` is for another cluster, and the token for that would be lost"),
+            format!("choose another name with --name, or run `quorate context rm {name}` first"),
+        ));
+    }
+    let login = Login {
+        endpoints: target.endpoints,
+        token: token.trim().to_owned(),
+        ca,
+        cluster: cluster.clone(),
+    };
+    contexts.contexts.insert(name.clone(), login);
+    contexts.current = Some(name.clone());
+    contexts.write(&path)?;
+    let shown = or_dash(cluster.as_ref());
+    output.said(
+        &format!("logged in to cluster {shown} as `{name}`, which is the current context now"),
+        &json!({ "name": name, "cluster_id": cluster }),
+    )
+}
+
+/// The CA certificate with this fingerprint, as the first manager that answers shows it. Each may take `patience`.
+async fn shown_ca(
+    endpoints: &[String],
+    fingerprint: Fingerprint,
+    patience: Duration,
+) -> Result<String, Failure> {
+    let mut why = "there is no manager with TLS among them".to_owned();
+    for address in endpoints.iter().filter_map(|endpoint| address(endpoint)) {
+        match timeout(patience, ask_for_ca(&address, fingerprint)).await {
+            Ok(Ok(pem)) => return Ok(pem),
+            Ok(Err(error)) => why = format!("{address}: {error}"),
+            Err(_) => why = format!("{address} did not answer in time"),
+        }
+    }
+    Err(Failure::local(
+        format!("no manager has shown a CA certificate with this fingerprint: {why}"),
+        "compare it with what `quorate cluster init` showed, or give the certificate with --ca FILE",
+    ))
+}
+
+/// `host:port` of an endpoint with TLS.
+fn address(endpoint: &str) -> Option<String> {
+    let address = match endpoint.split_once("://") {
+        Some(("https", address)) => address,
+        Some(_) => return None,
+        None => endpoint,
+    };
+    Some(address.trim_end_matches('/').to_owned())
+}
+
+async fn ask_for_ca(address: &str, fingerprint: Fingerprint) -> Result<String, String> {
+    let told = |error: &dyn std::error::Error| with_causes(error);
+    let tls = security::pinned_client(fingerprint).map_err(|error| told(&error))?;
+    let stream = dns::connect(address).await.map_err(|error| told(&error))?;
+    let connected = TlsConnector::from(tls)
+        .connect(security::manager_name(), stream)
+        .await;
+    let connected = connected.map_err(|error| told(&error))?;
+    let trust = security::shown_ca(connected.get_ref().1).map_err(|error| told(&error))?;
+    Ok(trust.pem().to_owned())
+}
+
+pub(in crate::cli) async fn run(verb: Verb, output: &Output) -> Result<(), Failure> {
+    let path = path()?;
+    let mut contexts = Contexts::read(&path)?;
+    match verb {
+        Verb::Ls => {
+            let all = contexts.contexts.iter();
+            let all: Vec<_> = all
+                .map(|(name, login)| Shown::of(&contexts, name, login))
+                .collect();
+            output.rows(&all, &all)
+        }
+        Verb::Show { name } => {
+            let Some(name) = name.or_else(|| contexts.current.clone()) else {
+                return Err(Failure::usage(
+                    "there is no current context",
+                    "name one, or choose it with `quorate context use NAME`",
+                ));
+            };
+            output.one(&Shown::of(&contexts, &name, contexts.get(name.as_str())?))
+        }
+        Verb::Use { name } => {
+            contexts.get(name.as_str())?;
+            contexts.current = Some(name.clone());
+            contexts.write(&path)?;
+            output.said(
+                &format!("`{name}` is the current context now"),
+                &json!({ "name": name }),
+            )
+        }
+        Verb::Rm { name, sure } => {
+            contexts.get(name.as_str())?;
+            sure.warn(&format!(
+                "Context {name} will be forgotten here, and this copy of its token with it."
+            ))
+            .await?;
+            // The answer may have taken long.
+            let mut contexts = Contexts::read(&path)?;
+            contexts.contexts.remove(&name);
+            contexts.current = contexts.current.filter(|current| *current != name);
+            contexts.write(&path)?;
+            output.said(
+                &format!("context `{name}` is forgotten; its token stays valid until `quorate token revoke`"),
+                &json!({ "name": name }),
+            )
+        }
+    }
+}

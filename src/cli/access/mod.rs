@@ -1,0 +1,7 @@
+//! The commands for access control: login, API tokens, join tokens, the certificate authority and the audit log.
+
+pub(super) mod audit;
+pub(super) mod authority;
+pub(super) mod join_token;
+pub(super) mod login;
+pub(super) mod token;

@@ -1,0 +1,171 @@
+//! `quorate token`.
+
+use clap::{Subcommand, ValueEnum};
+
+use crate::{
+    cli::{
+        Context, Failure,
+        args::{
+            confirm::Sure,
+            listing::{Labelled, Listing},
+            names::{NamedKind, Names},
+        },
+        output::{Row, end, word},
+    },
+    client::{
+        Page,
+        types::{TokenRequest, TokenView},
+    },
+    model::{Name, Role},
+};
+
+/// What can be done with API tokens.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Makes an API token and prints it, this once
+    Create {
+        /// Its name, unique among tokens
+        name: Name,
+        /// What its holder may do
+        #[arg(long, value_enum)]
+        role: Holder,
+        /// When it ends, such as 30m, 12h or 7d; never when left out
+        #[arg(long, value_name = "TIME", value_parser = lifetime)]
+        expires: Option<u64>,
+    },
+    /// Lists API tokens, without their secrets
+    #[command(visible_alias = "list")]
+    Ls(Listing),
+    /// Revokes API tokens
+    #[command(visible_aliases = ["rm", "remove", "delete"])]
+    Revoke {
+        #[command(flatten)]
+        names: Names,
+        #[command(flatten)]
+        sure: Sure,
+    },
+}
+
+/// What a token's holder may do.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum Holder {
+    /// Everything, managers and tokens included
+    Admin,
+    /// Everything about containers, agents, configs and engines
+    Operator,
+    /// Reads, but nothing that may be a secret
+    Viewer,
+    /// What an agent may do from inside its container
+    Agent,
+}
+
+/// Seconds out of `90`, `90s`, `30m`, `12h` or `7d`.
+pub(in crate::cli) fn lifetime(text: &str) -> Result<u64, String> {
+    let refused = || format!("`{text}` is not a time: write it like 90s, 30m, 12h or 7d");
+    if let Ok(seconds @ 1..) = text.parse::<u64>() {
+        return Ok(seconds);
+    }
+    // Each unit occurs at most once, and the larger ones come first: `1h30m`.
+    let (mut rest, mut total) = (text, 0_u64);
+    for (unit, factor) in [('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)] {
+        if let Some((number, after)) = rest.split_once(unit) {
+            let seconds = number
+                .parse::<u64>()
+                .ok()
+                .and_then(|number| number.checked_mul(factor));
+            total = seconds
+                .and_then(|seconds| total.checked_add(seconds))
+                .ok_or_else(refused)?;
+            rest = after;
+        }
+    }
+    Some(total)
+        .filter(|total| rest.is_empty() && *total > 0)
+        .ok_or_else(refused)
+}
+
+impl Row for TokenView {
+    fn head(_: bool) -> Vec<&'static str> {
+        vec!["NAME", "ID", "ROLE", "EXPIRES"]
+    }
+
+    fn cells(&self, _: bool) -> Vec<String> {
+        vec![
+            self.name.to_string(),
+            self.id.to_string(),
+            word(&self.role),
+            end(self.expires_at),
+        ]
+    }
+}
+
+pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+    let (client, output) = (&context.client, &context.output);
+    match verb {
+        Verb::Create { name, role, expires } => {
+            let asked = TokenRequest {
+                name,
+                role: match role {
+                    Holder::Admin => Role::Admin,
+                    Holder::Operator => Role::Operator,
+                    Holder::Viewer => Role::Viewer,
+                    Holder::Agent => Role::Agent,
+                },
+                expires_in_seconds: expires,
+            };
+            output.new_token(&client.create_token(&asked).await?)
+        }
+        Verb::Ls(listing) => {
+            listing
+                .show(output, Labelled::Not, async |page: &Page| {
+                    client.tokens(page).await
+                })
+                .await
+        }
+        Verb::Revoke { names, sure } => {
+            let act = async |id: &str| {
+                sure.warn(&format!(
+                    "API token {id} will be revoked. Whoever uses it will be refused from now on."
+                ))
+                .await?;
+                let changed = client.revoke_token(id).await?;
+                output.changed(&format!("token {id} was revoked"), &changed)
+            };
+            NamedKind::Token.each(client, &names.all, sure.into(), act).await
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lifetimes_are_read() {
+        for (text, seconds) in [
+            ("90", 90),
+            ("90s", 90),
+            ("30m", 1800),
+            ("12h", 43_200),
+            ("7d", 604_800),
+            ("1h30m", 5400),
+            ("1m0s", 60),
+        ] {
+            assert_eq!(lifetime(text), Ok(seconds));
+        }
+        for bad in [
+            "",
+            "0",
+            "0h",
+            "h",
+            "1w",
+            "-1h",
+            "30m1h",
+            "1m30",
+            "500ms",
+            "99999999999999999999d",
+        ] {
+            assert!(lifetime(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! `quorate agent run`: a job from its deployment to its exit code. The job does not depend on this process.
+
+use std::{pin::pin, time::Duration};
+
+use clap::Args;
+use serde_json::json;
+use tokio::{signal::unix::SignalKind, time::sleep};
+
+use super::{
+    find, logs,
+    spec::SpecArgs,
+    wait::{LOOK, RoomWatch},
+};
+use crate::{
+    cli::{
+        Context, Failure,
+        access::token::lifetime,
+        connection::timeouts::{self, patiently},
+        interrupt::{self, Interrupts},
+    },
+    client::{AgentAction, Client, Condition},
+    model::{AgentKind, AgentSpec, AgentState, Desired, Name, text::escaped},
+};
+
+/// What to run.
+#[derive(Debug, Args)]
+pub struct Run {
+    /// Its name; a job of that name that has ended runs again
+    #[arg(long, conflicts_with = "file")]
+    name: Option<Name>,
+    /// Delete it afterwards, with its exit code
+    #[arg(long)]
+    rm: bool,
+    /// Stop it when it has run for so long, such as 10m; the exit code is 124 then
+    #[arg(long, value_name = "SPAN", value_parser = lifetime)]
+    timeout: Option<u64>,
+    /// How long the managers are asked for one answer, as --timeout is for other verbs
+    // It has the id of that option, and so takes its place and gives it its value.
+    #[arg(id = "request_timeout", long = "request-timeout", value_name = "TIME", value_parser = timeouts::timeout)]
+    _request_timeout: Option<Duration>,
+    #[command(flatten)]
+    spec: SpecArgs,
+}
+
+pub(super) async fn run(context: &Context, asked: Run) -> Result<(), Failure> {
+    let mut fields = asked.spec.read()?;
+    fields.patches.push(json!({"kind": AgentKind::Job}));
+    fields
+        .patches
+        .extend(asked.timeout.map(|seconds| json!({"timeout_seconds": seconds})));
+    let spec = fields.named(
+        asked
+            .name
+            .or_else(|| format!("run-{:08x}", rand::random::<u32>()).parse().ok()),
+    )?;
+    let (client, name) = (&context.client, &spec.name);
+    // Caught before the job exists, so that no signal leaves it running.
+    let mut interrupts = Interrupts::catch()
+        .map_err(|error| Failure::local(format!("cannot handle signals: {error}"), "nothing was started"))?;
+    let mut launching = pin!(launch(client, &spec));
+    let early = tokio::select! {
+        launched = &mut launching => launched.map(|()| None)?,
+        signal = interrupts.next() => Some(signal),
+    };
+    let (ended, interrupted) = if let Some(signal) = early {
+        unless_interrupted(&mut interrupts, name, launching).await?;
+        (Failure::exit(interrupt::exit_code(signal)), true)
+    } else {
+        tokio::select! {
+            ended = attend(context, name) => (ended, false),
+            signal = interrupts.next() => (Failure::exit(interrupt::exit_code(signal)), true),
+        }
+    };
+    let clean_up = async {
+        if asked.rm {
+            client.delete_agent(name, Condition::Any).await?;
+        } else if interrupted {
+            client.stop_agent(name, Condition::Any).await?;
+        }
+        Ok(())
+    };
+    unless_interrupted(&mut interrupts, name, clean_up).await?;
+    ended
+}
+
+/// Finishes a step, unless the user presses Ctrl-C. Other signals are ignored: a closed terminal and `timeout` each send two.
+async fn unless_interrupted(
+    interrupts: &mut Interrupts,
+    name: &str,
+    step: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    tokio::select! {
+        done = step => done,
+        () = async { while interrupts.next().await != SignalKind::interrupt() {} } => {
+            let next = format!("`quorate agent rm {name}` stops and removes it");
+            Err(Failure::local(format!("interrupted: job {name} may still be running"), next))
+        }
+    }
+}
+
+/// Deploys the job, or has the one of its name run once more.
+async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), Failure> {
+    let name = &spec.name;
+    let Some(known) = find(client, name).await? else {
+        return Ok(client.deploy_agent(spec).await.map(drop)?);
+    };
+    if known.spec.kind != AgentKind::Job || !known.replicas.iter().all(|replica| replica.state.is_over()) {
+        return Err(Failure::usage(
+            format!("agent {name} is not a job that has ended"),
+            "choose another name",
+        ));
+    }
+    client
+        .change_agent(name, AgentAction::Update(spec), Condition::Any)
+        .await?;
+    // Another process is started by the update alone.
+    if spec.runs_as(&known.spec) || known.desired != Desired::Running {
+        client.start_agent(name, Condition::Any).await?;
+    }
+    Ok(())
+}
+
+async fn attend(context: &Context, name: &str) -> Result<(), Failure> {
+    let client = &context.client;
+    until_started(client, name).await?;
+    let is_complete = logs::follow_job(context, name).await?;
+    loop {
+        // The log may have ended only because nobody reads this process's output any more.
+        let agent = patiently(async || client.agent(name).await).await?;
+        if agent.desired == Desired::Running && !agent.replicas.iter().all(|replica| replica.state.is_over())
+        {
+            sleep(LOOK).await;
+            continue;
+        }
+        let Some(failed) = agent.replicas.iter().find(|replica| replica.exit_code != Some(0)) else {
+            return is_complete.then_some(()).ok_or_else(|| Failure::local(format!("job {name} has succeeded, but some of its output was lost"), "if the reader was slow, redirect the output to a file; otherwise check the job's container and its disk"));
+        };
+        eprintln!("job {name} has failed: {}", escaped(&failed.reason));
+        return Failure::exit(failed.exit_code.unwrap_or(1));
+    }
+}
+
+/// Waits until a replica has a process or has had one, and says what for if that takes a while.
+async fn until_started(client: &Client, name: &str) -> Result<(), Failure> {
+    let (mut room, mut told) = (RoomWatch::default(), String::new());
+    loop {
+        let agent = patiently(async || client.agent(name).await).await?;
+        let waits = |state: AgentState| state < AgentState::Running || state == AgentState::Unschedulable;
+        if agent.restarts > 0 || !agent.replicas.iter().all(|replica| waits(replica.state)) {
+            return Ok(());
+        }
+        room.check(client, &agent).await?;
+        if agent.state == AgentState::Starting && told != agent.reason {
+            eprintln!("-- {}", escaped(&agent.reason));
+            told = agent.reason;
+        }
+        sleep(LOOK / 4).await;
+    }
+}

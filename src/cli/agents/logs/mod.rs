@@ -1,0 +1,160 @@
+//! `quorate agent logs`.
+
+mod lines;
+mod printer;
+
+use std::{pin::pin, time::Duration};
+
+use clap::Args;
+use futures::future::try_join_all;
+
+use self::{
+    lines::{Gaps, Joiner, Text},
+    printer::Printer,
+};
+use crate::{
+    cli::{
+        Context, Failure,
+        access::token::lifetime,
+        output::{ago, as_sent, moment},
+    },
+    client::LogFilter,
+    model::OutputSource,
+};
+
+/// Replicas that are followed at a time.
+const FOLLOWED: usize = 32;
+
+/// Which output.
+#[derive(Debug, Default, Args)]
+pub struct Asked {
+    /// The agent's name or id
+    pub(super) name: String,
+    /// Go on over restarts and moves, until the agent has ended
+    #[arg(short, long)]
+    follow: bool,
+    /// Only of this replica
+    #[arg(long)]
+    replica: Option<u32>,
+    /// Only what is not older than this, such as 10m
+    #[arg(long, value_name = "SPAN", value_parser = lifetime)]
+    since: Option<u64>,
+    /// Only so many of each replica's last lines
+    #[arg(long, value_name = "LINES")]
+    tail: Option<u64>,
+    /// Of the placement before this one: before an update or a move
+    #[arg(short, long)]
+    previous: bool,
+    /// Show when each line was written
+    #[arg(short, long)]
+    timestamps: bool,
+}
+
+pub(super) async fn run(context: &Context, asked: Asked) -> Result<(), Failure> {
+    if print(context, &asked).await?.iter().any(|gaps| gaps.is_cut_off) {
+        return Err(Failure::local(
+            format!("a log of agent {} could not be read", asked.name),
+            "logs are kept in containers: see `quorate container ls`",
+        ));
+    }
+    Ok(())
+}
+
+/// Prints a job's output until it has ended. Returns false if some of it was lost.
+pub(super) async fn follow_job(context: &Context, name: &str) -> Result<bool, Failure> {
+    let asked = Asked {
+        name: name.to_owned(),
+        follow: true,
+        ..Asked::default()
+    };
+    Ok(print(context, &asked).await?.iter().all(Gaps::is_complete))
+}
+
+/// Returns the gaps in each replica's log. A reader that has closed the output, as `head` does, misses nothing.
+async fn print(context: &Context, asked: &Asked) -> Result<Vec<Gaps>, Failure> {
+    let (printer, printed) = Printer::start()?;
+    let mut printed = pin!(printed);
+    let gaps = tokio::select! {
+        gaps = show_all(context, asked, &printer) => gaps,
+        closed = &mut printed => return closed.map(|_| Vec::new()),
+    };
+    drop(printer);
+    if printed.await? { gaps } else { Ok(Vec::new()) }
+}
+
+async fn show_all(context: &Context, asked: &Asked, printer: &Printer) -> Result<Vec<Gaps>, Failure> {
+    let agent = context.client.agent(&asked.name).await?;
+    let ordinals = asked.replica.map_or(1..=agent.spec.replicas, |one| one..=one);
+    let count = ordinals.clone().count();
+    let each = ordinals.map(|ordinal| {
+        let prefix = (count > 1).then(|| format!("{}/{ordinal} | ", agent.name));
+        show(context, asked, printer, ordinal, prefix.unwrap_or_default())
+    });
+    if !asked.follow {
+        let mut gaps = Vec::new();
+        for one in each {
+            gaps.extend(one.await?);
+        }
+        return Ok(gaps);
+    }
+    if count > FOLLOWED {
+        let what = format!(
+            "agent {} has {count} replicas, and {FOLLOWED} can be followed at a time",
+            agent.name
+        );
+        return Err(Failure::usage(
+            what,
+            "choose one with `quorate agent logs --replica`",
+        ));
+    }
+    Ok(try_join_all(each).await?.into_iter().flatten().collect())
+}
+
+/// Returns `None` if the output was closed.
+async fn show(
+    context: &Context,
+    asked: &Asked,
+    printer: &Printer,
+    ordinal: u32,
+    prefix: String,
+) -> Result<Option<Gaps>, Failure> {
+    let filter = LogFilter {
+        replica: Some(ordinal),
+        follow: asked.follow,
+        previous: asked.previous,
+        since: asked.since.map(|seconds| ago(Duration::from_secs(seconds))),
+        tail: asked.tail,
+    };
+    let mut logs = context.client.agent_logs(&asked.name, filter).await?;
+    let print = |text: Text| {
+        let time = asked.timestamps.then(|| format!("{} ", moment(text.at)));
+        let mark = if text.source == OutputSource::Note {
+            "-- "
+        } else {
+            ""
+        };
+        let head = format!("{prefix}{}{mark}", time.unwrap_or_default());
+        printer.print(text.source, [head.into_bytes(), text.bytes].concat())
+    };
+    let (mut joiner, mut gaps) = (Joiner::default(), Gaps::default());
+    while let Some(line) = logs.next().await? {
+        gaps.observe(&line);
+        if !context.output.is_table() && !context.output.is_names() {
+            let mut data = as_sent::json(&line);
+            data["replica"] = ordinal.into();
+            if !context.output.line(&data)? {
+                return Ok(None);
+            }
+        } else if prefix.is_empty() && !asked.timestamps {
+            print(line.into()).await;
+        } else {
+            for text in joiner.push(line) {
+                print(text).await;
+            }
+        }
+    }
+    for text in joiner.flush() {
+        print(text).await;
+    }
+    Ok(Some(gaps))
+}

@@ -1,0 +1,154 @@
+//! `--wait`: each replica's progress on standard error, until a change is done or can't be.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{find, goal::Goal};
+use crate::{
+    cli::{Failure, connection::timeouts::patiently, output::word},
+    client::{
+        Client, Page,
+        types::{AgentView, PoolState, ReplicaView},
+    },
+    model::{AgentState, text::escaped},
+};
+
+pub(super) const LOOK: Duration = Duration::from_millis(200);
+
+/// How long no container must fit before that is the answer: the leader may be about to displace somebody.
+const HOPELESS: Duration = Duration::from_secs(3);
+
+/// How long a look may take when the time to wait is over.
+const LAST_LOOK: Duration = Duration::from_secs(5);
+
+/// Looks at the agent, and outlasts a loss of the quorum until the time is over.
+async fn look(client: &Client, name: &str, left: Duration) -> Result<Option<AgentView>, Failure> {
+    let found = timeout(left.max(LAST_LOOK), patiently(async || find(client, name).await)).await;
+    let late = |_| {
+        Failure::local(
+            "the change was made, and no manager has said in time how far it is",
+            format!("see `quorate cluster status`, and then `quorate agent get {name}`"),
+        )
+    };
+    Ok(found.map_err(late)??)
+}
+
+/// Waits up to `seconds` for a change to take effect. Without `seconds` it returns at once.
+pub(super) async fn until_done(
+    client: &Client,
+    name: &str,
+    mut goal: Goal,
+    seconds: Option<u64>,
+) -> Result<(), Failure> {
+    let Some(seconds) = seconds else { return Ok(()) };
+    let (began, mut shown, mut room) = (Instant::now(), BTreeMap::new(), RoomWatch::default());
+    let left = || Duration::from_secs(seconds).saturating_sub(began.elapsed());
+    while let Some(agent) = look(client, name, left()).await? {
+        for replica in &agent.replicas {
+            let line = progress(&agent, replica);
+            if shown.get(&replica.ordinal) != Some(&line) {
+                eprintln!("{}", escaped(&line));
+                shown.insert(replica.ordinal, line);
+            }
+        }
+        if goal.is_reached(&agent, began.elapsed())? {
+            eprintln!("done after {:.1} s", began.elapsed().as_secs_f64());
+            return Ok(());
+        }
+        room.check(client, &agent).await?;
+        if began.elapsed().as_secs() >= seconds {
+            let next = format!(
+                "the change goes on: `quorate agent get {}` shows how far it is",
+                agent.name
+            );
+            return Err(Failure::local(
+                format!("it is not done after {seconds} s: {}", agent.reason),
+                next,
+            ));
+        }
+        sleep(LOOK).await;
+    }
+    goal.after_removal(name)
+}
+
+/// How a replica is. The first generation is not named: there is no other one to tell it from.
+fn progress(agent: &AgentView, replica: &ReplicaView) -> String {
+    let runs = replica.generation.filter(|_| agent.generation > 1);
+    let runs = runs.map_or_else(String::new, |generation| format!(" (generation {generation})"));
+    let (name, ordinal, state) = (&agent.name, replica.ordinal, word(&replica.state));
+    format!("{name}/{ordinal} {state}{runs}: {}", replica.reason)
+}
+
+/// Finds out when a replica fits nowhere.
+#[derive(Default)]
+pub(super) struct RoomWatch {
+    hopeless_since: Option<Instant>,
+}
+
+impl RoomWatch {
+    /// # Errors
+    /// What containers say, once none has fitted for a while and no pool is growing.
+    pub(super) async fn check(&mut self, client: &Client, agent: &AgentView) -> Result<(), Failure> {
+        let since = self.hopeless_since.take().unwrap_or_else(Instant::now);
+        let frees_room = agent
+            .replicas
+            .iter()
+            .any(|replica| replica.state == AgentState::Stopping);
+        if let Some(obstacle) = agent
+            .rollout
+            .as_ref()
+            .and_then(|rollout| rollout.obstacle.as_ref())
+        {
+            // Replicas that are being replaced may still make room.
+            let is_calm = !frees_room && !is_pool_growing(client).await;
+            self.hopeless_since = is_calm.then_some(since);
+            if !is_calm || since.elapsed() < HOPELESS {
+                return Ok(());
+            }
+            let name = &agent.name;
+            return Err(Failure::local(
+                format!("agent {name} keeps an old replica running: {obstacle}"),
+                format!(
+                    "the roll-out goes on if that changes before its deadline; see `quorate agent explain {name}`, or update the agent again"
+                ),
+            ));
+        }
+        if agent.counts.pending + agent.counts.unschedulable == 0 || frees_room {
+            return Ok(());
+        }
+        let (name, page) = (
+            &agent.name,
+            Page {
+                limit: Some(5),
+                ..Page::default()
+            },
+        );
+        let verdicts = match client.explain_agent(name, &page).await {
+            Err(error) if error.is_passing() => return Ok(()),
+            explained => explained?.items,
+        };
+        self.hopeless_since = verdicts.iter().all(|one| !one.fits).then_some(since);
+        if self.hopeless_since.is_none_or(|since| since.elapsed() < HOPELESS) {
+            return Ok(());
+        }
+        if is_pool_growing(client).await {
+            self.hopeless_since = None;
+            return Ok(());
+        }
+        let lines = verdicts
+            .iter()
+            .filter_map(|one| Some(format!("\n  {}: {}", one.container_name.as_ref()?, one.verdict)));
+        Err(Failure::local(
+            format!("no container can take agent {name}{}", lines.collect::<String>()),
+            format!(
+                "it is placed as soon as one can; `quorate agent explain {name}` tells of all containers"
+            ),
+        ))
+    }
+}
+
+async fn is_pool_growing(client: &Client) -> bool {
+    let pools = client.pools(&Page::default()).await;
+    pools.is_ok_and(|pools| pools.items.iter().any(|pool| pool.state == PoolState::Growing))
+}

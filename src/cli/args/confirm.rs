@@ -1,0 +1,78 @@
+//! Questions to a person, before something is done that can't be undone.
+//!
+//! They are asked only where standard input and standard error are terminals. A script is never asked, and goes on.
+
+use std::io::{self, IsTerminal};
+
+use clap::Args;
+
+use crate::{cli::Failure, model::text::escaped};
+
+/// The option of every verb that asks.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct Sure {
+    /// Do not ask first; without a terminal nothing is asked anyway
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
+impl Sure {
+    /// Says what will happen, and fails unless the answer is yes. `what` is called only where somebody is asked.
+    pub async fn ask(self, what: impl AsyncFnOnce() -> Result<String, Failure>) -> Result<(), Failure> {
+        if self.goes_on() || self.agrees_to(&what().await?) {
+            return Ok(());
+        }
+        Err(Failure::local("it was not done", "answer `y`, or give --yes"))
+    }
+
+    /// Says what will happen where somebody is asked; whether to go on.
+    pub fn agrees_to(self, what: &str) -> bool {
+        if self.goes_on() {
+            return true;
+        }
+        eprintln!("{}", escaped(what));
+        agreed("Go on?")
+    }
+
+    /// Whether nobody is asked.
+    fn goes_on(self) -> bool {
+        self.yes || !can_ask()
+    }
+
+    /// As [`Self::ask`], where nothing has to be looked up.
+    pub async fn warn(self, what: &str) -> Result<(), Failure> {
+        self.ask(async || Ok(what.to_owned())).await
+    }
+}
+
+/// Whether somebody would see a question, and could answer it.
+pub(in crate::cli) fn can_ask() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Asks, and waits for the answer.
+pub(in crate::cli) fn agreed(question: &str) -> bool {
+    eprint!("{} [y/N] ", escaped(question));
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).is_ok() && agrees(&answer)
+}
+
+/// Whether an answer is a yes; nothing else is.
+fn agrees(answer: &str) -> bool {
+    matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_yes_approves() {
+        for yes in ["y\n", "Y\n", " yes \n", "YES\r\n"] {
+            assert!(agrees(yes), "{yes:?}");
+        }
+        for no in ["", "\n", "n\n", "yesterday\n", "ja\n", "y y\n"] {
+            assert!(!agrees(no), "{no:?}");
+        }
+    }
+}

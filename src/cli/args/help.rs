@@ -1,0 +1,117 @@
+//! Examples in the help, and manual pages.
+//!
+//! `examples.txt` has the examples, a line each. A line is shown by the verb that it names, and a noun shows a few lines of
+//! its verbs. A test parses each of them, and looks that every verb has two.
+
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
+
+use clap::{Args, Command};
+use clap_mangen::Man;
+use serde_json::json;
+
+use crate::cli::{Failure, output::Output};
+
+const EXAMPLES: &str = include_str!("examples.txt");
+
+const FIRST_STEPS: &str = "\
+Examples:
+  quorate dev
+  quorate agent deploy --name web --wait -- python3 -m http.server
+  quorate agent logs web -f";
+
+/// How many examples a noun shows.
+const OF_NOUN: usize = 4;
+
+/// Gives the whole command line its examples.
+pub fn with_examples(command: Command) -> Command {
+    let all: Vec<_> = EXAMPLES.lines().filter(|line| !line.is_empty()).collect();
+    let after = command
+        .get_after_help()
+        .map(ToString::to_string)
+        .unwrap_or_default();
+    command
+        .after_help(format!("{FIRST_STEPS}\n\n{after}"))
+        .mut_subcommands(|inner| examples_below(inner, "quorate ", &all))
+}
+
+fn examples_below(command: Command, above: &str, lines: &[&str]) -> Command {
+    let words = format!("{above}{} ", command.get_name());
+    // An example may be a part of a pipe. It belongs to the first command of ours in it.
+    let names_it = |line: &&str| {
+        let ours = line.find("quorate ").map_or("", |at| &line[at..]);
+        ours.starts_with(&words) || ours == words.trim_end()
+    };
+    let own: Vec<_> = lines.iter().copied().filter(names_it).collect();
+    if own.is_empty() {
+        return command;
+    }
+    let step = if command.has_subcommands() {
+        own.len().div_ceil(OF_NOUN)
+    } else {
+        1
+    };
+    let shown: Vec<_> = own.iter().copied().step_by(step).collect();
+    let after = command.get_after_help().map(|text| format!("\n\n{text}"));
+    command
+        .after_help(format!(
+            "Examples:\n  {}{}",
+            shown.join("\n  "),
+            after.unwrap_or_default()
+        ))
+        .mut_subcommands(|inner| examples_below(inner, &words, &own))
+}
+
+/// `quorate man`.
+#[derive(Debug, Args)]
+pub struct Manual {
+    /// The directory that gets the pages; it is made if there is none
+    #[arg(value_name = "DIR")]
+    to: PathBuf,
+}
+
+/// `command` is the whole command line.
+pub(in crate::cli) fn manual(asked: &Manual, command: &mut Command, output: &Output) -> Result<(), Failure> {
+    let dir = &asked.to;
+    command.build();
+    let count = make_dir(dir)
+        .and_then(|()| pages(command, dir))
+        .map_err(|error| {
+            Failure::local(
+                format!("the pages can't be written to {}: {error}", dir.display()),
+                "give another directory, or look at its permissions",
+            )
+        })?;
+    let sentence = format!("{count} manual pages are in {}", dir.display());
+    output.said(&sentence, &json!({"dir": dir.to_string_lossy(), "pages": count}))
+}
+
+/// This process keeps what it makes to its owner, and pages are for everybody.
+fn make_dir(dir: &Path) -> std::io::Result<()> {
+    let new: Vec<_> = dir
+        .ancestors()
+        .take_while(|one| !one.as_os_str().is_empty() && !one.exists())
+        .collect();
+    fs::create_dir_all(dir)?;
+    new.into_iter()
+        .try_for_each(|one| fs::set_permissions(one, fs::Permissions::from_mode(0o755)))
+}
+
+fn pages(command: &Command, dir: &Path) -> std::io::Result<usize> {
+    let is_help = |inner: &Command| inner.get_name() == "help";
+    let page = command
+        .clone()
+        .mut_subcommands(|inner| if is_help(&inner) { inner.hide(true) } else { inner });
+    let source = concat!("quorate ", env!("CARGO_PKG_VERSION"));
+    let file = Man::new(page).source(source).generate_to(dir)?;
+    fs::set_permissions(file, fs::Permissions::from_mode(0o644))?;
+    let shown = command
+        .get_subcommands()
+        .filter(|inner| !inner.is_hide_set() && !is_help(inner));
+    Ok(1 + shown
+        .map(|inner| pages(inner, dir))
+        .sum::<std::io::Result<usize>>()?)
+}

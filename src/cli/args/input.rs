@@ -1,0 +1,47 @@
+//! Files that people name: `-` is standard input, wherever a file is read for what stands in it.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    path::Path,
+};
+
+use crate::{cli::output::error::Failure, model::text::read_text};
+
+/// How a file is called where something is wrong with it.
+pub(in crate::cli) fn called(path: &Path) -> String {
+    if path == Path::new("-") {
+        "standard input".to_owned()
+    } else {
+        path.display().to_string()
+    }
+}
+
+/// What stands in a file, byte for byte, but for what is behind the first `most` bytes.
+pub(in crate::cli) fn bytes(path: &Path, most: u64) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    let read = open(path).and_then(|file| file.take(most).read_to_end(&mut bytes));
+    read.map_err(|error| unreadable(path, &error.to_string()))?;
+    Ok(bytes)
+}
+
+/// What a person wrote into a file. `what` says what it is for.
+pub(in crate::cli) fn text(path: &Path, what: &str) -> Result<String, Failure> {
+    let text = open(path).and_then(read_text);
+    text.map_err(|why| unreadable(path, &format!("{why}; it is to hold {what}")))
+}
+
+fn open(path: &Path) -> io::Result<Box<dyn Read>> {
+    if path == Path::new("-") {
+        Ok(Box::new(io::stdin()))
+    } else {
+        Ok(Box::new(File::open(path)?))
+    }
+}
+
+fn unreadable(path: &Path, why: &str) -> Failure {
+    Failure::usage(
+        format!("{} can't be read: {why}", called(path)),
+        "check the path and its permissions; `-` is standard input",
+    )
+}

@@ -1,0 +1,86 @@
+//! Removals: the options of `rm`, and what one will do, for who is asked about it.
+
+use clap::Args;
+
+use super::{
+    confirm::Sure,
+    names::{NamedKind, Names},
+};
+use crate::{
+    cli::{Context, Failure, containers::container::condition, output::word},
+    client::{
+        Client, ClientError, Condition,
+        types::{AgentView, Changed, ContainerView, ManagerView},
+    },
+    model::{ManagerId, Revision},
+};
+
+/// What `rm` is for.
+#[derive(Debug, Args)]
+pub struct Removal {
+    #[command(flatten)]
+    names: Names,
+    /// Only if it is at this version
+    #[arg(long, value_name = "VERSION")]
+    if_version: Option<Revision>,
+    #[command(flatten)]
+    sure: Sure,
+}
+
+impl Removal {
+    /// Removes each object. `warning` says what that will do, and `done` is said of it afterwards.
+    pub(in crate::cli) async fn run(
+        &self,
+        context: &Context,
+        kind: NamedKind,
+        done: &str,
+        warning: impl AsyncFn(&str) -> Result<String, Failure>,
+        remove: impl AsyncFn(&str, Condition) -> Result<Changed, ClientError>,
+    ) -> Result<(), Failure> {
+        let act = async |name: &str| {
+            self.sure.ask(async || warning(name).await).await?;
+            let changed = remove(name, condition(self.if_version)).await?;
+            context
+                .output
+                .changed(&format!("{} {name} {done}", kind.words().0), &changed)
+        };
+        kind.each(&context.client, &self.names.all, self.sure.into(), act)
+            .await
+    }
+}
+
+pub(in crate::cli) fn of_agent(agent: &AgentView) -> String {
+    format!(
+        "Agent {} will be stopped, and its spec, its history and its checkpoints will be forgotten. Replicas that run: {} of {}.",
+        agent.name, agent.counts.running, agent.spec.replicas
+    )
+}
+
+pub(in crate::cli) fn of_container(container: &ContainerView) -> String {
+    format!(
+        "Container {} is {}. It will be forgotten with its labels, and its runner will need a join token to come back.",
+        container.name,
+        word(&container.state)
+    )
+}
+
+/// Says who goes, and how many failures the others will outlive.
+pub(in crate::cli) async fn of_manager(client: &Client, id: ManagerId) -> Result<String, Failure> {
+    let all = client.managers().await?.items;
+    let Some(manager) = all.iter().find(|manager| manager.id == id) else {
+        return Err(Failure::missing(format!("there is no manager {id}")));
+    };
+    let stays = |other: &&ManagerView| other.voter && other.id != id;
+    let voters = all.iter().filter(stays).count();
+    let healthy = all.iter().filter(stays).filter(|other| other.healthy).count();
+    let spare = match healthy.checked_sub(voters / 2 + 1) {
+        None => "They are no quorum, so the removal will be refused.".to_owned(),
+        Some(0) => "The cluster will stop if one more manager fails.".to_owned(),
+        Some(count) => format!("The cluster will go on if {count} more should fail."),
+    };
+    Ok(format!(
+        "Manager {id} at {} will be removed for ever. All join tokens will end, and the CA will be replaced. \
+         Voters that are left: {voters}, of which {healthy} healthy. {spare}",
+        manager.api
+    ))
+}

@@ -1,0 +1,397 @@
+//! `quorate cluster`.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use clap::{Args, Subcommand};
+use serde::Serialize;
+
+use super::{managers, snapshot, topology};
+use crate::{
+    cli::{
+        Context, Failure,
+        access::{audit, authority, join_token, token::lifetime},
+        args::{
+            confirm::Sure,
+            listing::{Labelled, Listing},
+            removal,
+        },
+        containers::container::condition,
+        liveness,
+        migrations::drain,
+        output::{Output, Row, age, destination::Destination, or_dash},
+    },
+    client::types::{BreakerView, CacheView, Check, ClusterStatus, Finalized},
+    model::{ManagerId, Revision, with_causes},
+    security::{Bundle, CA_CERT_FILE, SecurityError, files::Access},
+};
+
+/// What can be done with the cluster.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// The cluster as one manager sees it; works without a quorum
+    Status,
+    /// Whether all is well, check by check; exits with 1 if not
+    Health,
+    /// The managers
+    #[command(visible_alias = "members")]
+    Managers(Listing),
+    /// Draws what there is and who reaches whom, with measured round trips
+    Topology,
+    /// Hands leadership to another manager
+    Transfer {
+        /// Its id; the one furthest ahead when left out
+        #[arg(long)]
+        to: Option<ManagerId>,
+    },
+    /// Finalizes an upgrade, once all managers run the new version; an older one can't come back afterwards
+    Finalize(Sure),
+    /// Removes a manager for ever; refused when that would cost the quorum, or the only copy of a checkpoint or message
+    RemoveManager {
+        /// Its id
+        id: ManagerId,
+        /// Do not verify that the remaining managers have every checkpoint and message
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        sure: Sure,
+    },
+    /// Makes a new cluster of one manager, when the quorum is lost for good; run it beside that manager, which is stopped
+    Recover(Recover),
+    /// Saves the cluster in one file, and makes a cluster of such a file
+    #[command(subcommand)]
+    Snapshot(snapshot::Verb),
+    /// Moves replicas from full containers to empty ones, and shows the score before and after
+    Rebalance(drain::Rebalance),
+    /// Whether silence means anything just now, or too many containers are silent at once
+    Breaker {
+        /// Only with it the breaker is changed
+        #[command(subcommand)]
+        verb: Option<BreakerVerb>,
+    },
+    /// How long runners may be silent, and what the cluster does then
+    Liveness {
+        /// Only with it anything is changed
+        #[command(subcommand)]
+        verb: Option<liveness::Verb>,
+    },
+    /// Who has changed what, the newest first; for admins
+    Audit(audit::Asked),
+    /// The CA that managers and runners have their certificates from
+    Ca {
+        /// Only with it anything is done
+        #[command(subcommand)]
+        verb: Option<authority::Verb>,
+    },
+    /// Makes the bundle that a new cluster starts from: its CA and first tokens
+    Init(Init),
+    /// Join tokens, which let runners and managers in
+    #[command(subcommand, visible_alias = "join-tokens")]
+    JoinToken(join_token::Verb),
+    /// Converts the data directories of stopped managers of release 0d13ebb, and keeps the originals
+    UpgradeData(UpgradeData),
+}
+
+/// What can be done with the breaker.
+#[derive(Debug, Clone, Copy, Subcommand)]
+pub enum BreakerVerb {
+    /// Says that those who are silent are gone: they are judged as usual, and their agents move
+    Lift {
+        /// Only if the breaker is at this version
+        #[arg(long, value_name = "VERSION")]
+        if_version: Option<Revision>,
+        #[command(flatten)]
+        sure: Sure,
+    },
+}
+
+/// The manager that goes on alone.
+#[derive(Debug, Args)]
+pub struct Recover {
+    /// Its data directory; of several, take the manager that has applied the most
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: PathBuf,
+    /// Goes on although something listens where another manager was
+    #[arg(long)]
+    pub force: bool,
+    /// Does not restart `at_least_once` agents that have a mailbox; they keep their newer state, and may get messages again
+    #[arg(long)]
+    pub keep_running: bool,
+    /// Waits so long for leases to end, such as `2m`; needed where this manager may have missed a longer fence
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    wait: Option<u64>,
+    /// Whether to ask first.
+    #[command(flatten)]
+    pub sure: Sure,
+}
+
+impl Recover {
+    /// The least time to wait.
+    pub fn wait(&self) -> Duration {
+        Duration::from_secs(self.wait.unwrap_or(0))
+    }
+}
+
+/// The data directories to convert.
+#[derive(Debug, Args)]
+pub struct UpgradeData {
+    /// An old data directory, or a copy of it; give one for each manager
+    #[arg(long, value_name = "DIR", required = true)]
+    pub data_dir: Vec<PathBuf>,
+    /// Where to write the new directories, as DIR/manager-ID; must not exist yet
+    #[arg(long, value_name = "DIR")]
+    pub to: PathBuf,
+    /// A manager whose directory is lost or damaged; the others must be a majority
+    #[arg(long, value_name = "ID")]
+    pub without: Vec<ManagerId>,
+}
+
+/// The bundle to make.
+#[derive(Debug, Args)]
+pub struct Init {
+    /// Where to; must not hold a bundle yet
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+    /// Leaves a bundle that is there already as it is
+    #[arg(long)]
+    keep: bool,
+    /// Also writes the runners' join token to this file, for machines that must not have the rest; `-` is standard output
+    #[arg(long, value_name = "FILE")]
+    join_token_to: Option<PathBuf>,
+}
+
+impl Row for BreakerView {
+    fn head(wide: bool) -> Vec<&'static str> {
+        let mut head = vec!["BREAKER", "SUSPECT", "SINCE", "REASON"];
+        if wide {
+            head.extend(["SILENT", "FLEET", "VERSION", "SETTLED"]);
+        }
+        head
+    }
+
+    fn cells(&self, wide: bool) -> Vec<String> {
+        let silence = self.silence.as_ref();
+        let mut cells = vec![
+            if self.open { "open" } else { "closed" }.to_owned(),
+            self.suspect.to_string(),
+            or_dash(silence.map(|silence| age(silence.opened_at))),
+            or_dash(silence.map(|silence| &silence.reason)),
+        ];
+        if wide {
+            cells.extend([
+                or_dash(silence.map(|silence| silence.silent)),
+                or_dash(silence.map(|silence| silence.fleet)),
+                self.version.to_string(),
+                self.settled.to_string(),
+            ]);
+        }
+        cells
+    }
+}
+
+impl Row for Check {
+    fn head(_: bool) -> Vec<&'static str> {
+        vec!["CHECK", "HEALTHY", "DETAIL"]
+    }
+
+    fn cells(&self, _: bool) -> Vec<String> {
+        vec![self.name.clone(), yes(self.healthy), self.detail.clone()]
+    }
+}
+
+pub(in crate::cli) fn yes(yes: bool) -> String {
+    if yes { "yes" } else { "no" }.to_owned()
+}
+
+pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+    let (client, output) = (&context.client, &context.output);
+    match verb {
+        Verb::Status => status(&client.cluster_status().await?, output),
+        Verb::Health => {
+            let health = client.cluster_health().await?;
+            output.rows(&health.checks, &health)?;
+            if health.healthy {
+                return Ok(());
+            }
+            Err(Failure::local(
+                "the cluster is not healthy",
+                "do what the lines with `no` say",
+            ))
+        }
+        Verb::Managers(listing) => {
+            listing
+                .show(output, Labelled::Not, async |_: &_| client.managers().await)
+                .await
+        }
+        Verb::Rebalance(asked) => drain::rebalance(context, asked).await,
+        Verb::Snapshot(snapshot::Verb::Save(asked)) => snapshot::save(context, &asked).await,
+        Verb::Topology => topology::show(&client.topology().await?, output),
+        Verb::Transfer { to } => {
+            let changed = client.transfer_leadership(to).await?;
+            output.changed("leadership was handed over", &changed)
+        }
+        Verb::Finalize(sure) => {
+            sure.warn("The cluster will go to the last version that all managers speak. No older program can come back then.").await?;
+            let finalized = client.finalize().await?;
+            output.said(&finalized_as(&finalized), &finalized)
+        }
+        Verb::RemoveManager { id, force, sure } => {
+            sure.ask(async || removal::of_manager(client, id).await).await?;
+            let changed = managers::remove(client, id, force).await?;
+            let said = format!(
+                "manager {id} was removed for ever, and join tokens have ended; revoke API tokens that it may have seen \
+                 (`quorate token ls`)"
+            );
+            output.changed(&said, &changed)
+        }
+        Verb::Breaker { verb: None } => output.one(&client.breaker().await?),
+        Verb::Breaker {
+            verb: Some(BreakerVerb::Lift { if_version, sure }),
+        } => {
+            sure.warn("Containers that stay silent will be taken for gone, and their agents will be started elsewhere.").await?;
+            let changed = client.lift_breaker(condition(if_version)).await?;
+            output.changed("the breaker is lifted: those who are silent are judged", &changed)
+        }
+        Verb::Liveness { verb } => liveness::run(context, verb).await,
+        Verb::JoinToken(verb) => join_token::run(context, verb).await,
+        Verb::Audit(asked) => audit::run(context, asked).await,
+        Verb::Ca { verb } => authority::run(context, verb).await,
+        Verb::Init(asked) => init(&asked, output),
+        // These are taken care of before a client is made.
+        Verb::Recover(_) | Verb::UpgradeData(_) | Verb::Snapshot(_) => Ok(()),
+    }
+}
+
+fn finalized_as(finalized: &Finalized) -> String {
+    let Finalized { version, before, .. } = finalized;
+    if version == before {
+        format!("the cluster is already at version {version}, the last one that all managers speak")
+    } else {
+        format!("the cluster is finalized: it was at version {before} and is at version {version} now")
+    }
+}
+
+fn status(status: &ClusterStatus, output: &Output) -> Result<(), Failure> {
+    if output.is_table() {
+        let head = format!(
+            "cluster {}, version {}, leader {}, term {}, revision {} (as manager {} sees it)\n\n",
+            or_dash(status.cluster_id.as_ref()),
+            status.version,
+            or_dash(status.leader),
+            status.term,
+            status.revision,
+            status.answered_by,
+        );
+        crate::cli::output::print_lines(&head)?;
+        crate::cli::output::print_lines(&managers::remarks(status))?;
+        if let Some(open) = &status.breaker {
+            let line = format!(
+                "the breaker is open for {}: {}; see `quorate cluster breaker`\n\n",
+                age(open.opened_at),
+                open.reason
+            );
+            crate::cli::output::print_lines(&line)?;
+        }
+        if let Some(ca) = &status.ca {
+            authority::tell(ca)?;
+        }
+        if let Some(cache) = &status.cache {
+            crate::cli::output::print_lines(&cache_line(cache))?;
+        }
+    }
+    output.rows(&status.managers, status)
+}
+
+/// Redis in a sentence.
+fn cache_line(cache: &CacheView) -> String {
+    let reads = if cache.connected {
+        "answers"
+    } else {
+        "does not answer"
+    };
+    let shows = cache
+        .revision
+        .map_or(String::new(), |revision| format!(", shows revision {revision}"));
+    let why = if cache.detail.is_empty() {
+        String::new()
+    } else {
+        format!(": {}", cache.detail)
+    };
+    format!("Redis {reads}{shows}; projection {}{why}\n\n", cache.projection)
+}
+
+#[derive(Serialize)]
+struct Made<'a> {
+    dir: &'a Path,
+    ca: String,
+}
+
+/// Makes a bundle. Needs no cluster.
+pub(in crate::cli) fn init(asked: &Init, output: &Output) -> Result<(), Failure> {
+    let out = &asked.out;
+    let failed = |error: SecurityError| {
+        Failure::local(
+            with_causes(&error),
+            "give other paths, or look at their permissions",
+        )
+    };
+    // The certificate is written last: with it, a bundle is whole.
+    let bundle = if asked.keep && out.join(CA_CERT_FILE).exists() {
+        Bundle::load(out)
+    } else {
+        Bundle::create(out)
+    };
+    let bundle = bundle.map_err(failed)?;
+    if let Some(file) = &asked.join_token_to {
+        let token = format!("{}\n", bundle.join);
+        let destination = Destination::open(file)?;
+        destination.write(file, token.as_bytes(), Access::Secret)?;
+        if destination.is_stdout() {
+            return Ok(());
+        }
+    }
+    let dir = out.display();
+    let sentence = format!(
+        "A new cluster's bundle is in {dir}.\n\
+         \n\
+         1. Copy `ca.pem`, `ca.key` and `tokens.json` to a directory on each first manager, and name that in `[bootstrap] dir` of its configuration.\n\
+         2. Start them: `quorate manager --config manager.toml`.\n\
+         3. Give runners `join.token`, and keep `admin.token` and `ca.key` to yourself. Managers need neither token.\n\
+         \n\
+         CA fingerprint (SHA-256): {}",
+        bundle.ca.fingerprint()
+    );
+    let made = Made {
+        dir: out,
+        ca: bundle.ca.fingerprint().to_string(),
+    };
+    output.said(&sentence, &made)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::output::Format;
+
+    #[test]
+    fn a_bundle_is_made_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let out = dir.path().join("bundle");
+        let output = Output::new(Format::Json);
+        let mut asked = Init {
+            out: out.clone(),
+            keep: false,
+            join_token_to: None,
+        };
+        init(&asked, &output).unwrap();
+        assert!(out.join("ca.pem").exists() && out.join("admin.token").exists());
+        assert_eq!(init(&asked, &output).unwrap_err().exit_code(), 1);
+        asked.keep = true;
+        asked.join_token_to = Some(dir.path().join("token"));
+        init(&asked, &output).unwrap();
+        let read = |path| std::fs::read_to_string(path).unwrap();
+        assert_eq!(read(dir.path().join("token")), read(out.join("join.token")));
+    }
+}

@@ -1,0 +1,8 @@
+//! `quorate cluster`, `quorate events` and `quorate version`: inspect and administer the cluster.
+
+pub(super) mod commands;
+pub(super) mod events;
+mod managers;
+pub(super) mod snapshot;
+mod topology;
+pub(super) mod version;

@@ -1,0 +1,201 @@
+//! `quorate config`.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use crate::{
+    cli::{
+        Context, Failure,
+        args::{
+            input,
+            listing::{Labelled, Listing},
+            names::{Begun, NamedKind},
+            removal::Removal,
+        },
+        containers::container::condition,
+        output::{self, Output, Row, age, bytes as size},
+    },
+    client::{
+        Client, Condition, ConfigEvent, ConfigRead, Page,
+        types::{ConfigValue, ConfigView},
+    },
+    model::{MAX_CONFIG_BYTES, Name, Revision, text::escaped},
+};
+
+/// What can be done with configs.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Writes a config
+    Put(Put),
+    /// Prints a config's value, byte for byte; on a terminal, what that would act on is written out
+    #[command(visible_aliases = ["inspect", "describe", "show"])]
+    Get {
+        /// Its name
+        name: Name,
+        /// What one manager has, without asking a quorum
+        #[arg(long)]
+        stale: bool,
+    },
+    /// Lists configs
+    #[command(visible_alias = "list")]
+    Ls(Listing),
+    /// Deletes a config
+    #[command(visible_aliases = ["remove", "delete"])]
+    Rm(Removal),
+    /// Prints a config's latest value, now and whenever there is a later one, until interrupted
+    Watch {
+        /// Its name
+        name: Name,
+    },
+}
+
+/// What to write, and when.
+#[derive(Debug, Args)]
+pub struct Put {
+    /// The config's name
+    name: Name,
+    /// The file with the value; `-` or nothing reads standard input
+    #[arg(conflicts_with = "value")]
+    file: Option<PathBuf>,
+    /// The value itself
+    #[arg(long, allow_hyphen_values = true)]
+    value: Option<String>,
+    /// What the value is, such as application/json
+    #[arg(long, default_value = "text/plain; charset=utf-8")]
+    content_type: String,
+    /// Only if it is at this version
+    #[arg(long, value_name = "VERSION", conflicts_with = "create")]
+    if_version: Option<Revision>,
+    /// Only if it does not exist
+    #[arg(long)]
+    create: bool,
+    /// A repeat with the same key has one effect and one answer
+    #[arg(long, value_name = "KEY")]
+    idempotency_key: Option<String>,
+}
+
+impl Row for ConfigView {
+    fn head(wide: bool) -> Vec<&'static str> {
+        let mut head = vec!["NAME", "VERSION", "SIZE", "AGE"];
+        if wide {
+            head.extend(["CREATED", "CONTENT TYPE"]);
+        }
+        head
+    }
+
+    fn cells(&self, wide: bool) -> Vec<String> {
+        let mut cells = vec![
+            self.name.to_string(),
+            self.version.to_string(),
+            size(self.size as u64),
+            age(self.updated_at),
+        ];
+        if wide {
+            cells.extend([self.created.to_string(), self.content_type.clone()]);
+        }
+        cells
+    }
+}
+
+pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+    let (client, output) = (&context.client, &context.output);
+    match verb {
+        Verb::Put(put) => write(client, output, put).await,
+        Verb::Get { name, stale } => {
+            let fresh = Page {
+                consistency: stale.then(|| "stale".to_owned()),
+                ..Page::default()
+            };
+            // The list of all would need a quorum.
+            let name = if stale { name } else { whole(client, name).await? };
+            get(output, &name, client.get_config(&name, &fresh).await?)
+        }
+        Verb::Ls(listing) => {
+            listing
+                .show(output, Labelled::Not, async |page: &Page| {
+                    client.configs(page).await
+                })
+                .await
+        }
+        Verb::Rm(asked) => {
+            let warning = async |name: &str| {
+                let version = client.get_config(name, &Page::default()).await?.version;
+                let goes = "It will be deleted, and its value can't be brought back.";
+                Ok(format!("Config {name} is at version {version}. {goes}"))
+            };
+            let remove = async |name: &str, expected| client.delete_config(name, expected).await;
+            asked
+                .run(context, NamedKind::Config, "was deleted", warning, remove)
+                .await
+        }
+        Verb::Watch { name } => watch(client, output, &name).await,
+    }
+}
+
+async fn whole(client: &Client, given: Name) -> Result<Name, Failure> {
+    let whole = NamedKind::Config.whole(client, &given, Begun::Tell).await?;
+    Ok(whole.parse().unwrap_or(given))
+}
+
+async fn write(client: &Client, output: &Output, put: Put) -> Result<(), Failure> {
+    // One byte more than is allowed is enough to be told so.
+    let most = MAX_CONFIG_BYTES as u64 + 1;
+    let value = match (put.value, put.file) {
+        (Some(value), _) => value.into_bytes(),
+        (None, Some(path)) => input::bytes(&path, most)?,
+        (None, None) => input::bytes(Path::new("-"), most)?,
+    };
+    let expected = if put.create {
+        Condition::Absent
+    } else {
+        condition(put.if_version)
+    };
+    let key = put.idempotency_key.as_deref();
+    let written = client
+        .put_config(&put.name, &put.content_type, value, expected, key)
+        .await
+        .map_err(|error| Failure::of_put(error, put.create, &format!("config {}", put.name)))?;
+    let did = if written.created { "created" } else { "written" };
+    output.said(
+        &format!("config {} was {did} at version {}", written.name, written.version),
+        &written,
+    )
+}
+
+fn get(output: &Output, name: &Name, config: ConfigRead) -> Result<(), Failure> {
+    if output.is_table() {
+        return output::print_raw(&config.value);
+    }
+    let text = std::str::from_utf8(&config.value).ok().map(str::to_owned);
+    output.value(&ConfigValue {
+        name: name.clone(),
+        version: config.version,
+        content_type: Some(config.content_type),
+        value_base64: text
+            .is_none()
+            .then(|| data_encoding::BASE64.encode(&config.value)),
+        value: text,
+    })
+}
+
+async fn watch(client: &Client, output: &Output, name: &Name) -> Result<(), Failure> {
+    let mut watch = client.watch_config(name).await?;
+    loop {
+        let (what, value) = match watch.next().await? {
+            ConfigEvent::Put(value) => ("put", value),
+            ConfigEvent::Deleted(value) => ("delete", value),
+        };
+        let goes_on = if output.is_table() {
+            let shown = value.value.or(value.value_base64).unwrap_or_default();
+            output::print_on(format!("{what} {} {}\n", value.version, escaped(&shown)).as_bytes())
+        } else {
+            // One line an event, for programs that read line by line.
+            output.line(&json!({ "event": what, "config": value }))
+        };
+        if !goes_on? {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! `quorate config` and `quorate secret`.
+
+pub(super) mod config;
+pub(super) mod secret;

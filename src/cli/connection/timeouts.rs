@@ -1,0 +1,41 @@
+//! How long the command line waits for managers.
+//!
+//! One request ends within `--timeout`. A verb that waits for something outlasts that: what it waits for goes on without it.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::{cli::access::token::lifetime, client::ClientError, model::text::escaped};
+
+/// The longest `--timeout`, in seconds.
+const LONGEST: u64 = 24 * 3600;
+
+/// Before managers that did not answer are asked again.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Reads `--timeout`.
+pub(in crate::cli) fn timeout(text: &str) -> Result<Duration, String> {
+    match lifetime(text)? {
+        seconds @ ..=LONGEST => Ok(Duration::from_secs(seconds)),
+        _ => Err("it is 24h at most".into()),
+    }
+}
+
+/// Reads something, for as long as it takes the managers to answer. It says once that it waits.
+pub(in crate::cli) async fn patiently<T>(
+    read: impl AsyncFn() -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let mut told = false;
+    loop {
+        match read().await {
+            Err(error) if error.is_passing() => {
+                if !std::mem::replace(&mut told, true) {
+                    eprintln!("-- waiting for the managers: {}", escaped(&error.to_string()));
+                }
+                sleep(PAUSE).await;
+            }
+            done => return done,
+        }
+    }
+}

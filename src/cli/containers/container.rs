@@ -1,0 +1,415 @@
+//! `quorate container`.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use clap::Subcommand;
+
+use super::{details::show, stats};
+use crate::{
+    cli::{
+        Context, Failure,
+        access::token::lifetime,
+        args::{
+            confirm::{agreed, can_ask},
+            listing::{Labelled, Listing},
+            names::{Begun, NamedKind, Names},
+            removal::{self, Removal},
+            units::{cpu, size},
+        },
+        migrations::drain,
+        output::{Row, age, ago, bytes, or_dash, word},
+        streams::echo::echoed,
+    },
+    client::{
+        Condition, ExecTarget, Page,
+        types::{ApproveRequest, ContainerRequest, ContainerView, CordonRequest, LabelRequest},
+    },
+    model::{DrainState, HealthStatus, Labels, Name, Resources, Revision},
+};
+
+/// What can be done with containers.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Lists containers
+    #[command(visible_aliases = ["list", "ps"])]
+    Ls(Listing),
+    /// Shows containers, with their labels and what their runners found
+    #[command(visible_aliases = ["inspect", "describe", "show"])]
+    Get(Names),
+    /// Shows what was in use in a container
+    Stats {
+        /// Its name or id
+        name: String,
+        /// How far to look back, an hour at most
+        #[arg(long, value_name = "TIME", default_value = "10m", value_parser = lifetime)]
+        last: u64,
+    },
+    /// Runs a command in a container, as the user of its runner; for admins
+    Exec(crate::cli::streams::exec::ExecArgs),
+    /// Measures the way to a container: bytes go there and come back
+    Echo {
+        /// Its name or id
+        name: String,
+        /// How many bytes, such as `64MiB`; 1 GiB at most
+        #[arg(long, value_name = "SIZE", default_value = "1MiB", value_parser = size)]
+        bytes: u64,
+    },
+    /// Registers a container before its runner comes
+    Register {
+        /// Its name; the runner joins under the same, with a token of `cluster join-token create --name`
+        name: Name,
+        /// A label, `key=value`; repeat it for more
+        #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+        label: Vec<(String, String)>,
+    },
+    /// Lets a candidate in that a scan found, by its key: its name is its own choice
+    Approve {
+        /// Its name or id
+        name: String,
+        /// The key that it must have, as its runner's log shows it; on a terminal it is shown and asked for
+        /// when left out
+        #[arg(long, value_name = "HEX")]
+        fingerprint: Option<String>,
+    },
+    /// Keeps new agents out of a container; those that are there stay
+    Cordon {
+        #[command(flatten)]
+        names: Names,
+        /// Why, for whoever asks why nothing is placed there
+        #[arg(
+            long,
+            default_value = "",
+            hide_default_value = true,
+            allow_hyphen_values = true
+        )]
+        reason: String,
+        /// Only if it is at this version
+        #[arg(long, value_name = "VERSION")]
+        if_version: Option<Revision>,
+    },
+    /// Lets new agents into a container again
+    Uncordon {
+        #[command(flatten)]
+        names: Names,
+        /// Only if it is at this version
+        #[arg(long, value_name = "VERSION")]
+        if_version: Option<Revision>,
+    },
+    /// Moves all replicas out of containers, within their budgets, and keeps new ones out
+    Drain(drain::Drain),
+    /// Ends a drain, and lets new agents in again; nothing moves back by that
+    Undrain(drain::Which),
+    /// Gives a container labels, in place of all that operators gave it before; without any it has none of theirs
+    Label {
+        /// Its name or id
+        name: String,
+        /// A label, `key=value`; repeat it for more
+        #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+        label: Vec<(String, String)>,
+        /// Only if it is at this version
+        #[arg(long, value_name = "VERSION")]
+        if_version: Option<Revision>,
+    },
+    /// Says what a container hosts at most, whatever its runner says; without a figure there is no bound
+    Limit {
+        /// Its name or id
+        name: String,
+        /// CPU, such as `500m` or `2cores`; a bare number is thousandths of a core
+        #[arg(long, value_name = "CPU", default_value = "0", hide_default_value = true, value_parser = cpu)]
+        cpu: u64,
+        /// Memory, such as `4GiB`
+        #[arg(long, value_name = "SIZE", default_value = "0", hide_default_value = true, value_parser = size)]
+        memory: u64,
+        /// Only if it is at this version
+        #[arg(long, value_name = "VERSION")]
+        if_version: Option<Revision>,
+    },
+    /// Forgets a container that has no agents
+    #[command(visible_aliases = ["remove", "delete"])]
+    Rm(Removal),
+}
+
+/// `key=value`.
+pub(in crate::cli) fn pair(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        _ => Err(format!("`{text}` is not of the form key=value")),
+    }
+}
+
+/// Labels out of pairs.
+pub(in crate::cli) fn labels(pairs: Vec<(String, String)>) -> Result<Labels, Failure> {
+    let pairs: BTreeMap<_, _> = pairs.into_iter().collect();
+    Labels::new(pairs).map_err(|error| Failure::usage(error.to_string(), "write it as --label key=value"))
+}
+
+/// What a change expects.
+pub(in crate::cli) fn condition(version: Option<Revision>) -> Condition {
+    version.map_or(Condition::Any, Condition::Version)
+}
+
+impl Row for ContainerView {
+    fn head(wide: bool) -> Vec<&'static str> {
+        let mut head = vec!["NAME", "STATE", "AGENTS", "CPU", "MEMORY", "AGE", "REASON"];
+        if wide {
+            head.extend([
+                "ID", "ADDRESS", "MANAGER", "IMAGE", "NETWORKS", "RUNNER", "LABELS",
+            ]);
+        }
+        head
+    }
+
+    fn cells(&self, wide: bool) -> Vec<String> {
+        let mut cells = vec![
+            self.name.to_string(),
+            standing(self),
+            self.agents.to_string(),
+            format!("{}/{}m", self.used.cpu_millis, self.resources.cpu_millis),
+            format!(
+                "{}/{}",
+                bytes(self.used.memory_bytes),
+                bytes(self.resources.memory_bytes)
+            ),
+            age(self.registered_at),
+            why(self),
+        ];
+        if wide {
+            let labels: Vec<_> = self.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
+            cells.extend([
+                self.id.to_string(),
+                or_dash(self.address.as_ref()),
+                or_dash(self.manager),
+                or_dash(self.image.as_ref()),
+                self.networks.iter().collect::<Vec<_>>().join(","),
+                runner(self),
+                labels.join(","),
+            ]);
+        }
+        cells
+    }
+}
+
+/// Why it is in its state, and what else a person has to know.
+fn why(container: &ContainerView) -> String {
+    let cordoned = container.cordoned.as_ref().filter(|why| !why.is_empty());
+    let cordoned = cordoned.map(|why| format!("cordoned: {why}"));
+    let reason = Some(container.reason.clone());
+    let cut_off = container.cut_off.as_ref().map(|why| format!("cut off: {why}"));
+    let obstacle = container.drain.as_ref().and_then(|drain| drain.obstacle.clone());
+    let all: Vec<_> = [reason, cordoned, obstacle, cut_off, container.cloned.clone()]
+        .into_iter()
+        .flatten()
+        .collect();
+    all.join("; ")
+}
+
+/// The runner's version, and whether it was brought in.
+fn runner(container: &ContainerView) -> String {
+    let version = &container.capabilities.runner;
+    if container.adopted {
+        format!("{version}, adopted").trim_start_matches(", ").to_owned()
+    } else {
+        version.clone()
+    }
+}
+
+/// The state, and what keeps new agents out.
+fn standing(container: &ContainerView) -> String {
+    let mut standing = word(&container.state);
+    if container.cordoned.is_some() {
+        standing += ", cordoned";
+    }
+    standing += container.drain.as_ref().map_or("", |drain| match drain.state {
+        DrainState::Draining => ", draining",
+        DrainState::Paused => ", drain paused",
+        DrainState::Drained => ", drained",
+    });
+    if container.health == HealthStatus::Unhealthy {
+        standing += ", unhealthy";
+    }
+    standing
+}
+
+/// The key that a person has looked at.
+async fn looked_at(context: &Context, name: &str) -> Result<String, Failure> {
+    const COMPARE: &str = "compare the key in its runner's log with `quorate discovery candidates`, and give it as \
+        --fingerprint KEY";
+    if !can_ask() {
+        return Err(Failure::usage(
+            format!("which key {name} must have is not said, and nobody can be asked"),
+            COMPARE,
+        ));
+    }
+    let known = context.client.container(name).await?;
+    let Some(key) = known.fingerprint else {
+        return Err(Failure::local(
+            format!("container {name} is no candidate of a scan: there is nothing to approve"),
+            "see `quorate discovery candidates`",
+        ));
+    };
+    eprintln!(
+        "candidate {} at {} has the key\n  {key}",
+        known.name,
+        or_dash(known.address.as_ref())
+    );
+    if agreed("Does its runner's log show the same key?") {
+        return Ok(key);
+    }
+    Err(Failure::local(
+        format!("container {name} was not approved"),
+        COMPARE,
+    ))
+}
+
+async fn approve(context: &Context, name: &str, given: Option<String>) -> Result<(), Failure> {
+    let fingerprint = match given {
+        Some(given) => given,
+        None => looked_at(context, name).await?,
+    };
+    let asked = ApproveRequest { fingerprint };
+    let approved = context
+        .client
+        .approve_container(name, &asked, Condition::Any)
+        .await?;
+    if let Some(trouble) = &approved.trouble {
+        return Err(Failure::local(
+            format!("container {name} is approved and was not told where to join: {trouble}"),
+            "approve it again",
+        ));
+    }
+    let sentence = format!(
+        "container {} is approved by its key {} and was told where to join (revision {})",
+        approved.name, approved.fingerprint, approved.revision
+    );
+    context.output.said(&sentence, &approved)
+}
+
+async fn relabel(
+    context: &Context,
+    name: &str,
+    label: Vec<(String, String)>,
+    if_version: Option<Revision>,
+) -> Result<(), Failure> {
+    let asked = LabelRequest {
+        labels: labels(label)?,
+    };
+    let changed = context
+        .client
+        .label_container(name, &asked, condition(if_version))
+        .await?;
+    let sentence = format!("container {name} has these labels of operators");
+    context.output.changed(&sentence, &changed)
+}
+
+impl Verb {
+    /// The name of a verb that is for one container that is there.
+    fn one(&mut self) -> Option<(&mut String, Begun)> {
+        match self {
+            Self::Stats { name, .. } | Self::Echo { name, .. } => Some((name, Begun::Tell)),
+            Self::Approve { name, .. } | Self::Label { name, .. } | Self::Limit { name, .. } => {
+                Some((name, Begun::Ask))
+            }
+            Self::Exec(exec) => Some((&mut exec.name, Begun::Ask)),
+            _ => None,
+        }
+    }
+}
+
+pub(in crate::cli) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure> {
+    let (client, output) = (&context.client, &context.output);
+    if let Some((name, begun)) = verb.one() {
+        *name = NamedKind::Container.whole(client, name, begun).await?;
+    }
+    match verb {
+        Verb::Ls(listing) => {
+            listing
+                .show(output, Labelled::ByApi, async |page: &Page| {
+                    client.containers(page).await
+                })
+                .await
+        }
+        Verb::Get(names) => {
+            let act = async |name: &str| show(output, &client.container(name).await?);
+            NamedKind::Container
+                .each(client, &names.all, Begun::Tell, act)
+                .await
+        }
+        Verb::Stats { name, last } => {
+            let since = ago(Duration::from_secs(last));
+            let stats = client.container_stats(&name, since).await?;
+            stats::tell(output, &stats)
+        }
+        Verb::Exec(exec) => exec.run(client, ExecTarget::Container(&exec.name)).await,
+        Verb::Echo { name, bytes } => {
+            let view = client.echo_container(&name, bytes).await?;
+            output.said(&echoed(&view), &view)
+        }
+        Verb::Register { name, label } => {
+            let labels = labels(label)?;
+            let created = client
+                .register_container(&ContainerRequest { name, labels })
+                .await?;
+            output.created("container", &created)
+        }
+        Verb::Approve { name, fingerprint } => approve(context, &name, fingerprint).await,
+        Verb::Cordon {
+            names,
+            reason,
+            if_version,
+        } => {
+            let asked = CordonRequest { reason };
+            let act = async |name: &str| {
+                let changed = client
+                    .cordon_container(name, &asked, condition(if_version))
+                    .await?;
+                output.changed(
+                    &format!("container {name} is cordoned: no new agents go there"),
+                    &changed,
+                )
+            };
+            NamedKind::Container
+                .each(client, &names.all, Begun::Ask, act)
+                .await
+        }
+        Verb::Uncordon { names, if_version } => {
+            let act = async |name: &str| {
+                let changed = client.uncordon_container(name, condition(if_version)).await?;
+                output.changed(&format!("container {name} takes agents again"), &changed)
+            };
+            NamedKind::Container
+                .each(client, &names.all, Begun::Ask, act)
+                .await
+        }
+        Verb::Drain(asked) => drain::drain(context, asked).await,
+        Verb::Undrain(which) => drain::undrain(context, which).await,
+        Verb::Label {
+            name,
+            label,
+            if_version,
+        } => relabel(context, &name, label, if_version).await,
+        Verb::Limit {
+            name,
+            cpu,
+            memory,
+            if_version,
+        } => {
+            let most = Resources {
+                cpu_millis: cpu,
+                memory_bytes: memory,
+                gpus: 0,
+            };
+            let changed = client.limit_container(&name, most, condition(if_version)).await?;
+            output.changed(
+                &format!("container {name} has these bounds of operators"),
+                &changed,
+            )
+        }
+        Verb::Rm(asked) => {
+            let warning = async |name: &str| Ok(removal::of_container(&client.container(name).await?));
+            let remove = async |name: &str, expected| client.remove_container(name, expected).await;
+            asked
+                .run(context, NamedKind::Container, "was removed", warning, remove)
+                .await
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! What `quorate container get` tells people besides the container's line: its labels, and what its runner found.
+
+use crate::{
+    cli::{
+        Failure,
+        output::{Output, Row, bytes, or_dash, word},
+    },
+    client::types::ContainerView,
+    model::Assessment,
+};
+
+/// A label, and who tells it.
+struct Label([String; 3]);
+
+impl Row for Label {
+    fn head(_: bool) -> Vec<&'static str> {
+        vec!["LABEL", "VALUE", "TOLD BY"]
+    }
+
+    fn cells(&self, _: bool) -> Vec<String> {
+        self.0.to_vec()
+    }
+}
+
+fn labels(container: &ContainerView) -> Vec<Label> {
+    let kept = container.labels.iter().map(|(key, value)| {
+        let source = container.label_sources.get(key).map(word);
+        Label([key.clone(), value.clone(), source.unwrap_or_default()])
+    });
+    let more = container.labels_left_out;
+    let left_out = (more > 0).then(|| {
+        let why = "too large, too many or against the rule for labels".to_owned();
+        Label([format!("({more} left out)"), why, "engine".to_owned()])
+    });
+    kept.chain(left_out).collect()
+}
+
+/// One thing that a runner found.
+struct Fact(&'static str, String);
+
+impl Row for Fact {
+    fn head(_: bool) -> Vec<&'static str> {
+        vec!["FOUND", "WHAT"]
+    }
+
+    fn cells(&self, _: bool) -> Vec<String> {
+        vec![self.0.to_owned(), self.1.clone()]
+    }
+}
+
+/// What a runner found when it looked at its container.
+fn facts(found: &Assessment) -> [Fact; 8] {
+    let limited = |all: String, limit: Option<String>| match limit {
+        Some(limit) => format!("{all}, limited to {limit}"),
+        None => all,
+    };
+    let listed = |words: Vec<String>| or_dash((!words.is_empty()).then(|| words.join(", ")));
+    let interpreters = found.interpreters.iter();
+    let interpreters = interpreters.map(|(name, version)| format!("{name} {version}").trim_end().to_owned());
+    let cpu_limit = found.cpu_limit_millis.map(|limit| format!("{limit}m"));
+    let (apart, lacks) = (
+        listed(found.separation.words().into_iter().map(str::to_owned).collect()),
+        &found.separation.reason,
+    );
+    let apart = match lacks.as_str() {
+        "" => apart,
+        lacks => format!("{apart} ({lacks})"),
+    };
+    let (free, disk) = (bytes(found.disk_free_bytes), bytes(found.disk_bytes));
+    [
+        Fact("kernel", found.kernel.clone()),
+        Fact("processors", limited(found.cpus.to_string(), cpu_limit)),
+        Fact(
+            "memory",
+            limited(bytes(found.memory_bytes), found.memory_limit_bytes.map(bytes)),
+        ),
+        Fact("disk", format!("{free} free of {disk}")),
+        Fact("GPUs", listed(found.gpus.clone())),
+        Fact("interpreters", listed(interpreters.collect())),
+        Fact("declared", listed(found.declared.clone())),
+        Fact("agents apart by", apart),
+    ]
+}
+
+/// A container; for people also its labels and what its runner found.
+pub(in crate::cli) fn show(output: &Output, container: &ContainerView) -> Result<(), Failure> {
+    output.one(container)?;
+    if !output.is_table() {
+        return Ok(());
+    }
+    let labels = labels(container);
+    if !labels.is_empty() {
+        output.rows(&labels, container)?;
+    }
+    if let Some(claim) = &container.engine_claim {
+        output.rows(&[Fact("place", claim.clone())], container)?;
+    }
+    match &container.assessment {
+        Some(found) => output.rows(&facts(found), container),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Separation;
+
+    #[test]
+    fn what_was_found_is_shown_with_its_limits() {
+        let mut found = Assessment {
+            cpus: 8,
+            cpu_limit_millis: Some(500),
+            memory_bytes: 2 << 30,
+            interpreters: [("python3".into(), "3.11.2".into()), ("sh".into(), String::new())].into(),
+            ..Assessment::default()
+        };
+        let shown = |found: &Assessment| facts(found).map(|fact| fact.1);
+        assert_eq!(
+            shown(&found)[1..],
+            [
+                "8, limited to 500m",
+                "2.0 GiB",
+                "0 B free of 0 B",
+                "-",
+                "python3 3.11.2, sh",
+                "-",
+                "-"
+            ]
+        );
+        found.separation = Separation {
+            unprivileged: true,
+            filtered: true,
+            reason: "its runner is not root".into(),
+            ..Separation::default()
+        };
+        assert_eq!(
+            shown(&found)[7],
+            "no privileges, system calls filtered (its runner is not root)"
+        );
+        found.memory_limit_bytes = Some(128 << 20);
+        assert_eq!(shown(&found)[2], "2.0 GiB, limited to 128.0 MiB");
+    }
+}

@@ -1,0 +1,120 @@
+//! `quorate engine`.
+
+use clap::Subcommand;
+
+use super::network;
+use crate::{
+    cli::{
+        Context, Failure,
+        args::{
+            listing::{Labelled, Listing},
+            names::{Begun, NamedKind, Names},
+            removal::Removal,
+        },
+        output::{Row, age, word},
+    },
+    client::{
+        Page,
+        types::{EngineRequest, EngineView},
+    },
+    model::{EngineUrl, Name},
+};
+
+/// What can be done with engines.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Watches an engine: its containers with the label `quorate.enable=true` are found from now on (for admins)
+    Add {
+        /// Its name
+        name: Name,
+        /// Where the managers reach it: `unix:///path/to/docker.sock` on the machine of the manager that is asked,
+        /// `tls://host:port` or `tcp://host:port`;
+        /// for TLS every manager needs ca.pem, cert.pem and key.pem in a directory of the engine's name, below
+        /// its setting engines.certificates
+        url: EngineUrl,
+    },
+    /// Lists engines
+    #[command(visible_alias = "list")]
+    Ls(Listing),
+    /// Shows engines
+    #[command(visible_aliases = ["inspect", "describe", "show"])]
+    Get(Names),
+    /// An engine's networks: list, create, remove, connect and disconnect containers
+    #[command(subcommand, visible_alias = "networks")]
+    Network(network::Verb),
+    /// Stops watching an engine; its containers stay registered (for admins)
+    #[command(visible_aliases = ["remove", "delete"])]
+    Rm(Removal),
+}
+
+impl Row for EngineView {
+    fn head(wide: bool) -> Vec<&'static str> {
+        let mut head = vec!["NAME", "STATE", "URL", "AGE", "REASON"];
+        if wide {
+            head.extend(["MANAGER", "ID"]);
+        }
+        head
+    }
+
+    fn cells(&self, wide: bool) -> Vec<String> {
+        let mut cells = vec![
+            self.name.to_string(),
+            word(&self.state),
+            self.url.to_string(),
+            age(self.added_at),
+            match &self.warning {
+                Some(warning) => format!("{}; {warning}", self.reason),
+                None => self.reason.clone(),
+            },
+        ];
+        if wide {
+            cells.push(self.manager.map_or("-".into(), |manager| manager.to_string()));
+            cells.push(self.id.to_string());
+        }
+        cells
+    }
+}
+
+pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+    let (client, output) = (&context.client, &context.output);
+    match verb {
+        Verb::Add { name, url } => {
+            if let Some(warning) = url.warning() {
+                eprintln!("warning: {url} is {warning}");
+            }
+            let created = client.add_engine(&EngineRequest { name, url }).await?;
+            output.created("engine", &created)
+        }
+        Verb::Ls(listing) => {
+            listing
+                .show(output, Labelled::Not, async |page: &Page| {
+                    client.engines(page).await
+                })
+                .await
+        }
+        Verb::Get(names) => {
+            let act = async |name: &str| output.one(&client.engine(name).await?);
+            NamedKind::Engine.each(client, &names.all, Begun::Tell, act).await
+        }
+        Verb::Network(verb) => network::run(context, verb).await,
+        Verb::Rm(asked) => {
+            let warning = async |name: &str| {
+                let url = client.engine(name).await?.url;
+                let stays = "Its containers will stay registered.";
+                Ok(format!(
+                    "Engine {name} at {url} will no longer be watched. {stays}"
+                ))
+            };
+            let remove = async |name: &str, expected| client.remove_engine(name, expected).await;
+            asked
+                .run(
+                    context,
+                    NamedKind::Engine,
+                    "is no longer watched",
+                    warning,
+                    remove,
+                )
+                .await
+        }
+    }
+}

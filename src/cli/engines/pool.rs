@@ -1,0 +1,184 @@
+//! `quorate pool`.
+
+use clap::{Args, Subcommand};
+
+use crate::{
+    cli::{
+        Context, Failure,
+        args::{
+            listing::{Labelled, Listing},
+            names::{Begun, NamedKind, Names},
+            removal::Removal,
+            units::{cpu, seconds, size},
+        },
+        containers::container::{labels, pair},
+        output::{Row, age, or_dash, word},
+    },
+    client::{Condition, Page, types::PoolView},
+    model::{Name, NetworkName, PoolSpec},
+};
+
+/// What can be done with pools.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Creates a pool, which makes containers for agents that fit nowhere, and removes those that are idle
+    #[command(mut_arg("engine", |arg| arg.required(true)), mut_arg("image", |arg| arg.required(true)), mut_arg("max", |arg| arg.required(true)))]
+    Create(Box<Fields>),
+    /// Changes some fields of a pool, and keeps the others; the containers that it has stay as they are
+    Update(Box<Fields>),
+    /// Lists pools
+    #[command(visible_alias = "list")]
+    Ls(Listing),
+    /// Shows pools
+    #[command(visible_aliases = ["inspect", "describe", "show"])]
+    Get(Names),
+    /// Drains and removes the containers of a pool, and forgets it
+    #[command(visible_aliases = ["remove", "delete"])]
+    Rm(Removal),
+}
+
+/// The fields of a pool's spec.
+#[derive(Debug, Args)]
+pub struct Fields {
+    /// Its name
+    name: Name,
+    /// An engine to make containers on; repeat it for more
+    #[arg(long)]
+    engine: Vec<Name>,
+    /// The image of its containers; a tag is looked up once, and its digest is used from then on
+    #[arg(long)]
+    image: Option<String>,
+    /// So many containers are kept, also while they are idle [default: 0]
+    #[arg(long, value_name = "COUNT")]
+    min: Option<u32>,
+    /// It grows no further than this
+    #[arg(long, value_name = "COUNT")]
+    max: Option<u32>,
+    /// A label of its containers, `key=value`; repeat it for more
+    #[arg(long, visible_alias = "labels", value_name = "KEY=VALUE", value_parser = pair, value_delimiter = ',')]
+    label: Vec<(String, String)>,
+    /// The CPU of each container, such as `500m` or `2cores`
+    #[arg(long, value_name = "CPU", value_parser = cpu)]
+    cpu: Option<u64>,
+    /// The memory of each container, such as `4GiB`
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    memory: Option<u64>,
+    /// How long a container may be without agents [default: 10m]
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    idle: Option<u64>,
+    /// The network of its containers, from which they have to reach the managers
+    #[arg(long)]
+    network: Option<NetworkName>,
+    /// A variable of its containers, `KEY=VALUE`; repeat it for more
+    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    env: Vec<(String, String)>,
+    /// The secret that holds `USER:PASSWORD` for the image's registry
+    #[arg(long, value_name = "SECRET")]
+    registry_secret: Option<Name>,
+    /// What keeps a container running, such as `-- sleep infinity`; the image's own command when left out
+    #[arg(last = true)]
+    command: Vec<String>,
+}
+
+impl Fields {
+    /// A spec with the fields that are given in place of its own.
+    fn over(self, mut spec: PoolSpec) -> Result<PoolSpec, Failure> {
+        fn given<T>(list: Vec<T>) -> Option<Vec<T>> {
+            Some(list).filter(|list| !list.is_empty())
+        }
+        spec.resources.cpu_millis = self.cpu.unwrap_or(spec.resources.cpu_millis);
+        spec.resources.memory_bytes = self.memory.unwrap_or(spec.resources.memory_bytes);
+        spec.env.extend(self.env);
+        Ok(PoolSpec {
+            engines: given(self.engine).unwrap_or(spec.engines),
+            image: self.image.unwrap_or(spec.image),
+            command: given(self.command).unwrap_or(spec.command),
+            min: self.min.unwrap_or(spec.min),
+            max: self.max.unwrap_or(spec.max),
+            labels: given(self.label).map(labels).transpose()?.unwrap_or(spec.labels),
+            idle_seconds: self
+                .idle
+                .map_or(spec.idle_seconds, |idle| idle.try_into().unwrap_or(u32::MAX)),
+            network: self.network.or(spec.network),
+            registry_secret: self.registry_secret.or(spec.registry_secret),
+            ..spec
+        })
+    }
+}
+
+impl Row for PoolView {
+    fn head(wide: bool) -> Vec<&'static str> {
+        let mut head = vec!["NAME", "STATE", "READY", "MIN", "MAX", "IMAGE", "AGE", "REASON"];
+        head.extend(["ID", "ENGINES", "DIGEST"].into_iter().filter(|_| wide));
+        head
+    }
+
+    fn cells(&self, wide: bool) -> Vec<String> {
+        let mut cells = vec![
+            self.name.to_string(),
+            word(&self.state),
+            format!("{}/{}", self.ready, self.size),
+            self.spec.min.to_string(),
+            self.spec.max.to_string(),
+            self.spec.image.clone(),
+            age(self.created_at),
+            self.reason.clone(),
+        ];
+        if wide {
+            let engines: Vec<_> = self.spec.engines.iter().map(Name::as_str).collect();
+            cells.extend([
+                self.id.to_string(),
+                engines.join(","),
+                or_dash(self.digest.as_ref()),
+            ]);
+        }
+        cells
+    }
+}
+
+pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+    let (client, output) = (&context.client, &context.output);
+    match verb {
+        Verb::Create(fields) => {
+            let empty = PoolSpec::named(fields.name.clone());
+            output.created("pool", &client.create_pool(&fields.over(empty)?).await?)
+        }
+        Verb::Update(fields) => {
+            // Its version changes whenever it grows, so it is no condition here.
+            let known = client.pool(&fields.name).await?;
+            let changed = client
+                .update_pool(&fields.over((*known.spec).clone())?, Condition::Any)
+                .await?;
+            output.changed(&format!("pool {} is updated", known.name), &changed)
+        }
+        Verb::Ls(listing) => {
+            listing
+                .show(output, Labelled::Not, async |page: &Page| {
+                    client.pools(page).await
+                })
+                .await
+        }
+        Verb::Get(names) => {
+            let act = async |name: &str| output.one(&client.pool(name).await?);
+            NamedKind::Pool.each(client, &names.all, Begun::Tell, act).await
+        }
+        Verb::Rm(asked) => {
+            let warning = async |name: &str| {
+                let size = client.pool(name).await?.size;
+                Ok(format!(
+                    "The containers of pool {name} will be drained and removed: {size}. Replicas that fit nowhere else will be stopped."
+                ))
+            };
+            let remove = async |name: &str, expected| client.delete_pool(name, expected).await;
+            asked
+                .run(
+                    context,
+                    NamedKind::Pool,
+                    "will be deleted with its containers",
+                    warning,
+                    remove,
+                )
+                .await
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! `quorate container drain` and `undrain`, and `quorate cluster rebalance`.
+
+use std::collections::BTreeSet;
+
+use clap::{ArgGroup, Args, ValueEnum};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::migration::LOOK;
+use crate::{
+    cli::{
+        Context, Failure,
+        access::token::lifetime,
+        args::names::{Begun, NamedKind},
+        connection::timeouts::patiently,
+        output::{Row, progress::Lines, word},
+    },
+    client::{
+        Client, Page,
+        types::{ContainerSelection, DrainManyRequest, DrainRequest, MigrationView, PlannedMove, Selected},
+    },
+    model::{Constraints, DrainState, MigrationCause, MigrationStep, Name, OnDeadline, Revision},
+};
+
+/// Which containers.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("containers").required(true).multiple(true).args(["name", "engine", "selector"])))]
+pub struct Which {
+    /// A container's name or id
+    #[arg(conflicts_with_all = ["engine", "selector"])]
+    name: Option<String>,
+    /// All containers of this engine
+    #[arg(long)]
+    engine: Option<Name>,
+    /// All containers with these labels, such as `zone=a`
+    #[arg(short = 'l', long)]
+    selector: Option<Constraints>,
+}
+
+/// `quorate container drain`.
+#[derive(Debug, Args)]
+pub struct Drain {
+    #[command(flatten)]
+    which: Which,
+    /// How long it may take, such as `10m`; as long as it takes when left out
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    deadline: Option<u64>,
+    /// What happens then
+    #[arg(long, default_value = "pause", requires = "deadline")]
+    on_deadline: Late,
+    /// End once it has begun; `quorate container ls` shows how far it is
+    #[arg(long)]
+    no_wait: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Late {
+    /// No more replicas are moved, and the container stays closed
+    Pause,
+    /// The replicas that are left are stopped, whatever their budgets say
+    Force,
+    /// The container takes agents again
+    Abort,
+}
+
+impl Which {
+    fn selection(&self) -> ContainerSelection {
+        ContainerSelection {
+            engine: self.engine.clone(),
+            selector: self.selector.clone().unwrap_or_default(),
+        }
+    }
+
+    /// The whole name of the one container that is meant, if it is one.
+    async fn one(&self, client: &Client) -> Result<Option<String>, Failure> {
+        let Some(name) = &self.name else { return Ok(None) };
+        NamedKind::Container
+            .whole(client, name, Begun::Ask)
+            .await
+            .map(Some)
+    }
+}
+
+/// The ids of those that a change was about, of which there has to be one.
+fn some(Selected { containers, revision }: Selected) -> Result<(Vec<String>, Revision), Failure> {
+    let ids: Vec<_> = containers.iter().map(ToString::to_string).collect();
+    let none = || Failure::missing("no container matches");
+    (!ids.is_empty()).then_some((ids, revision)).ok_or_else(none)
+}
+
+fn counted(containers: &[String]) -> String {
+    match containers {
+        [one] => format!("container {one} is"),
+        many => format!("{} containers are", many.len()),
+    }
+}
+
+pub(in crate::cli) async fn drain(Context { client, output }: &Context, asked: Drain) -> Result<(), Failure> {
+    let drain = DrainRequest {
+        deadline_seconds: asked
+            .deadline
+            .map(|seconds| seconds.try_into().unwrap_or(u32::MAX)),
+        on_deadline: match asked.on_deadline {
+            Late::Pause => OnDeadline::Pause,
+            Late::Force => OnDeadline::Force,
+            Late::Abort => OnDeadline::Abort,
+        },
+    };
+    let (containers, revision) = match asked.which.one(client).await? {
+        Some(name) => (
+            vec![name.clone()],
+            client.drain_container(&name, drain).await?.revision,
+        ),
+        None => {
+            let containers = asked.which.selection();
+            some(
+                client
+                    .drain_containers(&DrainManyRequest { containers, drain })
+                    .await?,
+            )?
+        }
+    };
+    let (mut lines, mut names) = (Lines::default(), BTreeSet::new());
+    for container in containers.iter().filter(|_| !asked.no_wait) {
+        while !is_drained(client, container, &mut lines, &mut names).await? {
+            show_migrations(client, (MigrationCause::Drain, revision), &mut lines).await?;
+            sleep(LOOK).await;
+        }
+    }
+    if !asked.no_wait {
+        until_arrived(client, &names, revision, &mut lines).await?;
+    }
+    let state = if asked.no_wait { "being drained" } else { "drained" };
+    let said = json!({"containers": containers, "revision": revision});
+    output.said(&format!("{} {state}", counted(&containers)), &said)
+}
+
+/// Waits for the replicas that have left these containers. A container is empty at the cutover, before they run again.
+async fn until_arrived(
+    client: &Client,
+    from: &BTreeSet<String>,
+    began: Revision,
+    lines: &mut Lines,
+) -> Result<(), Failure> {
+    loop {
+        let mut moves = migrations_since(client, MigrationCause::Drain, began).await?;
+        moves.retain(|one| from.contains(&one.from));
+        if moves.iter().all(|one| one.step.is_over()) {
+            // One that was undone has been tried again.
+            let failed = moves.iter().find(|one| one.step == MigrationStep::Failed);
+            return failed.map_or(Ok(()), |one| Err(failed_move("the drain is over", one)));
+        }
+        show_migrations(client, (MigrationCause::Drain, began), lines).await?;
+        sleep(LOOK).await;
+    }
+}
+
+/// The migrations with this cause that have taken a step since a revision.
+async fn migrations_since(
+    client: &Client,
+    cause: MigrationCause,
+    after: Revision,
+) -> Result<Vec<MigrationView>, Failure> {
+    let (mut page, mut found) = (Page::default(), Vec::new());
+    loop {
+        let list = patiently(async || client.migrations(&page).await).await?;
+        let has_more = list.items.last().is_some_and(|oldest| oldest.version > after);
+        found.extend(
+            list.items
+                .into_iter()
+                .filter(|one| one.cause == cause && one.version > after),
+        );
+        page.after = list.next.filter(|_| has_more);
+        if page.after.is_none() {
+            return Ok(found);
+        }
+    }
+}
+
+fn failed_move(outcome: &str, migration: &MigrationView) -> Failure {
+    let MigrationView {
+        agent_name,
+        replica,
+        reason,
+        ..
+    } = migration;
+    Failure::local(
+        format!("{outcome}, but {agent_name}/{replica} was {reason}"),
+        format!("see `quorate agent get {agent_name}`, and `quorate migration ls` for the other moves"),
+    )
+}
+
+/// Also adds the container's name to `names`, because migrations do not show its id.
+async fn is_drained(
+    client: &Client,
+    name: &str,
+    lines: &mut Lines,
+    names: &mut BTreeSet<String>,
+) -> Result<bool, Failure> {
+    let container = patiently(async || client.container(name).await).await?;
+    let (name, left) = (container.name, container.agents);
+    names.insert(name.to_string());
+    let Some(drain) = container.drain else {
+        let what = format!("the drain of container {name} was aborted or ended, with {left} left");
+        return Err(Failure::local(
+            what,
+            "it takes agents again; `quorate migration ls` shows what was tried",
+        ));
+    };
+    let obstacle = drain
+        .obstacle
+        .as_ref()
+        .map(|why| format!("; {why}"))
+        .unwrap_or_default();
+    match drain.state {
+        DrainState::Paused => Err(Failure::local(
+            format!("container {name} has {left} left at the deadline{obstacle}"),
+            format!("drain it again to go on, or run `quorate container undrain {name}`"),
+        )),
+        DrainState::Draining => {
+            lines.show(&name, format!("has {left} left{obstacle}"));
+            Ok(false)
+        }
+        DrainState::Drained => Ok(true),
+    }
+}
+
+/// Shows the steps of the latest migrations that have this cause, and were taken after a revision.
+async fn show_migrations(
+    client: &Client,
+    (cause, after): (MigrationCause, Revision),
+    lines: &mut Lines,
+) -> Result<(), Failure> {
+    let latest = patiently(async || client.migrations(&Page::default()).await)
+        .await?
+        .items;
+    for one in latest
+        .iter()
+        .rev()
+        .filter(|one| one.cause == cause && one.version > after)
+    {
+        let about = format!("{} {}/{}", one.id, one.agent_name, one.replica);
+        lines.show(&about, format!("{}: {}", word(&one.step), one.reason));
+    }
+    Ok(())
+}
+
+pub(in crate::cli) async fn undrain(
+    Context { client, output }: &Context,
+    which: Which,
+) -> Result<(), Failure> {
+    let (containers, revision) = match which.one(client).await? {
+        Some(name) => (
+            vec![name.clone()],
+            client.undrain_container(&name).await?.revision,
+        ),
+        None => some(client.undrain_containers(&which.selection()).await?)?,
+    };
+    let said = json!({"containers": containers, "revision": revision});
+    output.said(&format!("{} not drained any more", counted(&containers)), &said)
+}
+
+/// `quorate cluster rebalance`.
+#[derive(Debug, Args)]
+pub struct Rebalance {
+    /// Show the moves and the score that they would lead to, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// How many replicas to move at most
+    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    max_moves: u32,
+    /// End once it has begun; `quorate migration ls` shows how far it is
+    #[arg(long, conflicts_with = "dry_run")]
+    no_wait: bool,
+    /// End the rebalance that is under way; migrations that have begun go on
+    #[arg(long, conflicts_with_all = ["dry_run", "max_moves", "no_wait"])]
+    stop: bool,
+}
+
+impl Row for PlannedMove {
+    fn head(_: bool) -> Vec<&'static str> {
+        vec!["REPLICA", "FROM", "TO"]
+    }
+
+    fn cells(&self, _: bool) -> Vec<String> {
+        vec![
+            format!("{}/{}", self.agent, self.replica),
+            self.from.clone(),
+            self.to.clone(),
+        ]
+    }
+}
+
+pub(in crate::cli) async fn rebalance(
+    Context { client, output }: &Context,
+    asked: Rebalance,
+) -> Result<(), Failure> {
+    if asked.stop {
+        return output.changed("no more replicas are moved", &client.rebalance(0).await?);
+    }
+    let mut plan = client.weigh(asked.max_moves).await?;
+    if plan.moves.is_empty() {
+        let why =
+            "exclusive agents move only with `rebalance = true`, and no replica moves twice in 10 minutes";
+        return output.said(
+            &format!(
+                "the score is {:.2}, and no move would lower it; {why}",
+                plan.score
+            ),
+            &plan,
+        );
+    }
+    if output.is_table() {
+        output.rows(&plan.moves, &plan)?;
+    }
+    let mut goes = "would go";
+    if !asked.dry_run {
+        let (began, mut lines) = (
+            client.rebalance(asked.max_moves).await?.revision,
+            Lines::default(),
+        );
+        goes = if asked.no_wait { "will go" } else { "went" };
+        let mut under_way = !asked.no_wait;
+        while under_way {
+            sleep(LOOK).await;
+            let now = patiently(async || client.weigh(1).await).await?;
+            show_migrations(client, (MigrationCause::Rebalance, began), &mut lines).await?;
+            (under_way, plan.score_after) = (now.under_way, now.score);
+            if !under_way {
+                // The leader plans each wave anew, and may need fewer moves.
+                let needed = if now.moves.is_empty() { 0 } else { plan.moves.len() };
+                check_rebalance(client, began, needed).await?;
+            }
+        }
+    }
+    let (before, after) = (plan.score, plan.score_after);
+    output.said(
+        &format!("the score {goes} from {before:.2} to {after:.2}; the smaller, the more even the load"),
+        &plan,
+    )
+}
+
+/// Fails if a move of a rebalance has failed, or if it has ended with fewer moves than `needed`.
+async fn check_rebalance(client: &Client, began: Revision, needed: usize) -> Result<(), Failure> {
+    let moves = migrations_since(client, MigrationCause::Rebalance, began).await?;
+    if let Some(failed) = moves
+        .iter()
+        .find(|one| matches!(one.step, MigrationStep::Undone | MigrationStep::Failed))
+    {
+        return Err(failed_move("the rebalance is over", failed));
+    }
+    if moves.len() < needed {
+        return Err(Failure::local(
+            format!(
+                "the rebalance ended after {} of {needed} moves: it was stopped, or budgets allowed no more",
+                moves.len()
+            ),
+            "`quorate cluster rebalance --dry-run` shows what is left",
+        ));
+    }
+    Ok(())
+}

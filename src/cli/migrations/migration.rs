@@ -1,0 +1,144 @@
+//! `quorate migration`, and `quorate agent migrate`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use tokio::time::sleep;
+
+use crate::{
+    cli::{
+        Context, Failure,
+        args::listing::{Labelled, Listing},
+        connection::timeouts::patiently,
+        output::{Row, age, or_dash, progress::Lines, word},
+    },
+    client::{
+        Page,
+        types::{MigrateRequest, MigrationView},
+    },
+    model::{MigrationStep, Name},
+};
+
+/// Between two looks at what is being moved.
+pub(in crate::cli) const LOOK: Duration = Duration::from_millis(100);
+
+/// What can be done with migrations.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Lists migrations, the latest first
+    #[command(visible_alias = "list")]
+    Ls(Listing),
+    /// Shows a migration
+    #[command(visible_aliases = ["inspect", "describe", "show"])]
+    Get {
+        /// Its id
+        id: String,
+    },
+    /// Gives a migration up, before its cutover; the replica stays where it was
+    Cancel {
+        /// Its id
+        id: String,
+    },
+}
+
+/// `quorate agent migrate`.
+#[derive(Debug, Args)]
+pub struct Migrate {
+    /// The agent's name or id
+    pub name: String,
+    /// Which replica
+    #[arg(long, default_value_t = 1)]
+    replica: u32,
+    /// The container to move it to; the best other one when left out
+    #[arg(long, value_name = "CONTAINER")]
+    to: Option<Name>,
+    /// End once it has begun; `quorate migration get` shows how far it is
+    #[arg(long)]
+    no_wait: bool,
+}
+
+impl Row for MigrationView {
+    fn head(_: bool) -> Vec<&'static str> {
+        vec![
+            "ID", "REPLICA", "FROM", "TO", "CAUSE", "STEP", "DOWNTIME", "AGE", "REASON",
+        ]
+    }
+
+    fn cells(&self, _: bool) -> Vec<String> {
+        vec![
+            self.id.to_string(),
+            format!("{}/{}", self.agent_name, self.replica),
+            self.from.clone(),
+            self.to.clone(),
+            word(&self.cause),
+            word(&self.step),
+            or_dash(self.downtime_millis.map(|millis| format!("{millis}ms"))),
+            age(self.began_at),
+            self.reason.clone(),
+        ]
+    }
+}
+
+pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+    let (client, output) = (&context.client, &context.output);
+    match verb {
+        Verb::Ls(listing) => {
+            let fetch = async |page: &Page| client.migrations(page).await;
+            listing.show(output, Labelled::Not, fetch).await
+        }
+        Verb::Get { id } => output.one(&client.migration(&id).await?),
+        Verb::Cancel { id } => output.changed(
+            &format!("migration {id} is given up"),
+            &client.cancel_migration(&id).await?,
+        ),
+    }
+}
+
+/// Moves a replica, and shows each step until it is done or can't be. Each step has a deadline of its own.
+pub(in crate::cli) async fn migrate(
+    Context { client, output }: &Context,
+    asked: Migrate,
+) -> Result<(), Failure> {
+    let Migrate {
+        name,
+        replica,
+        to,
+        no_wait,
+    } = asked;
+    let begun = client
+        .migrate(
+            &name,
+            &MigrateRequest {
+                replica: Some(replica),
+                to,
+            },
+        )
+        .await?;
+    let (id, mut lines) = (begun.id.to_string(), Lines::default());
+    if no_wait {
+        return output.said(&format!("migration {id} has begun"), &begun);
+    }
+    loop {
+        let now = patiently(async || client.migration(&id).await).await?;
+        match now.step {
+            MigrationStep::Done => {
+                let downtime = now
+                    .downtime_millis
+                    .map(|millis| format!("; it did not run for {millis} ms"));
+                return output.said(
+                    &format!("{name}/{replica} {}{}", now.reason, downtime.unwrap_or_default()),
+                    &now,
+                );
+            }
+            MigrationStep::Undone | MigrationStep::Failed => {
+                let next = format!("`quorate agent get {name}` shows how it is now");
+                return Err(Failure::local(
+                    format!("{name}/{replica} was {}", now.reason),
+                    next,
+                ));
+            }
+            step => lines.show(&id, format!("{}: {}", word(&step), now.reason)),
+        }
+        sleep(LOOK).await;
+    }
+}

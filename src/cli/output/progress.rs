@@ -1,0 +1,26 @@
+//! Progress of long work, on standard error.
+
+use std::collections::BTreeMap;
+
+use indicatif::{ProgressBar, ProgressStyle};
+
+use crate::model::text::escaped;
+
+/// A bar for so many bytes. It shows only on a terminal, and is gone once it is dropped.
+pub(in crate::cli) fn of_bytes(total: u64) -> ProgressBar {
+    let style = ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {bytes_per_sec}");
+    ProgressBar::new(total).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+}
+
+/// A line about each of several things, whenever there is something new to say of it.
+#[derive(Debug, Default)]
+pub(in crate::cli) struct Lines(BTreeMap<String, String>);
+
+impl Lines {
+    pub(in crate::cli) fn show(&mut self, about: &str, line: String) {
+        if self.0.get(about) != Some(&line) {
+            eprintln!("{}", escaped(&format!("{about} {line}")));
+            self.0.insert(about.to_owned(), line);
+        }
+    }
+}

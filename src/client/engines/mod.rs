@@ -1,0 +1,4 @@
+//! Client methods for Docker Engines, their networks and network scans.
+
+mod discovery;
+mod networks;

@@ -1,0 +1,178 @@
+//! What clients ask for, by the names that the API has for it.
+
+use std::fmt::Display;
+
+use crate::{
+    command::{
+        AgentCommand, AgentEdit, CheckpointCommand, ClusterCommand, Command, ConfigCommand, ContainerCommand,
+        DiscoveryCommand, EngineCommand, HubCommand, MigrationCommand, PoolCommand, SecretCommand, Selection,
+    },
+    model::{Desired, Name},
+};
+
+/// An operation of the API, and what it is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Operation<'a> {
+    /// Its `operationId`, such as `tokens.revoke`.
+    pub id: &'a str,
+    /// The id of the object, or what else tells it apart; none for configs, which have names only, and for the cluster.
+    pub object: Option<String>,
+    /// The object's name, if the command has it.
+    pub name: Option<&'a Name>,
+}
+
+fn about<'a>(id: &'a str, object: impl Display, name: Option<&'a Name>) -> Operation<'a> {
+    let object = Some(object.to_string());
+    Operation { id, object, name }
+}
+
+fn whole<'a>(id: &'a str, name: Option<&'a Name>) -> Operation<'a> {
+    Operation {
+        id,
+        object: None,
+        name,
+    }
+}
+
+impl Command {
+    /// The operation that proposes it; `None` for what managers and runners do by themselves.
+    pub fn operation(&self) -> Option<Operation<'_>> {
+        match self {
+            Self::Cluster(of) => of.operation(),
+            Self::Config(ConfigCommand::Put { name, .. }) => Some(whole("configs.put", Some(name))),
+            Self::Config(ConfigCommand::Delete { name, .. }) => Some(whole("configs.delete", Some(name))),
+            Self::Container(of) => of.operation(),
+            Self::Agent(of) => of.operation(),
+            Self::Secret(SecretCommand::Put { name, .. }) => Some(whole("secrets.put", Some(name))),
+            Self::Secret(SecretCommand::Delete { name, .. }) => Some(whole("secrets.delete", Some(name))),
+            Self::Secret(SecretCommand::Reseal { .. }) => None,
+            Self::Engine(EngineCommand::Add { id, name, .. } | EngineCommand::AddSocket { id, name, .. }) => {
+                Some(about("engines.add", id, Some(name)))
+            }
+            Self::Engine(EngineCommand::Remove { id, .. }) => Some(about("engines.remove", id, None)),
+            Self::Engine(EngineCommand::SetState { .. } | EngineCommand::Identify { .. }) => None,
+            Self::Discovery(DiscoveryCommand::Scan { id, .. }) => Some(about("discovery.scan", id, None)),
+            Self::Discovery(DiscoveryCommand::Cancel { id }) => Some(about("discovery.cancel", id, None)),
+            Self::Discovery(DiscoveryCommand::Progress { .. } | DiscoveryCommand::End { .. }) => None,
+            Self::Checkpoint(of) => of.operation(),
+            Self::Migration(of) => of.operation(),
+            Self::Pool(of) => of.operation(),
+            Self::Hub(of) => of.operation(),
+        }
+    }
+}
+
+impl CheckpointCommand {
+    fn operation(&self) -> Option<Operation<'_>> {
+        Some(match self {
+            Self::Put { replica, .. } => about("checkpoints.put", replica.agent, None),
+            Self::Remove { replica, .. } => about("checkpoints.delete", replica.agent, None),
+            Self::Collect { .. } | Self::RecordLosses { .. } => return None,
+        })
+    }
+}
+
+impl MigrationCommand {
+    fn operation(&self) -> Option<Operation<'_>> {
+        Some(match self {
+            Self::Begin(wanted) => about("agents.migrate", wanted.replica.agent, None),
+            Self::Cancel(id) => about("migrations.cancel", id, None),
+            Self::Drain {
+                containers: Selection::One(id, _),
+                ..
+            } => about("containers.drain", id, None),
+            Self::Drain { .. } => whole("cluster.drain", None),
+            Self::Undrain(Selection::One(id, _)) => about("containers.undrain", id, None),
+            Self::Undrain(_) => whole("cluster.undrain", None),
+            Self::Rebalance { .. } => whole("cluster.rebalance", None),
+            Self::DrainOwn { .. } | Self::NoteObstacle { .. } | Self::Evict(_) => return None,
+        })
+    }
+}
+
+impl HubCommand {
+    fn operation(&self) -> Option<Operation<'_>> {
+        Some(match self {
+            Self::PutInbox { name, .. } => whole("inboxes.put", Some(name)),
+            Self::DeleteInbox(name) => whole("inboxes.delete", Some(name)),
+            Self::Resend(numbers) => about("dead_letters.resend", numbers.first()?, None),
+            Self::Purge(numbers) => about("dead_letters.purge", numbers.first()?, None),
+            Self::PurgeMailbox(address) => about("mailboxes.purge", address, address.name()),
+            Self::Batch(_) | Self::Tick | Self::NoteRefusal { .. } => return None,
+        })
+    }
+}
+
+impl PoolCommand {
+    fn operation(&self) -> Option<Operation<'_>> {
+        Some(match self {
+            Self::Create { id, spec } => about("pools.create", id, Some(&spec.name)),
+            Self::Update { id, .. } => about("pools.update", id, None),
+            Self::Delete { id, .. } => about("pools.delete", id, None),
+            Self::Step { .. } => return None,
+        })
+    }
+}
+
+impl ClusterCommand {
+    fn operation(&self) -> Option<Operation<'_>> {
+        Some(match self {
+            Self::CreateToken(token) => about("tokens.create", token.id, Some(&token.name)),
+            Self::RevokeToken(id) => about("tokens.revoke", id, None),
+            Self::CreateJoinToken(token) => about("join_tokens.create", token.id, None),
+            Self::RevokeJoinToken(id) => about("join_tokens.revoke", id, None),
+            Self::LiftBreaker { .. } => whole("breaker.lift", None),
+            Self::SetWindows { .. } => whole("liveness.set", None),
+            Self::AskForCa { .. } => whole("ca.rotate", None),
+            Self::NoteRequest { operation, object } => Operation {
+                id: operation,
+                object: object.as_ref().map(ToString::to_string),
+                name: None,
+            },
+            _ => return None,
+        })
+    }
+}
+
+impl ContainerCommand {
+    fn operation(&self) -> Option<Operation<'_>> {
+        Some(match self {
+            Self::Register { id, name, .. } => about("containers.register", id, Some(name)),
+            Self::Remove { id, .. } => about("containers.remove", id, None),
+            Self::Cordon { id, .. } => about("containers.cordon", id, None),
+            Self::Uncordon { id, .. } => about("containers.uncordon", id, None),
+            Self::Label { id, .. } => about("containers.label", id, None),
+            Self::Limit { id, .. } => about("containers.limit", id, None),
+            Self::Approve { id, .. } => about("containers.approve", id, None),
+            _ => return None,
+        })
+    }
+}
+
+impl AgentCommand {
+    fn operation(&self) -> Option<Operation<'_>> {
+        Some(match self {
+            Self::Deploy { id, spec } => about("agents.deploy", id, Some(&spec.name)),
+            Self::SetDesired { id, desired, .. } => {
+                let operation = match desired {
+                    Desired::Running => "agents.start",
+                    Desired::Paused => "agents.pause",
+                    Desired::Stopped => "agents.stop",
+                    Desired::Removed => "agents.delete",
+                };
+                about(operation, id, None)
+            }
+            Self::Change { id, change, .. } => {
+                let operation = match change {
+                    AgentEdit::Update(_) => "agents.update",
+                    AgentEdit::Scale(_) => "agents.scale",
+                    AgentEdit::Rollback(_) => "agents.rollback",
+                    AgentEdit::Restart => "agents.restart",
+                    AgentEdit::Resume => "agents.resume",
+                };
+                about(operation, id, None)
+            }
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,12 @@
+//! Manages the Raft group: bootstrap, membership changes, leadership transfer, version upgrades and recovery from a lost quorum.
+
+pub(super) mod bootstrap;
+pub(super) mod clocks;
+mod fetching;
+pub(super) mod finalize;
+pub(super) mod membership;
+pub(super) mod recovery;
+mod seed;
+pub(super) mod status;
+pub(super) mod step_down;
+pub(super) mod vitals;

@@ -1,0 +1,207 @@
+//! Snapshots on their way from one manager to another: a connection for each, one part after the other.
+//!
+//! What was begun and not ended leaves no trace.
+
+use std::{io::Read, pin::pin, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::future::try_join;
+use openraft::raft::SnapshotResponse;
+use serde::{Deserialize, Serialize};
+use tokio::{io::WriteHalf, time::timeout};
+
+use super::{runtime::blocking, terms::check_log};
+use crate::{
+    consensus::{
+        core::Core,
+        snapshot_store::{Incoming, SnapshotError},
+        types::{Snapshot, SnapshotMeta, TypeConfig, Vote},
+    },
+    model::{ManagerId, Member},
+    peers::{AskError, BoxedStream, Channel, Lane, Peers},
+    wire::FramedWriter,
+};
+
+/// Bytes of a snapshot sent at a time.
+const PART: usize = 1 << 20;
+
+/// One part of a snapshot, or its installation, may take this long.
+pub(super) const STEP: Duration = Duration::from_secs(60);
+
+/// A peer that says nothing for this long, or takes none of our answers, is gone. No entry goes to a manager while a snapshot is
+/// on its way to it, so a connection that a power cut has left open must not be waited on for a whole [`STEP`].
+const STUCK: Duration = Duration::from_secs(5);
+
+/// Between two signs of life of a receiver that has no answer yet.
+const ALIVE: Duration = Duration::from_secs(1);
+
+/// What is sent, each answered before the next.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::consensus) enum Piece {
+    /// The head.
+    Begin {
+        /// The vote of the leader that sends it.
+        vote: Vote,
+        /// What the snapshot is of.
+        meta: SnapshotMeta,
+    },
+    /// The next bytes.
+    Part(Bytes),
+    /// That was all.
+    End,
+}
+
+/// The answer to a piece.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::consensus) enum Taken {
+    /// Go on.
+    More,
+    /// It is in place.
+    Installed(SnapshotResponse<TypeConfig>),
+    /// It failed, and why.
+    Failed(String),
+    /// No answer yet: the piece is still coming, or being worked on.
+    Busy,
+}
+
+/// Sends a snapshot and waits until it is in place.
+///
+/// # Errors
+/// [`AskError`].
+pub(in crate::consensus) async fn send(
+    peers: &Peers,
+    target: ManagerId,
+    member: &Member,
+    vote: Vote,
+    snapshot: Snapshot,
+) -> Result<SnapshotResponse<TypeConfig>, AskError> {
+    let not_sent = |error: std::io::Error| AskError::NotSent(error.to_string());
+    let stream = peers.connect(Lane::SNAPSHOT, target, member).await;
+    let mut channel: Channel = stream.map_err(not_sent)?.into();
+    let meta = snapshot.meta;
+    step(&mut channel, &Piece::Begin { vote, meta }).await?;
+    let mut file = snapshot.snapshot.raw_reader();
+    loop {
+        let read = move || {
+            let mut part = Vec::with_capacity(PART);
+            (&mut file)
+                .take(PART as u64)
+                .read_to_end(&mut part)
+                .map(|_| (file, part))
+        };
+        let (left, part) = blocking(read).await.flatten().map_err(not_sent)?;
+        if part.is_empty() {
+            break;
+        }
+        file = left;
+        step(&mut channel, &Piece::Part(part.into())).await?;
+    }
+    match step(&mut channel, &Piece::End).await? {
+        Taken::Installed(answer) => Ok(answer),
+        _ => Err(AskError::Refused("it did not say that it is in place".into())),
+    }
+}
+
+async fn step(channel: &mut Channel, piece: &Piece) -> Result<Taken, AskError> {
+    let Channel { reader, writer } = channel;
+    let lost = |why: String| AskError::Lost(why);
+    let sent = async { writer.send(piece).await.map_err(|error| lost(error.to_string())) };
+    let answered = async {
+        loop {
+            match timeout(STUCK, reader.read::<Taken>()).await {
+                Ok(Ok(Some(Taken::Busy))) => {}
+                Ok(Ok(Some(Taken::Failed(why)))) => return Err(AskError::Refused(why)),
+                Ok(Ok(Some(taken))) => return Ok(taken),
+                Ok(Ok(None)) => return Err(lost("the connection ended".into())),
+                Ok(Err(error)) => return Err(lost(error.to_string())),
+                Err(_) => return Err(lost(format!("no sign of life within {STUCK:?}"))),
+            }
+        }
+    };
+    let exchange = timeout(STEP, try_join(sent, answered)).await;
+    let ((), taken) = exchange.map_err(|_| lost(format!("none within {STEP:?}")))??;
+    Ok(taken)
+}
+
+/// A snapshot on its way in.
+struct Arriving {
+    vote: Vote,
+    meta: SnapshotMeta,
+    receiver: Incoming,
+}
+
+/// Takes snapshots in.
+pub(in crate::consensus) async fn serve(core: Arc<Core>, stream: BoxedStream) {
+    let Channel {
+        mut reader,
+        mut writer,
+    } = stream.into();
+    let mut arriving: Option<Arriving> = None;
+    loop {
+        let mut next = pin!(async {
+            let piece = timeout(STEP, reader.read::<Piece>()).await.ok()?.ok()??;
+            if let Some(Arriving { vote, .. }) = &arriving {
+                core.heard(vote);
+            }
+            Some(
+                take(&core, &mut arriving, piece)
+                    .await
+                    .unwrap_or_else(Taken::Failed),
+            )
+        });
+        let taken = loop {
+            match timeout(ALIVE, &mut next).await {
+                Ok(taken) => break taken,
+                // An installation is not broken off, whatever becomes of its sender.
+                Err(_) if !say(&mut writer, &Taken::Busy).await => break next.await,
+                Err(_) => {}
+            }
+        };
+        let Some(taken) = taken else { return };
+        if !say(&mut writer, &taken).await {
+            return;
+        }
+    }
+}
+
+/// Whether the sender has taken it.
+async fn say(writer: &mut FramedWriter<WriteHalf<BoxedStream>>, taken: &Taken) -> bool {
+    writer.push(taken).is_ok() && matches!(timeout(STUCK, writer.flush()).await, Ok(Ok(())))
+}
+
+async fn take(core: &Core, arriving: &mut Option<Arriving>, piece: Piece) -> Result<Taken, String> {
+    let begun = arriving.take();
+    // The leader tries again, and finds out when there is room.
+    if !matches!(piece, Piece::End) && !core.rooms.takes_entries() {
+        return Err("this manager's disk is all but full".into());
+    }
+    match (piece, begun) {
+        (Piece::Begin { vote, meta }, _) => {
+            core.terms.check(&vote)?;
+            check_log(&vote, [meta.last_log_id.as_ref()])?;
+            let snapshots = core.snapshots.clone();
+            let receiver = file_work(move || snapshots.receive()).await?;
+            *arriving = Some(Arriving { vote, meta, receiver });
+            Ok(Taken::More)
+        }
+        (Piece::Part(part), Some(mut begun)) => {
+            *arriving = Some(file_work(move || begun.receiver.append(&part).map(|()| begun)).await?);
+            Ok(Taken::More)
+        }
+        (Piece::End, Some(Arriving { vote, meta, receiver })) => {
+            core.install(vote, meta, receiver).await.map(Taken::Installed)
+        }
+        (Piece::Part(_) | Piece::End, None) => Err("no snapshot was begun, or a part of it failed".into()),
+    }
+}
+
+/// Does file work where it holds nobody up.
+async fn file_work<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
+) -> Result<T, String> {
+    match blocking(work).await {
+        Ok(Ok(done)) => Ok(done),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(error) => Err(error.to_string()),
+    }
+}

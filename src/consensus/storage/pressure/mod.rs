@@ -1,0 +1,362 @@
+//! Whether managers have room for more: on the disk of their log, and in the memory that they may use.
+//!
+//! A log whose disk runs full in the middle of a write may be damaged, and a manager that was ended for want of
+//! memory is ended again at each start. So each manager looks at what it has left before that, and tells the leader.
+//!
+//! - Once no quorum has room, the leader refuses what adds something. What takes away, runners and control loops go
+//!   on: they need little, and are how room comes back.
+//! - A leader without room hands over to a manager that has some; see [`step_down`](crate::consensus::cluster::step_down).
+//! - A manager whose disk is all but full takes no entries. It stays a member, and catches up once there is room.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use openraft::async_runtime::watch::WatchReceiver;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use crate::{
+    command::Proposal,
+    consensus::{
+        cluster::{membership::quorum, status::followers},
+        core::{Core, Route},
+        metrics::show_room,
+        replication::runtime::blocking,
+    },
+    model::ManagerId,
+};
+
+/// How often a manager looks. A fast disk takes some dozen megabytes meanwhile, which [`RESERVE`] has.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// Left on a disk for what is written without adding anything: an eighth of it, or so many bytes.
+const RESERVE: u64 = 64 << 20;
+
+/// Below this the log can't go on: a thirty-second part of the disk, or so many bytes, which is two segments of its
+/// database.
+const LAST: u64 = 16 << 20;
+
+/// Snapshots on a disk at a time: the newest, and one that is being written.
+const SNAPSHOTS: u64 = 2;
+
+/// What the log's database takes for each byte of entries, at most. It never gives back what it took, and uses it again.
+const LOG_FACTOR: u64 = 3;
+
+/// Between two snapshots that are made for the room that deleted objects still take in the last one.
+const SHRINK_EVERY: Duration = Duration::from_secs(10);
+
+/// For less than this no such snapshot is made.
+const WORTH_IT: u64 = 1 << 20;
+
+/// Something that fills up, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Level {
+    /// What is left of it.
+    pub free: u64,
+    /// All of it.
+    pub size: u64,
+}
+
+/// What a manager fills with what it is told to keep. What is not known has no bound.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Levels {
+    /// The disk of the log and the snapshots.
+    pub disk: Option<Level>,
+    /// What this process may use of the machine's memory.
+    pub memory: Option<Level>,
+}
+
+/// Looks at the machine. It may block for a moment.
+pub type Gauge = Arc<dyn Fn() -> Levels + Send + Sync>;
+
+/// What a manager has room for; the text says what it has left.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::consensus) enum Room {
+    #[default]
+    Ample,
+    /// For nothing that adds.
+    Low(String),
+    /// For nothing.
+    None(String),
+}
+
+/// What a manager keeps on its disk, in bytes.
+#[derive(Debug, Clone, Copy, Default)]
+struct Kept {
+    /// What the next snapshot takes, about.
+    next: u64,
+    /// The snapshots that are there.
+    snapshots: u64,
+    /// What of that is a snapshot that is being written or received.
+    begun: u64,
+    /// What the log's files have free inside.
+    inside: u64,
+}
+
+impl Kept {
+    /// By the files in a manager's data directory. Blocks.
+    fn look(dir: &Path, next: u64, last: u64, log: u64) -> io::Result<Self> {
+        let (files, snapshots) = (files(&dir.join("raft"))?, files(&dir.join("snapshots"))?);
+        Ok(Self {
+            next,
+            snapshots,
+            begun: snapshots.saturating_sub(last),
+            inside: files.saturating_sub(LOG_FACTOR * log),
+        })
+    }
+
+    /// Whether the disk takes the next snapshot, and the log can go on then. Raft ends where one can't be written.
+    fn next_fits(self, levels: Levels) -> bool {
+        let disk = levels.disk.filter(|disk| disk.size > 0);
+        disk.is_none_or(|disk| disk.free + self.begun >= self.next + LAST.min(disk.size / 32))
+    }
+}
+
+/// What the files of a directory take on the disk.
+fn files(dir: &Path) -> io::Result<u64> {
+    let sizes = fs::read_dir(dir)?.map(|entry| -> io::Result<u64> {
+        // One that went away meanwhile takes nothing.
+        let blocks = entry?.metadata().map_or(0, |file| file.blocks());
+        Ok(blocks * 512)
+    });
+    sizes.sum()
+}
+
+impl Room {
+    /// Once there is too little, a quarter more than that has to be there.
+    fn of(levels: Levels, kept: Kept, before: &Self) -> Self {
+        let more = |bound: u64, was: bool| if was { bound / 4 * 5 } else { bound };
+        let (was_low, was_none) = (before.is_short(), matches!(before, Self::None(_)));
+        let told = |level: Level, of: &str| format!("{} MiB left {of}", level.free >> 20);
+        // Some file systems don't say how large they are.
+        if let Some(disk) = levels.disk.filter(|disk| disk.size > 0) {
+            let last = more(LAST.min(disk.size / 32), was_none);
+            if disk.free + kept.begun < kept.next || disk.free + kept.inside < last {
+                return Self::None(told(disk, "on its disk"));
+            }
+            let reserve = more(RESERVE.min(disk.size / 8), was_low);
+            let snapshots = (SNAPSHOTS * kept.next).saturating_sub(kept.snapshots);
+            let left = disk.free.checked_sub(snapshots);
+            if left.is_none_or(|left| left + kept.inside < reserve) {
+                return Self::Low(told(disk, "on its disk"));
+            }
+        }
+        match levels.memory {
+            Some(memory) if memory.free < more(memory.size / 5, was_low) => {
+                Self::Low(told(memory, "of the memory that it may use"))
+            }
+            _ => Self::Ample,
+        }
+    }
+
+    /// Whether there is no room for more.
+    pub fn is_short(&self) -> bool {
+        *self != Self::Ample
+    }
+
+    fn left(&self) -> Option<&str> {
+        match self {
+            Self::Ample => None,
+            Self::Low(left) | Self::None(left) => Some(left),
+        }
+    }
+}
+
+/// What a leader appends; the texts are for whoever is refused.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+enum Admission {
+    #[default]
+    All,
+    NothingNew(String),
+    Nothing(String),
+}
+
+impl Admission {
+    /// By the voters' rooms. `alive` are those that the leader hears from, itself among them.
+    fn of(
+        me: ManagerId,
+        voters: &BTreeSet<ManagerId>,
+        alive: &BTreeSet<ManagerId>,
+        rooms: &BTreeMap<ManagerId, Room>,
+    ) -> Self {
+        let short = rooms.iter().filter_map(|(id, room)| Some((id, room.left()?)));
+        let short: BTreeMap<_, _> = short.filter(|(id, _)| voters.contains(id)).collect();
+        if let Some(Room::None(left)) = rooms.get(&me) {
+            return Self::Nothing(format!("the leader, manager {me}, has {left}: free some"));
+        }
+        let have_room = voters
+            .iter()
+            .filter(|id| alive.contains(id) && !short.contains_key(id))
+            .count();
+        if short.is_empty() || have_room >= quorum(voters.len()) {
+            return Self::All;
+        }
+        let short: Vec<_> = short
+            .iter()
+            .map(|(id, left)| format!("manager {id} has {left}"))
+            .collect();
+        Self::NothingNew(format!(
+            "too few managers have room for more: {}; free some, or delete what is not needed",
+            short.join(", ")
+        ))
+    }
+}
+
+/// What one manager knows of everybody's room.
+#[derive(Debug, Default)]
+pub(in crate::consensus) struct Rooms {
+    own: ArcSwap<Room>,
+    /// What others said last, while this manager leads.
+    others: Mutex<BTreeMap<ManagerId, Room>>,
+    admission: ArcSwap<Admission>,
+    /// The size of this manager's disk, once it is known.
+    disk: AtomicU64,
+    /// Whether the next snapshot is known not to fit on it.
+    no_snapshot: AtomicBool,
+}
+
+impl Rooms {
+    /// The size of this manager's disk, if it is known.
+    pub fn disk(&self) -> Option<u64> {
+        Some(self.disk.load(Ordering::Relaxed)).filter(|size| *size > 0)
+    }
+
+    /// This manager's own, to be told.
+    pub fn own(&self) -> Room {
+        Room::clone(&self.own.load())
+    }
+
+    /// Notes what another manager says of itself.
+    pub fn hear(&self, from: ManagerId, room: Room) {
+        self.others().insert(from, room);
+    }
+
+    /// Whether entries may be written here.
+    pub fn takes_entries(&self) -> bool {
+        !matches!(**self.own.load(), Room::None(_))
+    }
+
+    /// Whether a snapshot may be made here.
+    pub fn takes_snapshot(&self) -> bool {
+        !self.no_snapshot.load(Ordering::Relaxed)
+    }
+
+    /// What another manager said last, while this one leads.
+    pub fn of(&self, id: ManagerId) -> Option<Room> {
+        self.others().get(&id).cloned()
+    }
+
+    /// Why this leader does not append a proposal, if there is no room for it.
+    pub fn refuses(&self, proposal: &Proposal) -> Option<String> {
+        match &**self.admission.load() {
+            Admission::All => None,
+            Admission::NothingNew(why) => proposal.command.adds().then(|| why.clone()),
+            Admission::Nothing(why) => Some(why.clone()),
+        }
+    }
+
+    fn others(&self) -> std::sync::MutexGuard<'_, BTreeMap<ManagerId, Room>> {
+        // Each critical section is a single operation.
+        self.others.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Looks again and again at what is left, and at what a manager keeps in `dir`.
+pub(in crate::consensus) async fn run(core: Arc<Core>, dir: PathBuf, gauge: Gauge) {
+    let mut looks = interval(LOOK_EVERY);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut shrunk: Option<Instant> = None;
+    loop {
+        looks.tick().await;
+        let state = core.shared.lock().bytes();
+        let last = core.snapshots.latest().map_or(0, |file| file.bytes());
+        let in_last = core.shared.in_snapshot.load(Ordering::Relaxed);
+        // What is not counted, such as kept answers and events, takes about as much as before.
+        let next = state + last.saturating_sub(in_last);
+        let (gauge, dir, log) = (gauge.clone(), dir.clone(), core.log.bytes() as u64);
+        let looked = blocking(move || Kept::look(&dir, next, last, log).map(|kept| (gauge(), kept))).await;
+        let (levels, kept) = match looked.flatten() {
+            Ok(looked) => looked,
+            Err(error) => {
+                // Too many open files, say.
+                tracing::debug!(%error, "what is left of the disk is not known");
+                continue;
+            }
+        };
+        let size = levels.disk.map_or(0, |disk| disk.size);
+        core.rooms.disk.store(size, Ordering::Relaxed);
+        let fits = kept.next_fits(levels);
+        core.rooms.no_snapshot.store(!fits, Ordering::Relaxed);
+        let before = core.rooms.own();
+        let now = Room::of(levels, kept, &before);
+        tell(&before, &now);
+        let disk = levels.disk.filter(|disk| disk.size > 0);
+        core.shared.noted.room(disk, now.left());
+        show_room(disk, !now.is_short());
+        core.rooms.own.store(Arc::new(now.clone()));
+        // Where adding is refused, the next snapshot may be far away.
+        let has_shrunk = in_last > 2 * state + WORTH_IT;
+        let due = shrunk.is_none_or(|at| at.elapsed() > SHRINK_EVERY);
+        if now.is_short() && has_shrunk && fits && due {
+            shrunk = Some(Instant::now());
+            if core.raft.trigger().snapshot().await.is_err() {
+                // Raft has ended, which others tell.
+                return;
+            }
+        }
+        if matches!(core.route(), Route::Here) {
+            core.weigh_rooms(now);
+        } else {
+            core.rooms.admission.store(Arc::default());
+            core.rooms.others().clear();
+        }
+    }
+}
+
+/// Says in the log what has changed, once.
+fn tell(before: &Room, now: &Room) {
+    match now {
+        Room::Ample if before.is_short() => tracing::info!("there is room again"),
+        Room::Low(left) if !matches!(before, Room::Low(_)) => {
+            tracing::warn!(%left, "this manager has no room for more: free some before its storage fails");
+        }
+        Room::None(left) if !matches!(before, Room::None(_)) => {
+            tracing::error!(%left, "this manager's disk is all but full: it takes no entries until there is room");
+        }
+        _ => {}
+    }
+}
+
+impl Core {
+    /// Decides what this leader appends from now on.
+    fn weigh_rooms(&self, own: Room) {
+        let me = self.me.id;
+        let voters: BTreeSet<_> = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.membership_config.membership().voter_ids().collect()
+        };
+        let followers = followers(&self.raft).into_iter();
+        let alive = followers
+            .filter(|(_, follower)| follower.healthy)
+            .map(|(id, _)| id);
+        let alive: BTreeSet<_> = alive.chain([me]).collect();
+        let mut rooms = self.rooms.others().clone();
+        rooms.insert(me, own);
+        let admission = Admission::of(me, &voters, &alive, &rooms);
+        self.rooms.admission.store(Arc::new(admission));
+    }
+}
+
+#[cfg(test)]
+mod tests;

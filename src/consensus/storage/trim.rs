@@ -1,0 +1,207 @@
+//! When a snapshot is made, and what of the log goes then.
+//!
+//! One is due after so many entries, or when the log holds many bytes: with the largest configs so many entries could be
+//! 50 GiB of log, of which sled holds every row in memory. Behind the snapshot raft drops all but the newest entries by
+//! their number; where they hold many bytes, all but the newest part of them goes here.
+//!
+//! All managers come to an entry at the same moment. Were all to write then, nobody's disk would be free for the log, and
+//! no write would be acknowledged meanwhile. So they take [`turns`](super::snapshot_scheduler), unless one is long overdue.
+//!
+//! A manager that is sent a snapshot needs the entries behind it next. If the leader's next snapshot took these away
+//! meanwhile, it would be sent that one, too, and so on for as long as the writes last. So the leader waits for it.
+
+use std::{sync::Arc, time::Duration};
+
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
+
+use super::snapshot_scheduler::MyTurn;
+use crate::{
+    consensus::{cluster::status::followers, core::Core},
+    model::Revision,
+};
+
+/// The log may hold so many bytes, or as many as the last snapshot: writing snapshots must not become most
+/// of the work.
+const BOUND: usize = 256 << 20;
+
+/// The part of a disk that this may be, where that is less.
+const DISK_PART: u64 = 16;
+
+/// How often the log is looked at.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// How long a snapshot waits for a manager that takes the one before it, at most.
+const WAITS: Duration = Duration::from_secs(60);
+
+/// The log as it is at a look.
+#[derive(Debug, Clone, Copy)]
+struct Look {
+    /// What it holds, and may hold.
+    bytes: usize,
+    bound: usize,
+    /// Where its newest part begins, a quarter of the bound; looked up only where it holds more than it may.
+    keep_from: Option<Revision>,
+    /// The last entry that a snapshot holds.
+    covered: Option<Revision>,
+    /// The last entry that is applied.
+    applied: Option<Revision>,
+    /// Entries between two snapshots.
+    every: u64,
+    /// Whether the disk takes a snapshot.
+    fits: bool,
+    /// Whether another manager takes the last snapshot now, or has just taken it.
+    is_taken: bool,
+}
+
+/// What to do about it.
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Nothing,
+    /// Make a snapshot when it is this manager's turn.
+    Snapshot,
+    /// Make it in any case.
+    SnapshotNow,
+    /// Drop everything up to here.
+    Purge(Revision),
+}
+
+impl Look {
+    fn step(self) -> Step {
+        match self.due() {
+            // It would end this manager, at each start again.
+            Step::Snapshot | Step::SnapshotNow if !self.fits => Step::Nothing,
+            Step::Snapshot | Step::SnapshotNow if self.is_taken && self.bytes <= self.bound => Step::Nothing,
+            due => due,
+        }
+    }
+
+    fn due(self) -> Step {
+        let past = |covered: Option<Revision>| covered.map_or(0, |last| last + 1);
+        let since = past(self.applied).saturating_sub(past(self.covered));
+        let large = self.bytes > self.bound;
+        let last = self.keep_from.and_then(|from| from.checked_sub(1));
+        if since >= self.every.saturating_mul(2) {
+            return Step::SnapshotNow;
+        }
+        match last.filter(|_| large) {
+            Some(last) if self.covered.is_some_and(|covered| covered >= last) => Step::Purge(last),
+            Some(_) if self.bytes > self.bound.saturating_mul(2) => Step::SnapshotNow,
+            Some(_) => Step::Snapshot,
+            None if since >= self.every => Step::Snapshot,
+            None => Step::Nothing,
+        }
+    }
+}
+
+fn look(core: &Core, every: u64) -> Look {
+    let snapshot = core.snapshots.latest().map_or(0, |file| file.bytes());
+    let of_disk = core.rooms.disk().map_or(u64::MAX, |size| size / DISK_PART);
+    let least = usize::try_from(of_disk).unwrap_or(usize::MAX).min(BOUND);
+    let bound = usize::try_from(snapshot).unwrap_or(usize::MAX).max(least);
+    let bytes = core.log.bytes();
+    let keep_from = (bytes > bound).then(|| core.log.newest(bound / 4));
+    let followers = followers(&core.raft);
+    let metrics = core.raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let covered = metrics.snapshot.as_ref().map(|id| id.index);
+    let purged = metrics.purged.as_ref().map(|id| id.index);
+    let takes_it = |holds| purged.is_some() && (holds < purged || holds == covered);
+    Look {
+        bytes,
+        bound,
+        keep_from: keep_from.flatten(),
+        covered,
+        applied: metrics.last_applied.as_ref().map(|id| id.index),
+        every,
+        fits: core.rooms.takes_snapshot(),
+        is_taken: followers.values().any(|one| one.healthy && takes_it(one.matched)),
+    }
+}
+
+/// Looks after the log until raft ends.
+pub(in crate::consensus) async fn run(core: Arc<Core>, every: u64) {
+    // Not at once: whether the disk takes a snapshot is found out first.
+    let mut looks = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut turn = MyTurn::default();
+    // What was covered when a snapshot was last asked for: until that changes, it is being made.
+    let mut asked_at = None;
+    let mut not_taken_at = Instant::now();
+    loop {
+        looks.tick().await;
+        let mut look = look(&core, every);
+        if !look.is_taken {
+            not_taken_at = Instant::now();
+        }
+        look.is_taken &= not_taken_at.elapsed() < WAITS;
+        let step = look.step();
+        // Asked again while it is written, and by one that does not wait, too: others are to see that it writes.
+        let mine = if matches!(step, Step::Snapshot | Step::SnapshotNow) {
+            turn.take(&core, step == Step::Snapshot).await
+        } else {
+            turn.end(&core).await;
+            false
+        };
+        let done = match step {
+            Step::Purge(last) => core.raft.trigger().purge_log(last).await,
+            _ if (mine || step == Step::SnapshotNow) && asked_at != Some(look.covered) => {
+                asked_at = Some(look.covered);
+                core.raft.trigger().snapshot().await
+            }
+            _ => Ok(()),
+        };
+        if done.is_err() {
+            // Raft has ended, which others tell.
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A snapshot is due after 100 entries, and the log may hold 100 bytes.
+    fn step(bytes: usize, keep_from: Option<Revision>, covered: Option<Revision>, applied: Revision) -> Step {
+        let look = Look {
+            bytes,
+            bound: 100,
+            keep_from,
+            covered,
+            applied: Some(applied),
+            every: 100,
+            fits: true,
+            is_taken: false,
+        };
+        let taken = Look {
+            is_taken: true,
+            ..look
+        }
+        .step();
+        assert_eq!(taken, if bytes > 100 { look.step() } else { Step::Nothing });
+        let full = Look { fits: false, ..look }.step();
+        assert!(matches!(full, Step::Nothing | Step::Purge(_)), "{full:?}");
+        look.step()
+    }
+
+    #[test]
+    fn a_large_log_is_covered_by_a_snapshot_first_and_dropped_then() {
+        assert_eq!(step(100, Some(7), Some(9), 9), Step::Nothing);
+        assert_eq!(step(101, Some(7), None, 9), Step::Snapshot);
+        assert_eq!(step(101, Some(7), Some(5), 9), Step::Snapshot);
+        assert_eq!(step(101, Some(7), Some(6), 9), Step::Purge(6));
+        // One entry that is larger than all that is kept.
+        assert_eq!(step(101, Some(0), Some(6), 9), Step::Nothing);
+        assert_eq!(step(101, None, Some(6), 9), Step::Nothing);
+    }
+
+    #[test]
+    fn a_snapshot_is_due_after_so_many_entries_and_waits_for_its_turn_for_no_more_than_as_many_again() {
+        assert_eq!(step(1, Some(0), None, 98), Step::Nothing);
+        assert_eq!(step(1, Some(0), None, 99), Step::Snapshot);
+        assert_eq!(step(1, Some(0), Some(99), 199), Step::Snapshot);
+        assert_eq!(step(1, Some(0), Some(99), 299), Step::SnapshotNow);
+        assert_eq!(step(201, Some(7), Some(5), 9), Step::SnapshotNow);
+    }
+}

@@ -1,0 +1,124 @@
+//! Places the agents that wait.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use futures::{StreamExt, stream};
+use metrics::histogram;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    command::{Loop, Outcome},
+    control::{Replica, log_clock::LogClock},
+    model::{Millis, ObjectKind, Tables},
+    plan::{Plan, Planner, Waiting},
+    state::State,
+    telemetry::PLACEMENT_LATENCY,
+};
+
+/// Placements in one entry: 150 kB, and some tens of milliseconds to apply. Each plan looks at all containers once.
+const BATCH: usize = 5_000;
+
+/// The pause after a batch: what was deployed meanwhile goes into one next batch.
+const BETWEEN_BATCHES: Duration = Duration::from_millis(10);
+
+/// The loop looks at least this often: what was planned and not placed is planned again then.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Between two looks at who has waited for long.
+const REVIEW: Duration = Duration::from_secs(10);
+
+/// Proposals of a review that are under way together.
+const TOGETHER: usize = 32;
+
+/// What a plan depends on. A placement that ends makes another agent of its own.
+const PLACING: Tables = Tables::of(&[ObjectKind::Container, ObjectKind::Agent]);
+
+pub(in crate::control) async fn run<R: Replica>(replica: R) {
+    let mut applied = replica.watch(PLACING);
+    let mut planner = Planner::default();
+    let mut reviewed = Instant::now();
+    let mut clock = LogClock::new();
+    loop {
+        applied.mark_unchanged();
+        let state = replica.state();
+        if state.pending().next().is_some() {
+            // Replicas settle while log time stands still, and may be preempted then.
+            let state = Arc::new(state.at(clock.now(&state, replica.wall())));
+            let plan;
+            (planner, plan) = look(planner, state.clone()).await;
+            let placed = place(&replica, &state, plan).await;
+            if reviewed.elapsed() >= REVIEW {
+                planner = review(&replica, planner).await;
+                reviewed = Instant::now();
+            }
+            if placed {
+                sleep(BETWEEN_BATCHES).await;
+                continue;
+            }
+        } else {
+            // Nobody waits: there is nothing to remember, and no state to keep for it.
+            planner = Planner::default();
+        }
+        // The sender lives as long as the replica, which this loop holds; a time-out is the period.
+        let _ = timeout(PERIOD, applied.changed()).await;
+    }
+}
+
+/// Plans where it holds nobody up.
+async fn look(mut planner: Planner, state: Arc<State>) -> (Planner, Plan) {
+    let planned = tokio::task::spawn_blocking(move || {
+        let plan = planner.plan(&state, BATCH);
+        (planner, plan)
+    });
+    let (planner, plan) = planned.await.unwrap_or_else(|_| {
+        tracing::error!("planning panicked");
+        Default::default()
+    });
+    for Waiting { more, reason, .. } in &plan.waiting {
+        tracing::debug!(replicas = more + 1, %reason, "replicas wait");
+    }
+    (planner, plan)
+}
+
+/// Has the state say why replicas have waited for long.
+async fn review<R: Replica>(replica: &R, mut planner: Planner) -> Planner {
+    let now = replica.state().now().max(SystemTime::now().into());
+    let reviewed = tokio::task::spawn_blocking(move || (planner.review(now, BATCH), planner));
+    let (commands, planner) = reviewed.await.unwrap_or_else(|_| {
+        tracing::error!("a review of waiting replicas panicked");
+        Default::default()
+    });
+    let proposals = stream::iter(commands).for_each_concurrent(TOGETHER, |command| async move {
+        if let Err(error) = replica.propose(Loop::Schedule, command).await {
+            tracing::debug!(%error, "why replicas wait was not confirmed");
+        }
+    });
+    proposals.await;
+    planner
+}
+
+/// Proposes placements. Whether any were made.
+async fn place<R: Replica>(replica: &R, state: &State, plan: Plan) -> bool {
+    let (now, latency) = (Millis::from(SystemTime::now()), histogram!(PLACEMENT_LATENCY));
+    for id in plan.bindings.iter().map(|binding| binding.replica) {
+        if let Some(waiting) = state.agent(id.agent).and_then(|agent| agent.replica(id.ordinal)) {
+            latency.record(now.since(waiting.waiting_since));
+        }
+    }
+    let Some(command) = plan.command() else {
+        return false;
+    };
+    match replica.propose(Loop::Schedule, command).await {
+        Ok(reply) => {
+            tracing::debug!(revision = reply.revision, result = ?reply.result, "placed");
+            matches!(reply.result, Ok(Outcome::Placed { made, .. }) if made > 0)
+        }
+        Err(error) => {
+            tracing::warn!(%error, "placements were not confirmed");
+            false
+        }
+    }
+}

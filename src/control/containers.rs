@@ -1,0 +1,101 @@
+//! Forgets containers that were stopped in order and have not come back for long.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use tokio::time::sleep;
+
+use super::Replica;
+use crate::{
+    command::{Command, ContainerCommand, Loop},
+    model::{Container, ContainerId, ContainerState, Millis},
+    state::State,
+};
+
+/// Containers in one entry.
+const BATCH: usize = 1_000;
+
+/// Between two looks, at least.
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) async fn run<R: Replica>(replica: R, after: Duration) {
+    loop {
+        let now = SystemTime::now().into();
+        let (due, next) = look(&replica.state(), now, after);
+        for ids in due.chunks(BATCH) {
+            propose(&replica, ids.to_vec(), after).await;
+        }
+        // Those that stopped one after the other go together, a hundredth of their time too late.
+        sleep(next.max(after / 100).max(PAUSE)).await;
+    }
+}
+
+/// The containers to forget now, and how long nobody will be due: no time, if some are. By log time, which apply goes
+/// by, they may be due a little later.
+fn look(state: &State, now: Millis, after: Duration) -> (Vec<ContainerId>, Duration) {
+    if state.by_state().containers(ContainerState::Stopped) == 0 {
+        return (Vec::new(), after);
+    }
+    let ends = |one: &Arc<Container>| Some((one.forgotten_at(after)?, one.id));
+    let ends = state.containers(None).filter_map(ends);
+    let (due, later): (Vec<_>, Vec<_>) = ends.partition(|(at, _)| *at <= now);
+    if !due.is_empty() {
+        return (due.into_iter().map(|(_, id)| id).collect(), Duration::ZERO);
+    }
+    let next = later.iter().map(|(at, _)| at.since(now)).min();
+    (Vec::new(), next.unwrap_or(after))
+}
+
+async fn propose<R: Replica>(replica: &R, ids: Vec<ContainerId>, after: Duration) {
+    tracing::info!(
+        containers = ids.len(),
+        "containers that were stopped long ago are forgotten"
+    );
+    let command = Command::Container(ContainerCommand::Forget { ids, after });
+    if let Err(error) = replica.propose(Loop::Forget, command).await {
+        tracing::warn!(%error, "that containers are forgotten was not confirmed");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::fixture::Alone;
+
+    fn leave(alone: &Alone, id: ContainerId) {
+        alone.ready(id, 1);
+        let leave = ContainerCommand::Leave { id, boot: 1 };
+        alone.apply(Command::Container(leave)).result.unwrap();
+    }
+
+    #[test]
+    fn it_looks_again_when_the_next_one_is_due() {
+        let (alone, after) = (Alone::new(), Duration::from_millis(50));
+        let looked = |now| look(&alone.state(), Millis(now), after);
+        assert_eq!(looked(1_000), (vec![], after));
+        for id in 1..=3 {
+            leave(&alone, ContainerId(id));
+        }
+        let since = |id| alone.state().container(ContainerId(id)).unwrap().since.0;
+        let due = |ids: &[u64]| ids.iter().map(|id| ContainerId(*id)).collect::<Vec<_>>();
+        assert_eq!(looked(since(1) + 49), (due(&[]), Duration::from_millis(1)));
+        // Whoever was not due by log time was forgotten up to a day late.
+        assert_eq!(looked(since(2) + 50), (due(&[1, 2]), Duration::ZERO));
+        assert_eq!(looked(since(3) + 50), (due(&[1, 2, 3]), Duration::ZERO));
+    }
+
+    #[tokio::test]
+    async fn a_container_that_was_stopped_long_ago_is_forgotten() {
+        let alone = Alone::new();
+        leave(&alone, ContainerId(1));
+        alone.ready(ContainerId(2), 1);
+        let loops = tokio::spawn(run(alone.clone(), Duration::from_millis(1)));
+        alone
+            .until("forgotten", |state| state.container(ContainerId(1)).is_none())
+            .await;
+        assert!(alone.state().container(ContainerId(2)).is_some());
+        loops.abort();
+    }
+}

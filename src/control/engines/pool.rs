@@ -1,0 +1,291 @@
+//! Keeps the containers of pools: decides which to add and to give up, and has engines make and remove them.
+//!
+//! A container gets its runner as any other one does that has none: by adoption. What this loop remembers is only time: since when a
+//! container is idle or awaited, and when an engine may be tried again. A new leader begins all of that anew.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+
+use super::{
+    adopt::Adopter,
+    pool_work::{Job, Unseal, Work},
+};
+use crate::{
+    backoff::Backoff,
+    command::{Command, Loop, PoolCommand, PoolStep},
+    control::Replica,
+    engine::EngineAccess,
+    model::{Container, EngineId, EngineState, ObjectKind, Pool, PoolId, Tables},
+    plan::{self, Demand},
+    state::{State, is_retired},
+};
+
+/// Between two looks, at least.
+const PERIOD: Duration = Duration::from_millis(250);
+
+/// From a container's start until its runner has to have joined.
+const JOINED_WITHIN: Duration = Duration::from_secs(120);
+
+/// Between two calls about one container.
+const AGAIN: Duration = Duration::from_secs(2);
+
+/// Between two looks for containers that a leader has made too late, when they had been given up.
+const SWEEP: Duration = Duration::from_secs(60);
+
+/// The pauses of a pool whose containers do not get ready.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+/// What is remembered of one container.
+#[derive(Debug, Default)]
+struct TrackedContainer {
+    /// When its engine first said that it runs.
+    started: Option<Instant>,
+    /// When its engine was last asked about it.
+    asked: Option<Instant>,
+    idle_since: Option<Instant>,
+    /// Why its engine did not make it.
+    failure: Option<String>,
+}
+
+/// What is remembered of one pool.
+#[derive(Debug)]
+struct Tended {
+    members: BTreeMap<u64, TrackedContainer>,
+    pauses: Backoff,
+    grows_from: Instant,
+    swept: Instant,
+}
+
+pub(in crate::control) async fn run<R: Replica>(
+    replica: R,
+    access: EngineAccess,
+    adopter: Option<Arc<Adopter>>,
+    unseal: Unseal,
+) {
+    let mut applied = replica.watch(Tables::of(&[ObjectKind::Pool]));
+    let (mut all, mut work) = (BTreeMap::<PoolId, Tended>::new(), Work::new(access, unseal));
+    loop {
+        applied.mark_unchanged();
+        let (state, began) = (replica.state(), Instant::now());
+        if state.pools().next().is_none() {
+            drop(state);
+            let _ = applied.changed().await;
+            continue;
+        }
+        all.retain(|id, _| state.pool(*id).is_some());
+        let planned = state.clone();
+        let Ok(mut demands) = spawn_blocking(move || plan::demands(&planned)).await else {
+            return;
+        };
+        let rest = PERIOD.max(began.elapsed() * 9);
+        let mut steps = work.results(|id, number, made| all.entry(id).or_default().note(number, made));
+        for pool in state.pools() {
+            let tended = all.entry(pool.id).or_default();
+            let mut own = tended.look(&state, pool, &mut work);
+            own.extend(match unadopted(pool, adopter.as_deref()) {
+                Some(why) => trouble(pool, why.into()),
+                None => tended.grow(&state, pool, demands.remove(&pool.id)),
+            });
+            steps.extend(own.into_iter().map(|step| (pool.id, step)));
+        }
+        drop(state);
+        for (id, step) in steps {
+            if let Err(error) = replica
+                .propose(Loop::Pool, Command::Pool(PoolCommand::Step { id, step }))
+                .await
+            {
+                tracing::warn!(%error, "a step of a pool was not confirmed");
+                break;
+            }
+        }
+        sleep(rest).await;
+    }
+}
+
+/// Why a pool's containers would get no runner.
+fn unadopted(pool: &Pool, adopter: Option<&Adopter>) -> Option<&'static str> {
+    match adopter {
+        None => {
+            Some("managers bring no runners into containers: set `adoption.enabled` in their configuration")
+        }
+        Some(adopter) if !adopter.selector.holds(|key| pool.spec.labels.get(key)) => Some(
+            "its containers would get no runner: give it labels that match `adoption.selector` of the managers",
+        ),
+        Some(_) => None,
+    }
+}
+
+/// Whether an engine is known not to answer.
+fn is_away(state: &State, engine: EngineId) -> bool {
+    state
+        .engine(engine)
+        .is_some_and(|engine| engine.state != EngineState::Connected)
+}
+
+fn trouble(pool: &Pool, why: String) -> Option<PoolStep> {
+    let why = Some(why).filter(|why| pool.trouble.as_ref() != Some(why));
+    why.map(|why| PoolStep::Trouble(Some(why)))
+}
+
+impl Default for Tended {
+    fn default() -> Self {
+        Self {
+            members: BTreeMap::new(),
+            pauses: PAUSES,
+            grows_from: Instant::now(),
+            swept: Instant::now(),
+        }
+    }
+}
+
+impl Tended {
+    /// Takes in what an engine has said of a container that was to be made.
+    fn note(&mut self, number: u64, made: Result<(), String>) {
+        let seen = self.members.entry(number).or_default();
+        match made {
+            Ok(()) => seen.started = seen.started.or(Some(Instant::now())),
+            Err(why) => seen.failure = Some(why),
+        }
+    }
+
+    /// What is to be said of the containers that a pool has. What engines have to do for them is begun.
+    fn look(&mut self, state: &Arc<State>, pool: &Arc<Pool>, work: &mut Work) -> Vec<PoolStep> {
+        self.members.retain(|number, _| pool.members.contains_key(number));
+        let mut steps = Vec::from_iter(surplus(state, pool));
+        let mut spare = pool.staying().count().saturating_sub(pool.spec.min as usize);
+        for (&number, member) in pool.members.iter().rev() {
+            let (seen, record) = (
+                self.members.entry(number).or_default(),
+                state.pool_container(pool, number),
+            );
+            let is_empty = record.is_none_or(|one| state.is_idle(one.id));
+            let retire = |idle, reason: &str| PoolStep::Retire {
+                number,
+                idle,
+                reason: reason.into(),
+            };
+            let (mut job, broken) = (None, seen.broken(pool, number, record));
+            match (member.leaving, record) {
+                (true, Some(record)) => {
+                    steps.extend((is_empty || !is_retired(record)).then(|| retire(false, "")))
+                }
+                (true, None) => job = Some(Job::Remove(number)).filter(|_| !is_away(state, member.engine)),
+                (false, _) if broken.is_some() => {
+                    let why = broken.unwrap_or_default();
+                    // Those that fail together count once.
+                    if self.grows_from <= Instant::now() {
+                        self.grows_from = Instant::now() + self.pauses.whole();
+                    }
+                    steps.extend([retire(false, &why)].into_iter().chain(trouble(pool, why)));
+                }
+                (false, Some(record)) if !record.waits_for_runner() => {
+                    if seen.started.take().is_some() {
+                        self.pauses.reset();
+                        steps.extend(pool.trouble.is_some().then_some(PoolStep::Trouble(None)));
+                    }
+                    seen.idle_since = is_empty.then(|| seen.idle_since.unwrap_or_else(Instant::now));
+                    // The scheduler has had its turn by then, however short the pool's own time is.
+                    let idle = Duration::from_secs(pool.spec.idle_seconds.into()).max(AGAIN);
+                    if spare > 0 && seen.idle_since.is_some_and(|since| since.elapsed() >= idle) {
+                        spare -= 1;
+                        steps.push(retire(true, &format!("`{}` has no agents", record.name)));
+                    }
+                }
+                (false, _) => job = Some(Job::Make(number)),
+            }
+            let is_due = seen.asked.is_none_or(|asked| asked.elapsed() >= AGAIN);
+            if job.is_some_and(|job| is_due && work.begin(state, pool, member.engine, job)) {
+                // It is made as soon as its digest is known.
+                seen.asked = (member.leaving || pool.digest.is_some()).then(Instant::now);
+            }
+        }
+        if self.swept.elapsed() >= SWEEP {
+            self.swept = Instant::now();
+            for engine in state.engines_of(pool).filter(|engine| !is_away(state, engine.id)) {
+                work.begin(state, pool, engine.id, Job::Sweep);
+            }
+        }
+        steps
+    }
+
+    /// The containers to add, for the pool's `min` and for replicas that wait. After a failure one is tried at a time.
+    fn grow(&self, state: &State, pool: &Pool, demand: Option<Demand>) -> Option<PoolStep> {
+        let lacking = (pool.spec.min as usize).saturating_sub(pool.staying().count());
+        let (wanted, reason) = match demand {
+            Some(demand) => (demand.containers.max(lacking), demand.reason),
+            None => (lacking, format!("it is to have {} at least", pool.spec.min)),
+        };
+        let is_awaited = |number| {
+            state
+                .pool_container(pool, number)
+                .is_none_or(|one| one.waits_for_runner())
+        };
+        let at_once = match pool.trouble {
+            Some(_) => usize::from(!pool.staying().any(is_awaited)),
+            None => pool.room(),
+        };
+        let count = wanted.min(at_once).min(pool.room());
+        if wanted == 0 && !pool.staying().any(is_awaited) {
+            return pool.trouble.is_some().then_some(PoolStep::Trouble(None));
+        }
+        if count == 0 || Instant::now() < self.grows_from {
+            return None;
+        }
+        let numbers = (pool.next..).take(count);
+        let Some(engines) = numbers.map(|number| state.engine_for(pool, number)).collect() else {
+            return trouble(
+                pool,
+                "none of its engines is connected: `quorate engine ls` says why".into(),
+            );
+        };
+        Some(PoolStep::Grow {
+            first: pool.next,
+            engines,
+            reason,
+        })
+    }
+}
+
+impl TrackedContainer {
+    /// Why a container that was to stay is of no use.
+    fn broken(&self, pool: &Pool, number: u64, record: Option<&Arc<Container>>) -> Option<String> {
+        let is_late = self
+            .started
+            .is_some_and(|started| started.elapsed() >= JOINED_WITHIN);
+        let why = match record {
+            Some(record) if record.fenced => record.reason.clone(),
+            Some(record) if !record.waits_for_runner() => return None,
+            Some(record) if is_late => format!("it has no runner after {JOINED_WITHIN:?}: {}", record.reason),
+            None if is_late => "its engine does not tell of it".into(),
+            _ => return self.failure.clone(),
+        };
+        Some(format!("container `{}`: {why}", pool.member_name(number)))
+    }
+}
+
+/// Gives up the containers beyond a pool's `max`, those with the fewest agents first.
+fn surplus(state: &State, pool: &Pool) -> impl Iterator<Item = PoolStep> {
+    let agents = |number: &u64| {
+        let record = state.pool_container(pool, *number);
+        record.map_or(0, |one| {
+            state.placements_in(one.id).filter(|one| !one.is_over()).count()
+        })
+    };
+    let mut staying: Vec<_> = pool.staying().rev().collect();
+    let (most, reason) = match pool.deleted {
+        true => (0, "the pool is deleted"),
+        false => (pool.spec.max as usize, "the pool has more than its `max`"),
+    };
+    staying.sort_by_cached_key(agents);
+    staying.truncate(staying.len().saturating_sub(most));
+    let retire = move |number| PoolStep::Retire {
+        number,
+        idle: false,
+        reason: reason.into(),
+    };
+    staying.into_iter().map(retire)
+}

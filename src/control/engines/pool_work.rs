@@ -1,0 +1,171 @@
+//! The calls to engines that pools have under way: one about each container, and a few to each engine.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use tokio::task::{Id, JoinSet};
+
+use crate::{
+    command::PoolStep,
+    engine::{Endpoint, EngineAccess, PoolEngine, PoolError, RegistryLogin},
+    model::{EngineId, Name, Pool, PoolId},
+    state::State,
+    task::SpawnBoxed,
+};
+
+/// Calls to one engine at a time.
+const AT_ONCE: usize = 4;
+
+type Login = dyn Fn(&Name) -> Option<RegistryLogin> + Send + Sync;
+
+/// Gives the value of a secret as a text, if this manager can read it.
+#[derive(Clone)]
+pub struct Unseal(pub Arc<Login>);
+
+impl fmt::Debug for Unseal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Unseal")
+    }
+}
+
+/// What an engine is to do for a pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::control) enum Job {
+    Make(u64),
+    Remove(u64),
+    /// Removes what the pool has given up, and a leader that had not heard of it has made all the same.
+    Sweep,
+}
+
+impl Job {
+    fn number(self) -> Option<u64> {
+        match self {
+            Self::Make(number) | Self::Remove(number) => Some(number),
+            Self::Sweep => None,
+        }
+    }
+}
+
+/// What is to be said in the log, if anything; or why it was not done.
+type Done = Result<Option<PoolStep>, String>;
+
+pub(in crate::control) struct Work {
+    access: EngineAccess,
+    unseal: Unseal,
+    running: JoinSet<Done>,
+    jobs: BTreeMap<Id, (PoolId, EngineId, Job)>,
+}
+
+impl Work {
+    pub(in crate::control) fn new(access: EngineAccess, unseal: Unseal) -> Self {
+        Self {
+            access,
+            unseal,
+            running: JoinSet::new(),
+            jobs: BTreeMap::new(),
+        }
+    }
+
+    /// Begins a job, unless its engine is busy or its container is being worked on. Whether it did.
+    pub(in crate::control) fn begin(
+        &mut self,
+        state: &Arc<State>,
+        pool: &Arc<Pool>,
+        engine: EngineId,
+        job: Job,
+    ) -> bool {
+        let mut theirs = self.jobs.values().filter(|(_, other, _)| *other == engine);
+        let same =
+            |(id, _, other): &(PoolId, EngineId, Job)| *id == pool.id && other.number() == job.number();
+        if theirs.clone().count() >= AT_ONCE || theirs.any(same) {
+            return false;
+        }
+        let endpoint = state
+            .engine(engine)
+            .map(|known| (known.name.clone(), self.access.to(known)));
+        let secret = pool
+            .spec
+            .registry_secret
+            .as_ref()
+            .filter(|_| matches!(job, Job::Make(_)));
+        let login = secret.map(|name| {
+            let login = (self.unseal.0)(name).filter(|login| login.contains(':'));
+            login.ok_or_else(|| format!("secret `{name}` does not exist, or does not hold `USER:PASSWORD`"))
+        });
+        let (id, pool, state) = (pool.id, pool.clone(), state.clone());
+        let task = self.running.spawn_boxed(async move {
+            let Some((name, endpoint)) = endpoint else {
+                // Nobody can reach it any more. What is left there is the operator's, who has removed the engine.
+                return match job {
+                    Job::Remove(number) => Ok(Some(PoolStep::Removed(number))),
+                    _ => Err("its engine was removed".into()),
+                };
+            };
+            let done = carry_out(&endpoint, (&state, &pool), job, login.transpose()?).await;
+            done.map_err(|error| format!("engine `{name}`: {error}"))
+        });
+        self.jobs.insert(task.id(), (id, engine, job));
+        true
+    }
+
+    /// The steps that follow from the jobs that have ended. `made` hears what became of each container that was to be made.
+    pub(super) fn results(
+        &mut self,
+        mut made: impl FnMut(PoolId, u64, Result<(), String>),
+    ) -> Vec<(PoolId, PoolStep)> {
+        let mut steps = Vec::new();
+        while let Some(ended) = self.running.try_join_next_with_id() {
+            let (task, done) = ended.unwrap_or_else(|error| (error.id(), Err("the call panicked".into())));
+            let Some((pool, _, job)) = self.jobs.remove(&task) else {
+                continue;
+            };
+            match (job, done) {
+                (_, Ok(Some(step))) => steps.push((pool, step)),
+                (Job::Make(number), done) => made(pool, number, done.map(drop)),
+                (_, Err(why)) => tracing::warn!(%pool, why, "a container of a pool is not removed yet"),
+                (_, Ok(None)) => {}
+            }
+        }
+        steps
+    }
+}
+
+async fn carry_out(
+    endpoint: &Endpoint,
+    (state, pool): (&State, &Pool),
+    job: Job,
+    login: Option<RegistryLogin>,
+) -> Result<Option<PoolStep>, PoolError> {
+    let engine = PoolEngine::open(endpoint).await?;
+    match (job, &pool.digest) {
+        // No container is made before the log has the digest: two leaders could find two.
+        (Job::Make(_), None) => {
+            let image = pool.spec.image.clone();
+            let digest = engine.digest(&image, login.as_ref()).await?;
+            Ok(Some(PoolStep::Pin { image, digest }))
+        }
+        (Job::Make(number), Some(digest)) => engine
+            .make(pool, number, digest, login.as_ref())
+            .await
+            .map(|()| None),
+        (Job::Remove(number), _) => {
+            engine
+                .remove(pool.id, |name| pool.number_of(name) == Some(number))
+                .await?;
+            Ok(Some(PoolStep::Removed(number)))
+        }
+        // What a later leader has added has a number that was not given yet in this state, however old that is.
+        (Job::Sweep, _) => {
+            let given_up = |name: &str| {
+                // Its engine may have been removed and added again, with agents in it all the while.
+                let is_empty = state
+                    .find_container(name)
+                    .is_none_or(|one| state.placed(one.id).is_none());
+                is_empty
+                    && pool
+                        .number_of(name)
+                        .is_some_and(|number| !pool.members.contains_key(&number))
+            };
+            engine.remove(pool.id, given_up).await.map(|()| None)
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Adopts a running container: copies the runner binary into it, starts the runner, and verifies which container a runner is in.
+
+pub mod adopt;
+mod archive;
+mod inside;
+mod install_dir;
+pub(super) mod program;
+pub(super) mod proof;
+mod resident;

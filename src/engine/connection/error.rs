@@ -1,0 +1,228 @@
+//! Why an engine could not be asked, in words of our own.
+//!
+//! What answers under an engine's address may be anything: whoever may look at engines would read there what some service
+//! inside says to this manager, and which files its machine has. So there is a closed list of reasons. What the other side
+//! said, and the system's own errors, go into this manager's log alone, plain and cut.
+
+use std::{error::Error, io};
+
+use bollard::errors::Error as Bollard;
+
+use super::calls::CALL;
+use crate::{
+    destinations::DialError,
+    model::{ManagerId, text::foreign, with_causes},
+};
+
+/// Characters of what others said that go into the log.
+const DETAIL: usize = 300;
+
+/// What comes before anything can be sent went wrong: the engine has not been asked for anything.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::engine) enum NotSent {
+    #[error(
+        "no engine answers at this socket: it has to be there on its manager's machine, and open to that manager"
+    )]
+    Socket(#[source] io::Error),
+    #[error("manager {manager}, on whose machine the socket is, can't be reached or finds no engine there")]
+    Elsewhere {
+        manager: ManagerId,
+        #[source]
+        source: io::Error,
+    },
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    /// Of this manager's own files.
+    #[error("{0}")]
+    Keys(String),
+    #[error(
+        "it shows an invalid peer certificate: one that the CA in its directory did not sign for this host"
+    )]
+    Certificate(#[source] io::Error),
+    #[error("TLS with it fails: it speaks none, or takes no certificate of this manager")]
+    Tls(#[source] io::Error),
+    #[error("the connection to it broke at once")]
+    Broken(#[source] Box<dyn Error + Send + Sync>),
+}
+
+/// An engine sends more than is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(in crate::engine) enum Excess {
+    #[error("it sends more than {} KiB where an engine sends less, and is asked again later", .0 >> 10)]
+    Bytes(u64),
+    #[error("it tells of more than {0} things at once, more than an engine has, and is asked again later")]
+    Things(usize),
+    #[error("it sends an answer in more parts than it has words, and is asked again later")]
+    Parts,
+    #[error("it never stops sending, and is asked again later")]
+    Pace,
+}
+
+/// Why an engine could not be asked.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::engine) enum CallError {
+    #[error(transparent)]
+    NotSent(NotSent),
+    #[error("it did not answer within {CALL:?}")]
+    TimedOut,
+    #[error("it answers with an error, which is in this manager's log")]
+    Refused { status: u16, words: String },
+    #[error("the connection to it broke before it had answered")]
+    Broken(#[source] Bollard),
+    #[error("what answers there does not speak as an engine does")]
+    Nonsense(#[source] Box<dyn Error + Send + Sync>),
+    #[error(transparent)]
+    Excess(Excess),
+    #[error("its stream of events ended")]
+    StreamEnded,
+    #[error(
+        "another engine answers there: {}, and this one is {known}; if it was replaced for good, remove it and add it again",
+        .found.as_ref().map_or("it does not say which".into(), |found| format!("it is {found}"))
+    )]
+    Another { known: String, found: Option<String> },
+}
+
+impl From<Bollard> for CallError {
+    fn from(error: Bollard) -> Self {
+        if let Some(excess) = excess(&error) {
+            return Self::Excess(excess);
+        }
+        match error {
+            // bollard's own limit, for the head of the answer only.
+            Bollard::RequestTimeoutError => Self::TimedOut,
+            Bollard::DockerResponseServerError { status_code, message } => Self::Refused {
+                status: status_code,
+                words: message,
+            },
+            Bollard::IOError { err } => match err.downcast::<NotSent>() {
+                Ok(unsent) => Self::NotSent(unsent),
+                Err(err) => Self::Broken(err.into()),
+            },
+            Bollard::HyperResponseError { err } if err.is_parse() => Self::Nonsense(err.into()),
+            Bollard::JsonDataError { .. }
+            | Bollard::JsonSerdeError { .. }
+            | Bollard::StrParseError { .. } => Self::Nonsense(error.into()),
+            other => Self::Broken(other),
+        }
+    }
+}
+
+impl From<serde_json::Error> for CallError {
+    fn from(error: serde_json::Error) -> Self {
+        Self::Nonsense(error.into())
+    }
+}
+
+impl From<Excess> for CallError {
+    fn from(excess: Excess) -> Self {
+        Self::Excess(excess)
+    }
+}
+
+/// The bound that a stream broke, wherever in the causes it is.
+fn excess(error: &Bollard) -> Option<Excess> {
+    // These two are passed over among the causes.
+    let first: &(dyn Error + 'static) = match error {
+        Bollard::IOError { err } => err,
+        Bollard::HyperResponseError { err } => err,
+        other => other,
+    };
+    let mut causes = std::iter::successors(Some(first), |error| (**error).source());
+    causes.find_map(|cause| {
+        let inner = cause.downcast_ref::<io::Error>()?.get_ref()?;
+        inner.downcast_ref::<Excess>().copied()
+    })
+}
+
+impl CallError {
+    /// Whether the engine answered that there is no such thing.
+    pub(in crate::engine) fn is_not_found(&self) -> bool {
+        self.status() == Some(404)
+    }
+
+    /// Whether what was asked for may have been done all the same.
+    pub(in crate::engine) fn is_unknown(&self) -> bool {
+        match self.status() {
+            // What stands between us and the engine says so when it got no answer itself.
+            Some(status) => matches!(status, 502 | 504),
+            None => !matches!(self, Self::NotSent(_) | Self::Another { .. }),
+        }
+    }
+
+    /// What the engine answered, if it did.
+    pub(in crate::engine) fn status(&self) -> Option<u16> {
+        match self {
+            Self::Refused { status, .. } => Some(*status),
+            _ => None,
+        }
+    }
+
+    /// What the other side or the system said, for this manager's log.
+    pub(in crate::engine) fn detail(&self) -> String {
+        let text = match self {
+            Self::Refused { status, words } => format!("status {status}: {words}"),
+            other => with_causes(other),
+        };
+        foreign(&text, DETAIL)
+    }
+
+    /// The error in words of our own; what else there is to know of it goes into the log.
+    pub(in crate::engine) fn told(&self) -> String {
+        tracing::info!(
+            detail = self.detail(),
+            "an engine did not do what it was asked for"
+        );
+        self.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_that_the_other_side_or_the_system_says_is_in_the_words() {
+        const SECRET: &str = "root:x:0:0";
+        let io = || io::Error::other(SECRET);
+        let errors = [
+            Bollard::DockerResponseServerError {
+                status_code: 500,
+                message: SECRET.into(),
+            }
+            .into(),
+            Bollard::IOError { err: io() }.into(),
+            Bollard::JsonDataError {
+                message: SECRET.into(),
+                column: 1,
+            }
+            .into(),
+            CallError::NotSent(NotSent::Socket(io())),
+            CallError::NotSent(NotSent::Tls(io())),
+            CallError::NotSent(NotSent::Dial(DialError::Io(io()))),
+            CallError::NotSent(NotSent::Elsewhere {
+                manager: 2,
+                source: io(),
+            }),
+        ];
+        for error in errors {
+            assert!(!error.to_string().contains(SECRET), "{error}");
+            assert!(error.detail().contains(SECRET), "{}", error.detail());
+        }
+        let garbled = CallError::Refused {
+            status: 500,
+            words: format!("\u{1b}[2J{}", "x".repeat(1_000)),
+        };
+        let detail = garbled.detail();
+        assert!(
+            !detail.contains('\u{1b}') && detail.chars().count() == DETAIL,
+            "{detail}"
+        );
+    }
+
+    #[test]
+    fn a_bound_that_was_broken_is_told_wherever_it_is_among_the_causes() {
+        let broken = io::Error::other(Excess::Bytes(1 << 20));
+        let error = CallError::from(Bollard::IOError { err: broken });
+        assert!(matches!(error, CallError::Excess(Excess::Bytes(_))), "{error:?}");
+    }
+}

@@ -1,0 +1,178 @@
+//! Questions to an engine whose answers are read by types of our own: see [`answers`](super::responses).
+//!
+//! Each answer has a bound on its bytes, and a list one on its elements besides. What is no list is read whole, which is
+//! why it may take little. Whoever keeps something of a list's elements has to bound that: a label takes some dozen times
+//! the bytes that it is sent with.
+
+use bollard::{BollardRequest, body_full, errors::Error};
+use bytes::Bytes;
+use data_encoding::BASE64;
+use futures::stream::{self, BoxStream, StreamExt as _};
+use hyper::{Method, Request, Response, body::Incoming};
+use serde::{Deserialize, de::DeserializeOwned};
+use tokio::time::timeout;
+
+use super::{
+    calls::CALL,
+    error::{CallError, Excess},
+    responses::{Event, FileStat},
+    streaming::{Body, Element, Pieces},
+    transport::{ANSWER, Meter, Way},
+};
+
+/// The longest list, in bytes: of four thousand containers, each with four times what it takes.
+const LIST: u64 = 16 << 20;
+
+/// How much an engine may send without an event in it.
+const EVENT: u64 = 1 << 20;
+
+/// Of an error's words so many bytes are read, about.
+const REFUSAL: usize = 16 << 10;
+
+/// What an engine says when it does not do what it is asked for.
+#[derive(Deserialize)]
+struct Refusal {
+    message: String,
+}
+
+/// A text as part of a query.
+pub(super) fn escaped(text: &str) -> String {
+    let mut escaped = String::new();
+    for byte in text.bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => escaped.push(byte.into()),
+            _ => escaped.push_str(&format!("%{byte:02X}")),
+        }
+    }
+    escaped
+}
+
+/// Asks and reads the whole answer, which is one object of so many bytes at most.
+pub(in crate::engine) async fn answer<T: DeserializeOwned>(
+    way: &Way,
+    target: &str,
+    most: u64,
+) -> Result<T, CallError> {
+    let asking = async {
+        let mut body = Body::of(get(way, target, Meter::new(most)).await?);
+        let mut answer = Vec::new();
+        while let Some(part) = body.next().await {
+            answer.extend_from_slice(&part?);
+        }
+        Ok(serde_json::from_slice(&answer)?)
+    };
+    timeout(CALL, asking).await.map_err(|_| CallError::TimedOut)?
+}
+
+/// Asks what is at a path in a container, which the head of the answer says.
+pub(super) async fn stat(way: &Way, target: &str) -> Result<FileStat, CallError> {
+    let asking = async {
+        let response = send(way, Method::HEAD, target, Meter::new(ANSWER)).await?;
+        let told = response.headers().get("x-docker-container-path-stat");
+        let told = told.and_then(|told| BASE64.decode(told.as_bytes()).ok());
+        let told = told.ok_or_else(|| CallError::Nonsense("it does not say what is there".into()))?;
+        Ok(serde_json::from_slice(&told)?)
+    };
+    timeout(CALL, asking).await.map_err(|_| CallError::TimedOut)?
+}
+
+/// Asks for a list and has `take` take each of its elements, of which there may be so many, until it refuses one.
+pub(in crate::engine) async fn each<T: DeserializeOwned>(
+    way: &Way,
+    target: &str,
+    most: usize,
+    mut take: impl FnMut(T) -> Result<(), Excess>,
+) -> Result<(), CallError> {
+    let asking = async {
+        let mut pieces = Pieces::of(get(way, target, Meter::new(LIST)).await?);
+        let no_list = || CallError::Nonsense("it is no list, or breaks off".into());
+        let (before, _) = pieces.up_to(|byte| byte == b'[').await?.ok_or_else(no_list)?;
+        if !is_blank(&before) {
+            return Err(no_list());
+        }
+        for count in 0.. {
+            let mut element = Element::default();
+            let (text, end) = pieces
+                .up_to(|byte| element.ends(byte))
+                .await?
+                .ok_or_else(no_list)?;
+            let last = end == b']';
+            if last && count == 0 && is_blank(&text) {
+                break;
+            }
+            if count == most {
+                return Err(Excess::Things(most).into());
+            }
+            take(serde_json::from_slice(&text)?)?;
+            if last {
+                break;
+            }
+        }
+        Ok(())
+    };
+    timeout(CALL, asking).await.map_err(|_| CallError::TimedOut)?
+}
+
+fn is_blank(text: &[u8]) -> bool {
+    text.iter().all(u8::is_ascii_whitespace)
+}
+
+/// Events from now on, one a line, until the stream ends or makes no sense any more.
+pub(in crate::engine) fn events(way: Way, target: String) -> BoxStream<'static, Result<Event, CallError>> {
+    let meter = Meter::new(EVENT);
+    let opened = async move {
+        match get(&way, &target, meter.clone()).await {
+            Ok(response) => lines(Pieces::of(response), meter).left_stream(),
+            Err(error) => stream::iter([Err(error)]).right_stream(),
+        }
+    };
+    stream::once(opened).flatten().boxed()
+}
+
+fn lines(pieces: Pieces, meter: Meter) -> impl futures::Stream<Item = Result<Event, CallError>> {
+    stream::unfold((pieces, meter), |(mut pieces, meter)| async move {
+        let line = loop {
+            match pieces.up_to(|byte| byte == b'\n').await {
+                Ok(Some((line, _))) if is_blank(&line) => {}
+                Ok(Some((line, _))) => break serde_json::from_slice(&line).map_err(CallError::from),
+                Ok(None) => return None,
+                Err(error) => break Err(error),
+            }
+        };
+        meter.refill();
+        Some((line, (pieces, meter)))
+    })
+}
+
+async fn get(way: &Way, target: &str, meter: Meter) -> Result<Response<Incoming>, CallError> {
+    send(way, Method::GET, target, meter).await
+}
+
+async fn send(
+    way: &Way,
+    method: Method,
+    target: &str,
+    meter: Meter,
+) -> Result<Response<Incoming>, CallError> {
+    let request: BollardRequest = Request::builder()
+        .method(method)
+        .uri(target)
+        .body(body_full(Bytes::new()))
+        .map_err(Error::from)?;
+    let response = way.clone().send(meter, request).await?;
+    if response.status().is_success() {
+        return Ok(response);
+    }
+    let status = response.status().as_u16();
+    let (mut body, mut said) = (Body::of(response), Vec::new());
+    while let Some(Ok(part)) = body.next().await
+        && said.len() < REFUSAL
+    {
+        said.extend_from_slice(&part);
+    }
+    let words = match serde_json::from_slice(&said) {
+        Ok(Refusal { message }) => message,
+        Err(_) => String::from_utf8_lossy(&said).into_owned(),
+    };
+    Err(CallError::Refused { status, words })
+}

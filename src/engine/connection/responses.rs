@@ -1,0 +1,247 @@
+//! What of an engine's answers is read: the few fields that are needed, with the engine's words as they come.
+//!
+//! Bollard's own types have every field, and know each state, type and mode by name. Engines get new ones, and others
+//! that speak Docker's API have words of their own: one that is unknown would make the whole answer unreadable, and
+//! with it the engine. Here an unknown word says nothing about the one container it stands for, and that is all.
+//!
+//! An empty object is two bytes, and a container with all its fields some hundreds: how many elements a list or a map in
+//! an answer may have is bounded while it is read.
+
+use std::{collections::BTreeMap, fmt, marker::PhantomData, path::Path};
+
+use serde::{
+    Deserialize, Deserializer,
+    de::{IgnoredAny, MapAccess, SeqAccess, Visitor},
+};
+
+type Texts = BTreeMap<String, String>;
+
+/// Elements of a list or a map that belongs to one container or network: four times the labels that are kept of one.
+const MOST: usize = 1_024;
+
+/// Reads a list or a map of at most [`MOST`] elements.
+fn few<'de, D, C>(from: D) -> Result<Option<C>, D::Error>
+where
+    D: Deserializer<'de>,
+    Few<C>: Visitor<'de, Value = Option<C>>,
+{
+    from.deserialize_any(Few(PhantomData))
+}
+
+struct Few<C>(PhantomData<C>);
+
+fn full<E: serde::de::Error>() -> E {
+    E::custom(format_args!(
+        "it has more than {MOST} of what a container has few of"
+    ))
+}
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for Few<Vec<T>> {
+    type Value = Option<Vec<T>>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a list of at most {MOST} elements")
+    }
+
+    fn visit_unit<E>(self) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Self::Value, A::Error> {
+        let mut read = Vec::new();
+        while let Some(element) = elements.next_element()? {
+            if read.len() == MOST {
+                return Err(full());
+            }
+            read.push(element);
+        }
+        Ok(Some(read))
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for Few<BTreeMap<String, T>> {
+    type Value = Option<BTreeMap<String, T>>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "an object of at most {MOST} fields")
+    }
+
+    fn visit_unit<E>(self) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
+        let mut read = BTreeMap::new();
+        while let Some((key, value)) = fields.next_entry()? {
+            if read.len() == MOST {
+                return Err(full());
+            }
+            read.insert(key, value);
+        }
+        Ok(Some(read))
+    }
+}
+
+/// What the engine speaks.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct Version {
+    pub api_version: Option<String>,
+}
+
+/// Which engine it is.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::engine) struct Info {
+    #[serde(rename = "ID")]
+    pub id: Option<String>,
+}
+
+/// A container in a list.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct Summary {
+    pub id: Option<String>,
+    #[serde(deserialize_with = "few")]
+    pub names: Option<Vec<String>>,
+    pub image: Option<String>,
+    #[serde(deserialize_with = "few")]
+    pub labels: Option<Texts>,
+    pub state: Option<String>,
+    pub status: Option<String>,
+    pub network_settings: Option<NetworkSettings>,
+    #[serde(deserialize_with = "few")]
+    pub mounts: Option<Vec<Mount>>,
+}
+
+/// The networks of a container, by name.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct NetworkSettings {
+    #[serde(deserialize_with = "few")]
+    pub networks: Option<BTreeMap<String, IgnoredAny>>,
+}
+
+/// An inspected container.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct Inspection {
+    pub id: Option<String>,
+    pub name: Option<String>,
+    /// The id of its image.
+    pub image: Option<String>,
+    pub platform: Option<String>,
+    pub state: Option<State>,
+    pub config: Option<Config>,
+    pub host_config: Option<HostConfig>,
+    #[serde(deserialize_with = "few")]
+    pub mounts: Option<Vec<Mount>>,
+    pub network_settings: Option<NetworkSettings>,
+    #[serde(rename = "ExecIDs", deserialize_with = "few")]
+    pub exec_ids: Option<Vec<String>>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct State {
+    pub status: Option<String>,
+    pub running: Option<bool>,
+    pub paused: Option<bool>,
+    pub exit_code: Option<i64>,
+    pub health: Option<Health>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct Health {
+    pub status: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct Config {
+    /// The name of its image.
+    pub image: Option<String>,
+    pub user: Option<String>,
+    #[serde(deserialize_with = "few")]
+    pub labels: Option<Texts>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct HostConfig {
+    pub readonly_rootfs: Option<bool>,
+    #[serde(deserialize_with = "few")]
+    pub tmpfs: Option<Texts>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct Mount {
+    #[serde(rename = "Type")]
+    pub kind: Option<String>,
+    pub name: Option<String>,
+    pub source: Option<String>,
+    pub destination: Option<String>,
+    #[serde(rename = "RW")]
+    pub writable: Option<bool>,
+}
+
+impl Mount {
+    /// Whether a path of the engine's machine can be written to through it, as far as is known.
+    pub(super) fn writes_to(&self, path: &Path) -> bool {
+        let source = self.source.as_deref().filter(|source| !source.is_empty());
+        self.writable != Some(false) && source.is_some_and(|source| path.starts_with(source))
+    }
+}
+
+/// What is at a path in a container.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::engine) struct FileStat {
+    /// Its kind and who may use it, as Go writes them.
+    pub mode: u32,
+}
+
+/// A network.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct Network {
+    pub id: Option<String>,
+    pub name: Option<String>,
+    pub driver: Option<String>,
+    pub scope: Option<String>,
+    pub internal: Option<bool>,
+    #[serde(deserialize_with = "few")]
+    pub labels: Option<Texts>,
+}
+
+/// An image.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct Image {
+    pub architecture: Option<String>,
+    pub id: Option<String>,
+    #[serde(deserialize_with = "few")]
+    pub repo_digests: Option<Vec<String>>,
+}
+
+/// Something happened.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct Event {
+    #[serde(rename = "Type")]
+    pub kind: Option<String>,
+    pub action: Option<String>,
+    pub actor: Option<Actor>,
+}
+
+/// To what it happened.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct Actor {
+    #[serde(rename = "ID")]
+    pub id: Option<String>,
+    #[serde(deserialize_with = "few")]
+    pub attributes: Option<Texts>,
+}

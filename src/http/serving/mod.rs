@@ -1,0 +1,9 @@
+//! Accepts and serves HTTP connections: listeners, limits, idle timeouts and graceful shutdown.
+
+mod activity;
+mod close_signal;
+pub(super) mod hosts;
+pub(super) mod listener;
+pub(super) mod server;
+mod unread;
+mod write_coalescing;

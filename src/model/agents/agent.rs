@@ -1,0 +1,157 @@
+//! Agents: workloads with a spec, a desired state and replicas.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::model::{
+    AgentSpec, Generation, Millis, PastSpec, Placement, Replica, ReplicaId, Replicas, Revision, Rollout,
+    encoding::named::named, primitives::id::typed_id,
+};
+
+/// Replicas of one agent, at most.
+pub const MAX_REPLICAS: u32 = 1_000;
+
+typed_id!(
+    /// An agent's id.
+    AgentId, "a", "an agent"
+);
+
+/// What the operator wants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Desired {
+    /// It runs somewhere.
+    Running,
+    /// It runs nowhere and stays known.
+    Stopped,
+    /// It runs nowhere and is forgotten once that is so.
+    Removed,
+    /// It runs nowhere for now, and is meant to go on.
+    Paused,
+}
+
+/// What was last observed of a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum AgentState {
+    /// Waits for a container.
+    Pending,
+    /// Has a container, whose runner has not answered yet.
+    Assigned,
+    /// The runner starts it, waits for its health check, or waits before starting it again.
+    Starting,
+    /// Its process runs, and has passed its health check if it has one.
+    Running,
+    /// The runner stops it.
+    Stopping,
+    /// Its process ended as wanted.
+    Stopped,
+    /// Its process ended and is not started again.
+    Failed,
+    /// It has no process, because its agent is paused.
+    Paused,
+    /// It crashed wherever it was tried. It waits for another spec or a restart.
+    CrashLoop,
+    /// It has waited for a container for two minutes, and still does.
+    Unschedulable,
+}
+
+impl AgentState {
+    /// All of them, in their order.
+    pub const ALL: [Self; 10] = [
+        Self::Pending,
+        Self::Assigned,
+        Self::Starting,
+        Self::Running,
+        Self::Stopping,
+        Self::Stopped,
+        Self::Failed,
+        Self::Paused,
+        Self::CrashLoop,
+        Self::Unschedulable,
+    ];
+
+    /// Whether the process ended for good: it is not started again in that placement.
+    pub fn is_over(self) -> bool {
+        matches!(self, Self::Stopped | Self::Failed | Self::CrashLoop)
+    }
+
+    /// Whether only a replica without a placement can be in this state.
+    pub fn is_unplaced(self) -> bool {
+        matches!(self, Self::Pending | Self::Paused | Self::Unschedulable)
+    }
+}
+
+/// An agent in the registry. Where its replicas are stands in their placements.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct Agent {
+    /// The agent's id.
+    pub id: AgentId,
+    /// What to run.
+    pub spec: Arc<AgentSpec>,
+    /// Counts the changes of the spec, from 1.
+    pub generation: Generation,
+    /// What the operator wants.
+    pub desired: Desired,
+    /// Its replicas. Those beyond the number that the spec asks for stay until they have stopped.
+    pub replicas: Replicas,
+    /// The revision of its last change, those of its placements among them.
+    pub version: Revision,
+    /// Log time of its deployment.
+    pub deployed_at: Millis,
+    /// Earlier specs, oldest first: the last ten, and those that are still needed.
+    #[serde(default)]
+    pub history: Box<[PastSpec]>,
+    /// Its last roll-out.
+    pub rollout: Option<Arc<Rollout>>,
+    /// Placements of an earlier epoch are to be replaced, whatever they run.
+    #[serde(default)]
+    pub restarted: Revision,
+}
+
+named!(Agent, omit & ["history", "rollout", "restarted"]);
+
+impl Agent {
+    /// The spec of a generation, while it is kept.
+    pub fn spec_of(&self, generation: Generation) -> Option<&Arc<AgentSpec>> {
+        if generation == self.generation {
+            return Some(&self.spec);
+        }
+        let past = self.history.iter().find(|past| past.generation == generation);
+        past.map(|past| &past.spec)
+    }
+
+    /// What all its specs take, in bytes of [`AgentSpec::bytes`].
+    pub fn spec_bytes(&self) -> u64 {
+        self.spec.bytes() + self.history.iter().map(|past| past.spec.bytes()).sum::<u64>()
+    }
+
+    /// Whether a roll-out has to replace this placement.
+    pub fn is_outdated(&self, placement: &Placement) -> bool {
+        placement.generation != self.generation || placement.epoch < self.restarted
+    }
+
+    /// Whether the replica with this ordinal is to have a process.
+    pub fn wants(&self, ordinal: u32) -> bool {
+        let unfinished = self
+            .replica(ordinal)
+            .is_some_and(|replica| replica.ended.is_none());
+        self.desired == Desired::Running && ordinal <= self.spec.replicas && unfinished
+    }
+
+    /// A replica by its ordinal.
+    pub fn replica(&self, ordinal: u32) -> Option<&Replica> {
+        self.replicas.get(ordinal)
+    }
+
+    /// Its replicas' ids, in order.
+    pub fn replica_ids(&self) -> impl Iterator<Item = ReplicaId> + use<> {
+        let agent = self.id;
+        (1..)
+            .zip(0..self.replicas.len())
+            .map(move |(ordinal, _)| ReplicaId { agent, ordinal })
+    }
+}

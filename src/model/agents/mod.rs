@@ -1,0 +1,12 @@
+//! Agents: their specs, replicas, placements, health checks and rollouts.
+
+pub(super) mod agent;
+pub(super) mod constraints;
+pub(super) mod health;
+pub(super) mod placement;
+pub(super) mod policy;
+pub(super) mod replicas;
+pub(super) mod report;
+pub(super) mod rollout;
+pub(super) mod spec;
+pub(super) mod spec_validation;

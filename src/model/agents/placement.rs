@@ -1,0 +1,176 @@
+//! Replicas and placements: the numbered copies of an agent, and where they are.
+
+use std::{fmt, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::{
+    AgentId, AgentState, ContainerId, Millis, Revision, encoding::named::named, primitives::id::typed_id,
+};
+
+typed_id!(
+    /// A placement's id. Apply counts them: none is given twice.
+    PlacementId, "p", "a placement"
+);
+
+impl Default for PlacementId {
+    /// The first one.
+    fn default() -> Self {
+        Self(1)
+    }
+}
+
+/// Counts the changes of an agent's spec, from 1.
+pub type Generation = u64;
+
+/// One of an agent's numbered copies: `1` to the number of its replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ReplicaId {
+    /// The agent.
+    pub agent: AgentId,
+    /// Which of its copies.
+    pub ordinal: u32,
+}
+
+impl fmt::Display for ReplicaId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.agent, self.ordinal)
+    }
+}
+
+/// What of a replica outlives its placements.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct Replica {
+    /// The revision of the entry that made its last active placement the active one: the fencing token.
+    /// Zero before the first. It only grows.
+    #[serde(default)]
+    pub epoch: Revision,
+    /// Why it has no active placement, where more is to be said than that it waits or was stopped.
+    pub reason: Option<Arc<str>>,
+    /// Log time since which it has no placement.
+    #[serde(default)]
+    pub waiting_since: Millis,
+    /// Whether it has waited for long. The reason then says what for.
+    #[serde(default)]
+    pub unschedulable: bool,
+    /// How it ended for good. It is not placed again then, whatever becomes of its container.
+    pub ended: Option<AgentState>,
+    /// The exit code that it ended with.
+    pub exit_code: Option<u8>,
+    /// The last of its placements that has ended. That container keeps its output for a while.
+    pub previous: Option<(PlacementId, ContainerId)>,
+    /// How often in a row it was moved because it crashed.
+    #[serde(default)]
+    pub moves: u8,
+    /// Log time at which the last of these moves was due, or is.
+    #[serde(default)]
+    pub move_at: Millis,
+}
+
+named!(
+    Replica,
+    omit & [
+        "epoch",
+        "reason",
+        "waiting_since",
+        "unschedulable",
+        "ended",
+        "exit_code",
+        "previous",
+        "moves",
+        "move_at"
+    ]
+);
+
+impl Replica {
+    /// Forgets how it has fared: an operator wants it tried again.
+    pub fn begin_anew(&mut self, now: Millis) {
+        *self = Self {
+            epoch: self.epoch,
+            previous: self.previous,
+            waiting_since: now,
+            ..Self::default()
+        };
+    }
+}
+
+/// What a placement is to its replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PlacementRole {
+    /// It acts, under the replica's epoch. A replica has one such placement at most.
+    Active,
+    /// It is prepared to become the active one.
+    Incoming,
+    /// It was the active one.
+    Outgoing,
+}
+
+/// A replica in a container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct Placement {
+    /// The placement's id; none is given twice.
+    pub id: PlacementId,
+    /// Which replica.
+    pub replica: ReplicaId,
+    /// Where.
+    pub container: ContainerId,
+    /// The revision of the entry that made it the active one; zero before.
+    #[serde(default)]
+    pub epoch: Revision,
+    /// Which generation of the agent's spec it runs.
+    pub generation: Generation,
+    /// What it is to its replica.
+    pub role: PlacementRole,
+    /// What was last observed; never pending.
+    pub state: AgentState,
+    /// Why it is in this state, for a person to act on.
+    #[serde(default)]
+    pub reason: String,
+    /// How often its process was started again.
+    #[serde(default)]
+    pub restarts: u32,
+    /// The number of the runner's start that made the last report.
+    #[serde(default)]
+    pub reporter: Revision,
+    /// The number of that report. What has a smaller one was overtaken on its way.
+    #[serde(default)]
+    pub reported: u64,
+    /// The revision of its last change.
+    pub version: Revision,
+    /// Log time since which it is running without a break.
+    pub running_since: Option<Millis>,
+    /// Whether it is to stop, so that its replica is placed anew or goes.
+    #[serde(default)]
+    pub leaving: bool,
+    /// The revision that gave its room to another replica. Placements from then on start once this one has ended.
+    pub displaced: Option<Revision>,
+}
+
+named!(
+    Placement,
+    omit & [
+        "epoch",
+        "reason",
+        "restarts",
+        "reporter",
+        "reported",
+        "running_since",
+        "leaving",
+        "displaced"
+    ]
+);
+
+impl Placement {
+    /// Whether it counts against what its container can host.
+    pub fn takes_room(&self) -> bool {
+        !self.is_over() && self.displaced.is_none()
+    }
+
+    /// Whether its process ended for good: it is not started again in this placement.
+    pub fn is_over(&self) -> bool {
+        self.state.is_over()
+    }
+}

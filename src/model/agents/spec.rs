@@ -1,0 +1,314 @@
+//! An agent's spec: what to run, where, and how.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::{
+    ToSchema,
+    openapi::{ArrayBuilder, ObjectBuilder, Type},
+};
+
+use crate::model::{
+    Affinity, AgentKind, CheckpointPolicy, Constraints, DisconnectPolicy, Handover, HealthCheck, Injection,
+    InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal, Resources, RestartPolicy, Strategy,
+    UpdatePolicy,
+    encoding::named::named,
+    hub::{Allow, MailboxPolicy, TopicPattern},
+};
+
+/// What to run, and how.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self", deny_unknown_fields)]
+pub struct AgentSpec {
+    /// Unique among agents.
+    pub name: Name,
+    /// The program, as a path inside the container or a name on its `PATH`.
+    #[schema(min_length = 1, max_length = 8192)]
+    pub command: String,
+    /// Its arguments.
+    #[serde(default)]
+    #[schema(max_items = 256)]
+    pub args: Vec<String>,
+    /// Its environment, added to that of its container.
+    #[serde(default)]
+    pub env: BTreeMap<String, String>,
+    /// Its working directory; that of its container when absent, or else one of its own.
+    #[serde(default)]
+    #[schema(max_length = 8192)]
+    pub working_dir: Option<String>,
+    /// Whom it runs as in its container, by name or number; a user of its own when absent.
+    #[serde(default)]
+    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")]
+    pub user: Option<String>,
+    /// Labels for selectors.
+    #[serde(default)]
+    pub labels: Labels,
+    /// What it needs; a container without that much free is not chosen. The memory is its limit, too, and so is
+    /// the CPU where its runner has a control group.
+    #[serde(default)]
+    pub resources: Resources,
+    /// Containers must match this label selector, such as `zone=a,gpu`. It may also ask for what a runner
+    /// declared or found: `capability/gpu`, `interpreter/python3>=3.11`, `cap.gpu>=1`.
+    #[serde(default)]
+    pub constraints: Constraints,
+    /// How many copies of it there are. To have none, stop it.
+    #[serde(default = "default_replicas")]
+    #[schema(default = default_replicas, minimum = 1, maximum = 1000)]
+    pub replicas: u32,
+    /// How a container is chosen.
+    #[serde(default)]
+    pub strategy: Strategy,
+    /// What happens when its process ends.
+    #[serde(default)]
+    pub restart: RestartPolicy,
+    /// What may happen while its container can't be reached.
+    #[serde(default)]
+    pub on_disconnect: DisconnectPolicy,
+    /// Seconds between the stop signal and SIGKILL.
+    #[serde(default = "default_grace")]
+    #[schema(default = default_grace, maximum = 3600)]
+    pub stop_grace_seconds: u64,
+    /// The signal that asks it to stop.
+    #[serde(default)]
+    pub stop_signal: ProcessSignal,
+    /// Whether it is meant to end.
+    #[serde(default)]
+    pub kind: AgentKind,
+    /// Seconds after which its process is stopped and has failed, with exit code 124; 0 for no such bound.
+    #[serde(default)]
+    #[schema(maximum = 31536000)]
+    pub timeout_seconds: u32,
+    /// Leaves out the environment of its container, but for `PATH`.
+    #[serde(default)]
+    pub clean_env: bool,
+    /// The configs that it is given.
+    #[serde(default)]
+    #[schema(max_items = 32)]
+    pub configs: Vec<Injection>,
+    /// The secrets that it is given.
+    #[serde(default)]
+    #[schema(max_items = 32)]
+    pub secrets: Vec<Injection>,
+    /// Where it reaches its local API.
+    #[serde(default)]
+    pub local_api: LocalApi,
+    /// How its runner finds out whether it is well. Without a check it is well while its process runs.
+    #[serde(default)]
+    pub health: Option<Box<HealthCheck>>,
+    /// Seconds without output, a heartbeat or word that it is busy, after which it is stuck and is restarted; 0 for no
+    /// such bound.
+    #[serde(default)]
+    #[schema(maximum = 31536000)]
+    pub progress_seconds: u32,
+    /// What happens to output beyond 1 MiB a second.
+    #[serde(default)]
+    pub output: OutputPolicy,
+    /// The ports that it listens on. No two agents in a container have the same one.
+    #[serde(default)]
+    #[schema(schema_with = ports_schema)]
+    pub ports: Vec<u16>,
+    /// Replicas that it prefers to be close to.
+    #[serde(default)]
+    #[schema(max_items = 32)]
+    pub affinity: Vec<Affinity>,
+    /// Replicas that it is never placed close to.
+    #[serde(default)]
+    #[schema(max_items = 32)]
+    pub anti_affinity: Vec<Affinity>,
+    /// What its replicas are spread over evenly: `container`, `engine`, or the key of a label such as `zone`.
+    #[serde(default)]
+    #[schema(min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9._/-]+$")]
+    pub spread: Option<String>,
+    /// Higher ones are placed first, and may displace lower ones.
+    #[serde(default)]
+    #[schema(maximum = 65535)]
+    pub priority: u16,
+    /// Whether it may be displaced although it is exclusive and has no checkpoint.
+    #[serde(default)]
+    pub preemptible: bool,
+    /// How this spec replaces the one before it, and how many replicas are moved at a time.
+    #[serde(default)]
+    pub update: Option<UpdatePolicy>,
+    /// When it is asked for checkpoints, and how many are kept.
+    #[serde(default)]
+    pub checkpoint: Option<CheckpointPolicy>,
+    /// How a replica is handed over when it is moved.
+    #[serde(default)]
+    pub handover: Handover,
+    /// Whether a rebalance may move it. When absent, it may move only an `at_least_once` agent.
+    #[serde(default)]
+    pub rebalance: Option<bool>,
+    /// The topics whose messages it gets.
+    #[serde(default)]
+    #[schema(max_items = 256)]
+    pub subscribe: Vec<TopicPattern>,
+    /// What it may send to, call and read beyond its own prefix.
+    #[serde(default)]
+    pub allow: Option<Box<Allow>>,
+    /// How its mailboxes behave.
+    #[serde(default)]
+    pub mailbox: Option<Box<MailboxPolicy>>,
+    /// Only the next version knows it.
+    #[cfg(feature = "planted")]
+    #[serde(default, skip_serializing_if = "crate::model::next::Motto::is_none")]
+    #[schema(ignore)]
+    pub motto: crate::model::cluster::next::Motto,
+}
+
+named!(
+    AgentSpec,
+    omit & [
+        "args",
+        "env",
+        "working_dir",
+        "user",
+        "labels",
+        "resources",
+        "constraints",
+        "strategy",
+        "restart",
+        "on_disconnect",
+        "stop_signal",
+        "kind",
+        "timeout_seconds",
+        "clean_env",
+        "configs",
+        "secrets",
+        "local_api",
+        "health",
+        "progress_seconds",
+        "output",
+        "ports",
+        "affinity",
+        "anti_affinity",
+        "spread",
+        "priority",
+        "preemptible",
+        "update",
+        "checkpoint",
+        "handover",
+        "rebalance",
+        "subscribe",
+        "allow",
+        "mailbox"
+    ]
+);
+
+fn ports_schema() -> ArrayBuilder {
+    let port = ObjectBuilder::new()
+        .schema_type(Type::Integer)
+        .minimum(Some(1))
+        .maximum(Some(u16::MAX));
+    let about = "The ports that it listens on. No two agents in a container have the same one.";
+    ArrayBuilder::new()
+        .items(port)
+        .max_items(Some(32))
+        .description(Some(about))
+}
+
+fn default_replicas() -> u32 {
+    1
+}
+
+fn default_grace() -> u64 {
+    10
+}
+
+impl AgentSpec {
+    /// About how many bytes of memory it takes. Every version of this program must count the same for the same
+    /// spec, as the cluster's bound is decided by it: a field that is added counts from a cluster version on.
+    pub fn bytes(&self) -> u64 {
+        let text = |text: &str| (size_of::<String>() + text.len()) as u64;
+        let args: u64 = self.args.iter().map(|arg| text(arg)).sum();
+        let env: u64 = self.env.iter().map(|(key, value)| text(key) + text(value)).sum();
+        let labels: u64 = self
+            .labels
+            .iter()
+            .map(|(key, value)| text(key) + text(value))
+            .sum();
+        let fixed = [self.name.as_str(), &self.command, self.constraints.as_str()];
+        let fixed = fixed
+            .into_iter()
+            .chain(self.working_dir.as_deref())
+            .chain(self.user.as_deref());
+        let inputs = self.configs.iter().chain(&self.secrets);
+        let inputs = inputs.flat_map(|one| [Some(one.name.as_str()), one.env.as_deref()]);
+        let affinities = self.affinity.iter().chain(&self.anti_affinity);
+        let affinities = affinities.flat_map(|one| [one.agent.as_deref(), Some(one.by.as_str())]);
+        let check = self
+            .health
+            .iter()
+            .flat_map(|check| check.command.iter().chain(&check.path));
+        let more = inputs.chain(affinities).chain([self.spread.as_deref()]).flatten();
+        args + env
+            + self.hub_bytes()
+            + labels
+            + fixed
+                .chain(more)
+                .chain(check.map(String::as_str))
+                .map(text)
+                .sum::<u64>()
+    }
+
+    /// The cluster version that all it uses came with: before, an older manager would lose what it does not know.
+    pub fn since(&self) -> u16 {
+        #[cfg(feature = "planted")]
+        if !self.motto.is_none() {
+            return crate::model::cluster::next::SINCE;
+        }
+        1
+    }
+
+    /// Whether a process of the other spec, in its container, is one of this spec, too. Such a change restarts nothing.
+    pub fn runs_as(&self, other: &Self) -> bool {
+        // What is not named here needs a restart, and so does a field that is added later.
+        let but_for_policies = Self {
+            labels: self.labels.clone(),
+            replicas: self.replicas,
+            strategy: self.strategy,
+            affinity: self.affinity.clone(),
+            spread: self.spread.clone(),
+            priority: self.priority,
+            preemptible: self.preemptible,
+            restart: self.restart,
+            stop_signal: self.stop_signal,
+            stop_grace_seconds: self.stop_grace_seconds,
+            update: self.update,
+            checkpoint: self.checkpoint,
+            handover: self.handover,
+            rebalance: self.rebalance,
+            subscribe: self.subscribe.clone(),
+            allow: self.allow.clone(),
+            mailbox: self.mailbox.clone(),
+            ..other.clone()
+        };
+        *self == but_for_policies
+    }
+
+    /// Whether a process that ended by itself is started again.
+    pub fn restarts_after(&self, success: bool) -> bool {
+        match self.restart {
+            RestartPolicy::Always => self.kind == AgentKind::Service,
+            RestartPolicy::OnFailure => !success,
+            RestartPolicy::Never => false,
+        }
+    }
+
+    /// Whether two copies of a replica may act at once.
+    pub fn may_overlap(&self) -> bool {
+        self.on_disconnect == DisconnectPolicy::AtLeastOnce
+    }
+
+    /// The configs and secrets that it names.
+    pub fn inputs(&self) -> impl Iterator<Item = (InputKey, &Injection)> {
+        let configs = self
+            .configs
+            .iter()
+            .map(|one| (InputKey::Config(one.name.clone()), one));
+        configs.chain(
+            self.secrets
+                .iter()
+                .map(|one| (InputKey::Secret(one.name.clone()), one)),
+        )
+    }
+}

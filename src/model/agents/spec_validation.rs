@@ -1,0 +1,309 @@
+//! What a spec must keep to, beyond what its types say.
+
+use std::{collections::BTreeMap, ops::RangeInclusive};
+
+use crate::model::{
+    AgentSpec, ChangePolicy, CheckKind, HealthCheck, MAX_POOL_SIZE, MAX_REPLICAS, OWN_PREFIX, PoolSpec,
+    primitives::{label::check_key, text::is_plain},
+};
+
+const MAX_ARGS: usize = 256;
+const MAX_ENV: usize = 256;
+const MAX_TEXT: usize = 8 * 1024;
+const MAX_USER: usize = 64;
+/// Configs, secrets, ports and affinities, each.
+const MAX_LISTED: usize = 32;
+const HOUR: u64 = 3600;
+const YEAR: u64 = 365 * 24 * HOUR;
+
+/// Why a spec is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SpecError {
+    /// The command is empty.
+    #[error("`command` is empty: name the program the agent runs, such as `/usr/bin/python3`")]
+    NoCommand,
+    /// A field is over its bound.
+    #[error("`{field}` is too large: {size}, at most {limit}")]
+    TooLarge {
+        /// The field.
+        field: &'static str,
+        /// Its size.
+        size: usize,
+        /// The bound.
+        limit: usize,
+    },
+    /// A text with a NUL byte can't be handed to a process.
+    #[error("`{0}` holds a NUL byte, which no process can be given")]
+    Nul(&'static str),
+    /// What people are shown of an agent is one line, and nothing that their terminals act on.
+    #[error("`{0}` holds a line break, or another character that a terminal acts on instead of showing it")]
+    NotPlain(&'static str),
+    /// An environment variable's name is outside the rule.
+    #[error("`{0}` is not a name of an environment variable")]
+    Env(String),
+    /// No user can be called so.
+    #[error(
+        "`user` is {0:?}, which is no user: write a name or a number that the container has; 64 characters at most"
+    )]
+    User(String),
+    /// A number is outside its range.
+    #[error("`{field}` is {value}: use {} to {}", .range.start(), .range.end())]
+    Range {
+        /// The field.
+        field: &'static str,
+        /// What it says.
+        value: u64,
+        /// What it may say.
+        range: RangeInclusive<u64>,
+    },
+    /// Fields do not go together; the text says which.
+    #[error("{0}")]
+    Rule(&'static str),
+}
+
+impl AgentSpec {
+    /// Checks what the types can't say.
+    ///
+    /// # Errors
+    /// [`SpecError`] names the field and the bound.
+    pub fn check(&self) -> Result<(), SpecError> {
+        if self.command.trim().is_empty() {
+            return Err(SpecError::NoCommand);
+        }
+        line("command", &self.command)?;
+        arguments("args", &self.args)?;
+        environment(&self.env)?;
+        self.working_dir
+            .as_deref()
+            .map_or(Ok(()), |dir| line("working_dir", dir))?;
+        if let Some(user) = self.user.as_deref().filter(|user| !is_user(user)) {
+            return Err(SpecError::User(user.chars().take(80).collect()));
+        }
+        within("stop_grace_seconds", self.stop_grace_seconds, 0..=HOUR)?;
+        within("timeout_seconds", self.timeout_seconds, 0..=YEAR)?;
+        within("progress_seconds", self.progress_seconds, 0..=YEAR)?;
+        self.health.as_deref().map_or(Ok(()), health)?;
+        self.check_inputs()?;
+        self.check_placing()?;
+        self.check_checkpoint()?;
+        self.check_hub()?;
+        self.check_update()
+    }
+
+    /// Checks a number of replicas.
+    ///
+    /// # Errors
+    /// [`SpecError::Range`].
+    pub fn check_replicas(replicas: u32) -> Result<(), SpecError> {
+        within("replicas", replicas, 1..=MAX_REPLICAS.into())
+    }
+
+    fn check_inputs(&self) -> Result<(), SpecError> {
+        bounded("configs", self.configs.len(), MAX_LISTED)?;
+        bounded("secrets", self.secrets.len(), MAX_LISTED)?;
+        for (_, input) in self.inputs() {
+            let Some(name) = &input.env else { continue };
+            variable(name)?;
+            rule(
+                input.on_change() == ChangePolicy::Restart,
+                "only a restart changes an environment variable: leave `on_change` or `env` out",
+            )?;
+        }
+        Ok(())
+    }
+
+    fn check_placing(&self) -> Result<(), SpecError> {
+        Self::check_replicas(self.replicas)?;
+        rule(
+            self.resources == self.resources.bounded(),
+            "`resources` asks for more than any machine has: CPU is in thousandths of a core, memory in bytes",
+        )?;
+        bounded("ports", self.ports.len(), MAX_LISTED)?;
+        self.ports
+            .iter()
+            .try_for_each(|port| within("ports", *port, 1..=u16::MAX.into()))?;
+        bounded("affinity", self.affinity.len(), MAX_LISTED)?;
+        bounded("anti_affinity", self.anti_affinity.len(), MAX_LISTED)?;
+        let affinities = self.affinity.iter().chain(&self.anti_affinity);
+        let mut domains = affinities.map(|one| &one.by).chain(&self.spread);
+        rule(
+            domains.all(|by| check_key(by).is_ok()),
+            "`spread` and the `by` of an affinity are `container`, `engine` or the key of a label",
+        )
+    }
+
+    fn check_checkpoint(&self) -> Result<(), SpecError> {
+        let policy = self.checkpoint.unwrap_or_default();
+        within("checkpoint.keep", policy.keep, 1..=100)?;
+        within("checkpoint.keep_seconds", policy.keep_seconds, 0..=YEAR)?;
+        within("checkpoint.every_seconds", policy.every_seconds, 0..=YEAR)
+    }
+
+    fn check_update(&self) -> Result<(), SpecError> {
+        let (update, most) = (self.update.unwrap_or_default(), MAX_REPLICAS.into());
+        within("update.max_parallel", update.max_parallel, 1..=most)?;
+        within("update.min_healthy", update.min_healthy, 0..=most)?;
+        within("update.settle_seconds", update.settle_seconds, 0..=HOUR)?;
+        within("update.deadline_seconds", update.deadline_seconds, 1..=YEAR)?;
+        rule(
+            update.deadline_seconds > update.settle_seconds,
+            "`update.deadline_seconds` must be longer than `update.settle_seconds`",
+        )
+    }
+}
+
+impl PoolSpec {
+    /// Checks what the types can't say.
+    ///
+    /// # Errors
+    /// [`SpecError`] names the field and the bound.
+    pub fn check(&self) -> Result<(), SpecError> {
+        within("engines", self.engines.len() as u64, 1..=MAX_LISTED as u64)?;
+        bounded("image", self.image.len(), 256)?;
+        let fits = |c: char| c.is_ascii_alphanumeric() || "._/:@-".contains(c);
+        let begins_well = self.image.starts_with(|c: char| c.is_ascii_alphanumeric());
+        rule(
+            begins_well && self.image.chars().all(fits) && !self.image.contains(".."),
+            "`image` names no image: write it as `python:3.13` or `registry.example/team/app@sha256:…`",
+        )?;
+        arguments("command", &self.command)?;
+        environment(&self.env)?;
+        within("max", self.max, 0..=MAX_POOL_SIZE.into())?;
+        rule(self.min <= self.max, "`min` is greater than `max`")?;
+        within("idle_seconds", self.idle_seconds, 0..=YEAR)?;
+        rule(
+            self.resources == self.resources.bounded() && self.resources.gpus == 0,
+            "`resources` of a pool are CPU in thousandths of a core and memory in bytes, within what machines have; no GPUs",
+        )?;
+        rule(
+            self.labels.iter().all(|(key, _)| !key.starts_with(OWN_PREFIX)),
+            "labels that begin with `quorate.` are set by the pool itself",
+        )
+    }
+}
+
+fn arguments(field: &'static str, all: &[String]) -> Result<(), SpecError> {
+    bounded(field, all.len(), MAX_ARGS)?;
+    all.iter().try_for_each(|one| text(field, one))
+}
+
+fn environment(env: &BTreeMap<String, String>) -> Result<(), SpecError> {
+    bounded("env", env.len(), MAX_ENV)?;
+    env.iter()
+        .try_for_each(|(key, value)| variable(key).and_then(|()| text("env", value)))
+}
+
+fn is_user(user: &str) -> bool {
+    let fits = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
+    (1..=MAX_USER).contains(&user.len()) && user.bytes().all(fits)
+}
+
+pub(in crate::model) fn bounded(field: &'static str, size: usize, limit: usize) -> Result<(), SpecError> {
+    if size > limit {
+        Err(SpecError::TooLarge { field, size, limit })
+    } else {
+        Ok(())
+    }
+}
+
+fn text(field: &'static str, value: &str) -> Result<(), SpecError> {
+    bounded(field, value.len(), MAX_TEXT)?;
+    if value.contains('\0') {
+        Err(SpecError::Nul(field))
+    } else {
+        Ok(())
+    }
+}
+
+fn line(field: &'static str, value: &str) -> Result<(), SpecError> {
+    text(field, value)?;
+    is_plain(value).then_some(()).ok_or(SpecError::NotPlain(field))
+}
+
+fn variable(name: &str) -> Result<(), SpecError> {
+    if name.is_empty() || name.contains(['=', '\0']) || name.len() > 256 {
+        return Err(SpecError::Env(name.chars().take(80).collect()));
+    }
+    Ok(())
+}
+
+pub(in crate::model) fn within(
+    field: &'static str,
+    value: impl Into<u64>,
+    range: RangeInclusive<u64>,
+) -> Result<(), SpecError> {
+    let value = value.into();
+    let fits = range.contains(&value);
+    fits.then_some(()).ok_or(SpecError::Range { field, value, range })
+}
+
+fn rule(holds: bool, words: &'static str) -> Result<(), SpecError> {
+    holds.then_some(()).ok_or(SpecError::Rule(words))
+}
+
+fn health(check: &HealthCheck) -> Result<(), SpecError> {
+    let dials = matches!(check.kind, CheckKind::Http | CheckKind::Tcp);
+    rule(
+        (check.kind == CheckKind::Exec) != check.command.is_empty(),
+        "a health check of kind `exec` needs `command`, and no other kind takes it",
+    )?;
+    rule(
+        dials == (check.port != 0),
+        "a health check of kind `http` or `tcp` needs `port`, and no other kind takes it",
+    )?;
+    if let Some(path) = &check.path {
+        text("health.path", path)?;
+        let plain = path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
+        rule(
+            plain && check.kind == CheckKind::Http,
+            "`health.path` is for a check of kind `http`, begins with `/`, and is ASCII without spaces",
+        )?;
+    }
+    bounded("health.command", check.command.len(), MAX_ARGS)?;
+    check
+        .command
+        .iter()
+        .try_for_each(|word| text("health.command", word))?;
+    within("health.interval_seconds", check.interval_seconds, 1..=HOUR)?;
+    within("health.timeout_seconds", check.timeout_seconds, 1..=HOUR)?;
+    within("health.grace_seconds", check.grace_seconds, 0..=HOUR)?;
+    within("health.failures", check.failures, 1..=100)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_can_not_be_run_is_refused_by_its_name() {
+        for (field, value, told) in [
+            ("replicas", json!(0), "`replicas` is 0"),
+            ("replicas", json!(1_000_000_000), "use 1 to 1000"),
+            ("resources", json!({"cpu_millis": 10u64.pow(18)}), "any machine"),
+            ("ports", json!([0]), "`ports` is 0"),
+            ("spread", json!("a b"), "key of a label"),
+            ("update", json!({"max_parallel": 0}), "`update.max_parallel` is 0"),
+            ("update", json!({"deadline_seconds": 5}), "longer than"),
+            ("health", json!({"kind": "exec"}), "needs `command`"),
+            ("health", json!({"kind": "tcp"}), "needs `port`"),
+            (
+                "health",
+                json!({"kind": "http", "port": 1, "path": "/\r\nA: b"}),
+                "`health.path`",
+            ),
+            ("secrets", json!([{"name": "s", "env": "A=B"}]), "not a name"),
+            (
+                "secrets",
+                json!([{"name": "s", "env": "A", "on_change": "file"}]),
+                "only a restart",
+            ),
+        ] {
+            let spec = json!({"name": "a", "command": "x", field: value});
+            let spec: AgentSpec = serde_json::from_value(spec).unwrap();
+            let error = spec.check().unwrap_err().to_string();
+            assert!(error.contains(told), "{field}: {error}");
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The objects that need a blob.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::{AgentId, Name, Revision, hub::Address};
+
+/// An object whose data is stored in a blob.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BlobOwner {
+    /// A checkpoint.
+    Checkpoint {
+        /// The agent's id.
+        agent: AgentId,
+        /// The agent's name.
+        name: Name,
+        /// The replica's ordinal.
+        replica: u32,
+        /// The checkpoint's version.
+        version: Revision,
+    },
+    /// A message in a mailbox.
+    Message {
+        /// The mailbox.
+        address: Address,
+        /// The message's number.
+        number: u64,
+    },
+    /// A dead letter.
+    DeadLetter {
+        /// The mailbox that it came from.
+        address: Address,
+        /// The dead letter's number.
+        number: u64,
+    },
+}
+
+impl fmt::Display for BlobOwner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Checkpoint {
+                name,
+                replica,
+                version,
+                ..
+            } => write!(f, "checkpoint {version} of {name}/{replica}"),
+            Self::Message { address, number } => write!(f, "the payload of message {number} for {address}"),
+            Self::DeadLetter { address, number } => {
+                write!(f, "the payload of dead letter {number} for {address}")
+            }
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Checkpoints: the saved state of a replica, and how a runner hands it to its manager and gets it back.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::model::{Blob, Millis, PlacementId, ProcessSignal, Revision, encoding::named::named};
+
+/// One saved state of a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct Checkpoint {
+    /// The revision of the entry that took it.
+    pub version: Revision,
+    /// Its bytes.
+    pub blob: Blob,
+    /// The epoch that it was written under; zero where an operator has put it.
+    #[serde(default)]
+    pub epoch: Revision,
+    /// Log time of that entry.
+    pub at: Millis,
+}
+
+named!(Checkpoint, omit & ["epoch"]);
+
+/// When an agent is asked for checkpoints, and how many are kept. The latest one is always kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self", default, deny_unknown_fields)]
+pub struct CheckpointPolicy {
+    /// How many are kept of each replica.
+    #[schema(minimum = 1, maximum = 100)]
+    pub keep: u32,
+    /// A new one takes those away that are older than so many seconds; 0 for no such bound.
+    #[schema(maximum = 31536000)]
+    pub keep_seconds: u32,
+    /// Seconds after which the agent is asked for the next one; 0 for never.
+    #[schema(maximum = 31536000)]
+    pub every_seconds: u32,
+    /// The signal that asks for it. Without one only `GET /v1/checkpoint/wanted` of the local API does.
+    pub signal: Option<ProcessSignal>,
+}
+
+named!(
+    CheckpointPolicy,
+    omit & ["keep_seconds", "every_seconds", "signal"]
+);
+
+impl Default for CheckpointPolicy {
+    fn default() -> Self {
+        Self {
+            keep: 3,
+            keep_seconds: 0,
+            every_seconds: 0,
+            signal: None,
+        }
+    }
+}
+
+/// The header of a stream that a runner opens to its manager.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RunnerCall {
+    /// Saves a checkpoint. The manager asks for its bytes with [`CallAnswer::Bytes`], and then answers once more.
+    PutCheckpoint {
+        /// Who writes it.
+        placement: PlacementId,
+        /// Under which epoch.
+        epoch: Revision,
+        /// Its bytes.
+        blob: Blob,
+        /// The version that it follows. So a write that was given up can't overtake a later one.
+        after: Option<Revision>,
+    },
+    /// Reads a checkpoint. Its bytes follow [`CallAnswer::Bytes`].
+    GetCheckpoint {
+        /// Who is to have it.
+        placement: PlacementId,
+        /// Which one.
+        version: Revision,
+        /// How many of its bytes the runner has.
+        offset: u64,
+    },
+    /// Carries the calls of all its agents to the hub, as [`HubFrame`](crate::model::hub::HubFrame)s, for as long as it lasts.
+    Hub,
+    /// Carries one request of an agent to another one, after a [`ProxyCall`](crate::model::ProxyCall).
+    Proxy,
+}
+
+/// What a manager says on such a stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CallAnswer {
+    /// The bytes from this one on are to follow.
+    Bytes {
+        /// How many are left out.
+        offset: u64,
+    },
+    /// The checkpoint is on a quorum of disks, and in the log.
+    Saved(Checkpoint),
+    /// The replica's latest checkpoint is not the one that the call supposes, but this one.
+    Latest(Option<Checkpoint>),
+    /// The placement may not do that any more, for this reason.
+    Fenced(String),
+    /// The cluster keeps as much as it may.
+    Quota(String),
+    /// It did not work this time, for this reason. A write may take effect all the same.
+    Failed(String),
+}
+
+/// The largest [`CallAnswer`], in bytes.
+pub const MAX_CALL_ANSWER_BYTES: usize = 4 << 10;

@@ -1,0 +1,7 @@
+//! Checkpoints, which are the saved state of replicas, and the blobs that store checkpoints and large messages.
+
+pub(super) mod blob;
+pub(super) mod blob_owner;
+pub(super) mod checkpoint;
+#[cfg(feature = "program")]
+pub mod digest;

@@ -1,0 +1,8 @@
+//! The cluster itself: managers, protocol versions and events.
+
+pub(super) mod event;
+pub(super) mod manager;
+pub(super) mod neighbours;
+#[cfg(feature = "planted")]
+pub mod next;
+pub(super) mod versions;

@@ -1,0 +1,4 @@
+//! Configs and secrets: named values that agents receive as files or environment variables.
+
+pub(super) mod config;
+pub(super) mod input;

@@ -1,0 +1,174 @@
+//! Pools: containers that Quorate makes from an image, and removes again.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::model::{
+    Assessment, EngineId, Labels, Millis, Name, NetworkName, Resources, Revision, encoding::named::named,
+    primitives::id::typed_id,
+};
+
+typed_id!(
+    /// A pool's id. It marks the pool's containers on their engines.
+    PoolId, "o", "a pool"
+);
+
+/// The label with the id of the pool that has made a container. Other clusters leave such a container alone.
+pub const POOL_LABEL: &str = "quorate.pool";
+
+/// Containers of one pool, at most.
+pub const MAX_POOL_SIZE: u32 = 1_000;
+
+/// What a pool's containers are, and how many.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self", deny_unknown_fields)]
+pub struct PoolSpec {
+    /// Unique among pools.
+    pub name: Name,
+    /// The engines that it makes containers on, in turn.
+    #[schema(min_items = 1, max_items = 32)]
+    pub engines: Vec<Name>,
+    /// The image. A tag is looked up once, and all containers are made of the digest that it had then.
+    #[schema(min_length = 1, max_length = 256, pattern = "^[A-Za-z0-9][A-Za-z0-9._/:@-]*$")]
+    pub image: String,
+    /// What keeps a container running, such as `sleep infinity`; the image's own command when empty.
+    #[serde(default)]
+    #[schema(max_items = 256)]
+    pub command: Vec<String>,
+    /// So many containers are kept, also while they are idle.
+    #[serde(default)]
+    #[schema(maximum = 1000)]
+    pub min: u32,
+    /// It grows no further than this.
+    #[schema(maximum = 1000)]
+    pub max: u32,
+    /// The labels of its containers.
+    #[serde(default)]
+    pub labels: Labels,
+    /// The limits of each container; zero of something is no limit.
+    #[serde(default)]
+    pub resources: Resources,
+    /// Seconds after which a container without agents is removed.
+    #[serde(default = "default_idle")]
+    #[schema(default = default_idle, maximum = 31536000)]
+    pub idle_seconds: u32,
+    /// The network of its containers; the engine's default when absent.
+    #[serde(default)]
+    pub network: Option<NetworkName>,
+    /// The environment of its containers.
+    #[serde(default)]
+    pub env: BTreeMap<String, String>,
+    /// The secret that holds `USER:PASSWORD` for the image's registry.
+    #[serde(default)]
+    pub registry_secret: Option<Name>,
+}
+
+named!(
+    PoolSpec,
+    omit & [
+        "command",
+        "min",
+        "labels",
+        "resources",
+        "network",
+        "env",
+        "registry_secret"
+    ]
+);
+
+impl PoolSpec {
+    /// One with the defaults, and without an engine, an image or room to grow.
+    pub fn named(name: Name) -> Self {
+        Self {
+            name,
+            engines: Vec::new(),
+            image: String::new(),
+            command: Vec::new(),
+            min: 0,
+            max: 0,
+            labels: Labels::default(),
+            resources: Resources::default(),
+            idle_seconds: default_idle(),
+            network: None,
+            env: BTreeMap::new(),
+            registry_secret: None,
+        }
+    }
+}
+
+fn default_idle() -> u32 {
+    600
+}
+
+/// A container that a pool has, or is about to make or to remove.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct PoolMember {
+    /// Where.
+    pub engine: EngineId,
+    /// Whether it is to be removed.
+    #[serde(default)]
+    pub leaving: bool,
+}
+
+named!(PoolMember, omit & ["leaving"]);
+
+/// A pool in the registry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct Pool {
+    /// Its id.
+    pub id: PoolId,
+    /// What it is to keep.
+    pub spec: Arc<PoolSpec>,
+    /// Its containers by number. One is noted here before it is made, and until it is known to be removed.
+    pub members: BTreeMap<u64, PoolMember>,
+    /// The number of its next container. None is given twice.
+    pub next: u64,
+    /// The digest that its image had when it was first used.
+    pub digest: Option<String>,
+    /// What the runner of the last container that it gave up had found. It tells an empty pool what the next one will have.
+    pub found: Option<Arc<Assessment>>,
+    /// Why it last grew or shrank.
+    pub reason: String,
+    /// Why its last container did not get ready, until one does.
+    pub trouble: Option<String>,
+    /// Whether it is forgotten once its containers are removed.
+    #[serde(default)]
+    pub deleted: bool,
+    /// The revision of its last change.
+    pub version: Revision,
+    /// Log time of its creation.
+    pub created_at: Millis,
+}
+
+named!(Pool, omit & ["digest", "found", "trouble", "deleted"]);
+
+impl Pool {
+    /// The name of one of its containers, on its engine and here. It fits the rule for names, and no other pool has it.
+    pub fn member_name(&self, number: u64) -> String {
+        let (name, id) = (self.spec.name.as_str(), self.id.to_string());
+        format!("{name:.28}-{:.8}-{number}", id.trim_start_matches("o-"))
+    }
+
+    /// The number of the container with this name, if it is one that the pool has ever given.
+    pub fn number_of(&self, name: &str) -> Option<u64> {
+        let number = name.rsplit_once('-')?.1.parse().ok()?;
+        (number < self.next && self.member_name(number) == name).then_some(number)
+    }
+
+    /// The numbers of the containers that it means to keep.
+    pub fn staying(&self) -> impl DoubleEndedIterator<Item = u64> {
+        let staying = self.members.iter().filter(|(_, member)| !member.leaving);
+        staying.map(|(number, _)| *number)
+    }
+
+    /// How many containers it may add. Those that an engine does not let go count, too, up to as many again.
+    pub fn room(&self) -> usize {
+        let most = if self.deleted { 0 } else { self.spec.max as usize };
+        let of_staying = most.saturating_sub(self.staying().count());
+        of_staying.min((2 * most).saturating_sub(self.members.len()))
+    }
+}

@@ -1,0 +1,170 @@
+//! How long runners may be silent, and what the cluster does then.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::{Revision, encoding::named::named};
+
+/// The silences that mean something. All but `self_stop` are measured on the leader's monotonic clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct Windows {
+    /// From here on a container gets no new placement.
+    pub suspect: Duration,
+    /// From here on it is lost: `at_least_once` agents are replaced.
+    pub lost: Duration,
+    /// The lease: so long after the sending of the last heartbeat that was counted, its runner stops its exclusive
+    /// agents by its own clock.
+    pub self_stop: Duration,
+    /// From here on its runner has stopped them for certain, so that they are replaced.
+    pub fence: Duration,
+    /// From when on a silence is one of many, and makes nobody lost.
+    pub mass: Mass,
+}
+
+named!(Windows, omit & []);
+
+/// From when on a silence is one of many.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct Mass {
+    /// The share of the fleet, in percent.
+    pub share: u32,
+    /// At least so many, whatever the share.
+    pub least: u32,
+    /// Those who fell silent within this time of each other did so together. As long as this the
+    /// breaker stays open after the others have come back.
+    pub within: Duration,
+}
+
+named!(Mass, omit & []);
+
+impl Default for Windows {
+    fn default() -> Self {
+        Self {
+            suspect: Duration::from_secs(3),
+            lost: Duration::from_secs(6),
+            self_stop: Duration::from_secs(8),
+            fence: Duration::from_secs(10),
+            mass: Mass::default(),
+        }
+    }
+}
+
+impl Default for Mass {
+    fn default() -> Self {
+        Self {
+            share: 20,
+            least: 3,
+            within: Duration::from_secs(10),
+        }
+    }
+}
+
+/// More is no protection but a mistake, and further than clocks can be asked to count.
+const LONGEST: Duration = Duration::from_secs(24 * 3600);
+
+impl Windows {
+    /// How long heartbeats must have been coming again before a container is trusted again: one that
+    /// was on its way when the container was paused is not a sign of life.
+    pub fn settle(&self) -> Duration {
+        self.suspect / 3
+    }
+
+    /// What is wrong with them: each key of the configuration's section `[liveness]` with what it must be.
+    pub fn problems(&self) -> Vec<(&'static str, String)> {
+        let Self {
+            suspect,
+            lost,
+            self_stop,
+            fence,
+            mass,
+        } = *self;
+        // A fifth of room for clocks that run at different speeds and for the stopping itself.
+        let least = self_stop.saturating_mul(5) / 4;
+        let two = Duration::from_secs(2);
+        let longest = fence.max(mass.within) <= LONGEST;
+        let rules = [
+            (
+                suspect >= two,
+                "liveness.suspect",
+                "must be at least 2s: runners send a heartbeat a second".to_owned(),
+            ),
+            (
+                lost > suspect,
+                "liveness.lost",
+                format!("must be more than `liveness.suspect`, which is {suspect:?}"),
+            ),
+            (
+                self_stop > suspect,
+                "liveness.self_stop",
+                format!("must be more than `liveness.suspect`, which is {suspect:?}"),
+            ),
+            (
+                fence >= least,
+                "liveness.fence",
+                format!(
+                    "must be at least {least:?}, a quarter above `liveness.self_stop`, or an agent may run twice"
+                ),
+            ),
+            (
+                fence >= lost,
+                "liveness.fence",
+                format!("must not be less than `liveness.lost`, which is {lost:?}"),
+            ),
+            (
+                longest,
+                "liveness.fence",
+                "must be at most 24h, as `liveness.breaker_within`".to_owned(),
+            ),
+            (
+                (1..=100).contains(&mass.share),
+                "liveness.breaker_share",
+                "must be a percentage from 1 to 100".to_owned(),
+            ),
+            (
+                mass.least >= 1,
+                "liveness.breaker_least",
+                "must be at least 1".to_owned(),
+            ),
+            (
+                mass.within >= two,
+                "liveness.breaker_within",
+                "must be at least 2s: what falls silent at once is heard of over a heartbeat's time"
+                    .to_owned(),
+            ),
+        ];
+        let broken = rules.into_iter().filter(|(holds, ..)| !holds);
+        broken.map(|(_, key, reason)| (key, reason)).collect()
+    }
+}
+
+/// The windows that the cluster goes by.
+///
+/// They may change at any moment, and no leader may take a lease for over that was given under others. Leases are given
+/// with each heartbeat that the leader counts, by the windows of that moment. Longer ones count at once on both sides.
+/// Shorter ones count at once for new leases, while [`in_force`](Self::in_force) keeps the longer `fence` of before until
+/// the leases of before have ended.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct Liveness {
+    /// As they were last set.
+    pub windows: Windows,
+    /// The `fence` of before, where that was longer and leases of before may still run.
+    pub earlier_fence: Option<Duration>,
+    /// The revision of the last change; zero if there was none.
+    pub version: Revision,
+}
+
+named!(Liveness, omit & ["earlier_fence"]);
+
+impl Liveness {
+    /// What silences are judged by.
+    pub fn in_force(&self) -> Windows {
+        Windows {
+            fence: self.windows.fence.max(self.earlier_fence.unwrap_or_default()),
+            ..self.windows
+        }
+    }
+}

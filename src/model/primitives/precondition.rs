@@ -1,0 +1,31 @@
+//! What a write demands of its object.
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::Revision;
+
+/// What must hold of the object for the write to take effect.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Condition {
+    /// Nothing.
+    #[default]
+    Any,
+    /// It exists (`If-Match: *`).
+    Exists,
+    /// It is at one of these versions (`If-Match: "7", "9"`).
+    Version(Vec<Revision>),
+    /// It does not exist (`If-None-Match: *`).
+    Absent,
+}
+
+impl Condition {
+    /// Whether it holds of an object at this version, or of none.
+    pub fn holds(&self, current: Option<Revision>) -> bool {
+        match self {
+            Self::Any => true,
+            Self::Exists => current.is_some(),
+            Self::Version(versions) => current.is_some_and(|current| versions.contains(&current)),
+            Self::Absent => current.is_none(),
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! Connects a manager to Docker Engines: settings for adoption, and access to an engine's Unix socket through another manager.
+
+pub(super) mod adoption;
+pub(super) mod sockets;

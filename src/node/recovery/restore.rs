@@ -1,0 +1,191 @@
+//! `quorate cluster snapshot restore`: a backup becomes the data directory of the only manager of a new cluster.
+//!
+//! It is a [recovery](super::recover) by a manager that is new, and as careful about the old ones. The backup is read to its end
+//! before anything is written. Then the identity is written first and the keys last: a manager refuses a directory that has the one
+//! without the other, so a restore that was interrupted is never taken for a whole one.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime},
+};
+
+use tokio::time::sleep;
+use zeroize::Zeroizing;
+
+use super::recover::nobody_listens;
+use crate::{
+    config::ManagerConfig,
+    consensus::{Fatal, Remains, Stores},
+    model::{ManagerId, Member, Millis, PeerInfo, Versions},
+    node::{NodeError, RecoveryError, access::identity, base::BLOBS, ports::Ports},
+    security::{
+        Keyring,
+        backup::{BackupError, Key, Manifest, Piece},
+        encode_id, files,
+    },
+    state::{SnapshotError, State},
+};
+
+/// Why no cluster was made of a backup.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The file.
+    #[error("the backup can't be used")]
+    Backup(#[from] BackupError),
+    /// The state in it.
+    #[error("the state in the backup can't be read")]
+    State(#[from] SnapshotError),
+    /// It is of a later version.
+    #[error(
+        "the backup is of cluster version {0}, which this program does not speak: use the release that saved it"
+    )]
+    Newer(u16),
+    /// It is not the one that was expected.
+    #[error("the backup is of cluster {0}, which is another one than --cluster names")]
+    Another(String),
+    /// There is something in the directory.
+    #[error("{0} is not empty, and nothing in it is replaced: restore into a directory that is")]
+    Occupied(PathBuf),
+    /// The addresses of the new manager.
+    #[error(transparent)]
+    Ports(#[from] NodeError),
+    /// An old manager may run.
+    #[error(transparent)]
+    Lives(#[from] RecoveryError),
+    /// The directory.
+    #[error("the data directory can't be written: empty it, and try again")]
+    Written(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// A restore that has changed nothing yet.
+pub struct Restore {
+    /// What the backup is of.
+    pub manifest: Manifest,
+    file: PathBuf,
+    key: Key,
+    dir: PathBuf,
+    info: PeerInfo,
+    keys: Zeroizing<String>,
+    state: State,
+    force: bool,
+    keep_running: bool,
+}
+
+fn written(error: impl std::error::Error + Send + Sync + 'static) -> RestoreError {
+    RestoreError::Written(error.into())
+}
+
+impl Restore {
+    /// Reads a backup for the manager of this configuration. It has to be of `cluster`, if that is given. With `force` it does not
+    /// matter who listens where the old managers were. Blocks.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub async fn prepare(
+        config: &ManagerConfig,
+        (file, key): (&Path, Key),
+        cluster: Option<&str>,
+        force: bool,
+    ) -> Result<Self, RestoreError> {
+        let dir = config.data_dir.clone();
+        // A file system of its own has that directory from the beginning.
+        let mut there = fs::read_dir(&dir).into_iter().flatten().flatten();
+        if there.any(|entry| entry.file_name() != "lost+found") {
+            return Err(RestoreError::Occupied(dir));
+        }
+        let (mut keys, mut state) = (Zeroizing::default(), Vec::new());
+        let manifest = key.read(file, |piece| {
+            match piece {
+                Piece::Keys(text) => keys = Zeroizing::new(text),
+                Piece::State(bytes) => state.extend_from_slice(&bytes),
+                _ => {}
+            }
+            Ok(())
+        })?;
+        if cluster.is_some_and(|expected| expected != manifest.cluster_id) {
+            return Err(RestoreError::Another(manifest.cluster_id));
+        }
+        let version = State::version_of(&*state)?;
+        if version > Versions::of_managers().highest() {
+            return Err(RestoreError::Newer(version));
+        }
+        let old = manifest.managers.iter().filter(|_| !force);
+        nobody_listens(old.map(|(id, info)| (*id, info))).await?;
+        Ok(Self {
+            state: State::read_from(&*state)?,
+            info: Ports::bind(config).await?.info,
+            file: file.to_owned(),
+            manifest,
+            key,
+            dir,
+            keys,
+            force,
+            keep_running: false,
+        })
+    }
+
+    /// Whether `at_least_once` agents that have a mailbox keep their processes. By default they restart from their checkpoints.
+    #[must_use]
+    pub fn keep_running(mut self, keep: bool) -> Self {
+        self.keep_running = keep;
+        self
+    }
+
+    /// How long exclusive agents may still act under leases of the old cluster, as far as the backup knows.
+    pub fn fence(&self) -> Duration {
+        self.state.liveness().in_force().fence
+    }
+
+    /// Waits for so long, and makes the new cluster; gives its id and its manager's. Blocks.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub async fn carry_out(
+        mut self,
+        wait: Duration,
+        fatal: Fatal,
+    ) -> Result<(String, ManagerId), RestoreError> {
+        sleep(wait).await;
+        let old = &self.manifest.managers;
+        nobody_listens(old.iter().filter(|_| !self.force).map(|(id, info)| (*id, info))).await?;
+        let (cluster_id, now) = (encode_id(rand::random()), Millis::from(SystemTime::now()));
+        let members = old.iter().map(|(id, _)| *id).collect();
+        let id = self
+            .state
+            .restore_at(now, cluster_id.clone(), members, self.keep_running);
+        let member = Member {
+            incarnation: rand::random(),
+            info: self.info.clone(),
+        };
+        files::claim_dir(&self.dir).map_err(written)?;
+        identity::restored(&self.dir, id, &member).map_err(written)?;
+        self.write_blobs()?;
+        let stores = Stores::open(&self.dir, fatal).await.map_err(written)?;
+        Remains::restore(stores, self.state, (id, member))
+            .await
+            .map_err(written)?;
+        Keyring::import(&identity::tls_dir(&self.dir), &self.keys).map_err(written)?;
+        Ok((cluster_id, id))
+    }
+
+    fn write_blobs(&self) -> Result<(), RestoreError> {
+        let (dir, mut open) = (self.dir.join(BLOBS), None::<File>);
+        fs::create_dir(&dir).map_err(written)?;
+        let again = self.key.read(&self.file, |piece| {
+            if let (Piece::Bytes(bytes), Some(file)) = (&piece, &mut open) {
+                return file.write_all(bytes);
+            }
+            open.take().map_or(Ok(()), |file| file.sync_all())?;
+            if let Piece::Blob(blob) = piece {
+                open = Some(File::create(dir.join(blob.id.to_string()))?);
+            }
+            Ok(())
+        })?;
+        if again != self.manifest {
+            return Err(written(io::Error::other("the backup was replaced meanwhile")));
+        }
+        File::open(&dir).and_then(|dir| dir.sync_all()).map_err(written)
+    }
+}

@@ -1,0 +1,124 @@
+//! The container for one replica, found by a look at each of them.
+//!
+//! It is for agents whose choice depends on who else is there, and for explanations. All others get the same choice from
+//! a heap ([`super::class`]), at a cost that does not grow with the number of containers.
+
+use std::{cmp::Reverse, sync::Arc};
+
+use super::{
+    filter_summary::Refusals,
+    fleet::Host,
+    score::{Score, score},
+};
+use crate::{
+    model::{Agent, Container, ContainerId, Domain, Replica, Strategy},
+    state::{
+        State,
+        fit::{Applicant, Company, Why},
+    },
+};
+
+/// Whether the choice for an agent's replicas depends on more than a class knows.
+pub(super) fn is_particular(agent: &Agent) -> bool {
+    let spec = &agent.spec;
+    matches!(spec.strategy, Strategy::Affinity | Strategy::Spread)
+        || spec.spread.is_some()
+        || !(spec.affinity.is_empty() && spec.anti_affinity.is_empty() && spec.ports.is_empty())
+        || agent.replicas.iter().any(|replica| replica.moves > 0)
+}
+
+/// How good a container is that fits. The fields count in their order, and the smaller one is chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::plan) struct Merit {
+    crashed_here: bool,
+    /// The agent's own replicas in its domain, and in itself.
+    crowd: [usize; 2],
+    friends: Reverse<usize>,
+    score: Score,
+}
+
+/// Weighs containers for one replica.
+pub(in crate::plan) struct Choice<'a> {
+    state: &'a State,
+    applicant: Applicant<'a>,
+    strategy: Strategy,
+    crashed_in: Option<ContainerId>,
+    crowd: Option<[Company<'a>; 2]>,
+    friends: Vec<Company<'a>>,
+}
+
+impl<'a> Choice<'a> {
+    pub(in crate::plan) fn of(state: &'a State, agent: &'a Agent, replica: Option<&Replica>) -> Self {
+        let spec = &agent.spec;
+        let own = |by| Company::of(state, &spec.name, by);
+        let by_container = (spec.strategy == Strategy::Spread).then_some(Domain::CONTAINER);
+        let mut friends = Company::named(state, agent, &spec.affinity);
+        if friends.is_empty() && spec.strategy == Strategy::Affinity {
+            friends.push(own(Domain::CONTAINER));
+        }
+        let crashed = replica
+            .filter(|replica| replica.moves > 0)
+            .and_then(|replica| replica.previous);
+        Self {
+            state,
+            applicant: Applicant::of(state, agent),
+            strategy: spec.strategy,
+            crashed_in: crashed.map(|(_, container)| container),
+            crowd: spec
+                .spread
+                .as_deref()
+                .or(by_container)
+                .map(|by| [by, Domain::CONTAINER].map(own)),
+            friends,
+        }
+    }
+
+    /// # Errors
+    /// The first filter that says no.
+    pub(super) fn weigh(&self, container: &'a Container) -> Result<Merit, Why<'a>> {
+        self.applicant.check(container)?;
+        let near = |company: &Company<'a>| company.near(container);
+        Ok(Merit {
+            crashed_here: self.crashed_in == Some(container.id),
+            crowd: self
+                .crowd
+                .as_ref()
+                .map_or([0; 2], |crowd| crowd.each_ref().map(near)),
+            friends: Reverse(self.friends.iter().map(near).sum()),
+            score: score(self.strategy, &Host::of(self.state, container)),
+        })
+    }
+
+    /// Takes this container only where no other one fits.
+    pub(in crate::plan) fn avoiding(self, crashed_in: Option<ContainerId>) -> Self {
+        Self { crashed_in, ..self }
+    }
+
+    /// # Errors
+    /// Why no container fits.
+    pub(in crate::plan) fn best(&self) -> Result<ContainerId, Arc<str>> {
+        self.best_of(|_| true)
+    }
+
+    /// # Errors
+    /// Why none of these containers fits.
+    pub(in crate::plan) fn best_of(
+        &self,
+        which: impl Fn(ContainerId) -> bool,
+    ) -> Result<ContainerId, Arc<str>> {
+        let mut refusals = Refusals::default();
+        let containers = self.state.containers(None).filter(|one| which(one.id));
+        let fitting = containers.filter_map(|container| {
+            let merit = self.weigh(container).map_err(|why| refusals.add(why));
+            Some((merit.ok()?, container.id))
+        });
+        fitting
+            .min()
+            .map(|(_, id)| id)
+            .ok_or_else(|| refusals.reason().into())
+    }
+}
+
+#[cfg(test)]
+#[path = "choice_tests.rs"]
+mod tests;

@@ -1,0 +1,172 @@
+//! The containers of one plan, with what the plan has put into them.
+//!
+//! Classes keep containers in heaps, by scores of when they were pushed. A score that became worse is
+//! noticed when its container comes up. One that became better would not be, and neither would room that
+//! came back: so for each strategy the fleet notes which containers rose, and each class reads on from
+//! where it was. A number for each container, counted up with each rise, tells entries of before from those
+//! that replaced them.
+
+use super::{
+    filter_summary::Refusals,
+    load::{Load, Usage},
+    score::score,
+};
+use crate::{
+    model::{Container, Resources, Strategy},
+    state::{
+        State,
+        fit::{self, Offer},
+    },
+};
+
+/// A container that takes agents.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::plan) struct Host<'a> {
+    container: &'a Container,
+    usage: Usage,
+    load: Load,
+    turn: u64,
+}
+
+impl<'a> Host<'a> {
+    pub(in crate::plan) fn of(state: &State, container: &'a Container) -> Self {
+        let usage = Usage::of(state, container);
+        let newest = state
+            .placed(container.id)
+            .and_then(|placed| placed.placements.get_max());
+        Self {
+            container,
+            usage,
+            load: usage.load(),
+            turn: newest.map_or(0, |id| id.0),
+        }
+    }
+
+    /// Grows with how lately it was given an agent that it still has.
+    pub(super) fn turn(&self) -> u64 {
+        self.turn
+    }
+
+    pub(in crate::plan) fn load(&self) -> Load {
+        self.load
+    }
+
+    pub(super) fn offer(&self) -> Offer<'a> {
+        Offer {
+            container: self.container,
+            free: self.usage.free(),
+        }
+    }
+}
+
+/// A host's place in the fleet.
+pub(in crate::plan) type At = u32;
+
+/// All containers of a state.
+pub(in crate::plan) struct Fleet<'a> {
+    /// Those that take agents, by id.
+    hosts: Vec<Host<'a>>,
+    /// The others.
+    closed: Refusals<'a>,
+    rises: Vec<Rises>,
+    /// The latest turn of any host.
+    turn: u64,
+}
+
+/// Which hosts became better for a strategy, or have room again.
+struct Rises {
+    strategy: Strategy,
+    /// In order, with the number of the rise.
+    log: Vec<(At, u32)>,
+    /// How often each host rose.
+    counts: Vec<u32>,
+}
+
+/// A strategy whose rises a fleet notes.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::plan) struct Followed(usize);
+
+impl<'a> Fleet<'a> {
+    pub(in crate::plan) fn of(state: &'a State) -> Self {
+        let mut fleet = Self {
+            hosts: Vec::new(),
+            closed: Refusals::default(),
+            rises: Vec::new(),
+            turn: 0,
+        };
+        for container in state.containers(None) {
+            match fit::open(container) {
+                Ok(()) => fleet.hosts.push(Host::of(state, container)),
+                Err(why) => fleet.closed.add(why),
+            }
+        }
+        fleet.turn = fleet.hosts.iter().map(Host::turn).max().unwrap_or_default();
+        fleet
+    }
+
+    /// Those that take agents, by id.
+    pub(in crate::plan) fn hosts(&self) -> impl Iterator<Item = (At, &Host<'a>)> {
+        // A state holds far fewer containers than `At` counts.
+        (0..).zip(&self.hosts)
+    }
+
+    pub(super) fn host(&self, at: At) -> &Host<'a> {
+        &self.hosts[at as usize]
+    }
+
+    /// Why the others take none.
+    pub(super) fn closed(&self) -> &Refusals<'a> {
+        &self.closed
+    }
+
+    /// Notes rises for this strategy from now on.
+    pub(super) fn follow(&mut self, strategy: Strategy) -> Followed {
+        let known = self.rises.iter().position(|rises| rises.strategy == strategy);
+        Followed(known.unwrap_or_else(|| {
+            self.rises.push(Rises {
+                strategy,
+                log: Vec::new(),
+                counts: vec![0; self.hosts.len()],
+            });
+            self.rises.len() - 1
+        }))
+    }
+
+    /// The hosts that rose, each with the number of the rise.
+    pub(super) fn rises(&self, Followed(n): Followed) -> &[(At, u32)] {
+        &self.rises[n].log
+    }
+
+    /// How often a host rose.
+    pub(super) fn rise(&self, Followed(n): Followed, at: At) -> u32 {
+        self.rises[n].counts[at as usize]
+    }
+
+    /// Puts one more agent into a host.
+    pub(in crate::plan) fn take(&mut self, at: At, resources: Resources) {
+        self.turn += 1;
+        self.hosts[at as usize].turn = self.turn;
+        self.change(at, |usage| usage.take(resources));
+    }
+
+    /// Takes an agent out of a host.
+    #[cfg(test)]
+    pub(super) fn give(&mut self, at: At, resources: Resources) {
+        self.change(at, |usage| usage.give(resources));
+    }
+
+    fn change(&mut self, at: At, change: impl FnOnce(&mut Usage)) {
+        let host = &mut self.hosts[at as usize];
+        let before = *host;
+        change(&mut host.usage);
+        host.load = host.usage.load();
+        let freed = !host.usage.free().fits(before.usage.free());
+        for rises in &mut self.rises {
+            if freed || score(rises.strategy, host) < score(rises.strategy, &before) {
+                let count = &mut rises.counts[at as usize];
+                *count += 1;
+                rises.log.push((at, *count));
+            }
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! What a planner remembers of those who wait.
+
+use proptest::prelude::{Strategy as Generator, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
+
+use super::*;
+use crate::{
+    command::{AgentCommand, Command, Condition, ContainerCommand},
+    model::{AgentId, ContainerState, Desired, Strategy},
+    state::fixture::StateBench,
+};
+
+/// Plans on the state as it is.
+fn plan(planner: &mut Planner, bench: &StateBench, limit: usize) -> Plan {
+    planner.plan(&Arc::new(bench.state.clone()), limit)
+}
+
+fn apply(bench: &mut StateBench, plan: Plan) {
+    bench
+        .apply(Command::Agent(AgentCommand::Place(plan.bindings)))
+        .unwrap();
+}
+
+/// Each plan looked at all of them again: with many of them, planning was most of what the leader did.
+#[test]
+fn who_waits_in_vain_is_not_looked_at_in_every_plan() {
+    let (mut bench, mut planner) = (StateBench::default(), Planner::default());
+    bench.ready_with(1, "", 1_000);
+    for n in 1..=200 {
+        bench.waiting(n, "zone=b", 100);
+    }
+    let first = plan(&mut planner, &bench, 10);
+    assert_eq!((first.looked_at, first.waiting[0].more), (1, 199));
+    for n in 201..=205 {
+        // One more of those, and one that fits.
+        bench.waiting(n, "zone=b", 100);
+        bench.waiting(n + 100, "", 100);
+        let next = plan(&mut planner, &bench, 10);
+        assert_eq!((next.looked_at, next.bindings.len()), (1, 1));
+        assert_eq!(next.bindings[0].replica.agent, AgentId(n + 100));
+        apply(&mut bench, next);
+    }
+    // Another container that is not what they ask for, and then one that has room for three.
+    bench.ready_with(2, "zone=a", 1_000);
+    assert_eq!(plan(&mut planner, &bench, 10).looked_at, 0);
+    bench.ready_with(3, "zone=b", 300);
+    let woken = plan(&mut planner, &bench, 10);
+    assert_eq!((woken.looked_at, woken.bindings.len()), (4, 3));
+    assert_eq!(woken.waiting[0].more, 201);
+}
+
+/// What a plan had put into a container is free again when nobody took the plan.
+#[test]
+fn who_waited_for_what_a_lost_plan_took_is_planned_again() {
+    let (mut bench, mut planner) = (StateBench::default(), Planner::default());
+    bench.ready_with(1, "", 100);
+    bench.waiting(1, "", 100);
+    bench.waiting(2, "", 60);
+    let lost = plan(&mut planner, &bench, 10);
+    assert_eq!((lost.bindings.len(), lost.waiting.len()), (1, 1));
+    bench.desire(1, Desired::Stopped).unwrap();
+    let again = plan(&mut planner, &bench, 10);
+    assert_eq!(again.bindings[0].replica.agent, AgentId(2));
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Deploy {
+        strategy: Strategy,
+        zone: &'static str,
+        cpu_millis: u64,
+    },
+    Remove(u64),
+    Cordon(u64),
+    Uncordon(u64),
+    Lose(u64),
+    Connect(u64),
+    /// Plans, and perhaps nobody takes the plan.
+    Plan {
+        limit: usize,
+        taken: bool,
+    },
+}
+
+fn steps() -> impl Generator<Value = Vec<Step>> {
+    let deploy = (any::<bool>(), 0..4usize, 1..5u64).prop_map(|(fit, zone, size)| Step::Deploy {
+        strategy: [Strategy::LeastLoaded, Strategy::ResourceFit][usize::from(fit)],
+        zone: ["", "zone=a", "zone=b", "!zone"][zone],
+        cpu_millis: 70 * size,
+    });
+    let step = prop_oneof![
+        6 => deploy,
+        3 => (1..30u64).prop_map(Step::Remove),
+        1 => (1..5u64).prop_map(Step::Cordon),
+        1 => (1..5u64).prop_map(Step::Uncordon),
+        1 => (1..5u64).prop_map(Step::Lose),
+        1 => (1..5u64).prop_map(Step::Connect),
+        6 => (1..6usize, any::<bool>()).prop_map(|(limit, taken)| Step::Plan { limit, taken }),
+    ];
+    proptest::collection::vec(step, 0..100)
+}
+
+fn container(bench: &mut StateBench, command: ContainerCommand) {
+    // Refused where it changes nothing.
+    let _ = bench.apply(Command::Container(command));
+}
+
+proptest! {
+    /// Whoever sleeps would have got nothing: with its memory a planner places whom it would place without.
+    #[test]
+    fn what_is_remembered_changes_no_plan(steps in steps()) {
+        let (mut bench, mut planner) = (StateBench::default(), Planner::default());
+        for (n, labels) in (1..).zip(["", "zone=a", "zone=b", "zone=a"]) {
+            bench.ready_with(n, labels, 300 + 100 * n);
+        }
+        let mut agents = 0;
+        for step in steps {
+            let condition = Condition::Any;
+            match step {
+                Step::Deploy { strategy, zone, cpu_millis } => {
+                    agents += 1;
+                    bench.waiting_by(agents, strategy, zone, cpu_millis);
+                }
+                Step::Remove(n) => {
+                    let placed = bench.state.replica(crate::state::fixture::replica(n));
+                    let placed = placed.and_then(|replica| replica.active);
+                    let _ = bench.desire(n, Desired::Removed);
+                    if let Some(placement) = placed {
+                        let _ = bench.report(placement.container.0, n, crate::model::AgentState::Stopped);
+                    }
+                }
+                Step::Cordon(n) => {
+                    let (id, reason) = (ContainerId(n), String::new());
+                    container(&mut bench, ContainerCommand::Cordon { id, reason, condition });
+                }
+                Step::Uncordon(n) => {
+                    container(&mut bench, ContainerCommand::Uncordon { id: ContainerId(n), condition });
+                }
+                Step::Lose(n) => {
+                    let _ = bench.judge(n, ContainerState::Lost, true);
+                }
+                Step::Connect(n) => {
+                    let known = bench.container(n).clone();
+                    let _ = bench.connect_with(n, known.boot + 1, None, known.resources);
+                }
+                Step::Plan { limit, taken } => {
+                    let all = place(&bench.state, limit);
+                    let remembering = plan(&mut planner, &bench, limit);
+                    prop_assert_eq!(&remembering.bindings, &all.bindings);
+                    prop_assert!(remembering.looked_at <= all.looked_at);
+                    if taken {
+                        apply(&mut bench, remembering);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Not a test of speed, which would depend on the machine: prints it for whoever asks with
+/// `cargo test --release plan_speed -- --ignored --nocapture`.
+#[test]
+#[ignore = "a measurement"]
+#[allow(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "measures itself"
+)]
+fn plan_speed() {
+    use std::time::{Duration, Instant};
+
+    for (strategy, vain) in [
+        (Strategy::LeastLoaded, 0),
+        (Strategy::ResourceFit, 0),
+        (Strategy::LeastLoaded, 50_000),
+    ] {
+        let mut bench = StateBench {
+            unchecked: true,
+            ..StateBench::default()
+        };
+        for n in 1..=5_000 {
+            bench.ready_with(n, "", 64_000);
+        }
+        for n in 1..=vain {
+            bench.waiting(n, "zone=nowhere", 100);
+        }
+        for n in 1..=100_000 {
+            bench.waiting_by(vain + n, strategy, "", 100);
+        }
+        let (mut planner, mut placed) = (Planner::default(), 0);
+        let (started, mut planning) = (Instant::now(), Duration::ZERO);
+        while placed < 100_000 {
+            let state = Arc::new(bench.state.clone());
+            let begun = Instant::now();
+            let plan = planner.plan(&state, 1_000);
+            planning += begun.elapsed();
+            placed += plan.bindings.len();
+            apply(&mut bench, plan);
+        }
+        let all = started.elapsed();
+        let state = Arc::new(bench.state.clone());
+        let begun = Instant::now();
+        planner.plan(&state, 1_000);
+        let again = begun.elapsed();
+        let begun = Instant::now();
+        place(&state, 1_000);
+        println!(
+            "a plan of who waits: {again:?}, without memory {:?}",
+            begun.elapsed()
+        );
+        println!(
+            "{strategy:?}, {vain} in vain: 100,000 placements among 5,000 containers planned in {planning:?}, \
+             with apply {all:?}"
+        );
+    }
+}

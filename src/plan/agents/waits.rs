@@ -1,0 +1,111 @@
+//! Why agents wait, found out when somebody reads them.
+//!
+//! The answer changes with every container, so it is not kept in the log. It costs a look at each container. Agents that
+//! ask for the same share that look, and one reader gets a bounded number of them.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::filter_summary::Refusals;
+use crate::{
+    model::{Agent, MAX_REPLICAS, text::foreign},
+    state::{
+        State,
+        fit::{Applicant, Needs},
+    },
+};
+
+/// Filters and terms that are tried for one reader, about: some milliseconds. The first agent is always looked at.
+const CHECKS: usize = 100_000;
+
+/// Characters of a reason at most, as of those that the state keeps.
+const LONGEST: usize = 512;
+
+/// Why the replicas of an agent have no container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Wait {
+    /// A container could take one of them now.
+    Fits,
+    /// None can.
+    Refused {
+        /// What the filters said of all containers.
+        why: Arc<str>,
+        /// What an operator can do.
+        remedy: &'static str,
+    },
+    /// Too many others were looked at before.
+    Unknown,
+}
+
+/// Answers one reader of one state.
+#[derive(Debug)]
+pub struct Waits<'a> {
+    state: &'a State,
+    known: BTreeMap<Needs<'a>, Wait>,
+    spent: usize,
+}
+
+impl<'a> Waits<'a> {
+    /// Nothing is looked at before it is asked for.
+    pub fn new(state: &'a State) -> Self {
+        Self {
+            state,
+            known: BTreeMap::new(),
+            spent: 0,
+        }
+    }
+
+    /// Why a replica of this agent would wait now.
+    pub fn of(&mut self, agent: &'a Agent) -> Wait {
+        let spec = &agent.spec;
+        let company = spec.anti_affinity.len() + spec.ports.len();
+        let shared = (company == 0).then(|| Needs::of(spec));
+        if let Some(known) = shared.and_then(|needs| self.known.get(&needs)) {
+            return known.clone();
+        }
+        if self.spent >= CHECKS {
+            return Wait::Unknown;
+        }
+        self.spent += self.state.counts().containers * (1 + spec.constraints.len() + company);
+        // The replicas that it keeps away from are counted first.
+        self.spent += spec.anti_affinity.len() * MAX_REPLICAS as usize;
+        let wait = self.look(agent);
+        self.known.extend(shared.map(|needs| (needs, wait.clone())));
+        wait
+    }
+
+    fn look(&self, agent: &'a Agent) -> Wait {
+        let (applicant, mut refusals) = (Applicant::of(self.state, agent), Refusals::default());
+        for container in self.state.containers(None) {
+            match applicant.check(container) {
+                Ok(()) => return Wait::Fits,
+                Err(why) => refusals.add(why),
+            }
+        }
+        Wait::Refused {
+            why: foreign(&refusals.reason(), LONGEST).into(),
+            remedy: refusals.remedy(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{model::AgentId, state::fixture::StateBench};
+
+    #[test]
+    fn a_reader_gets_a_bounded_number_of_looks_and_equal_agents_share_one() {
+        let mut bench = StateBench::default();
+        bench.ready_with(1, "zone=b", 900);
+        for (n, constraints) in [(1, "zone=a"), (2, "zone=a"), (3, "zone=b")] {
+            bench.waiting(n, constraints, 100);
+        }
+        let agent = |n| bench.state.agent(AgentId(n)).unwrap();
+        assert_eq!(Waits::new(&bench.state).of(agent(3)), Wait::Fits);
+        let mut waits = Waits::new(&bench.state);
+        waits.spent = CHECKS - 1;
+        let first = waits.of(agent(1));
+        assert!(matches!(first, Wait::Refused { .. }), "{first:?}");
+        assert_eq!((waits.of(agent(2)), waits.of(agent(3))), (first, Wait::Unknown));
+    }
+}

@@ -1,0 +1,127 @@
+//! Where a replica moves to, and the next moves of all drains, roll-outs and preemptions.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use crate::{
+    command::{Command, MigrationCommand, Move},
+    model::{
+        AgentId, ContainerId, DrainState, Migration, MigrationCause, MigrationStep, Placement,
+        text::{foreign, without_output},
+    },
+    plan::agents::choice::Choice,
+    state::State,
+};
+
+/// Between a migration that was undone and the next try.
+const AFTER_UNDO: Duration = Duration::from_secs(5);
+
+/// The container that a placement's replica would get if it had to go elsewhere now. One to which its last migration did not get is
+/// taken last.
+///
+/// # Errors
+/// Why no other container fits.
+pub fn target(state: &State, source: &Arc<Placement>) -> Result<ContainerId, String> {
+    if state.counts().containers < 2 {
+        return Err("there is no other container".into());
+    }
+    let without = state.without(source);
+    let agent = without.agent(source.replica.agent).ok_or("it is not placed")?;
+    let choice = Choice::of(&without, agent, None).avoiding(undone(state, source).map(|last| last.to));
+    let best = choice.best_of(|id| id != source.container);
+    best.map_err(|why| why.to_string())
+}
+
+fn undone<'a>(state: &'a State, source: &Placement) -> Option<&'a Arc<Migration>> {
+    let last = state.last_migration(source.replica);
+    last.filter(|last| last.step == MigrationStep::Undone)
+}
+
+/// What all drains can do now: migrations, and word of what is in the way. Each is planned on a state that has those before it.
+pub fn drains(state: &State) -> Vec<MigrationCommand> {
+    let (mut supposed, mut commands) = (state.clone(), Vec::new());
+    // What stops one replica of an agent stops the next, and finding it may take a look at all containers.
+    let mut stopped: BTreeMap<AgentId, String> = BTreeMap::new();
+    for container in state.draining() {
+        let drain = container.drain.as_ref();
+        let Some(drain) = drain.filter(|drain| drain.state == DrainState::Draining) else {
+            continue;
+        };
+        let mut obstacle = None;
+        for source in state.staying_in(container.id) {
+            match plan_move(&mut supposed, source, &mut stopped) {
+                Ok(begin) => commands.push(begin),
+                Err(why) => obstacle = obstacle.or_else(|| words(state, source, &why)),
+            }
+        }
+        // While replicas leave, those that wait for their turn are no news.
+        let gets_on = supposed.moving().any(|one| one.from == container.id);
+        let obstacle = obstacle.filter(|_| !gets_on);
+        if obstacle != drain.obstacle {
+            let id = container.id;
+            commands.push(MigrationCommand::NoteObstacle { id, obstacle });
+        }
+    }
+    commands
+}
+
+/// For each placement that has to give way: a migration, or its stop where none can begin. A roll-out waits for its turn, and tries
+/// its own container first. A preemption tries once.
+pub fn handovers(state: &State) -> Vec<MigrationCommand> {
+    let mut supposed = state.clone();
+    let plan = |(source, cause): (Arc<Placement>, MigrationCause)| {
+        if cause == MigrationCause::Update && !supposed.may_hand_over(&source) {
+            return None;
+        }
+        let (replica, from) = (source.replica, source.container);
+        let tried = supposed.undone_for(&source, MigrationCause::Preemption).is_some();
+        let targets = [Ok(from), target(&supposed, &source)]
+            .into_iter()
+            .flatten()
+            .filter(|_| !tried);
+        let mut begins = targets.map(|to| {
+            MigrationCommand::Begin(Move {
+                replica,
+                from,
+                to,
+                cause,
+            })
+        });
+        let begin = begins.find(|begin| supposed.suppose(&Command::Migration(begin.clone())).is_ok());
+        Some(begin.unwrap_or(MigrationCommand::Evict(source.id)))
+    };
+    state.giving_way().into_iter().filter_map(plan).collect()
+}
+
+fn plan_move(
+    supposed: &mut State,
+    source: &Arc<Placement>,
+    stopped: &mut BTreeMap<AgentId, String>,
+) -> Result<MigrationCommand, String> {
+    let replica = source.replica;
+    supposed.movable(replica)?;
+    if let Some(last) =
+        undone(supposed, source).filter(|last| supposed.now().since(last.stepped_at) < AFTER_UNDO)
+    {
+        return Err(without_output(&supposed.awaited(last)));
+    }
+    if let Some(why) = stopped.get(&replica.agent) {
+        return Err(why.clone());
+    }
+    supposed.has_turn(source)?;
+    let to = target(supposed, source).inspect_err(|why| drop(stopped.insert(replica.agent, why.clone())))?;
+    let begin = MigrationCommand::Begin(Move {
+        replica,
+        from: source.container,
+        to,
+        cause: MigrationCause::Drain,
+    });
+    let begun = supposed.suppose(&Command::Migration(begin.clone()));
+    begun.map(|_| begin).map_err(|rejection| rejection.to_string())
+}
+
+/// An obstacle as the state keeps it, so that the two can be compared.
+fn words(state: &State, source: &Placement, why: &str) -> Option<String> {
+    let name = &state.agent(source.replica.agent)?.spec.name;
+    let words = format!("{name}/{} can't move: {why}", source.replica.ordinal);
+    Some(foreign(&words, 400).trim_end().into())
+}

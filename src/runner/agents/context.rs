@@ -1,0 +1,135 @@
+//! What all placements of a runner share.
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicU64},
+};
+
+use tokio_util::sync::CancellationToken;
+
+use super::dirs::Dirs;
+use crate::{
+    config::RunnerConfig,
+    model::{ContainerId, PlacementId, Resources},
+    runner::{
+        blocking,
+        connection::reports::Reports,
+        containers::{host_info, incarnation},
+        hub::link::HubLink,
+        isolation::{gpus::Gpus, groups::Groups, level::Separation, limits::Cgroups, user_db::UserDb},
+        liveness::lease::Lease,
+        process::{
+            handle::{Launch, Spawner},
+            program::Inherited,
+            stray::{self, Mark},
+        },
+        streams::{proxy::Proxy, uplink::Uplink},
+    },
+};
+
+/// What the container has for agents. It lasts as long as the runner.
+pub(in crate::runner) struct Facilities {
+    pub dirs: Dirs,
+    pub spawner: Spawner,
+    pub separation: Separation,
+    /// Where agents' own users are registered.
+    pub users: Option<UserDb>,
+    pub groups: Groups,
+    pub inherited: Inherited,
+    pub cgroups: Cgroups,
+    pub gpus: Gpus,
+    pub uplink: Uplink,
+    pub hub: HubLink,
+    pub proxy: Proxy,
+    /// Bytes of output that were dropped, and that no manager was told of yet.
+    pub dropped: AtomicU64,
+    /// How the agents run that have a process now, for commands that are to run beside them.
+    launches: Mutex<BTreeMap<PlacementId, Arc<Launch>>>,
+}
+
+impl Facilities {
+    /// Finds out what there is. `lock` is that on the data directory, and `shim` the `quorate` binary. Blocks.
+    pub(in crate::runner) fn new(
+        config: &RunnerConfig,
+        data: &Path,
+        shim: PathBuf,
+        lock: &File,
+        resources: Resources,
+    ) -> io::Result<Arc<Self>> {
+        let dirs = Dirs::claim(data, incarnation::number_of(lock))?;
+        // Only then are the runner's working directory and control group known to be a container's.
+        let by_engine = config.adopted.is_some() || std::process::id() == 1;
+        let in_container = by_engine || host_info::engine_container(Path::new("/")).is_some();
+        let separation = Separation::find(&config.agents, &dirs.agents);
+        let registers = separation.told.own_users && !config.agents.unnamed_users;
+        Ok(Arc::new(Self {
+            spawner: Spawner::start(shim)?,
+            separation,
+            users: registers.then_some(in_container).and_then(UserDb::open),
+            // The groups of an adopted container were meant for its own program.
+            groups: Groups::find(in_container && config.adopted.is_none()),
+            dirs,
+            inherited: Inherited::of_runner(by_engine),
+            cgroups: Cgroups::new(&config.agents, by_engine),
+            gpus: Gpus::new(resources.bounded().gpus),
+            uplink: Uplink::default(),
+            hub: HubLink::default(),
+            proxy: Proxy::default(),
+            dropped: AtomicU64::new(0),
+            launches: Mutex::default(),
+        }))
+    }
+
+    /// Ends what an earlier start of this runner left, but for the keepers that were taken up. A keeper may have been killed
+    /// with its runner, and a copy that nobody supervises must not act beside the new one.
+    pub(in crate::runner) async fn sweep(self: Arc<Self>, container: ContainerId, spared: Vec<i32>) {
+        let sweep = move || {
+            let mark = Mark::of_container(container).with_users(self.separation.users_in(&self.dirs.agents));
+            stray::sweep(&mark.sparing(spared))
+        };
+        if let killed @ 1.. = blocking(sweep).await {
+            tracing::warn!(
+                killed,
+                "ended processes left over from an earlier start of this runner"
+            );
+        }
+    }
+
+    pub(in crate::runner) fn launches(&self) -> MutexGuard<'_, BTreeMap<PlacementId, Arc<Launch>>> {
+        self.launches.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes back what a process had, once it has ended. Its secrets would outlast a runner that is killed.
+    pub(super) async fn take_back(self: Arc<Self>, id: PlacementId) {
+        self.gpus.release(id);
+        blocking(move || self.dirs.clear_memory(id)).await;
+    }
+
+    /// Takes back all that a placement had, once it has no process.
+    pub(super) async fn vacate(self: Arc<Self>, id: PlacementId) {
+        self.gpus.release(id);
+        let remove = move || {
+            self.cgroups.release(id);
+            if let Some(users) = self.users {
+                let dir = self.dirs.home(id);
+                users.remove(&|home| home.starts_with(&dir));
+            }
+            self.dirs.vacate(id);
+        };
+        blocking(remove).await;
+    }
+}
+
+/// What the placements of one container share. Cheap to clone.
+#[derive(Clone)]
+pub(in crate::runner) struct AgentContext {
+    pub container: ContainerId,
+    pub facilities: Arc<Facilities>,
+    pub lease: Lease,
+    pub reports: Reports,
+    /// Ends all graces: the runner itself has to end.
+    pub hurry: CancellationToken,
+}

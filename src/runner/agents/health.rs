@@ -1,0 +1,171 @@
+//! Whether an agent is well, and whether it gets on.
+
+use std::{future::pending, io, path::PathBuf, time::Duration};
+
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt, copy, sink},
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    model::{
+        CheckKind, HealthCheck,
+        text::{LAST_WORDS, foreign},
+    },
+    runner::{
+        blocking,
+        process::{
+            handle::{Launch, Spawner, Wiring},
+            output::last_written,
+            program::ending,
+        },
+        streams::proxy::to_loopback,
+    },
+};
+
+/// Between two checks of an agent that has just started.
+const EAGER: Duration = Duration::from_millis(500);
+
+/// What an agent has told its local API.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::runner) struct Signs {
+    pub ready: bool,
+    pub heartbeats: u64,
+    pub checkpoints: u64,
+    /// How often it has settled messages.
+    pub settled: u64,
+    /// Whether it has asked to be told of the cutover.
+    pub stands_by: bool,
+    pub busy_until: Option<Instant>,
+}
+
+impl Signs {
+    fn is_busy(self) -> bool {
+        self.busy_until.is_some_and(|until| Instant::now() < until)
+    }
+}
+
+/// Runs the health check of one process.
+pub(in crate::runner) struct Checker<'a> {
+    pub check: &'a HealthCheck,
+    pub launch: &'a Launch,
+    pub spawner: &'a Spawner,
+    pub signs: watch::Receiver<Signs>,
+}
+
+impl Checker<'_> {
+    /// Checks until the agent has failed too often, and says how. `healthy` is set when the check first passes.
+    pub(in crate::runner) async fn failed(self, healthy: &watch::Sender<bool>) -> String {
+        let HealthCheck {
+            interval_seconds,
+            timeout_seconds,
+            grace_seconds,
+            failures,
+            ..
+        } = *self.check;
+        let (began, mut failed, mut heartbeats) = (Instant::now(), 0, 0);
+        loop {
+            let starting = !*healthy.borrow() && began.elapsed() < seconds(grace_seconds);
+            sleep(if starting {
+                EAGER
+            } else {
+                seconds(interval_seconds)
+            })
+            .await;
+            // A command that hangs is killed by being dropped.
+            let checked = timeout(seconds(timeout_seconds), self.once(&mut heartbeats)).await;
+            match checked.unwrap_or_else(|_| Err(format!("no answer within {timeout_seconds} s"))) {
+                Ok(()) => {
+                    failed = 0;
+                    healthy.send_if_modified(|healthy| !std::mem::replace(healthy, true));
+                }
+                Err(_) if starting => {}
+                Err(why) if failed + 1 >= failures => return format!("unhealthy: its check failed: {why}"),
+                Err(_) => failed += 1,
+            }
+        }
+    }
+
+    async fn once(&self, heartbeats: &mut u64) -> Result<(), String> {
+        let (signs, port) = (*self.signs.borrow(), self.check.port);
+        let beats = std::mem::replace(heartbeats, signs.heartbeats) < signs.heartbeats;
+        match self.check.kind {
+            CheckKind::Exec => self.exec().await,
+            CheckKind::Http | CheckKind::Tcp => {
+                self.dial().await.map_err(|error| format!("port {port}: {error}"))
+            }
+            CheckKind::Heartbeat if beats || signs.is_busy() => Ok(()),
+            CheckKind::Heartbeat => Err("it has sent no heartbeat".into()),
+            CheckKind::Ready if signs.ready => Ok(()),
+            CheckKind::Ready => Err("it has not said that it is ready".into()),
+        }
+    }
+
+    async fn exec(&self) -> Result<(), String> {
+        let mut process = self
+            .launch
+            .beside(self.spawner, self.check.command.clone(), Wiring::Pipes)
+            .await?;
+        let (_, out, err) = process.take_pipes().ok_or("its output can't be read")?;
+        let (out, err, status) = tokio::join!(first_words(out), first_words(err), process.wait());
+        let status = status.map_err(|error| error.to_string())?;
+        status
+            .success()
+            .then_some(())
+            .ok_or_else(|| ending(status, err.or(out).as_deref()))
+    }
+
+    async fn dial(&self) -> io::Result<()> {
+        let mut stream = to_loopback(self.check.port).await?;
+        if self.check.kind == CheckKind::Tcp {
+            return Ok(());
+        }
+        let path = self.check.path.as_deref().unwrap_or("/");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await?;
+        let mut status = *b"HTTP/1.1 200";
+        stream.read_exact(&mut status).await?;
+        // A server whose answer is not read complains of a broken pipe. Only the status counts.
+        let _ = timeout(EAGER, copy(&mut stream.take(64 << 10), &mut sink())).await;
+        if status.starts_with(b"HTTP/1.") && matches!(status[9], b'2' | b'3') {
+            return Ok(());
+        }
+        let answer = status.escape_ascii();
+        Err(io::Error::other(if status.starts_with(b"HTTP/") {
+            format!("it answered `{answer}`")
+        } else {
+            format!("its answer is not HTTP{LAST_WORDS}{answer}")
+        }))
+    }
+}
+
+/// Reads to the end, and gives the beginning.
+async fn first_words(mut from: impl AsyncRead + Unpin) -> Option<String> {
+    let mut words = Vec::new();
+    (&mut from).take(200).read_to_end(&mut words).await.ok()?;
+    copy(&mut from, &mut sink()).await.ok()?;
+    Some(foreign(String::from_utf8_lossy(&words).trim(), 200)).filter(|words| !words.is_empty())
+}
+
+/// Waits until an agent has shown no progress for so many seconds, and says so; with zero for ever.
+pub(super) async fn stuck(deadline: u32, log: PathBuf, signs: watch::Receiver<Signs>) -> String {
+    if deadline == 0 {
+        return pending().await;
+    }
+    let (mut seen, mut progressed) = (None, Instant::now());
+    while progressed.elapsed() < seconds(deadline) {
+        sleep(seconds(deadline) / 8).await;
+        let log = log.clone();
+        let written = blocking(move || last_written(&log)).await;
+        let now = (written, *signs.borrow());
+        if seen.replace(now) != Some(now) || now.1.is_busy() {
+            progressed = Instant::now();
+        }
+    }
+    format!("stuck: for {deadline} s it wrote nothing, sent no heartbeat and did not say that it is busy")
+}
+
+pub(super) fn seconds(count: u32) -> Duration {
+    Duration::from_secs(count.into())
+}

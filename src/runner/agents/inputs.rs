@@ -1,0 +1,95 @@
+//! Configs and secrets, as an agent finds them: variables, and files in memory that only it can read.
+
+use std::{
+    collections::BTreeMap,
+    ffi::{OsStr, OsString},
+    fs::{self, File},
+    io::{self, Write},
+    os::unix::{
+        ffi::OsStrExt,
+        fs::{OpenOptionsExt, fchown},
+    },
+    path::PathBuf,
+};
+
+use super::dirs::passable;
+use crate::{
+    model::{AgentSpec, InputKey, InputValue},
+    runner::isolation::account::Account,
+};
+
+const CONFIGS: &str = "configs";
+const SECRETS: &str = "secrets";
+
+/// The values of what a spec names, as far as they exist.
+pub(in crate::runner) type Inputs = BTreeMap<InputKey, InputValue>;
+
+/// Where one placement's files are, and whose they are.
+#[derive(Debug, Clone)]
+pub(in crate::runner) struct InputFiles {
+    pub dir: PathBuf,
+    pub in_memory: bool,
+    pub owner: Option<Account>,
+}
+
+impl InputFiles {
+    /// The variables that hold inputs, and those that say where the files are.
+    pub(super) fn variables(&self, spec: &AgentSpec, inputs: &Inputs) -> Vec<(String, OsString)> {
+        let values = spec
+            .inputs()
+            .filter_map(|(key, how)| Some((how.env.clone()?, inputs.get(&key)?)));
+        let values = values.map(|(name, value)| (name, OsStr::from_bytes(&value.bytes).to_owned()));
+        let dirs = [("QUORATE_CONFIGS", CONFIGS), ("QUORATE_SECRETS", SECRETS)];
+        values
+            .chain(dirs.map(|(name, dir)| (name.to_owned(), self.dir.join(dir).into())))
+            .collect()
+    }
+
+    /// Makes everything ready for a process that is to start. Blocks.
+    ///
+    /// # Errors
+    /// Why an input can't be given, for a person to act on.
+    pub(in crate::runner) fn provide(&self, spec: &AgentSpec, inputs: &Inputs) -> Result<(), String> {
+        for (key, how) in spec.inputs() {
+            let value = inputs.get(&key).ok_or_else(|| format!("{key} does not exist"))?;
+            if how.env.is_none() {
+                self.write(&key, value)
+                    .map_err(|error| format!("{key} can't be made a file: {error}"))?;
+            } else if value.bytes.contains(&0) {
+                return Err(format!(
+                    "{key} holds a NUL byte, which no variable can: leave `env` out"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces a file at once: a reader gets the old value or the new one. Blocks.
+    pub(in crate::runner) fn write(&self, key: &InputKey, value: &InputValue) -> io::Result<()> {
+        let (dir, name) = match key {
+            InputKey::Config(name) => (self.dir.join(CONFIGS), name),
+            InputKey::Secret(name) if self.in_memory => (self.dir.join(SECRETS), name),
+            InputKey::Secret(_) => {
+                return Err(io::Error::other(
+                    "its container has no /dev/shm, and it must not reach a disk",
+                ));
+            }
+        };
+        passable(&dir)?;
+        let new = self.dir.join("input.new");
+        // A runner may have died in the middle of this.
+        let _ = fs::remove_file(&new);
+        let mut file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o400)
+            .open(&new)?;
+        file.write_all(&value.bytes)?;
+        fchown(
+            &file,
+            self.owner.map(|owner| owner.user),
+            self.owner.map(|owner| owner.group),
+        )?;
+        fs::rename(new, dir.join(name.as_str()))
+    }
+}

@@ -1,0 +1,147 @@
+//! How a placement gets a process: it is started or taken up. [`super::lifecycle`] stays with it from there.
+
+use std::{process::ExitStatus, sync::atomic::Ordering, time::Duration};
+
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    lifecycle::{Life, Origin, ProcessEnd},
+    placement::{Actor, Order},
+    record::Record,
+    setup::Setup,
+};
+use crate::runner::{
+    blocking,
+    process::{
+        exec,
+        handle::Process,
+        output::{Dropped, last_words},
+        program::{ending, exit_code},
+        shim::signals::Scope,
+        shim_link::Ending,
+    },
+};
+
+/// Between two looks at how much output was dropped.
+const COUNT: Duration = Duration::from_secs(1);
+
+impl ProcessEnd {
+    fn not_started(words: String) -> Self {
+        Self::Itself {
+            code: exec::CANNOT_RUN as u8,
+            words,
+        }
+    }
+}
+
+impl Actor {
+    /// Starts a process, and stays with it to its end.
+    pub(in crate::runner) async fn start(
+        &self,
+        order: &mut Order,
+        restarts: u32,
+        origin: Origin,
+    ) -> ProcessEnd {
+        if let Err(words) = Scope::of(&order.spec) {
+            return ProcessEnd::not_started(words);
+        }
+        let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
+        let (setup, listener, launch, wiring) =
+            match blocking(move || Setup::fresh(&context, who, &asked, restarts)).await {
+                Ok(ready) => ready,
+                Err(words) => return ProcessEnd::not_started(words),
+            };
+        if let Err(error) = self.checkpoint.give_to(setup.files.owner).await {
+            return ProcessEnd::not_started(format!("its checkpoint can't be given to it: {error}"));
+        }
+        match self.context.facilities.spawner.spawn(launch, wiring).await {
+            Ok(process) => {
+                Life {
+                    actor: self,
+                    order,
+                    setup,
+                    process,
+                    origin,
+                }
+                .run(listener)
+                .await
+            }
+            Err(error) => ProcessEnd::not_started(format!("cannot start a process: {error}")),
+        }
+    }
+
+    /// Finds out whether a process could be started, and starts none.
+    ///
+    /// # Errors
+    /// Why not, for a person to act on.
+    pub(super) async fn try_start(&self, order: &Order) -> Result<(), String> {
+        let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
+        let tried = blocking(move || Setup::ready(&context, who, &asked, 0).map(drop)).await;
+        self.context.facilities.clone().take_back(self.id).await;
+        tried
+    }
+
+    /// Stays with a process of an earlier start of the runner to its end.
+    pub(in crate::runner) async fn take_up(
+        &self,
+        order: &mut Order,
+        record: Record,
+        mut process: Process,
+    ) -> ProcessEnd {
+        let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
+        match blocking(move || Setup::of(&context, who, &asked, record)).await {
+            Ok((setup, listener)) => {
+                // The file may be missing or old. The process has read what it needs, and one that asks gets the latest.
+                let _ = self.checkpoint.give_to(setup.files.owner).await;
+                Life {
+                    actor: self,
+                    order,
+                    setup,
+                    process,
+                    origin: Origin::TakenUp,
+                }
+                .run(listener)
+                .await
+            }
+            Err(why) => {
+                tracing::warn!(replica = %self.replica, why, "a process can't be taken up, and is ended");
+                // What can go wrong here is only knowing how it ended.
+                let _ = process.kill().await;
+                ProcessEnd::Abandoned
+            }
+        }
+    }
+
+    /// Counts the output that is dropped while a process lives, and once more when it is over.
+    pub(super) async fn count_dropped(&self, dropped: Option<Dropped>, over: &CancellationToken) {
+        let Some(mut dropped) = dropped else { return };
+        let mut lives = true;
+        while lives {
+            lives = over.run_until_cancelled(sleep(COUNT)).await.is_some();
+            let more;
+            (more, dropped) = blocking(move || (dropped.more(), dropped)).await;
+            self.context.facilities.dropped.fetch_add(more, Ordering::Relaxed);
+        }
+    }
+
+    /// How the last process ended, by its keeper's word, or else by the keeper's own status.
+    pub(super) async fn how_it_ended(&self, keeper: Option<ExitStatus>) -> ProcessEnd {
+        let dirs = &self.context.facilities.dirs;
+        let (home, log) = (dirs.home(self.id), dirs.log(self.id));
+        blocking(move || match Ending::read(&home).or(keeper.map(Ending::Status)) {
+            Some(Ending::Status(status)) => ProcessEnd::Itself {
+                code: exit_code(status),
+                words: ending(status, last_words(&log).as_deref()),
+            },
+            Some(Ending::Failed(words)) => ProcessEnd::not_started(words),
+            Some(Ending::Abandoned) => ProcessEnd::Abandoned,
+            None => {
+                // The whole container may have died, and a message may have been the cause.
+                Record::forget_receiver(&home);
+                ProcessEnd::Abandoned
+            }
+        })
+        .await
+    }
+}

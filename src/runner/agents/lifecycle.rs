@@ -1,0 +1,429 @@
+//! One process of a placement, from its start or its taking up to its end.
+
+use std::{future::pending, os::unix::process::ExitStatusExt, pin::pin, process::ExitStatus, time::Duration};
+
+use nix::sys::signal::Signal;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    health::{Checker, Signs, seconds, stuck},
+    local_api::{AgentApi, Wanted},
+    placement::{Actor, Order, Want},
+    record::Record,
+    setup::Setup,
+};
+use crate::{
+    http::Listener,
+    model::{AgentState, ChangePolicy, ProcessSignal, Revision},
+    runner::{
+        blocking,
+        hub::AgentHub,
+        liveness::boot_instant::Moment,
+        process::{
+            handle::Process,
+            program::exit_code,
+            shim::{
+                control::{Request, StopPolicy},
+                signals::Scope,
+            },
+            shim_link::Ending,
+        },
+        streams::proxy::Endpoint,
+    },
+};
+
+/// The exit code of a process that ran for too long, as `timeout(1)` has it.
+const TIMED_OUT: u8 = 124;
+
+/// Why a process is no more.
+pub(in crate::runner) enum ProcessEnd {
+    /// It ended by itself, did not start, or was not well.
+    Itself { code: u8, words: String },
+    /// There is another order.
+    Ordered,
+    /// It was ended for what is not its fault: it had no runner.
+    Abandoned,
+    /// It was stopped because no manager renewed its lease.
+    LeaseExpired,
+}
+
+/// How a placement got its process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::runner) enum Origin {
+    Started,
+    TakenUp,
+    AfterLease,
+    AfterRunnerLoss,
+}
+
+impl Origin {
+    /// Part of the new process's reason, because the report of its predecessor's end rarely reaches a manager.
+    fn words(self) -> Option<&'static str> {
+        match self {
+            Self::Started => None,
+            Self::TakenUp => Some("taken up after its runner restarted"),
+            Self::AfterLease => Some("started again because no manager renewed its lease in time"),
+            Self::AfterRunnerLoss => Some("started again after its runner was down"),
+        }
+    }
+}
+
+/// What a process is told by its local API.
+struct Cues {
+    /// Zero while it stands by.
+    epoch: watch::Sender<Revision>,
+    wanted: watch::Sender<Option<Wanted>>,
+}
+
+pub(in crate::runner) struct Life<'a> {
+    pub actor: &'a Actor,
+    /// The order that it began under, or that of the cutover if it has stood by.
+    pub order: &'a mut Order,
+    pub setup: Setup,
+    pub process: Process,
+    pub origin: Origin,
+}
+
+impl Life<'_> {
+    pub(in crate::runner) async fn run(mut self, listener: Listener) -> ProcessEnd {
+        let (actor, facilities) = (self.actor, &self.actor.context.facilities);
+        let (signs, seen) = watch::channel(Signs {
+            ready: self.setup.record.healthy,
+            ..Signs::default()
+        });
+        let cues = Cues {
+            epoch: watch::Sender::new(self.setup.record.epoch),
+            wanted: watch::Sender::default(),
+        };
+        let lease = self.order.is_exclusive().then(|| actor.context.lease.clone());
+        let (record, home) = (self.setup.record.clone(), facilities.dirs.home(actor.id));
+        let process = (actor.id, blocking(move || record.receiver(&home)).await);
+        let endpoint = Endpoint::new(&self.setup.files, cues.epoch.subscribe(), lease.clone());
+        let api = AgentApi {
+            endpoint: endpoint.clone(),
+            hub: AgentHub::new(
+                facilities.clone(),
+                process,
+                cues.epoch.subscribe(),
+                signs.clone(),
+                lease.clone(),
+            ),
+            who: actor.who(self.order),
+            epoch: cues.epoch.subscribe(),
+            token: self.setup.record.token.clone(),
+            orders: actor.orders.clone(),
+            signs,
+            lease,
+            checkpoint: actor.checkpoint.clone(),
+            wanted: cues.wanted.clone(),
+        };
+        let over = CancellationToken::new();
+        let counted = actor.count_dropped(self.setup.dropped.take(), &over);
+        let watched = async {
+            let _over = over.drop_guard_ref();
+            facilities.launches().insert(actor.id, self.setup.launch.clone());
+            facilities.proxy.endpoints().insert(actor.id, endpoint);
+            let end = self.watch(seen, &cues).await;
+            facilities.proxy.endpoints().remove(&actor.id);
+            facilities.launches().remove(&actor.id);
+            end
+        };
+        let (end, (), ()) = tokio::join!(watched, counted, api.serve(listener, over.clone()));
+        if !matches!(end, ProcessEnd::Itself { .. }) {
+            let home = facilities.dirs.home(actor.id);
+            blocking(move || Record::forget(&home)).await;
+        }
+        end
+    }
+
+    async fn watch(&mut self, mut signs: watch::Receiver<Signs>, cues: &Cues) -> ProcessEnd {
+        let (healthy, mut passed) = watch::channel(self.setup.record.healthy);
+        let mut unwell = pin!(self.unwell(signs.clone(), healthy));
+        let mut fenced = pin!(self.fenced());
+        let mut provided = pin!(self.actor.checkpoint_provided(self.setup.record.restarts));
+        let (mut orders, mut asked) = (self.actor.orders.clone(), Instant::now());
+        loop {
+            let latest = orders.borrow_and_update().clone();
+            if latest.promotes(self.order) {
+                self.order.clone_from(&latest);
+            }
+            let runs = matches!(latest.want, Want::Run | Want::StandBy);
+            if !runs || !latest.continues(self.order) || orders.has_changed().is_err() {
+                cues.wanted.send_replace(Some(Wanted::Last));
+                return match self.stop("stops as ordered", fenced).await {
+                    Some(end @ ProcessEnd::Itself { code, .. }) if !latest.spec.restarts_after(code == 0) => {
+                        end
+                    }
+                    _ => ProcessEnd::Ordered,
+                };
+            }
+            self.process.request(Request::Configure(self.stop_policy()));
+            self.refresh(&latest).await;
+            let (acts, waits) = (self.setup.record.epoch != 0, signs.borrow_and_update().stands_by);
+            self.report_running(acts, waits);
+            let policy = latest.spec.checkpoint.unwrap_or_default();
+            tokio::select! {
+                // The lease first: if it ended with something else at once, nothing may be started again.
+                biased;
+                () = &mut fenced => return self.end_fenced().await,
+                _ = orders.changed() => {}
+                status = self.process.wait() => return self.ended(status.ok()).await,
+                (code, words) = &mut unwell, if acts => {
+                    let exited = self.stop(&words, fenced).await;
+                    return exited.unwrap_or(ProcessEnd::Itself { code, words });
+                }
+                Ok(()) = passed.changed() => {
+                    self.setup.record.healthy = true;
+                    self.save().await;
+                }
+                Ok(()) = signs.changed(), if !acts && !waits => {}
+                () = &mut provided, if !acts && latest.want == Want::Run => {
+                    self.setup.record.epoch = latest.epoch;
+                    self.save().await;
+                    cues.epoch.send_replace(latest.epoch);
+                    asked = Instant::now();
+                }
+                () = sleep_until(asked + seconds(policy.every_seconds)), if acts && policy.every_seconds > 0 => {
+                    asked = Instant::now();
+                    cues.wanted.send_replace(Some(Wanted::Periodic));
+                    // One that is still starting may have no handler yet.
+                    let signal = policy.signal.filter(|_| self.setup.record.healthy);
+                    signal.into_iter().for_each(|signal| self.notify(signal));
+                }
+            }
+        }
+    }
+
+    async fn end_fenced(&mut self) -> ProcessEnd {
+        self.report(
+            AgentState::Stopping,
+            "fenced: no manager has counted this runner in time".into(),
+        );
+        // What can go wrong here is only knowing how it ended.
+        let _ = self.process.kill().await;
+        tracing::warn!(replica = %self.actor.replica, "stopped: no manager has counted this runner in time");
+        // It may have finished while this runner stood still.
+        match self.actor.how_it_ended(None).await {
+            finished @ ProcessEnd::Itself { code: 0, .. } => finished,
+            _ => ProcessEnd::LeaseExpired,
+        }
+    }
+
+    /// Waits until an exclusive agent must not act any more.
+    fn fenced(&self) -> impl Future<Output = ()> + use<> {
+        let lease = self
+            .order
+            .is_exclusive()
+            .then(|| self.actor.context.lease.clone());
+        let unguarded = (self.origin == Origin::TakenUp).then(|| self.process.pid());
+        async move {
+            let Some(lease) = lease else {
+                return pending().await;
+            };
+            if unguarded.is_some() {
+                // Until then its keeper holds it to the lease of the earlier start.
+                lease.begun().await;
+            }
+            let _post = unguarded.map(|keeper| lease.fence().guard(keeper));
+            lease.ended().await;
+        }
+    }
+
+    /// Waits until the process fails its check, is stuck or has run for too long; gives its exit code and the reason.
+    fn unwell(
+        &self,
+        signs: watch::Receiver<Signs>,
+        healthy: watch::Sender<bool>,
+    ) -> impl Future<Output = (u8, String)> + use<> {
+        let (spec, launch) = (self.order.spec.clone(), self.setup.launch.clone());
+        let facilities = self.actor.context.facilities.clone();
+        let stuck = stuck(
+            spec.progress_seconds,
+            facilities.dirs.log(self.actor.id),
+            signs.clone(),
+        );
+        let ends = Moment(self.setup.record.started) + seconds(spec.timeout_seconds);
+        async move {
+            let checked = async {
+                let Some(check) = &spec.health else {
+                    return pending().await;
+                };
+                Checker {
+                    check,
+                    launch: &launch,
+                    spawner: &facilities.spawner,
+                    signs,
+                }
+                .failed(&healthy)
+                .await
+            };
+            tokio::select! {
+                words = checked => (1, words),
+                words = stuck => (1, words),
+                () = sleep(ends.left()), if spec.timeout_seconds > 0 => {
+                    (TIMED_OUT, format!("timed out after {} s", spec.timeout_seconds))
+                }
+            }
+        }
+    }
+
+    /// Replaces the files of inputs that have changed. Those whose change is a restart stay as the process found them.
+    async fn refresh(&mut self, latest: &Order) {
+        let (before, mut signal) = (self.setup.record.inputs.clone(), false);
+        let live = latest
+            .spec
+            .inputs()
+            .filter(|(_, how)| how.on_change() != ChangePolicy::Restart);
+        for (key, how) in live.collect::<Vec<_>>() {
+            let name = key.to_string();
+            let value = latest
+                .inputs
+                .get(&key)
+                .filter(|value| before.get(&name) != Some(&value.version));
+            let Some(value) = value.cloned() else { continue };
+            let (files, version) = (self.setup.files.clone(), value.version);
+            if let Err(error) = blocking(move || files.write(&key, &value)).await {
+                tracing::warn!(replica = %self.actor.replica, %error, "the file of {name} keeps its old value");
+                continue;
+            }
+            let signals = how.on_change() == ChangePolicy::Signal;
+            // The signal waits for the first passed check. Until then the version is not recorded, so a new runner sends it too.
+            if !signals || self.setup.record.healthy {
+                self.setup.record.inputs.insert(name, version);
+                signal |= signals;
+            }
+        }
+        if signal {
+            self.notify(ProcessSignal::Hup);
+        }
+        if self.setup.record.inputs != before {
+            self.save().await;
+        }
+    }
+
+    async fn save(&self) {
+        let (record, home) = (
+            self.setup.record.clone(),
+            self.actor.context.facilities.dirs.home(self.actor.id),
+        );
+        if let Err(error) = blocking(move || record.save(&home)).await {
+            // The next start of the runner would check or signal it once more.
+            tracing::warn!(replica = %self.actor.replica, %error, "the record of a process is not up to date");
+        }
+    }
+
+    async fn ended(&self, keeper: Option<ExitStatus>) -> ProcessEnd {
+        let (code, words) = match self.actor.how_it_ended(keeper).await {
+            ProcessEnd::Itself {
+                code: code @ 1..,
+                words,
+            } => (code, words),
+            ProcessEnd::Abandoned if self.order.is_exclusive() => return ProcessEnd::LeaseExpired,
+            other => return other,
+        };
+        let killed = code == exit_code(ExitStatus::from_raw(Signal::SIGKILL as i32));
+        // The fence's own thread may have been quicker than this task's clock.
+        if killed && self.order.is_exclusive() && !self.actor.context.lease.live() {
+            return ProcessEnd::LeaseExpired;
+        }
+        let (launch, before) = (self.setup.launch.clone(), self.setup.record.oom_kills);
+        let diagnose = move || {
+            (
+                launch.options.limit.blame(before, killed),
+                launch.unwritable_dir(),
+            )
+        };
+        let (blame, hint) = blocking(diagnose).await;
+        let hint = hint.filter(|_| !killed && self.order.spec.working_dir.is_none());
+        let parts = [
+            blame,
+            Some(&words),
+            self.setup.launch.options.limit.words(),
+            hint.as_deref(),
+        ];
+        ProcessEnd::Itself {
+            code,
+            words: parts.into_iter().flatten().collect::<Vec<_>>().join("; "),
+        }
+    }
+
+    /// The stop signal, the grace, SIGKILL. An exclusive agent's grace ends with its lease.
+    ///
+    /// Returns how the main process ended, if it had already exited by itself.
+    async fn stop(&mut self, why: &str, fenced: impl Future<Output = ()>) -> Option<ProcessEnd> {
+        self.report(AgentState::Stopping, why.into());
+        let policy = self.stop_policy();
+        let requested = self.process.request(Request::Stop(policy));
+        if !requested {
+            self.process.signal(policy.signal);
+        }
+        let exited = tokio::select! {
+            _ = self.process.wait() => true,
+            () = sleep(policy.grace) => false,
+            () = fenced => false,
+            () = self.actor.context.hurry.cancelled() => false,
+        };
+        if !exited {
+            let _ = self.process.kill().await;
+        }
+        let home = self.actor.context.facilities.dirs.home(self.actor.id);
+        match blocking(move || Ending::read(&home)).await {
+            // After a plain signal the status may be the program's answer to it.
+            Some(Ending::Status(_)) if requested => Some(self.ended(None).await),
+            _ => None,
+        }
+    }
+
+    fn stop_policy(&self) -> StopPolicy {
+        let spec = self.actor.latest(self.order).spec;
+        StopPolicy {
+            signal: spec.stop_signal,
+            grace: Duration::from_secs(spec.stop_grace_seconds),
+            main_first: Scope::of(&spec) == Ok(Scope::Main),
+        }
+    }
+
+    /// Sends a reload or checkpoint signal.
+    fn notify(&self, signal: ProcessSignal) {
+        if Scope::of(&self.order.spec) == Ok(Scope::Group) || !self.process.request(Request::Notify(signal)) {
+            self.process.signal(signal);
+        }
+    }
+
+    /// A process that stands by counts as running once it waits for the cutover, and after the cutover once it was told of that.
+    fn report_running(&self, acts: bool, waits: bool) {
+        if !acts {
+            let (state, words) = match self.order.want {
+                Want::StandBy if waits => (AgentState::Running, "stands by"),
+                Want::StandBy => (
+                    AgentState::Starting,
+                    "runs, and has not called `GET /v1/active` yet",
+                ),
+                _ => (AgentState::Starting, "takes over"),
+            };
+            return self.report(state, words.into());
+        }
+        let mut words = vec![format!("runs as process {}", self.process.pid())];
+        let healthy = self.setup.record.healthy;
+        words.extend((!healthy).then(|| "its health check has not passed yet".into()));
+        words.extend(self.origin.words().map(str::to_owned));
+        words.extend(self.setup.words());
+        self.report(
+            if healthy {
+                AgentState::Running
+            } else {
+                AgentState::Starting
+            },
+            words.join("; "),
+        );
+    }
+
+    fn report(&self, state: AgentState, reason: String) {
+        self.actor
+            .report(self.order, state, reason, self.setup.record.restarts);
+    }
+}

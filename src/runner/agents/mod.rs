@@ -1,0 +1,14 @@
+//! Runs the agents that are placed in this container: prepares, starts, health-checks and stops them, and serves their local API.
+
+pub(super) mod context;
+mod dirs;
+pub(super) mod health;
+pub(super) mod inputs;
+mod launch;
+mod lifecycle;
+mod local_api;
+pub(super) mod placement;
+mod record;
+pub(super) mod removal;
+mod setup;
+pub(super) mod supervisor;

@@ -1,0 +1,353 @@
+//! One placement in its container: a task that makes its process be what the order says.
+//!
+//! ```text
+//!            ┌──────────────────────────── pause (back-off) ◄──────┐
+//!            v                                                     │ ended by itself, to be restarted
+//!  order: run ──> wait for the lease ──> start ──> running ────────┤
+//!            ^    (exclusive only)                    │            └─> stopped | failed: waits for orders
+//!            └──── lease ends: stop signal, SIGKILL ◄─┤
+//!  order: stop, other epoch or process, no more orders:  stop signal, grace, SIGKILL
+//! ```
+//!
+//! Orders are levels, not events: only the latest counts, and an order that comes while a process is
+//! being stopped is looked at once it is gone, and a placement waits for an earlier one of its replica. So two
+//! epochs of a replica run side by side only where a migration lets them.
+//!
+//! The target of a migration has no epoch yet. It fetches what it needs, and reports that it runs once it could take over. A
+//! standby process is started then already, and goes on under the epoch of the cutover.
+//!
+//! After three crashes in five minutes it gives up, and the managers try the replica elsewhere.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    sync::watch,
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
+
+use super::{
+    context::AgentContext,
+    inputs::Inputs,
+    lifecycle::{Origin, ProcessEnd},
+    record::Earlier,
+};
+use crate::{
+    backoff::Backoff,
+    model::{
+        AgentSpec, AgentState, Checkpoint, DisconnectPolicy, Generation, PlacementId, ReplicaId, Revision,
+        session::PlacementReport,
+    },
+    runner::{
+        checkpoints::checkpoint::{self, CheckpointFile},
+        process::{program::Who, shim_link::Ending},
+    },
+};
+
+/// The pauses between starts, and how long a process must have run for them to begin anew. From DESIGN section 8.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const HEALTHY: Duration = Duration::from_secs(60);
+
+/// The same for a process that exits with 0.
+const WORKED: Duration = Duration::from_secs(1);
+
+/// So many crashes within so long, and the runner gives up.
+const CRASHES: usize = 3;
+const CRASHES_WITHIN: Duration = Duration::from_secs(5 * 60);
+
+/// Between two looks for the end of a keeper that can't be reached.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// What shall be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::runner) enum Want {
+    /// The process runs.
+    Run,
+    /// It runs, and waits for the cutover.
+    StandBy,
+    /// It does not yet, and all is ready for it.
+    Prepare,
+    /// It does not, and that is reported.
+    Stop,
+    /// It does not, and nothing of the placement is kept here.
+    Leave,
+}
+
+/// The latest order for a placement.
+#[derive(Debug, Clone, PartialEq)]
+pub(in crate::runner) struct Order {
+    pub epoch: Revision,
+    pub generation: Generation,
+    pub want: Want,
+    pub spec: Arc<AgentSpec>,
+    pub inputs: Inputs,
+    /// The latest checkpoint that managers have told of.
+    pub checkpoint: Option<Checkpoint>,
+}
+
+impl Order {
+    /// Whether what was done for an earlier order is right for this one, too.
+    pub(super) fn continues(&self, earlier: &Self) -> bool {
+        (self.epoch, self.want) == (earlier.epoch, earlier.want)
+            && (self.generation == earlier.generation || self.spec.runs_as(&earlier.spec))
+    }
+
+    /// Whether this is the cutover for a process that stands by under an earlier order.
+    pub(super) fn promotes(&self, earlier: &Self) -> bool {
+        (earlier.want, self.want) == (Want::StandBy, Want::Run) && self.spec.runs_as(&earlier.spec)
+    }
+
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.spec.on_disconnect == DisconnectPolicy::Exclusive
+    }
+}
+
+/// The task of one placement.
+pub(in crate::runner) struct Actor {
+    pub id: PlacementId,
+    pub replica: ReplicaId,
+    pub orders: watch::Receiver<Order>,
+    pub context: AgentContext,
+    pub checkpoint: Arc<CheckpointFile>,
+}
+
+impl Actor {
+    /// Carries out orders until nobody can give one any more; then nothing runs and the placement is forgotten. `before`
+    /// are earlier tasks of the same replica, which may still be stopping its process.
+    pub(in crate::runner) async fn run(self, before: Vec<JoinHandle<()>>, mut earlier: Option<Earlier>) {
+        for before in before {
+            // Its process was killed if it failed.
+            let _ = before.await;
+        }
+        while self.orders.has_changed().is_ok() || earlier.is_some() {
+            let mut order = self.orders.borrow().clone();
+            let past = self.see_out(&mut order, earlier.take()).await;
+            let finished = matches!(past, Some((ProcessEnd::Itself { code, .. }, _)) if !order.spec.restarts_after(code == 0));
+            match order.want {
+                Want::Run | Want::StandBy => self.keep_running(&mut order, past).await,
+                Want::Prepare => self.prepare(&order).await,
+                // This only reports how it ended.
+                Want::Stop if finished => self.keep_running(&mut order, past).await,
+                Want::Stop => self.report_stopped(&order),
+                Want::Leave => break,
+            }
+            self.dismissed(&order).await;
+        }
+        if self.orders.borrow().want == Want::Leave {
+            self.context.facilities.clone().vacate(self.id).await;
+        }
+        self.context.reports.forget(self.id);
+    }
+
+    /// Stays with what an earlier start of the runner has left until it has ended; gives how, and its restarts.
+    async fn see_out(&self, order: &mut Order, earlier: Option<Earlier>) -> Option<(ProcessEnd, u32)> {
+        let earlier = earlier?;
+        let restarts = earlier.record.restarts;
+        // The cutover may have come while no runner was here.
+        let stands_by = earlier.record.epoch == 0 && earlier.process.is_some();
+        let end = match earlier {
+            earlier if earlier.record.epoch != order.epoch && !stands_by => {
+                earlier.kill().await;
+                None
+            }
+            Earlier {
+                record,
+                process: Some(process),
+            } => Some(self.take_up(order, record, process).await),
+            Earlier { process: None, .. } => {
+                while Ending::is_awaited(self.context.facilities.dirs.home(self.id)).await {
+                    let words = "waits for the end of a process that an earlier runner started and this one can't reach";
+                    self.report(order, AgentState::Starting, words.into(), restarts);
+                    sleep(LOOK).await;
+                }
+                Some(self.how_it_ended(None).await)
+            }
+        };
+        self.context.facilities.clone().take_back(self.id).await;
+        Some((end?, restarts))
+    }
+
+    /// What it last did under this epoch stands: an operator wants to know how it ended.
+    fn report_stopped(&self, order: &Order) {
+        let latest = self.context.reports.latest();
+        let ended = latest
+            .get(&self.id)
+            .is_some_and(|known| known.epoch == order.epoch && known.state.is_over());
+        if !ended {
+            self.report(order, AgentState::Stopped, "stopped as ordered".into(), 0);
+        }
+    }
+
+    /// Starts the process again and again as its policy says. Returns when there is another order and
+    /// nothing runs, or when the process ended for good.
+    async fn keep_running(&self, order: &mut Order, past: Option<(ProcessEnd, u32)>) {
+        let (mut past, restarts) = past.unzip();
+        let (mut restarts, mut backoff, mut crashes) = (restarts.unwrap_or(0), PAUSES, Vec::new());
+        let mut origin = Origin::Started;
+        loop {
+            let began = Instant::now();
+            let end = match past.take() {
+                Some(end) => end,
+                None => self.one_life(order, restarts, origin).await,
+            };
+            origin = match end {
+                ProcessEnd::LeaseExpired => Origin::AfterLease,
+                ProcessEnd::Abandoned => Origin::AfterRunnerLoss,
+                _ => Origin::Started,
+            };
+            let (code, words) = match end {
+                ProcessEnd::Ordered => return,
+                // No restart is counted: that would fail a roll-out, and the spec is not at fault.
+                ProcessEnd::Abandoned | ProcessEnd::LeaseExpired => continue,
+                ProcessEnd::Itself { code, words } => (code, words),
+            };
+            if !self.latest(order).spec.restarts_after(code == 0) {
+                let state = if code == 0 {
+                    AgentState::Stopped
+                } else {
+                    AgentState::Failed
+                };
+                let report = self.observed(order, state, words, restarts);
+                return self.context.reports.put(PlacementReport {
+                    exit_code: Some(code),
+                    ..report
+                });
+            }
+            let long_enough = if code == 0 { WORKED } else { HEALTHY };
+            if began.elapsed() >= long_enough {
+                backoff.reset();
+            }
+            crashes.retain(|at: &Instant| at.elapsed() < CRASHES_WITHIN);
+            crashes.extend((code != 0).then(Instant::now));
+            if crashes.len() >= CRASHES {
+                return self.report(order, AgentState::CrashLoop, words, restarts);
+            }
+            let pause = backoff.pause();
+            restarts = restarts.saturating_add(1);
+            let words = format!("{words}; starts again in {:.1} s", pause.as_secs_f64());
+            self.report(order, AgentState::Starting, words, restarts);
+            tokio::select! {
+                () = sleep(pause) => {}
+                () = self.dismissed(order) => return,
+            }
+        }
+    }
+
+    /// Gets all ready that the process will need, and says whether it could be started.
+    async fn prepare(&self, order: &Order) {
+        let Some(latest) = self.provided(order, 0).await else {
+            return;
+        };
+        match self.try_start(&latest).await {
+            Ok(()) => self.report(order, AgentState::Running, "ready to take over".into(), 0),
+            Err(why) => self.report(order, AgentState::Failed, why, 0),
+        }
+    }
+
+    /// Waits until the agent has all it needs and may act, and then for the end of its process.
+    async fn one_life(&self, order: &mut Order, restarts: u32, origin: Origin) -> ProcessEnd {
+        let Some(latest) = self.provided(order, restarts).await else {
+            return ProcessEnd::Ordered;
+        };
+        *order = latest;
+        let end = self.start(order, restarts, origin).await;
+        self.context.facilities.clone().take_back(self.id).await;
+        end
+    }
+
+    /// Waits for the checkpoint, the inputs and the lease; gives the latest order then, unless that is about another process.
+    async fn provided(&self, order: &Order, restarts: u32) -> Option<Order> {
+        tokio::select! {
+            () = self.checkpoint_provided(restarts) => {}
+            () = self.dismissed(order) => return None,
+        }
+        let (mut orders, lease) = (self.orders.clone(), &self.context.lease);
+        loop {
+            let latest = orders.borrow_and_update().clone();
+            if !latest.continues(order) || orders.has_changed().is_err() {
+                return None;
+            }
+            let missing = latest
+                .spec
+                .inputs()
+                .map(|(key, _)| key)
+                .find(|key| !latest.inputs.contains_key(key));
+            let words = match &missing {
+                Some(key) => {
+                    format!("waits for {key}, which does not exist: put it, or take it out of the spec")
+                }
+                None if order.is_exclusive() && !lease.allows_start() => {
+                    "exclusive: starts once the managers have confirmed this container".into()
+                }
+                None => return Some(latest),
+            };
+            self.report(order, AgentState::Starting, words, restarts);
+            tokio::select! {
+                () = lease.start_allowed(), if missing.is_none() => {}
+                _ = orders.changed() => {}
+            }
+        }
+    }
+
+    /// Waits until the latest checkpoint is here, however long that takes: without it the replica would begin from nothing.
+    pub(super) async fn checkpoint_provided(&self, restarts: u32) {
+        let mut pauses = checkpoint::PAUSES;
+        while let Err(why) = self.checkpoint.provide().await {
+            let order = self.orders.borrow().clone();
+            let words = format!("waits for its checkpoint: {why}");
+            self.report(&order, AgentState::Starting, words, restarts);
+            sleep(pauses.whole()).await;
+        }
+    }
+
+    /// Waits for an order under which a process of this one must not run. That nobody can give orders any more is one.
+    async fn dismissed(&self, order: &Order) {
+        // An error says that the sender is gone.
+        let _ = self
+            .orders
+            .clone()
+            .wait_for(|latest| !latest.continues(order))
+            .await;
+    }
+
+    /// The latest order about the process of this one: its policies may have changed while it ran.
+    pub(in crate::runner) fn latest(&self, order: &Order) -> Order {
+        let latest = self.orders.borrow();
+        if latest.epoch == order.epoch {
+            latest.clone()
+        } else {
+            order.clone()
+        }
+    }
+
+    pub(in crate::runner) fn who(&self, order: &Order) -> Who {
+        Who {
+            container: self.context.container,
+            placement: self.id,
+            replica: self.replica,
+            epoch: order.epoch,
+        }
+    }
+
+    pub(in crate::runner) fn report(&self, order: &Order, state: AgentState, reason: String, restarts: u32) {
+        self.context
+            .reports
+            .put(self.observed(order, state, reason, restarts));
+    }
+
+    fn observed(&self, order: &Order, state: AgentState, reason: String, restarts: u32) -> PlacementReport {
+        PlacementReport {
+            placement: self.id,
+            replica: self.replica,
+            epoch: order.epoch,
+            // A cluster that was recovered may know only an earlier one.
+            generation: order.generation.min(self.orders.borrow().generation),
+            state,
+            exit_code: None,
+            reason,
+            restarts,
+            // Counted where it is put.
+            number: 0,
+        }
+    }
+}

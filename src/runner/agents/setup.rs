@@ -1,0 +1,174 @@
+//! All that a process is given before it starts: its user, limit, GPUs, inputs and local API.
+//!
+//! A process that is taken up gets the same again from its record, and nothing that it has is changed.
+
+use std::{io, sync::Arc};
+
+use super::{
+    context::AgentContext, dirs::passable, inputs::InputFiles, local_api, placement::Order, record::Record,
+};
+use crate::{
+    http::Listener,
+    model::OutputPolicy,
+    runner::{
+        checkpoints::checkpoint,
+        isolation::{account::Account, gpus},
+        liveness::boot_instant::Moment,
+        process::{
+            handle::{Launch, Wiring},
+            output::Dropped,
+            program::Who,
+            shim_link::NewTether,
+        },
+        streams::proxy,
+    },
+};
+
+/// What one process has.
+pub(in crate::runner) struct Setup {
+    pub record: Record,
+    /// Without its command.
+    pub launch: Arc<Launch>,
+    pub files: InputFiles,
+    /// Where its output may be dropped.
+    pub dropped: Option<Dropped>,
+}
+
+impl Setup {
+    /// For a process that is still to start; also gives what starts it. Blocks.
+    ///
+    /// # Errors
+    /// Why it can't be started, for a person to act on.
+    pub(in crate::runner) fn fresh(
+        context: &AgentContext,
+        who: Who,
+        order: &Order,
+        restarts: u32,
+    ) -> Result<(Self, Listener, Launch, Wiring), String> {
+        let (id, dirs) = (who.placement, &context.facilities.dirs);
+        let (setup, listener, launch) = Self::ready(context, who, order, restarts)?;
+        // In this order no record ever stands beside the ending of the process before it.
+        let tether = NewTether::make(&dirs.home(id), &dirs.memory(id)).map_err(failed)?;
+        setup.record.save(&dirs.home(id)).map_err(failed)?;
+        Ok((setup, listener, launch, Wiring::Tether(tether, dirs.log(id))))
+    }
+
+    /// All of [`Self::fresh`] that leaves no record of a process. Blocks.
+    ///
+    /// # Errors
+    /// Why it can't be started, for a person to act on.
+    pub(in crate::runner) fn ready(
+        context: &AgentContext,
+        who: Who,
+        order: &Order,
+        restarts: u32,
+    ) -> Result<(Self, Listener, Launch), String> {
+        let (id, spec) = (who.placement, &order.spec);
+        let gpus = context.facilities.gpus.take(id, spec.resources.gpus);
+        let record = Record {
+            container: who.container,
+            replica: who.replica,
+            epoch: who.epoch,
+            restarts,
+            started: Moment::now().0,
+            own_user: None,
+            gpus: gpus.ok_or("not enough GPUs are free in its container")?,
+            token: format!("{:032x}", rand::random::<u128>()),
+            port: 0,
+            inputs: order
+                .inputs
+                .iter()
+                .map(|(key, value)| (key.to_string(), value.version))
+                .collect(),
+            healthy: spec.health.is_none(),
+            oom_kills: 0,
+        };
+        let (mut setup, listener) = Self::of(context, who, order, record)?;
+        setup.record.oom_kills = setup.launch.options.limit.oom_kills();
+        setup.files.provide(spec, &order.inputs)?;
+        let launch = setup.launch.of_command(&spec.command, &spec.args)?;
+        Ok((setup, listener, launch))
+    }
+
+    /// For the process of a record. Blocks.
+    ///
+    /// # Errors
+    /// What can't be had, for a person to act on.
+    pub(in crate::runner) fn of(
+        context: &AgentContext,
+        who: Who,
+        order: &Order,
+        mut record: Record,
+    ) -> Result<(Self, Listener), String> {
+        let (id, spec, facilities) = (who.placement, &order.spec, &context.facilities);
+        let place = facilities
+            .separation
+            .prepare(&facilities.dirs.home(id), spec.user.as_deref())?;
+        record.own_user = place.own_user;
+        let files = InputFiles {
+            dir: facilities.dirs.memory(id),
+            in_memory: facilities.dirs.has_memory(),
+            owner: place.confinement.user,
+        };
+        passable(&files.dir).map_err(failed)?;
+        let (listener, api) =
+            local_api::listen(spec.local_api, &files.dir, files.owner, &mut record).map_err(failed)?;
+        let mut env = files.variables(spec, &order.inputs);
+        env.extend(api);
+        env.push(proxy::prepare(&files.dir, files.owner).map_err(failed)?);
+        let saved = facilities.dirs.home(id).join(checkpoint::FILE);
+        env.push(("QUORATE_CHECKPOINT".into(), saved.into()));
+        if !record.gpus.is_empty() {
+            env.extend(
+                ["QUORATE_GPU", gpus::VISIBLE].map(|name| (name.into(), gpus::devices(&record.gpus).into())),
+            );
+        } else if !facilities.gpus.is_empty() && !spec.env.contains_key(gpus::VISIBLE) {
+            // At the front, so that a config or a secret can override it.
+            env.insert(0, (gpus::VISIBLE.into(), "".into()));
+        }
+        env.push(("QUORATE_WORK_DIR".into(), place.dir.clone().into()));
+        let named = files
+            .owner
+            .filter(|_| spec.user.is_some() && !spec.env.contains_key("HOME"));
+        if let Some(home) = named.and_then(Account::home) {
+            env.insert(0, ("HOME".into(), home.into()));
+        }
+        if let Some((users, user)) = facilities.users.zip(place.own_user) {
+            users.add(user, &place.dir);
+        }
+        let mut launch = facilities.inherited.launch_of(spec, who, place, env);
+        if let Some(account) = files.owner {
+            launch.options.groups = facilities.groups.of(account, !record.gpus.is_empty());
+        }
+        launch.options.limit =
+            facilities
+                .cgroups
+                .limit(id, spec.resources, record.own_user.is_some(), &files.dir);
+        launch.fence = order.is_exclusive().then(|| context.lease.fence().clone());
+        let drops = spec.output == OutputPolicy::Drop;
+        Ok((
+            Self {
+                record,
+                launch: Arc::new(launch),
+                files,
+                dropped: drops.then(|| Dropped::from_now(facilities.dirs.log(id))),
+            },
+            listener,
+        ))
+    }
+
+    /// What an operator is told of it.
+    pub(in crate::runner) fn words(&self) -> impl Iterator<Item = String> {
+        let Record { gpus, inputs, .. } = &self.record;
+        let limit = self.launch.options.limit.words().map(str::to_owned);
+        let gpus = (!gpus.is_empty()).then(|| format!("GPU {}", gpus::devices(gpus)));
+        let inputs = inputs
+            .iter()
+            .map(|(key, version)| format!("{key} at version {version}"));
+        limit.into_iter().chain(gpus).chain(inputs)
+    }
+}
+
+fn failed(error: io::Error) -> String {
+    format!("cannot prepare a process: {error}")
+}

@@ -1,0 +1,235 @@
+//! All placements of this container: the list of what shall run, turned into orders.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::future::join_all;
+use tokio::{sync::watch, task::JoinHandle, time::sleep};
+
+use super::{
+    context::AgentContext,
+    placement::{Actor, Order, Want},
+    record::{Earlier, Record},
+};
+use crate::{
+    model::{ContainerId, Handover, PlacementId, PlacementRole, ReplicaId, Revision},
+    runner::{
+        blocking, checkpoints::checkpoint::CheckpointFile, connection::list::Listed, process::handle::Process,
+    },
+    task::spawn_boxed,
+};
+
+/// Gives orders to one task a placement.
+pub(in crate::runner) struct Supervisor {
+    context: AgentContext,
+    placements: BTreeMap<PlacementId, PlacementTask>,
+    /// Tasks that get no more orders, until their process has stopped. A new task of the same replica
+    /// waits for them.
+    ending: Vec<Departure>,
+    /// Placements of which an earlier start has left a directory, until the first list.
+    left: BTreeMap<PlacementId, Option<Earlier>>,
+    /// The newest list that was taken.
+    revision: Revision,
+}
+
+#[derive(Debug)]
+struct PlacementTask {
+    replica: ReplicaId,
+    orders: watch::Sender<Order>,
+    task: JoinHandle<()>,
+}
+
+#[derive(Debug)]
+struct Departure {
+    /// Unknown where only a directory is left.
+    replica: Option<ReplicaId>,
+    task: JoinHandle<()>,
+}
+
+impl Supervisor {
+    /// Takes up the processes that an earlier start has left. The first list says what becomes of them.
+    pub(in crate::runner) async fn new(context: AgentContext) -> Self {
+        let facilities = context.facilities.clone();
+        let ids = blocking(move || facilities.dirs.placements()).await;
+        let found = join_all(ids.iter().map(|id| Earlier::find(&context.facilities.dirs, *id))).await;
+        let mut left: BTreeMap<_, _> = ids.into_iter().zip(found).collect();
+        for (id, earlier) in &mut left {
+            // This runner was another container then. Its new lease must not cover that one's agents.
+            if let Some(foreign) = earlier.take_if(|earlier| earlier.record.container != context.container) {
+                foreign.kill().await;
+            }
+            if let Some(Earlier {
+                record,
+                process: Some(_),
+            }) = earlier
+            {
+                context.facilities.gpus.note(*id, &record.gpus);
+            }
+        }
+        Self {
+            left,
+            context,
+            placements: BTreeMap::new(),
+            ending: Vec::new(),
+            revision: 0,
+        }
+    }
+
+    /// The container whose placements these are.
+    pub(in crate::runner) fn container(&self) -> ContainerId {
+        self.context.container
+    }
+
+    /// The keepers that were taken up and have no order yet.
+    pub(in crate::runner) fn taken_up(&self) -> Vec<i32> {
+        self.left
+            .values()
+            .filter_map(|earlier| Some(earlier.as_ref()?.process.as_ref()?.pid()))
+            .collect()
+    }
+
+    /// The revision of the list in effect.
+    pub(in crate::runner) fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Takes a whole list: what is not in it is stopped. A list older than the one in effect, from a
+    /// manager that lags behind, changes nothing and gives false.
+    pub(in crate::runner) fn take(&mut self, revision: Revision, list: Vec<Listed>) -> bool {
+        if revision < self.revision {
+            tracing::info!(
+                revision,
+                in_effect = self.revision,
+                "ignored an older list of placements"
+            );
+            return false;
+        }
+        self.revision = revision;
+        let listed: BTreeSet<PlacementId> = list.iter().map(|(one, ..)| one.placement).collect();
+        let left = std::mem::take(&mut self.left).into_iter();
+        let unlisted: BTreeMap<_, _>;
+        (self.left, unlisted) = left.partition(|(id, _)| listed.contains(id));
+        for (id, earlier) in unlisted {
+            // Managers have given it up while no runner was here, and may have placed its replica elsewhere.
+            let replica = earlier.as_ref().map(|earlier| earlier.record.replica);
+            let vacated = self.context.facilities.clone().vacate(id);
+            let task = spawn_boxed(async {
+                join_all(earlier.map(Earlier::kill)).await;
+                vacated.await;
+            });
+            self.ending.push(Departure { replica, task });
+        }
+        for (id, held) in &self.placements {
+            if !listed.contains(id) {
+                held.orders.send_modify(|order| order.want = Want::Leave);
+            }
+        }
+        self.let_go(|id| !listed.contains(id));
+        for one in list {
+            self.order(one);
+        }
+        true
+    }
+
+    fn order(&mut self, (assignment, spec, inputs, checkpoint): Listed) {
+        let want = match (assignment.role, spec.handover) {
+            _ if !assignment.run => Want::Stop,
+            (PlacementRole::Incoming, Handover::Cold) => Want::Prepare,
+            (PlacementRole::Incoming, Handover::Standby) => Want::StandBy,
+            (PlacementRole::Active | PlacementRole::Outgoing, _) => Want::Run,
+        };
+        let order = Order {
+            epoch: assignment.epoch,
+            generation: assignment.generation,
+            want,
+            spec,
+            inputs,
+            checkpoint,
+        };
+        let (id, replica) = (assignment.placement, assignment.replica);
+        if let Some(held) = self.placements.get(&id) {
+            held.orders.send_if_modified(|now| {
+                let news = *now != order;
+                if news {
+                    *now = order;
+                }
+                news
+            });
+            return;
+        }
+        let (orders, receiver) = watch::channel(order);
+        let before = self
+            .ending
+            .extract_if(.., |ending| ending.replica == Some(replica));
+        let actor = Actor {
+            id,
+            replica,
+            checkpoint: Arc::new(CheckpointFile::new(
+                id,
+                self.context.facilities.clone(),
+                receiver.clone(),
+            )),
+            orders: receiver,
+            context: self.context.clone(),
+        };
+        let task = spawn_boxed(actor.run(
+            before.map(|ending| ending.task).collect(),
+            self.left.remove(&id).flatten(),
+        ));
+        let held = PlacementTask {
+            replica,
+            orders,
+            task,
+        };
+        self.placements.insert(id, held);
+    }
+
+    /// Gives no more orders to placements that `which` picks; each stops its process with its grace.
+    fn let_go(&mut self, which: impl Fn(&PlacementId) -> bool) {
+        self.ending.retain(|ending| !ending.task.is_finished());
+        let (gone, kept) = std::mem::take(&mut self.placements)
+            .into_iter()
+            .partition(|(id, _)| which(id));
+        self.placements = kept;
+        let gone: BTreeMap<PlacementId, PlacementTask> = gone;
+        self.ending.extend(gone.into_values().map(|held| Departure {
+            replica: Some(held.replica),
+            task: held.task,
+        }));
+    }
+
+    /// Stops everything for the runner's own end: graces that would go on after `limit` end then.
+    pub(in crate::runner) async fn stop_all_within(&mut self, limit: Duration) {
+        let hurry = self.context.hurry.clone();
+        let mut stopping = pin!(self.stop_all());
+        tokio::select! {
+            () = &mut stopping => return,
+            () = sleep(limit) => hurry.cancel(),
+        }
+        stopping.await;
+    }
+
+    /// Stops everything, each placement with its grace, and returns when nothing runs.
+    pub(in crate::runner) async fn stop_all(&mut self) {
+        self.let_go(|_| true);
+        // Without a list nothing is known of their graces.
+        for (id, earlier) in std::mem::take(&mut self.left) {
+            if let Some(running) =
+                earlier.filter(|earlier| earlier.process.as_ref().is_some_and(Process::lives))
+            {
+                running.kill().await;
+                let home = self.context.facilities.dirs.home(id);
+                blocking(move || Record::forget(&home)).await;
+            }
+        }
+        for ending in std::mem::take(&mut self.ending) {
+            if let Err(error) = ending.task.await {
+                tracing::error!(%error, "a placement's task failed; its process was killed");
+            }
+        }
+    }
+}

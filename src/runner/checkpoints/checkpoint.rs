@@ -1,0 +1,306 @@
+//! The checkpoint of one placement: the file that `QUORATE_CHECKPOINT` names, and the saving of the next one.
+//!
+//! The file is the latest checkpoint that managers have acknowledged, and is not there while the replica has none. It is held
+//! against its hash before each start, so nothing has to be synced here, and nothing that the agent does to it is believed.
+
+use std::{
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::{DirBuilderExt, PermissionsExt, lchown},
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt};
+use tokio::{
+    fs::File,
+    io::AsyncWriteExt,
+    sync::{Mutex as Turn, watch},
+    time::{Instant, sleep, timeout},
+};
+
+use super::transfer;
+use crate::{
+    backoff::Backoff,
+    http::{Code, Problem},
+    model::{
+        Blob, CallAnswer, Checkpoint, Condition, MAX_BLOB_BYTES, PlacementId, Revision, RunnerCall,
+        digest::{self, Digest},
+    },
+    runner::{
+        agents::{context::Facilities, placement::Order},
+        blocking,
+        isolation::account::Account,
+    },
+};
+
+/// The file, in the placement's directory.
+pub(in crate::runner) const FILE: &str = "checkpoint";
+/// What the agent has sent, until it is acknowledged.
+const SENT: &str = "checkpoint.sent";
+/// What has come of one that is fetched.
+const FETCHED: &str = "checkpoint.fetched";
+
+/// For how long a checkpoint is sent again. An election and another session fit in well.
+const SAVED_WITHIN: Duration = Duration::from_secs(30);
+
+/// The pauses between attempts.
+pub(in crate::runner) const PAUSES: Backoff =
+    Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+
+/// For the agent to send the next bytes.
+const SILENT: Duration = Duration::from_secs(10);
+
+fn outcome_unknown(why: &str) -> Problem {
+    let detail = format!("the checkpoint may or may not be saved: {why}");
+    Problem::new(Code::OutcomeUnknown, detail)
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    /// The epoch and the checkpoint of the last order that was looked at.
+    told: (Revision, Option<Checkpoint>),
+    latest: Option<Checkpoint>,
+    owner: Option<Account>,
+}
+
+/// See the module.
+pub(in crate::runner) struct CheckpointFile {
+    placement: PlacementId,
+    facilities: Arc<Facilities>,
+    orders: watch::Receiver<Order>,
+    known: Mutex<Known>,
+    /// One transfer at a time. It holds the blob of which a part was fetched.
+    turn: Turn<Option<Blob>>,
+}
+
+impl CheckpointFile {
+    pub(in crate::runner) fn new(
+        placement: PlacementId,
+        facilities: Arc<Facilities>,
+        orders: watch::Receiver<Order>,
+    ) -> Self {
+        Self {
+            placement,
+            facilities,
+            orders,
+            known: Mutex::default(),
+            turn: Turn::default(),
+        }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.facilities.dirs.home(self.placement).join(name)
+    }
+
+    /// What is known, with the latest order taken in. Within an epoch an order may be older than this runner's own writes.
+    fn known(&self) -> MutexGuard<'_, Known> {
+        let told = {
+            let order = self.orders.borrow();
+            (order.epoch, order.checkpoint)
+        };
+        // Nothing panics while it is held.
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let version = |one: Option<Checkpoint>| one.map(|one| one.version);
+        if told != known.told && (told.0 != known.told.0 || version(told.1) > version(known.latest)) {
+            known.latest = told.1;
+        }
+        known.told = told;
+        known
+    }
+
+    /// Lets this user read the file, now and whenever it is replaced.
+    pub(in crate::runner) async fn give_to(&self, owner: Option<Account>) -> io::Result<()> {
+        let has_one = {
+            let mut known = self.known();
+            known.owner = owner;
+            known.latest.is_some()
+        };
+        match has_one {
+            true => self.put_in_place(FILE).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn put_in_place(&self, from: &str) -> io::Result<()> {
+        let (from, to, owner) = (self.path(from), self.path(FILE), self.known().owner);
+        blocking(move || {
+            fs::set_permissions(&from, Permissions::from_mode(0o400))?;
+            lchown(&from, owner.map(|one| one.user), owner.map(|one| one.group))?;
+            fs::rename(from, to)
+        })
+        .await
+    }
+
+    /// Makes the file be the latest checkpoint, and gives that one, opened.
+    ///
+    /// # Errors
+    /// Why it can't be had now.
+    pub(in crate::runner) async fn provide(&self) -> Result<Option<(Checkpoint, File)>, String> {
+        let mut fetched = self.turn.lock().await;
+        loop {
+            let Some(latest) = self.known().latest else {
+                return self.clear(FILE).await.map(|()| None);
+            };
+            if !self.holds(FILE, latest.blob).await {
+                match self.fetch(latest, &mut fetched).await {
+                    // The one that was asked for is not kept any more.
+                    Err(CallAnswer::Latest(other)) if other != Some(latest) => self.known().latest = other,
+                    Err(CallAnswer::Failed(why) | CallAnswer::Fenced(why)) => return Err(why),
+                    Err(_) => return Err("the manager's answer makes no sense".into()),
+                    Ok(()) => {}
+                }
+                continue;
+            }
+            let file = File::open(self.path(FILE))
+                .await
+                .map_err(|error| error.to_string())?;
+            // The cutover may have come meanwhile, with a later one.
+            if self.known().latest == Some(latest) {
+                return Ok(Some((latest, file)));
+            }
+        }
+    }
+
+    async fn holds(&self, name: &str, blob: Blob) -> bool {
+        let path = self.path(name);
+        let found = blocking(move || digest::of(io::Read::take(fs::File::open(path)?, blob.bytes + 1))).await;
+        found.is_ok_and(|found| found == blob)
+    }
+
+    async fn clear(&self, name: &str) -> Result<(), String> {
+        match tokio::fs::remove_file(self.path(name)).await {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.to_string()),
+            _ => Ok(()),
+        }
+    }
+
+    async fn fetch(&self, checkpoint: Checkpoint, fetched: &mut Option<Blob>) -> Result<(), CallAnswer> {
+        let failed = |error: io::Error| CallAnswer::Failed(error.to_string());
+        if *fetched != Some(checkpoint.blob) {
+            let home = self.facilities.dirs.home(self.placement);
+            let made = blocking(move || fs::DirBuilder::new().recursive(true).mode(0o700).create(home));
+            made.await.map_err(failed)?;
+            self.clear(FETCHED).await.map_err(CallAnswer::Failed)?;
+            *fetched = Some(checkpoint.blob);
+        }
+        transfer::fetch(
+            &self.facilities.uplink,
+            self.placement,
+            checkpoint,
+            &self.path(FETCHED),
+        )
+        .await?;
+        *fetched = None;
+        if !self.holds(FETCHED, checkpoint.blob).await {
+            return Err(CallAnswer::Failed("it came damaged".into()));
+        }
+        self.put_in_place(FETCHED).await.map_err(failed)
+    }
+
+    /// Saves what a process of this epoch sends, if the latest checkpoint is as it expects. A repeat of the save that
+    /// made the latest checkpoint succeeds too, because its first answer may have been lost.
+    ///
+    /// # Errors
+    /// What the agent is answered.
+    pub(in crate::runner) async fn save<E>(
+        &self,
+        epoch: Revision,
+        condition: &Condition,
+        body: impl Stream<Item = Result<Bytes, E>> + Unpin,
+    ) -> Result<Checkpoint, Problem> {
+        let _turn = self.turn.lock().await;
+        let blob = self.spool(body).await?;
+        let (began, mut pauses, path) = (Instant::now(), PAUSES, self.path(SENT));
+        let mut in_doubt = false;
+        let saved = loop {
+            let latest = self.known().latest;
+            let after = latest.map(|latest| latest.version);
+            if !condition.holds(after) {
+                if let Some(own) = latest.filter(|one| (one.blob, one.epoch) == (blob, epoch)) {
+                    break own;
+                }
+                if in_doubt && latest.is_some_and(|one| one.epoch > epoch) {
+                    return Err(outcome_unknown("a later epoch has saved another one"));
+                }
+                let detail = "the latest checkpoint is not the expected one: `GET /v1/checkpoint` gives it";
+                return Err(Problem::new(Code::PreconditionFailed, detail).with("current_version", after));
+            }
+            let placement = self.placement;
+            let call = RunnerCall::PutCheckpoint {
+                placement,
+                epoch,
+                blob,
+                after,
+            };
+            let (answer, may_be_saved) = transfer::send(&self.facilities.uplink, &call, &path).await;
+            in_doubt |= may_be_saved;
+            let why = match answer {
+                CallAnswer::Saved(saved) => {
+                    self.known().latest = Some(saved);
+                    break saved;
+                }
+                CallAnswer::Fenced(why) | CallAnswer::Quota(why) if in_doubt => {
+                    return Err(outcome_unknown(&why));
+                }
+                CallAnswer::Fenced(why) => return Err(Problem::new(Code::Fenced, why)),
+                CallAnswer::Quota(why) => return Err(Problem::new(Code::QuotaExceeded, why)),
+                // An earlier write has taken effect, of which no answer came.
+                CallAnswer::Latest(latest) => {
+                    self.known().latest = latest;
+                    "the latest checkpoint is another one".into()
+                }
+                CallAnswer::Failed(why) => why,
+                CallAnswer::Bytes { .. } => "the manager's answer makes no sense".into(),
+            };
+            if began.elapsed() >= SAVED_WITHIN {
+                return Err(outcome_unknown(&format!("{why}; send it again")));
+            }
+            sleep(pauses.pause()).await;
+        };
+        // If this fails, the next start fetches it.
+        let _ = self.put_in_place(SENT).await;
+        Ok(saved)
+    }
+
+    /// Writes what the agent sends into a file of the runner's own.
+    async fn spool<E>(
+        &self,
+        mut body: impl Stream<Item = Result<Bytes, E>> + Unpin,
+    ) -> Result<Blob, Problem> {
+        let full = |error: io::Error| {
+            Problem::new(
+                Code::NoRoom,
+                format!("the container's disk takes no checkpoint: {error}"),
+            )
+        };
+        self.clear(SENT)
+            .await
+            .map_err(|why| full(io::Error::other(why)))?;
+        let opened = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(self.path(SENT))
+            .await;
+        let (mut file, mut digest) = (opened.map_err(full)?, Digest::default());
+        let late = |_| Problem::new(Code::BodyTimeout, "the body stopped arriving: send it again");
+        while digest.bytes() <= MAX_BLOB_BYTES
+            && let Some(part) = timeout(SILENT, body.next()).await.map_err(late)?
+        {
+            let part = part.map_err(|_| Problem::new(Code::InvalidRequest, "the body broke off"))?;
+            digest.update(&part);
+            file.write_all(&part).await.map_err(full)?;
+        }
+        file.flush().await.map_err(full)?;
+        let code = if digest.bytes() == 0 {
+            Code::InvalidRequest
+        } else {
+            Code::TooLarge
+        };
+        Blob::check_size(digest.bytes()).map_err(|why| Problem::new(code, why))?;
+        Ok(digest.finish())
+    }
+}

@@ -1,0 +1,102 @@
+//! One attempt at sending a checkpoint to the manager, or at fetching one. Both go on where an earlier attempt broke off.
+
+use std::{
+    io::{self, SeekFrom},
+    path::Path,
+    time::Duration,
+};
+
+use tokio::{
+    fs::File,
+    io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWrite, AsyncWriteExt},
+    time::timeout,
+};
+
+use crate::{
+    model::{CallAnswer, Checkpoint, MAX_CALL_ANSWER_BYTES, PlacementId, RunnerCall, with_causes},
+    runner::streams::uplink::Uplink,
+    wire::{self, streams::Stream},
+};
+
+/// For the next bytes to go or to come.
+const MOVED: Duration = Duration::from_secs(15);
+
+/// For an answer. Before it the manager may have to copy the largest blob to another one, over a slow way.
+const ANSWER: Duration = Duration::from_secs(150);
+
+fn failed(error: impl std::error::Error + 'static) -> CallAnswer {
+    CallAnswer::Failed(with_causes(&error))
+}
+
+async fn hear(stream: &mut Stream) -> Result<CallAnswer, CallAnswer> {
+    let answer = timeout(ANSWER, wire::read_frame(stream, MAX_CALL_ANSWER_BYTES)).await;
+    let answer = answer.map_err(failed)?.map_err(failed)?;
+    answer.ok_or_else(|| CallAnswer::Failed("the manager gave no answer".into()))
+}
+
+/// The offset of the bytes that are to follow; any other answer is the last one.
+async fn hear_offset(stream: &mut Stream) -> Result<u64, CallAnswer> {
+    match hear(stream).await? {
+        CallAnswer::Bytes { offset } => Ok(offset),
+        last => Err(last),
+    }
+}
+
+async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+    let mut part = vec![0; 64 << 10];
+    while let read @ 1.. = timeout(MOVED, from.read(&mut part)).await?? {
+        timeout(MOVED, to.write_all(&part[..read])).await??;
+    }
+    Ok(())
+}
+
+/// Makes a call that saves the file at `path`, and gives its last answer, and whether it failed in a way that may have saved
+/// the file all the same.
+pub(in crate::runner) async fn send(uplink: &Uplink, call: &RunnerCall, path: &Path) -> (CallAnswer, bool) {
+    let mut admitted = false;
+    let sent = async {
+        let (mut stream, _place) = uplink.call(call).await.map_err(CallAnswer::Failed)?;
+        let mut file = File::open(path).await.map_err(failed)?;
+        let offset = hear_offset(&mut stream).await?;
+        admitted = true;
+        file.seek(SeekFrom::Start(offset)).await.map_err(failed)?;
+        copy(file, &mut stream).await.map_err(failed)?;
+        hear(&mut stream).await
+    };
+    let answer = sent.await.unwrap_or_else(|last| last);
+    let in_doubt = admitted && matches!(answer, CallAnswer::Failed(_));
+    (answer, in_doubt)
+}
+
+/// Adds to the file at `path` what it lacks of a checkpoint.
+///
+/// # Errors
+/// What the manager has said in place of the bytes, or why not all have come.
+pub(in crate::runner) async fn fetch(
+    uplink: &Uplink,
+    placement: PlacementId,
+    checkpoint: Checkpoint,
+    path: &Path,
+) -> Result<(), CallAnswer> {
+    let opened = File::options()
+        .create(true)
+        .append(true)
+        .mode(0o600)
+        .open(path)
+        .await;
+    let mut file = opened.map_err(failed)?;
+    let offset = file.metadata().await.map_err(failed)?.len();
+    let (version, left) = (checkpoint.version, checkpoint.blob.bytes.saturating_sub(offset));
+    let call = RunnerCall::GetCheckpoint {
+        placement,
+        version,
+        offset,
+    };
+    let (mut stream, _place) = uplink.call(&call).await.map_err(CallAnswer::Failed)?;
+    hear_offset(&mut stream).await?;
+    let mut bytes = stream.take(left);
+    let copied = copy(&mut bytes, &mut file).await;
+    file.flush().await.and(copied).map_err(failed)?;
+    let cut_short = || CallAnswer::Failed("not all of it has come".into());
+    (bytes.limit() == 0).then_some(()).ok_or_else(cut_short)
+}

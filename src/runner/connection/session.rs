@@ -1,0 +1,382 @@
+//! One session: from Hello until it breaks.
+//!
+//! Whatever arrives or is due is dealt with in one loop, so that nothing here needs a lock. What is to be sent waits in
+//! the link, and the loop for nothing: a manager that takes nothing delays no acknowledgement, and is left in time. Agents
+//! do not end with a session; only exclusive ones end, with their lease.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use rustls::ClientConfig;
+use tokio::{
+    sync::watch,
+    task::{JoinHandle, JoinSet},
+    time::{Instant, sleep_until},
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{
+    link::{AHEAD, Link, dial},
+    list::Arriving,
+    pace::{PATIENCE, next_heartbeat},
+    reports::{Latest, SentReports},
+};
+use crate::{
+    model::{
+        ContainerId,
+        session::{FromManager, FromRunner, LIST_PART, spoken},
+    },
+    runner::{
+        GRACE, Runner,
+        access::{
+            ca_cross_check::SecondOpinion,
+            identity::Identity,
+            renewal::{Due, Issued, Renewal},
+        },
+        agents::supervisor::Supervisor,
+        containers::{inspection::Found, sampler},
+        error::SessionError,
+        liveness::boot_instant::Moment,
+        streams::dispatch::Invited,
+    },
+    security,
+    task::spawn_boxed,
+};
+
+/// Heartbeats that wait for their acknowledgement; more than come within any patience.
+const MAX_WAITING: usize = 64;
+
+/// A session that is open.
+pub(in crate::runner) struct Session<'a> {
+    runner: &'a mut Runner,
+    container: ContainerId,
+    link: Link,
+    fence_after: Duration,
+    /// Heartbeats without an acknowledgement, and when each was sent.
+    waiting: VecDeque<(u64, Moment)>,
+    /// The last acknowledgement, or the opening.
+    counted: Instant,
+    reports: watch::Receiver<Latest>,
+    /// What the manager was told of.
+    told: SentReports,
+    /// What the runner finds when it looks at its container.
+    found: Found,
+    samples: sampler::Latest,
+    arriving: Arriving,
+    renewal: Renewal,
+    /// Of the manager, for a second connection.
+    address: String,
+    tls: Arc<ClientConfig>,
+    /// The second connection, if the manager has asked for one; the last one counts.
+    streams: Option<AbortOnDropHandle<()>>,
+    /// Tries a manager that is to be preferred, and gives its address if it is reached.
+    preferred: JoinSet<Option<String>>,
+    /// Set once the runner is to end: stops the agents.
+    stopping: Option<JoinHandle<()>>,
+}
+
+impl<'a> Session<'a> {
+    /// Connects to a manager and introduces this runner.
+    pub(in crate::runner) async fn open(
+        runner: &'a mut Runner,
+        identity: &Identity,
+    ) -> Result<Self, SessionError> {
+        let tls = security::session_client(&identity.trust, Some(&identity.leaf))?;
+        let request = identity.leaf.renewal()?;
+        let address = runner.managers.current().to_owned();
+        let mut link = Link::open(&address, tls.clone()).await?;
+        let mut reports = runner.reports.watch();
+        let mut told = SentReports::default();
+        let placements = told.next(&reports.borrow_and_update(), LIST_PART);
+        let mut found = runner.looking.found.clone();
+        let assessment = found.borrow_and_update().as_deref().cloned();
+        let hello = runner.hello(assessment, placements)?;
+        link.send(&FromRunner::Hello {
+            protocol: spoken(),
+            hello,
+        })
+        .await?;
+        let FromManager::Welcome {
+            version,
+            container,
+            managers,
+            fence_after_ms,
+            start,
+        } = link.answer().await?
+        else {
+            return Err(SessionError::Unexpected("something else than a welcome"));
+        };
+        if !spoken().has(version) {
+            return Err(SessionError::Unexpected("a version that was not offered"));
+        }
+        if container != identity.container {
+            return Err(SessionError::Unexpected("a welcome for another container"));
+        }
+        let mut known = runner.managers.all().to_vec();
+        runner.managers.learn(managers);
+        if known.len() < 2 {
+            known = runner.managers.all().to_vec();
+        }
+        let opinion = SecondOpinion {
+            own: address.clone(),
+            all: known,
+            tls: tls.clone(),
+            trusted: identity.trust.fingerprint(),
+        };
+        runner.admitted(container, start).await;
+        runner.lease.open();
+        let renew_at = (Instant::now() + identity.renew_in()).max(runner.renew_not_before);
+        Ok(Self {
+            container,
+            link,
+            fence_after: Duration::from_millis(fence_after_ms),
+            waiting: VecDeque::new(),
+            counted: Instant::now(),
+            reports,
+            told,
+            found,
+            samples: runner.sampling.latest.clone(),
+            arriving: Arriving::default(),
+            renewal: Renewal::new(request, renew_at, opinion),
+            address,
+            tls,
+            streams: None,
+            preferred: JoinSet::new(),
+            stopping: None,
+            runner,
+        })
+    }
+
+    /// Serves until the session is over. `Ok` means that the runner is to end, and that its agents
+    /// have ended.
+    pub(in crate::runner) async fn serve(mut self, shutdown: &CancellationToken) -> Result<(), SessionError> {
+        let end = self.serve_until_over(shutdown).await;
+        if let Some(stopping) = self.stopping.take() {
+            // The agents' own tasks were awaited in it; what failed there was logged.
+            let _ = stopping.await;
+        }
+        end?;
+        self.link.send(&FromRunner::Goodbye).await?;
+        self.link.close().await;
+        Ok(())
+    }
+
+    async fn serve_until_over(&mut self, shutdown: &CancellationToken) -> Result<(), SessionError> {
+        // The first heartbeat goes at once: exclusive agents wait for its acknowledgement.
+        let mut beat_at = Instant::now();
+        let (lease, facilities) = (self.runner.lease.clone(), self.runner.facilities.clone());
+        let (drains, mut asked_for_drain) = (self.runner.drains.clone(), false);
+        loop {
+            // Only a lease that began can lapse.
+            let held = lease.live();
+            let unsent = self.link.unsent;
+            // The latest is told once what was said before has gone out.
+            let room = self.link.writer.pending() < AHEAD;
+            if room && self.told.more {
+                self.tell()?;
+                continue;
+            }
+            tokio::select! {
+                () = sleep_until(beat_at) => {
+                    beat_at = Instant::now() + next_heartbeat();
+                    self.beat()?;
+                    self.tell_dropped()?;
+                }
+                frame = self.link.reader.read() => self.take(frame?.ok_or(SessionError::Closed)?)?,
+                sent = self.link.writer.flush(), if unsent => {
+                    sent?;
+                    self.link.unsent = false;
+                }
+                // The sender lives in the runner.
+                _ = self.reports.changed(), if room => self.tell()?,
+                Ok(()) = self.found.changed(), if room => self.tell_found()?,
+                Ok(()) = self.samples.changed(), if room => self.tell_sample()?,
+                () = lease.ended(), if held => return Err(SessionError::Lapsed(self.fence_after)),
+                () = sleep_until(self.counted + PATIENCE) => {
+                    return Err(SessionError::Silent { what: "get a heartbeat counted", after: PATIENCE });
+                }
+                due = self.renewal.due() => self.attend(due)?,
+                () = facilities.uplink.wanted() => self.link.push(&FromRunner::WantStreams)?,
+                Some(Ok(Some(manager))) = self.preferred.join_next(), if self.stopping.is_none() => {
+                    return Err(SessionError::Preferred(manager));
+                }
+                () = drains.cancelled(), if !asked_for_drain => {
+                    asked_for_drain = true;
+                    self.link.push(&FromRunner::Drain)?;
+                }
+                () = shutdown.cancelled(), if self.stopping.is_none() => self.begin_to_stop(),
+                () = stopped(&mut self.stopping) => return Ok(()),
+            }
+        }
+    }
+
+    /// Heartbeats go on while agents use their grace: managers must not take the container for lost.
+    fn begin_to_stop(&mut self) {
+        if let Some(mut supervisor) = self.runner.supervisor.take() {
+            self.stopping = Some(spawn_boxed(
+                async move { supervisor.stop_all_within(GRACE).await },
+            ));
+        }
+    }
+
+    fn beat(&mut self) -> Result<(), SessionError> {
+        self.runner.seq += 1;
+        let seq = self.runner.seq;
+        let applied = self.runner.supervisor.as_ref().map_or(0, Supervisor::revision);
+        // The lease counts from before the sending: later would be later than the truth.
+        self.waiting.push_back((seq, Moment::now()));
+        if self.waiting.len() > MAX_WAITING {
+            self.waiting.pop_front();
+        }
+        self.link.push(&FromRunner::Heartbeat { seq, applied })
+    }
+
+    fn tell(&mut self) -> Result<(), SessionError> {
+        let news = self.told.next(&self.reports.borrow_and_update(), LIST_PART);
+        for report in news {
+            self.link.push(&FromRunner::Report(report))?;
+        }
+        Ok(())
+    }
+
+    fn tell_dropped(&mut self) -> Result<(), SessionError> {
+        match self.runner.facilities.dropped.swap(0, Ordering::Relaxed) {
+            0 => Ok(()),
+            bytes => self.link.push(&FromRunner::Dropped { bytes }),
+        }
+    }
+
+    fn tell_found(&mut self) -> Result<(), SessionError> {
+        let found = self.found.borrow_and_update().as_deref().cloned();
+        found.map_or(Ok(()), |found| self.link.push(&FromRunner::Assessed(found)))
+    }
+
+    fn tell_sample(&mut self) -> Result<(), SessionError> {
+        let sample = *self.samples.borrow_and_update();
+        sample.map_or(Ok(()), |sample| self.link.push(&FromRunner::Sample(sample)))
+    }
+
+    /// Does what is due for the runner's certificate.
+    fn attend(&mut self, due: Due) -> Result<(), SessionError> {
+        match due {
+            Due::Renewal => {
+                self.runner.renew_not_before = self.renewal.ask();
+                let csr = self.renewal.request.csr_pem.clone();
+                self.link.push(&FromRunner::Renew { csr })
+            }
+            Due::Issued(issued) => self.keep(issued),
+            Due::Outvoted => Err(SessionError::Outvoted),
+        }
+    }
+
+    /// Keeps a new certificate and goes by it from here on.
+    fn keep(&mut self, issued: Issued) -> Result<(), SessionError> {
+        let Issued { container, ca, chain } = issued;
+        let key = self.renewal.request.key_pem.clone();
+        let next = self.runner.renewed(container, ca.pem(), chain, key)?;
+        if let Some(identity) = &self.runner.identity {
+            self.tls = security::session_client(&identity.trust, Some(&identity.leaf))?;
+        }
+        self.renewal.kept(Instant::now() + next, &ca, self.tls.clone());
+        self.link.push(&FromRunner::Renewed)
+    }
+
+    fn take(&mut self, frame: FromManager) -> Result<(), SessionError> {
+        match frame {
+            FromManager::HeartbeatAck { seq } => self.acknowledged(seq),
+            FromManager::Lease { fence_after_ms } => {
+                self.fence_after = Duration::from_millis(fence_after_ms);
+                Ok(())
+            }
+            FromManager::Spec {
+                agent,
+                generation,
+                spec,
+            } => self.arriving.spec(agent, generation, spec),
+            FromManager::Input { key, value } => self.arriving.input(key, value),
+            FromManager::Checkpoint {
+                placement,
+                checkpoint,
+            } => self.arriving.checkpoint(placement, checkpoint),
+            FromManager::Prefer { manager } => {
+                self.try_manager(manager);
+                Ok(())
+            }
+            FromManager::Desired {
+                revision,
+                placements,
+                last,
+            } => {
+                let list = self.arriving.part(revision, placements, last)?;
+                let supervisor = self.runner.supervisor.as_mut();
+                if let (Some(list), Some(supervisor)) = (list, supervisor)
+                    && supervisor.take(revision, list)
+                {
+                    self.runner.lease.list_taken();
+                }
+                Ok(())
+            }
+            FromManager::Certificate { container, chain } => self.renewal.issued(container, chain),
+            FromManager::RenewCertificate => {
+                self.renewal.hurry();
+                Ok(())
+            }
+            FromManager::Refused { reason, retry } => Err(SessionError::Refused { reason, retry }),
+            FromManager::OpenStreams { ticket } => {
+                let invited = Invited {
+                    address: self.address.clone(),
+                    tls: self.tls.clone(),
+                    container: self.container,
+                    boot: self.runner.about.boot,
+                    ticket,
+                    facilities: self.runner.facilities.clone(),
+                };
+                self.streams = Some(invited.follow());
+                Ok(())
+            }
+            FromManager::StreamsOpen => Err(SessionError::Unexpected("an answer to a second connection")),
+            FromManager::Echo { number } if self.link.writer.pending() < AHEAD => {
+                self.link.push(&FromRunner::Echo { number })
+            }
+            // Late it would tell nothing.
+            FromManager::Echo { .. } => Ok(()),
+            FromManager::Welcome { .. } => Err(SessionError::Unexpected("a second welcome")),
+            FromManager::Admitted { .. } => Err(SessionError::Unexpected("an answer to a manager")),
+        }
+    }
+
+    /// Looks whether another manager is reached from here. The session goes on meanwhile.
+    fn try_manager(&mut self, manager: String) {
+        if self.preferred.is_empty() && self.runner.managers.all().contains(&manager) {
+            let tls = self.tls.clone();
+            self.preferred
+                .spawn(async move { dial(&manager, tls).await.ok().map(|_| manager) });
+        }
+    }
+
+    fn acknowledged(&mut self, seq: u64) -> Result<(), SessionError> {
+        let mut sent = None;
+        while let Some((_, at)) = self.waiting.front().filter(|(waiting, _)| *waiting <= seq) {
+            sent = Some(*at);
+            self.waiting.pop_front();
+        }
+        let Some(sent) = sent else { return Ok(()) };
+        self.counted = Instant::now();
+        let lapsed = |_| SessionError::Lapsed(self.fence_after);
+        self.runner.lease.renew(sent, self.fence_after).map_err(lapsed)
+    }
+}
+
+/// Waits for the agents' end, once they are being stopped.
+async fn stopped(stopping: &mut Option<JoinHandle<()>>) {
+    match stopping {
+        Some(task) => {
+            let _ = task.await;
+            *stopping = None;
+        }
+        None => std::future::pending().await,
+    }
+}

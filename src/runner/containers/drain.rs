@@ -1,0 +1,48 @@
+//! The end of a runner that has its container drained first.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use crate::{
+    runner::connection::reports::{Latest, Reports},
+    task::spawn_boxed,
+};
+
+/// When the runner asks for a drain, and when it stops what is left.
+pub(in crate::runner) struct Leaving {
+    /// From here on each session asks for it.
+    pub drains: CancellationToken,
+    /// No placement is left, or the time is over.
+    pub stops: CancellationToken,
+    _waiting: Option<AbortOnDropHandle<()>>,
+}
+
+impl Leaving {
+    /// Follows `shutdown`: at once where `within` is zero, and otherwise after a drain of so long at most.
+    pub(in crate::runner) fn after(shutdown: CancellationToken, within: Duration, reports: &Reports) -> Self {
+        if within.is_zero() {
+            return Self {
+                drains: CancellationToken::new(),
+                stops: shutdown,
+                _waiting: None,
+            };
+        }
+        let (drains, stops, mut reports) = (shutdown.clone(), CancellationToken::new(), reports.watch());
+        let stop = stops.clone();
+        let waiting = spawn_boxed(async move {
+            shutdown.cancelled().await;
+            tracing::info!(?within, "this runner ends once its replicas have moved away");
+            if timeout(within, reports.wait_for(Latest::is_empty)).await.is_err() {
+                tracing::warn!("not all replicas have moved in time; they are stopped");
+            }
+            stop.cancel();
+        });
+        Self {
+            drains,
+            stops,
+            _waiting: Some(AbortOnDropHandle::new(waiting)),
+        }
+    }
+}

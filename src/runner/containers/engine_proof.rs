@@ -1,0 +1,54 @@
+//! What shows managers through an engine in which of its containers this runner is.
+
+use std::path::Path;
+
+use rand::{TryRngCore as _, rngs::OsRng};
+
+use crate::{
+    model::{session::EngineProof, with_causes},
+    security::files::{self, Access},
+};
+
+const WITHOUT: &str = "managers can't be shown in which container this runner is";
+
+/// Leaves another proof in the data directory for each start. Without one managers know the runner all the same, and only
+/// not where it is.
+pub(in crate::runner) fn leave(dir: &Path) -> Option<EngineProof> {
+    let mut nonce = [0; 32];
+    if OsRng.try_fill_bytes(&mut nonce).is_err() {
+        tracing::warn!("the system has no randomness to give: {WITHOUT}");
+        return None;
+    }
+    // Managers follow no link on the way to it.
+    let real = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+    let proof = EngineProof {
+        dir: real.display().to_string(),
+        nonce,
+    };
+    let file = dir.join(EngineProof::FILE);
+    match files::write(&file, proof.text().as_bytes(), Access::Secret) {
+        Ok(()) => Some(proof),
+        Err(error) => {
+            tracing::warn!(error = with_causes(&error), "{WITHOUT}");
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_start_leaves_a_proof_of_its_own_that_only_its_user_reads() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let first = leave(dir.path()).unwrap();
+        let second = leave(dir.path()).unwrap();
+        assert_ne!(first.nonce, second.nonce);
+        let file = dir.path().join(EngineProof::FILE);
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), second.text());
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        assert!(leave(&dir.path().join("absent")).is_none());
+    }
+}

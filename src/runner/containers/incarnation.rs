@@ -1,0 +1,205 @@
+//! Which start of this runner this is: the lock that it holds on its directory, and the number that managers gave it.
+//!
+//! ```text
+//!  take the lock ─> draw a claim, keep it ─> hello ─> welcome, with a number ─> keep that ─> heartbeats, agents
+//! ```
+//!
+//! A copy of the directory has all of it but the lock. Managers admit a start that names the latest number, and the
+//! copy never has that again once another start was admitted. One that ends before it has kept its number leaves its
+//! claim, by which managers know that the next one follows it.
+
+use std::{
+    fs::{self, File},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use nix::fcntl::{Flock, FlockArg};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::{
+    model::{Revision, Start},
+    runner::RunnerError,
+    security::{
+        SecurityError,
+        files::{self, Access},
+    },
+};
+
+const FILE: &str = "start.json";
+
+/// Another one after each start of the machine.
+const MACHINE: &str = "/proc/sys/kernel/random/boot_id";
+
+/// The file's content.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Kept {
+    /// The latest number of a start in this directory.
+    number: Revision,
+    /// What starts show until one has its number; zero when it has.
+    claim: u64,
+}
+
+/// Takes the directory for this process alone.
+///
+/// # Errors
+/// When another runner has it.
+pub(in crate::runner) fn lock(dir: &Path) -> Result<Flock<File>, RunnerError> {
+    let path = dir.join("lock");
+    let data = |source| RunnerError::Data {
+        path: path.clone(),
+        source,
+    };
+    let file = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(&path)
+        .map_err(data)?;
+    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| RunnerError::Taken(dir.to_owned()))
+}
+
+/// Tells locks apart; zero where the system does not say enough. While a file is open, its number and its device's are
+/// no other file's on this machine.
+pub(in crate::runner) fn number_of(lock: &File) -> u64 {
+    let (Ok(machine), Ok(file)) = (fs::read(MACHINE), lock.metadata()) else {
+        return 0;
+    };
+    let hash = Sha256::new()
+        .chain_update(machine)
+        .chain_update(file.dev().to_be_bytes())
+        .chain_update(file.ino().to_be_bytes())
+        .finalize();
+    hash.first_chunk().map_or(0, |first| u64::from_be_bytes(*first))
+}
+
+/// What this start shows to managers.
+#[derive(Debug)]
+pub(in crate::runner) struct ThisStart {
+    file: PathBuf,
+    start: Start,
+}
+
+impl ThisStart {
+    /// Reads what the start before has left.
+    ///
+    /// # Errors
+    /// When the file is there and not usable.
+    pub(in crate::runner) fn load(dir: &Path, lock: &File) -> Result<Self, SecurityError> {
+        let file = dir.join(FILE);
+        let kept = if file.exists() {
+            serde_json::from_str(&files::read(&file)?).map_err(|error| SecurityError::Content {
+                path: file.clone(),
+                reason: format!("{error}; if a newer release wrote it, start the runner with that release; if it is damaged, move the directory aside to join as a new container"),
+            })?
+        } else {
+            Kept::default()
+        };
+        let start = Start {
+            after: kept.number,
+            claim: kept.claim,
+            lock: number_of(lock),
+            session: 0,
+        };
+        Ok(Self { file, start })
+    }
+
+    /// What to show for the next session.
+    ///
+    /// # Errors
+    /// When it can't be kept: shown all the same, it would leave a next start that can't tell whom it follows.
+    pub(in crate::runner) fn next(&mut self) -> Result<Start, SecurityError> {
+        if self.start.session == 0 && self.start.claim == 0 {
+            let claim = rand::random_range(1..=u64::MAX);
+            self.keep(self.start.after, claim)?;
+        }
+        self.start.session += 1;
+        Ok(self.start)
+    }
+
+    /// Keeps the number that this start was given.
+    ///
+    /// # Errors
+    /// When it can't be kept. The claim is still there.
+    pub(in crate::runner) fn admitted(&mut self, number: Revision) -> Result<(), SecurityError> {
+        if (self.start.after, self.start.claim) == (number, 0) {
+            return Ok(());
+        }
+        self.keep(number, 0)
+    }
+
+    fn keep(&mut self, number: Revision, claim: u64) -> Result<(), SecurityError> {
+        let text = serde_json::to_vec(&Kept { number, claim }).map_err(|error| SecurityError::Content {
+            path: self.file.clone(),
+            reason: error.to_string(),
+        })?;
+        files::write(&self.file, &text, Access::Secret)?;
+        (self.start.after, self.start.claim) = (number, claim);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn start(dir: &Path) -> (Flock<File>, ThisStart) {
+        let held = lock(dir).unwrap();
+        let this = ThisStart::load(dir, &held).unwrap();
+        (held, this)
+    }
+
+    #[test]
+    fn whichever_step_is_the_last_the_next_start_can_tell_whom_it_follows() {
+        let dir = tempfile::tempdir().unwrap();
+        // It ends before it has asked.
+        let (held, mut this) = start(dir.path());
+        assert!(matches!(lock(dir.path()), Err(RunnerError::Taken(_))));
+        drop(held);
+        // Before it has an answer: whether it was admitted is not known.
+        let asked = this.next().unwrap();
+        assert_eq!((asked.after, asked.session), (0, 1));
+        assert!(asked.claim != 0 && asked.lock != 0);
+        let (held, mut this) = start(dir.path());
+        let again = this.next().unwrap();
+        assert_eq!(again, asked);
+        // When it knows its number.
+        this.admitted(7).unwrap();
+        this.admitted(7).unwrap();
+        let later = this.next().unwrap();
+        assert_eq!((later.after, later.claim, later.session), (7, 0, 2));
+        drop(held);
+        let (_held, mut this) = start(dir.path());
+        let next = this.next().unwrap();
+        assert_eq!((next.after, next.lock, next.session), (7, asked.lock, 1));
+        assert!(next.claim != 0 && next.claim != asked.claim);
+    }
+
+    #[test]
+    fn a_copy_of_the_directory_has_another_lock() {
+        let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (_held, mut this) = start(one.path());
+        this.next().unwrap();
+        this.admitted(7).unwrap();
+        for name in [FILE, "lock"] {
+            fs::copy(one.path().join(name), two.path().join(name)).unwrap();
+        }
+        let (_other, mut copy) = start(two.path());
+        let (ours, theirs) = (this.next().unwrap(), copy.next().unwrap());
+        assert_eq!(ours.after, theirs.after);
+        assert_ne!(ours.lock, theirs.lock);
+    }
+
+    #[test]
+    fn what_can_not_be_kept_is_not_shown() {
+        let dir = tempfile::tempdir().unwrap();
+        let (_held, mut this) = start(dir.path());
+        this.file = dir.path().join("gone").join(FILE);
+        for _ in 0..2 {
+            this.next().unwrap_err();
+        }
+        assert_eq!(this.start.session, 0);
+    }
+}

@@ -1,0 +1,253 @@
+//! The hub as one process of an agent calls it, below `/v1/hub/` of its local API. `docs/hub.md` has the calls.
+//!
+//! The runner stamps each call with the placement and the epoch, makes it again while a manager is replaced, and keeps the cursor
+//! of what has reached the process. So an agent notices the loss of a manager only as a pause.
+
+mod credit;
+pub(super) mod link;
+mod stream;
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    sync::{Mutex, watch},
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+use self::credit::{Settlement, Unsettled};
+use super::{
+    agents::{context::Facilities, health::Signs, placement::Order},
+    liveness::lease::Lease,
+};
+use crate::{
+    backoff::Backoff,
+    budget::{Budget, Pace},
+    http::{
+        Body, Code, Problem, Request, Response, body,
+        messages::{HubVerb, MAX_BODY_BYTES, WAIT, advise_on_size},
+        params::Params,
+        quota::Quota,
+    },
+    model::{
+        PlacementId, Revision, Role, TokenId,
+        hub::{Fetch, Fetched, HubAnswer, HubCall, HubError, HubErrorKind, HubFrame, Sent, Stamp, Verdict},
+    },
+};
+
+pub(super) const PATH: &str = "/v1/hub/";
+
+/// For how long a call is made again, beyond what it waits for by itself.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// What the bodies of one process's calls may take at a time, in bytes.
+const BODY_BYTES: u64 = 4 * MAX_BODY_BYTES as u64;
+
+/// How many calls with a foreign token a manager is told of.
+const FOREIGN_TOKENS: Pace = Pace {
+    per_second: 1,
+    saved: 5,
+};
+
+/// See the module.
+pub(super) struct AgentHub {
+    pub facilities: Arc<Facilities>,
+    placement: PlacementId,
+    started: u64,
+    epoch: watch::Receiver<Revision>,
+    signs: watch::Sender<Signs>,
+    lease: Option<Lease>,
+    /// That of the last messages that have reached this runner. It is held while more are waited for: a second call that knew
+    /// nothing of the first one's answer would have it taken for lost.
+    cursor: Mutex<u64>,
+    unsettled: Unsettled,
+    bodies: Arc<Quota>,
+    foreign_tokens: Mutex<Budget>,
+}
+
+impl AgentHub {
+    /// Of the process of a placement that was started then. An exclusive agent has a `lease`.
+    pub(super) fn new(
+        facilities: Arc<Facilities>,
+        (placement, started): (PlacementId, Duration),
+        epoch: watch::Receiver<Revision>,
+        signs: watch::Sender<Signs>,
+        lease: Option<Lease>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            facilities,
+            placement,
+            started: crate::model::whole_millis(started),
+            epoch,
+            signs,
+            lease,
+            cursor: Mutex::new(0),
+            unsettled: Unsettled::default(),
+            bodies: Quota::new(BODY_BYTES),
+            foreign_tokens: Mutex::new(Budget::whole(FOREIGN_TOKENS)),
+        })
+    }
+
+    /// What the manager is told of this process.
+    ///
+    /// # Errors
+    /// `Fenced` while it stands by, and `Unavailable` while it has no lease.
+    pub(super) fn stamp(&self) -> Result<Stamp, HubError> {
+        let epoch = *self.epoch.borrow();
+        if epoch == 0 {
+            return Err(
+                HubErrorKind::Fenced.because("this process stands by: wait in `GET /v1/active` first")
+            );
+        }
+        if self.lease.as_ref().is_some_and(|lease| !lease.live()) {
+            return Err(
+                HubErrorKind::Unavailable.because("no manager has confirmed that this replica may act")
+            );
+        }
+        let (placement, started) = (self.placement, self.started);
+        Ok(Stamp {
+            placement,
+            epoch,
+            started,
+        })
+    }
+
+    /// Has the audit told that somebody came with a token that is not this process's.
+    pub(super) async fn note_foreign_token(&self) {
+        let may = self
+            .foreign_tokens
+            .try_lock()
+            .is_ok_and(|mut budget| budget.try_spend(1));
+        if let Some(stamp) = self.stamp().ok().filter(|_| may) {
+            let Facilities { hub, uplink, .. } = &*self.facilities;
+            let _ = timeout(PATIENCE, hub.tell(uplink, HubFrame::ForeignToken(stamp))).await;
+        }
+    }
+
+    pub(super) async fn answer(
+        self: &Arc<Self>,
+        request: &Request<()>,
+        body: Body,
+        orders: &watch::Receiver<Order>,
+    ) -> Result<Response, Problem> {
+        let (uri, headers) = (request.uri(), request.headers());
+        let verb = match (
+            request.method().as_str(),
+            uri.path().strip_prefix(PATH).unwrap_or_default(),
+        ) {
+            ("POST", "send") => HubVerb::Send,
+            ("POST", "batch") => HubVerb::Batch,
+            ("POST", "request") => HubVerb::Request,
+            ("POST", "receive") => HubVerb::Receive,
+            ("POST", "ack") => HubVerb::Ack,
+            ("POST", "nack") => HubVerb::Nack,
+            ("POST", "extend") => HubVerb::Extend,
+            ("POST", "subscribe") => HubVerb::Subscribe,
+            ("POST", "unsubscribe") => HubVerb::Unsubscribe,
+            ("GET", "subscriptions") => {
+                let (add, remove) = Default::default();
+                return HubVerb::Subscribe.response(self.call(HubCall::Subscribe { add, remove }).await?);
+            }
+            ("GET", "stream") => return self.stream(&Params::of(uri, &["max"])?, orders.clone()).await,
+            _ => {
+                return Err(Problem::new(
+                    Code::NoSuchPath,
+                    "the hub has no such call: `quorate agent-api` shows them",
+                ));
+            }
+        };
+        let params = Params::of(
+            uri,
+            if verb == HubVerb::Request {
+                &["timeout"]
+            } else {
+                &[]
+            },
+        )?;
+        let mut room = self.bodies.share(TokenId(0), Role::Admin);
+        let json = body::read(headers, body, MAX_BODY_BYTES, WAIT, &mut room)
+            .await
+            .map_err(advise_on_size)?;
+        let mut call = verb.call(headers, &params, &json)?;
+        drop(json);
+        call.check()?;
+        if matches!(&call, HubCall::Settle(..))
+            || matches!(&call, HubCall::Receive(fetch, _) if !fetch.ack.is_empty())
+        {
+            self.signs.send_modify(|signs| signs.settled += 1);
+        }
+        let settlement = Settlement::of(&call);
+        let answer = match call {
+            HubCall::Receive(fetch, wait) => self.receive(fetch, wait).await.map(HubAnswer::Fetched),
+            call => self.call(call).await,
+        };
+        // Also after an error, such as a reply to a purged request: the process has finished with these messages.
+        self.unsettled.settle(&settlement);
+        verb.response(answer?)
+    }
+
+    async fn receive(&self, mut fetch: Fetch, wait: Duration) -> Result<Fetched, HubError> {
+        let (deadline, mut unknown) = (Instant::now() + wait, Vec::new());
+        if self.cursor.try_lock().is_err() && !fetch.ack.is_empty() {
+            // The call that waits already may wait for just these to be settled.
+            let ack = HubCall::Settle(std::mem::take(&mut fetch.ack), Verdict::Ack);
+            unknown = fetched(self.call(ack).await?)?.unknown;
+        }
+        let Ok(mut cursor) = timeout_at(deadline, self.cursor.lock()).await else {
+            return Ok(Fetched {
+                cursor: fetch.after,
+                unknown,
+                ..Fetched::default()
+            });
+        };
+        fetch.after = fetch.after.or(Some(*cursor));
+        let wait = deadline.saturating_duration_since(Instant::now());
+        let mut fetched = fetched(self.call(HubCall::Receive(fetch, wait)).await?)?;
+        *cursor = fetched.cursor.unwrap_or(*cursor);
+        fetched.unknown.append(&mut unknown);
+        Ok(fetched)
+    }
+
+    /// Makes a call until a manager has decided it. One with a transient message is not made again where it may have had its effect.
+    async fn call(&self, mut call: HubCall) -> Result<HubAnswer, HubError> {
+        let waits_until = Instant::now() + call.wait_mut().map_or(Duration::ZERO, |wait| *wait);
+        let deadline = waits_until + PATIENCE;
+        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
+        let (Facilities { hub, uplink, .. }, mut doubt) = (&*self.facilities, None);
+        loop {
+            if let Some(wait) = call.wait_mut() {
+                *wait = waits_until.saturating_duration_since(Instant::now());
+            }
+            let attempt = async { hub.call(uplink, self.stamp()?, call.clone()).await };
+            let late = |_| Err(HubErrorKind::Unknown.because("no manager has answered in time"));
+            let answer = timeout_at(deadline, attempt).await.unwrap_or_else(late);
+            let (why, did_some) = match &answer {
+                Err(why) => (why, false),
+                Ok(HubAnswer::Sent(Sent {
+                    refusal: Some(why), ..
+                })) => (why, true),
+                Ok(_) => return answer,
+            };
+            let may_have_acted = did_some || why.kind == HubErrorKind::Unknown;
+            let pause = backoff.pause();
+            if !why.kind.passes()
+                || may_have_acted && call.has_transient()
+                || Instant::now() + pause >= deadline
+            {
+                // An earlier attempt may still take effect, so this is no clean refusal.
+                let is_clean = did_some || !why.kind.passes() && why.kind != HubErrorKind::Fenced;
+                return doubt.filter(|_| !is_clean).map_or(answer, Err);
+            }
+            if may_have_acted {
+                doubt = Some(HubErrorKind::Unknown.because(why.detail.clone()));
+            }
+            sleep(pause).await;
+        }
+    }
+}
+
+fn fetched(answer: HubAnswer) -> Result<Fetched, HubError> {
+    match answer {
+        HubAnswer::Fetched(fetched) => Ok(fetched),
+        _ => Err(HubErrorKind::Unknown.because("the manager's answer was not understood")),
+    }
+}

@@ -1,0 +1,381 @@
+//! How far this runner keeps agents apart from itself and from each other, and who they are.
+//!
+//! Where the runner is root, each placement has a user of its own, if its spec names none. That user owns the directory in
+//! which its agent works, and this is the only place where it stands who has which one: a runner that comes back reads it
+//! there. The directories above it are the runner's; others may pass through them and see nothing. What can't be had is
+//! said in the container's record.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, DirBuilder, Permissions},
+    io,
+    ops::Range,
+    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use caps::{CapSet, Capability};
+use nix::unistd::Uid;
+
+use super::{
+    account::{Account, PASSWD, read_table},
+    confinement::{Confinement, can_filter},
+};
+use crate::{
+    config::{AgentsConfig, SeparationLevel},
+    model,
+    runner::process::stray,
+};
+
+/// How many users agents may be: as many as one container has agents.
+const USERS: u32 = 20_000;
+
+/// Between two looks at who is which user on this machine: each reads all processes, and many agents may start together.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Where an agent works, in its placement's directory. The rest of that is the runner's.
+const WORK: &str = "work";
+
+/// What it takes to start, stop and clean up after processes of other users.
+const NEEDED: [Capability; 6] = [
+    Capability::CAP_CHOWN,
+    Capability::CAP_DAC_OVERRIDE,
+    Capability::CAP_FOWNER,
+    Capability::CAP_KILL,
+    Capability::CAP_SETGID,
+    Capability::CAP_SETUID,
+];
+
+/// Where an agent works, and as whom.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::runner) struct Workplace {
+    pub dir: PathBuf,
+    pub confinement: Confinement,
+    /// The user that only its processes have.
+    pub own_user: Option<u32>,
+}
+
+/// Cheap to clone.
+#[derive(Debug, Clone)]
+pub(in crate::runner) struct Separation {
+    /// What the container's record says of it.
+    pub told: model::Separation,
+    users: Option<Users>,
+}
+
+impl Separation {
+    /// Finds out what is possible. `home` holds the directories of all placements. Blocks.
+    pub(in crate::runner) fn find(config: &AgentsConfig, home: &Path) -> Self {
+        let set = |level: &str| format!("`agents.separation` is \"{level}\" in its runner's configuration");
+        let mut lacks = Vec::new();
+        let users = match config.separation {
+            SeparationLevel::Users => Users::find(config.first_user_id, home),
+            SeparationLevel::Privileges => Err(set("privileges")),
+            SeparationLevel::None => Err(set("none")),
+        };
+        let users = users.map_err(|why| lacks.push(why)).ok();
+        let unprivileged = config.separation != SeparationLevel::None;
+        let filtered = unprivileged && can_filter();
+        if unprivileged && !filtered {
+            lacks.push("its kernel filters no system calls".to_owned());
+        }
+        let told = model::Separation {
+            own_users: users.is_some(),
+            unprivileged,
+            filtered,
+            reason: lacks.join("; "),
+        };
+        tracing::info!(by = ?told.words(), lacks = %told.reason, "agents are kept apart");
+        Self { told, users }
+    }
+
+    /// What a program of this user is kept to; without one it stays the runner's user.
+    pub(in crate::runner) fn confinement(&self, user: Option<Account>) -> Confinement {
+        Confinement {
+            user,
+            unprivileged: self.told.unprivileged,
+            filtered: self.told.filtered,
+        }
+    }
+
+    /// What programs are kept to that are only asked for their version.
+    pub(in crate::runner) fn of_look(&self) -> Confinement {
+        self.confinement(self.users.as_ref().map(|users| Account::alone(users.ids.start)))
+    }
+
+    /// Makes a placement's directory ready for an agent, whose spec may ask for a user. Blocks.
+    ///
+    /// # Errors
+    /// Why it can't be had, for a person to act on.
+    pub(in crate::runner) fn prepare(
+        &self,
+        placement: &Path,
+        asked: Option<&str>,
+    ) -> Result<Workplace, String> {
+        let failed = |error: io::Error| format!("cannot make {} ready: {error}", placement.display());
+        let asked = asked.map(|asked| self.named(asked)).transpose()?;
+        let dir = placement.join(WORK);
+        let make = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+        make.map_err(failed)?;
+        let Some(users) = &self.users else {
+            // It may have had a user before this runner was told otherwise.
+            if Uid::effective().is_root() {
+                lchown(&dir, Some(0), Some(0)).map_err(failed)?;
+            }
+            return Ok(Workplace {
+                dir,
+                confinement: self.confinement(None),
+                own_user: None,
+            });
+        };
+        pass(placement).map_err(failed)?;
+        let (user, own_user) = match asked {
+            Some(user) => {
+                lchown(&dir, Some(user.user), Some(user.group)).map_err(failed)?;
+                (user, None)
+            }
+            None => {
+                let own = users.give(&dir).map_err(failed)?;
+                (Account::alone(own), Some(own))
+            }
+        };
+        Ok(Workplace {
+            dir,
+            confinement: self.confinement(Some(user)),
+            own_user,
+        })
+    }
+
+    /// The user that a spec asks for.
+    fn named(&self, asked: &str) -> Result<Account, String> {
+        let table = read_table(PASSWD);
+        let found = Account::find(asked, &table)
+            .ok_or_else(|| format!("its container has no user `{asked}`: {PASSWD} does not name it"))?;
+        let own = Uid::effective().as_raw();
+        let why = match &self.users {
+            None if found.user == own => return Ok(found),
+            None => self.told.reason.as_str(),
+            Some(_) if found.user == own => "that is its runner's, which `agents.separation` keeps apart",
+            Some(users) if users.ids.contains(&found.user) => "that may be another agent's",
+            Some(_) => return Ok(found),
+        };
+        Err(format!("it can't be the user `{asked}` here: {why}"))
+    }
+
+    /// The users that placements of this runner have for themselves. Blocks.
+    pub(in crate::runner) fn users_in(&self, home: &Path) -> BTreeSet<u32> {
+        let users = self.users.as_ref();
+        users.map(|users| users.given(home)).unwrap_or_default()
+    }
+}
+
+/// Lets others pass through a directory, and see nothing of it.
+fn pass(dir: &Path) -> io::Result<()> {
+    fs::set_permissions(dir, Permissions::from_mode(0o711))
+}
+
+/// Users for agents.
+#[derive(Debug, Clone)]
+struct Users {
+    /// The first one is for what only tells its version.
+    ids: Range<u32>,
+    /// Held while one is given away.
+    taken: Arc<Mutex<Taken>>,
+}
+
+/// The users that somebody is or was given.
+#[derive(Debug, Default)]
+struct Taken {
+    users: BTreeSet<u32>,
+    looked: Option<Instant>,
+}
+
+impl Users {
+    /// `Err` says why there can't be any.
+    fn find(first: u32, home: &Path) -> Result<Self, String> {
+        if !Uid::effective().is_root() {
+            return Err("its runner is not root".to_owned());
+        }
+        for needed in NEEDED {
+            if !caps::has_cap(None, CapSet::Effective, needed).unwrap_or(false) {
+                return Err(format!("its runner lacks {needed}"));
+            }
+        }
+        let ids = first..first.saturating_add(USERS);
+        for map in ["/proc/self/uid_map", "/proc/self/gid_map"] {
+            if !fs::read_to_string(map).is_ok_and(|map| has_all(&map, &ids)) {
+                return Err(format!(
+                    "its user name space does not have all ids from {} to {}",
+                    ids.start,
+                    ids.end - 1
+                ));
+            }
+        }
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(home);
+        let closed = made.and_then(|()| closed_above(home));
+        match closed.map_err(|error| format!("{} can't be opened to them: {error}", home.display()))? {
+            None => Ok(Self {
+                ids,
+                taken: Arc::default(),
+            }),
+            Some(dir) => Err(format!(
+                "other users can't enter {}, above its runner's `data_dir`",
+                dir.display()
+            )),
+        }
+    }
+
+    /// Gives a directory to a user that has nothing else, unless it has one already.
+    fn give(&self, work: &Path) -> io::Result<u32> {
+        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let owner = fs::symlink_metadata(work)?.uid();
+        if self.ids.contains(&owner) {
+            return Ok(owner);
+        }
+        if taken.looked.is_none_or(|at| at.elapsed() >= LOOK) {
+            let home = work.parent().and_then(Path::parent).unwrap_or(work);
+            // Also those of other runners on this machine, and those that people gave a name.
+            taken.users = stray::users(Path::new("/proc"));
+            let table = read_table(PASSWD);
+            taken.users.extend(Account::all(&table).map(|known| known.user));
+            taken.users.extend(self.given(home));
+            taken.looked = Some(Instant::now());
+        }
+        let agents = self.ids.start + 1..self.ids.end;
+        // By chance: what an agent has left elsewhere is not the next one's.
+        let from = rand::random_range(agents.clone());
+        let user = (from..agents.end)
+            .chain(agents.start..from)
+            .find(|id| !taken.users.contains(id))
+            .ok_or_else(|| io::Error::other("all users for agents are taken"))?;
+        lchown(work, Some(user), Some(user))?;
+        taken.users.insert(user);
+        Ok(user)
+    }
+
+    fn given(&self, home: &Path) -> BTreeSet<u32> {
+        let placements = fs::read_dir(home).into_iter().flatten().flatten();
+        let owners = placements.filter_map(|dir| fs::symlink_metadata(dir.path().join(WORK)).ok());
+        let owners = owners.map(|work| work.uid());
+        owners.filter(|owner| self.ids.contains(owner)).collect()
+    }
+}
+
+/// Lets other users pass from the data directory to the agents' ones; gives a directory above that keeps them out.
+fn closed_above(home: &Path) -> io::Result<Option<PathBuf>> {
+    let home = home.canonicalize()?;
+    let mut above = home.ancestors().skip(1);
+    let data_dir = above.next().unwrap_or(&home);
+    for dir in above {
+        if fs::metadata(dir)?.mode() & 0o001 == 0 {
+            return Ok(Some(dir.to_owned()));
+        }
+    }
+    pass(data_dir)?;
+    pass(&home)?;
+    Ok(None)
+}
+
+/// Whether a map of a user name space, with lines such as `0 100000 65536`, has all these ids.
+fn has_all(map: &str, ids: &Range<u32>) -> bool {
+    map.lines().any(|line| {
+        let mut numbers = line
+            .split_whitespace()
+            .map_while(|number| number.parse::<u64>().ok());
+        let (Some(first), Some(count)) = (numbers.next(), numbers.nth(1)) else {
+            return false;
+        };
+        first <= u64::from(ids.start) && u64::from(ids.end) <= first.saturating_add(count)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_name_space_has_ids_or_not() {
+        let ids = 61_200..65_200;
+        for (map, all) in [
+            ("         0          0 4294967295\n", true),
+            ("0 100000 65536\n", true),
+            ("0 1000 1\n1 100000 65536\n", true),
+            ("0 1000 1\n", false),
+            ("0 100000 65000\n", false),
+            ("", false),
+            ("0 0", false),
+        ] {
+            assert_eq!(has_all(map, &ids), all, "{map}");
+        }
+    }
+
+    #[test]
+    fn each_placement_has_a_user_and_keeps_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let home = dir.path().join("data/agents");
+        let config = AgentsConfig::default();
+        let found = || Separation::find(&config, &home);
+        let placements = ["p-1", "p-2"].map(|name| home.join(name));
+        fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
+        let users = |found: &Separation| {
+            placements.each_ref().map(|placement| {
+                let place = found.prepare(placement, None).unwrap();
+                assert_eq!(fs::metadata(&place.dir).unwrap().mode() & 0o777, 0o700);
+                assert_eq!(place.confinement.user, place.own_user.map(Account::alone));
+                place.own_user
+            })
+        };
+        let closed = found();
+        assert!(!closed.told.own_users && closed.told.unprivileged && !closed.told.reason.is_empty());
+        assert_eq!(users(&closed), [None, None]);
+        if !Uid::effective().is_root() {
+            return;
+        }
+        let reason = &closed.told.reason;
+        assert!(reason.contains("other users can't enter"), "{reason}");
+        pass(dir.path()).unwrap();
+        let opened = found();
+        assert_eq!((opened.told.own_users, opened.told.reason.as_str()), (true, ""));
+        let [one, two] = users(&opened);
+        assert!(one.is_some() && two.is_some() && one != two);
+        let of_look = opened.of_look().user.unwrap().user;
+        assert!(!opened.users_in(&home).contains(&of_look));
+        // The next start of the runner.
+        let again = found();
+        assert_eq!(users(&again), [one, two]);
+        assert_eq!(again.users_in(&home), [one, two].into_iter().flatten().collect());
+    }
+
+    #[test]
+    fn a_spec_gets_its_user_where_that_is_nobody_else_s() {
+        let dir = tempfile::tempdir().unwrap();
+        let home = dir.path().join("data/agents");
+        let config = AgentsConfig::default();
+        let prepared = |asked: &str| Separation::find(&config, &home).prepare(&home.join("p-1"), Some(asked));
+        let refused = |asked: &str, words: &str| {
+            let why = prepared(asked).unwrap_err();
+            assert!(why.contains(words), "{why}");
+        };
+        // Who can't give users away has one.
+        fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
+        let own = Uid::effective().to_string();
+        assert_eq!(prepared(&own).unwrap().confinement.user, None);
+        refused("1234", "it can't be the user `1234` here: ");
+        refused("no-such-user", "its container has no user `no-such-user`");
+        if !Uid::effective().is_root() {
+            return;
+        }
+        pass(dir.path()).unwrap();
+        let place = prepared("1234").unwrap();
+        assert_eq!(place.confinement.user, Some(Account::alone(1234)));
+        assert_eq!(
+            (place.own_user, fs::metadata(&place.dir).unwrap().uid()),
+            (None, 1234)
+        );
+        refused("root", "that is its runner's");
+        let others = (config.first_user_id + 1).to_string();
+        refused(&others, "that may be another agent's");
+    }
+}

@@ -1,0 +1,10 @@
+//! Isolates agents from the runner and from each other: users, privileges, CPU and memory limits, and GPUs.
+
+pub(super) mod account;
+pub(super) mod confinement;
+pub(super) mod gpus;
+pub(super) mod groups;
+pub(super) mod level;
+pub(super) mod limits;
+mod memory_watch;
+pub(super) mod user_db;

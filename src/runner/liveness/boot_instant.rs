@@ -1,0 +1,127 @@
+//! The clock of leases. It goes on while the machine is suspended.
+//!
+//! `std`'s and tokio's clocks stand still then: after the machine has woken up, an exclusive agent would act for what was
+//! left of its lease, while others took it for over long ago. Nothing in a machine shows that it was *paused* from
+//! outside, as virtual machines are; `docs/exclusive-agents.md` says what helps there.
+
+use std::{
+    io,
+    ops::Add,
+    os::fd::{AsFd, BorrowedFd},
+    time::Duration,
+};
+
+use nix::{
+    sys::{
+        time::TimeSpec,
+        timerfd::{self, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags},
+    },
+    time::{ClockId, clock_gettime},
+};
+
+/// A moment, as the time since the machine started. The default is the start, which has passed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::runner) struct Moment(pub Duration);
+
+impl Moment {
+    /// This moment. Without a clock all moments have passed.
+    pub(in crate::runner) fn now() -> Self {
+        Self(clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::MAX, Duration::from))
+    }
+
+    /// How long it is until this moment; zero when it has passed.
+    pub(in crate::runner) fn left(self) -> Duration {
+        self.0.saturating_sub(Self::now().0)
+    }
+
+    /// Whether it has passed.
+    pub(in crate::runner) fn has_passed(self) -> bool {
+        self <= Self::now()
+    }
+}
+
+impl Add<Duration> for Moment {
+    type Output = Self;
+
+    fn add(self, span: Duration) -> Self {
+        Self(self.0.saturating_add(span))
+    }
+}
+
+/// Wakes a thread at a moment, also when the machine slept over it: then as soon as it is awake.
+#[derive(Debug)]
+pub(in crate::runner) struct Alarm(TimerFd);
+
+impl Alarm {
+    /// One that is not set.
+    ///
+    /// # Errors
+    /// When this process has too many files open.
+    pub(in crate::runner) fn new() -> io::Result<Self> {
+        let timer = TimerFd::new(timerfd::ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC)?;
+        Ok(Self(timer))
+    }
+
+    /// Sets it anew, for whoever waits already as well. At a moment that has passed it goes off at once.
+    pub(in crate::runner) fn set(&self, at: Moment) -> io::Result<()> {
+        // Zero would switch it off, and what is further away than the kernel can count will not be waited for.
+        let at =
+            at.0.clamp(Duration::from_nanos(1), Duration::from_secs(u32::MAX.into()));
+        let once = Expiration::OneShot(TimeSpec::from_duration(at));
+        Ok(self.0.set(once, TimerSetTimeFlags::TFD_TIMER_ABSTIME)?)
+    }
+
+    /// Waits until it goes off.
+    pub(in crate::runner) fn wait(&self) -> io::Result<()> {
+        Ok(self.0.wait()?)
+    }
+}
+
+impl AsFd for Alarm {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::fd::AsRawFd, sync::Arc, thread};
+
+    use super::*;
+
+    /// No test can suspend its machine; which clock it is the kernel says.
+    #[test]
+    fn alarms_and_moments_go_by_the_clock_that_counts_while_the_machine_is_suspended() {
+        const CLOCK_BOOTTIME: &str = "clockid: 7";
+        let alarm = Alarm::new().unwrap();
+        alarm.set(Moment::now() + Duration::from_secs(60)).unwrap();
+        let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", alarm.as_fd().as_raw_fd())).unwrap();
+        assert!(info.contains(CLOCK_BOOTTIME), "{info}");
+        // Set by a moment, it has as much left as that moment: both are of one clock.
+        let Expiration::OneShot(left) = alarm.0.get().unwrap().unwrap() else {
+            panic!("it repeats itself");
+        };
+        assert!(Duration::from(left) <= Duration::from_secs(60));
+        let uptime = fs::read_to_string("/proc/uptime").unwrap();
+        let uptime: f64 = uptime.split(' ').next().unwrap().parse().unwrap();
+        assert!(
+            Moment::now().0.as_secs_f64() >= uptime,
+            "the machine is up for {uptime} s"
+        );
+    }
+
+    #[test]
+    fn who_waits_for_an_alarm_follows_when_it_is_set_anew() {
+        let alarm = Arc::new(Alarm::new().unwrap());
+        alarm.set(Moment(Duration::MAX)).unwrap();
+        let waiting = thread::spawn({
+            let alarm = alarm.clone();
+            move || alarm.wait().map(|()| Moment::now())
+        });
+        let at = Moment::now() + Duration::from_millis(50);
+        alarm.set(at).unwrap();
+        assert!(waiting.join().unwrap().unwrap() >= at);
+        alarm.set(Moment::default()).unwrap();
+        alarm.wait().unwrap();
+    }
+}

@@ -1,0 +1,229 @@
+//! What an agent's process begins as: `quorate runner-exec PARENT [OPTION…] -- PROGRAM ARGS…`.
+//!
+//! Two steps of the same binary. The first stays, as the agent's keeper ([`super::shim`]). It
+//! starts the second, `runner-exec --program KEEPER [OPTION…] -- …`, which gives up what an agent must not have
+//! ([`crate::runner::isolation::confinement`]), ties its own life to the keeper's and then becomes the program. The kernel keeps the
+//! tie over `exec` (unless the program is set-uid), so no program outlives its keeper: an unsupervised copy would be
+//! one nobody can stop.
+//!
+//! Neither step can be looked into by others of its user: what it has, an agent must not get.
+
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    ffi::{OsStr, OsString},
+    fs, io,
+    os::unix::process::CommandExt,
+    path::{Path, PathBuf},
+    process::{Command, exit},
+};
+
+use nix::{
+    sys::{
+        prctl::{set_dumpable, set_pdeathsig},
+        signal::{SigSet, Signal},
+    },
+    unistd::{Pid, close, getppid, setsid},
+};
+
+use super::{shim, shim_link::Ending, start_errors, stray::Mark};
+use crate::{
+    model::OutputPolicy,
+    runner::isolation::{confinement::Confinement, limits::Limit},
+};
+
+/// The hidden subcommand that leads here.
+pub const SUBCOMMAND: &str = "runner-exec";
+
+/// Marks the second step.
+pub(super) const PROGRAM: &str = "--program";
+
+/// Stands before the names of the program's variables. Both steps may be root, and must not obey `LD_PRELOAD` of a spec.
+pub(super) const FOR_PROGRAM: &str = "QUORATE_FOR_";
+
+/// Exit status when the program is there and can't be run, as shells have it.
+pub const CANNOT_RUN: i32 = 126;
+
+/// Exit status when there is no such program, as shells have it.
+pub const NOT_FOUND: i32 = 127;
+
+/// Exit status when the runner was gone before the program began.
+pub(super) const RUNNER_GONE: i32 = 125;
+
+/// What the runner tells both steps, on their command lines.
+#[derive(Debug, Clone, Default)]
+pub(in crate::runner) struct Options {
+    pub confinement: Confinement,
+    /// The supplementary groups of the user in `confinement`.
+    pub groups: BTreeSet<u32>,
+    pub limit: Limit,
+    /// The file with the end of the lease ([`crate::runner::liveness::deadline`]).
+    pub lease: Option<PathBuf>,
+    /// The directory of the log. A keeper that has one has a tether, too, and outlives its runner.
+    pub log: Option<PathBuf>,
+    pub output: OutputPolicy,
+    /// Standard input is a terminal that is to be the program's.
+    pub terminal: bool,
+}
+
+impl Options {
+    /// As arguments.
+    pub(in crate::runner) fn words(&self) -> impl Iterator<Item = String> {
+        let path = |name, path: &PathBuf| format!("--{name}={}", path.display());
+        let own = [
+            self.lease.as_ref().map(|file| path("lease", file)),
+            self.log.as_ref().map(|dir| path("log", dir)),
+            (self.output == OutputPolicy::Drop).then(|| "--drop".into()),
+            self.terminal.then(|| "--terminal".into()),
+        ];
+        own.into_iter()
+            .flatten()
+            .chain(self.groups.iter().map(|id| format!("--group={id}")))
+            .chain(self.limit.arguments())
+            .chain(self.confinement.words())
+    }
+
+    /// Takes one of [`Self::words`]; gives whether it is one.
+    fn take(&mut self, word: &str) -> bool {
+        match word.split_once('=').unwrap_or((word, "")) {
+            ("--lease", file) => self.lease = Some(file.into()),
+            ("--log", dir) => self.log = Some(dir.into()),
+            ("--group", id) => return id.parse().map(|id| self.groups.insert(id)).is_ok(),
+            ("--drop", "") => self.output = OutputPolicy::Drop,
+            ("--terminal", "") => self.terminal = true,
+            _ => return self.limit.take(word) || self.confinement.take(word),
+        }
+        true
+    }
+}
+
+/// Keeps or becomes the program named by `args` (what follows the subcommand), or ends with a status
+/// that says why not and one line on standard error.
+pub fn run(args: impl IntoIterator<Item = OsString>) -> ! {
+    let (status, why) = match begin(args.into_iter()) {
+        Ok(never) => match never {},
+        Err(failed) => failed,
+    };
+    Ending::Failed(why).leave();
+    exit(status)
+}
+
+fn begin(mut args: impl Iterator<Item = OsString>) -> Result<Infallible, (i32, String)> {
+    let usage = || {
+        let words = format!("usage: quorate {SUBCOMMAND} PARENT [OPTION…] -- PROGRAM ARGS…");
+        (2, words)
+    };
+    let mut first = args.next().ok_or_else(usage)?;
+    let second_step = first == PROGRAM;
+    if second_step {
+        first = args.next().ok_or_else(usage)?;
+    }
+    let parent: i32 = first
+        .to_str()
+        .and_then(|text| text.parse().ok())
+        .ok_or_else(usage)?;
+    let mut options = Options::default();
+    loop {
+        let option = args.next().ok_or_else(usage)?;
+        match option.to_str().ok_or_else(usage)? {
+            "--" => break,
+            // For who looks for it.
+            mark if Mark::is_entry(mark) => {}
+            word if options.take(word) => {}
+            _ => return Err(usage()),
+        }
+    }
+    let program = args.next().ok_or_else(usage)?;
+    let parent = Pid::from_raw(parent);
+    set_dumpable(false)
+        .map_err(|errno| (CANNOT_RUN, format!("cannot close a process to others: {errno}")))?;
+    if second_step {
+        become_program(parent, &options, &program, args)
+    } else {
+        close_inherited();
+        options
+            .limit
+            .start_watch()
+            .map_err(|error| (CANNOT_RUN, format!("cannot limit an agent's memory: {error}")))?;
+        shim::run(parent, &options, &program, args)
+    }
+}
+
+/// Closes the files that whoever started the runner has left open.
+fn close_inherited() {
+    let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let open: Vec<i32> = open
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .collect();
+    for fd in open.into_iter().filter(|fd| *fd > 2) {
+        // One of them was the directory that was just read.
+        let _ = close(fd);
+    }
+}
+
+/// The program's variables under their own names. Those of its mark come last, and count.
+fn environment() -> Vec<(String, OsString)> {
+    let named = std::env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value)));
+    let (given, own): (Vec<_>, Vec<_>) = named.partition(|(key, _)| key.starts_with(FOR_PROGRAM));
+    let given = given
+        .into_iter()
+        .map(|(mut key, value)| (key.split_off(FOR_PROGRAM.len()), value));
+    given.chain(own).collect()
+}
+
+fn take_terminal() -> io::Result<()> {
+    setsid()?;
+    Ok(rustix::process::ioctl_tiocsctty(io::stdin())?)
+}
+
+fn become_program(
+    keeper: Pid,
+    options: &Options,
+    program: &OsStr,
+    args: impl Iterator<Item = OsString>,
+) -> Result<Infallible, (i32, String)> {
+    let free = |why| {
+        let words = format!("cannot run {} as an agent: {why}", program.display());
+        (CANNOT_RUN, words)
+    };
+    let confinement = options.confinement;
+    options
+        .limit
+        .enter()
+        .map_err(|error| free(format!("it can't be put under its limits: {error}")))?;
+    if options.terminal {
+        take_terminal().map_err(|error| free(format!("it can't have its terminal: {error}")))?;
+    }
+    // Before the tie, which the kernel forgets with a change of the user.
+    confinement.give_up(&options.groups).map_err(free)?;
+    let failed = |errno| (CANNOT_RUN, format!("cannot tie to the keeper: {errno}"));
+    set_pdeathsig(Signal::SIGKILL).map_err(failed)?;
+    // The keeper may have died before the line above; then no signal ever comes.
+    if getppid() != keeper {
+        return Err((RUNNER_GONE, "the keeper ended before the agent began".into()));
+    }
+    // The keeper blocks all signals, and what it starts inherits that.
+    SigSet::empty().thread_set_mask().map_err(failed)?;
+    confinement.filter().map_err(free)?;
+    let error = Command::new(program)
+        .args(args)
+        .env_clear()
+        .envs(environment())
+        .exec();
+    let file = Path::new(program);
+    let status = if error.kind() == io::ErrorKind::NotFound && !file.exists() {
+        NOT_FOUND
+    } else {
+        CANNOT_RUN
+    };
+    let mut why = start_errors::why(file, &error);
+    if let (io::ErrorKind::PermissionDenied, Some(user)) = (error.kind(), confinement.user) {
+        // It was looked for by root.
+        why = format!(
+            "its user, {}, may not: let others read and run the file and enter the directories above it, or set \
+             `agents.separation` of the runner",
+            user.user
+        );
+    }
+    Err((status, format!("cannot run {}: {why}", program.display())))
+}

@@ -1,0 +1,10 @@
+//! The operating system processes of agents: starting them under a shim, capturing their output and cleaning up stray children.
+
+pub mod exec;
+pub(super) mod handle;
+pub(super) mod output;
+pub(super) mod program;
+pub(super) mod shim;
+pub(super) mod shim_link;
+mod start_errors;
+pub(super) mod stray;

@@ -1,0 +1,374 @@
+//! From a spec to a process: which file, which environment; with reasons a person can act on.
+
+use std::{
+    env,
+    ffi::OsString,
+    fs, io,
+    os::unix::fs::{MetadataExt, PermissionsExt},
+    os::unix::process::ExitStatusExt,
+    path::{Path, PathBuf},
+    process::ExitStatus,
+};
+
+use nix::sys::signal::Signal;
+
+use super::{
+    exec::Options,
+    handle::{Launch, Process, Spawner, Wiring},
+    stray::Mark,
+};
+use crate::{
+    model::{AgentSpec, ContainerId, PlacementId, ReplicaId, Revision, text::LAST_WORDS},
+    runner::{blocking, isolation::level::Workplace},
+};
+
+pub(in crate::runner) const DEFAULT_PATH: &str =
+    "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// Who a process is.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::runner) struct Who {
+    pub container: ContainerId,
+    pub placement: PlacementId,
+    pub replica: ReplicaId,
+    pub epoch: Revision,
+}
+
+/// The variables with the name of an agent's user.
+const USER_VARIABLES: [&str; 2] = ["USER", "LOGNAME"];
+
+/// What a container gives its agents, as its runner has it.
+pub(in crate::runner) struct Inherited {
+    env: Vec<(String, OsString)>,
+    dir: Option<PathBuf>,
+}
+
+impl Inherited {
+    /// The runner's environment without its own settings. Its working directory counts where that is the container's.
+    pub(in crate::runner) fn of_runner(started_by_engine: bool) -> Self {
+        let named = env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value)));
+        Self {
+            env: named.filter(|(key, _)| !key.starts_with("QUORATE_")).collect(),
+            dir: env::current_dir()
+                .ok()
+                .filter(|dir| started_by_engine && dir != Path::new("/")),
+        }
+    }
+
+    /// How a command runs in the container, outside any agent. The program is still to be named.
+    pub(in crate::runner) fn launch(&self, mark: Mark, options: Options) -> Launch {
+        let path = ("PATH".to_owned(), DEFAULT_PATH.into());
+        Launch {
+            program: PathBuf::new(),
+            args: Vec::new(),
+            env: [path].into_iter().chain(self.env.iter().cloned()).collect(),
+            dir: self.dir.clone().unwrap_or_else(|| "/".into()),
+            mark,
+            options,
+            fence: None,
+        }
+    }
+
+    /// How an agent runs, and whatever runs beside it; not under a fence yet. Of two variables the later one counts: the
+    /// container's, the spec's, `more`, and then who the agent is.
+    pub(in crate::runner) fn launch_of(
+        &self,
+        spec: &AgentSpec,
+        who: Who,
+        place: Workplace,
+        more: Vec<(String, OsString)>,
+    ) -> Launch {
+        let mark = Mark::of_placement(who.container, who.placement).with_users(place.own_user);
+        let options = Options {
+            confinement: place.confinement,
+            output: spec.output,
+            ..Options::default()
+        };
+        let mut launch = self.launch(mark, options);
+        let dir = spec.working_dir.as_ref().map(PathBuf::from).or(self.dir.clone());
+        launch.dir = dir.unwrap_or_else(|| place.dir.clone());
+        launch.env.retain(|(key, _)| !spec.clean_env || key == "PATH");
+        if place.confinement.user.is_some() || launch.variable("HOME").is_none() {
+            launch.env.push(("HOME".into(), place.dir.into()));
+        }
+        if let Some(account) = place.confinement.user {
+            // The container's values name the runner's user. Programs look a numeric `user` up in /etc/passwd themselves.
+            launch
+                .env
+                .retain(|(key, _)| !USER_VARIABLES.contains(&key.as_str()));
+            // A spec that sets one of them decides both, because programs differ in which one they read first.
+            let given = USER_VARIABLES.iter().find_map(|key| spec.env.get(*key));
+            let name = given
+                .or(spec.user.as_ref())
+                .cloned()
+                .unwrap_or_else(|| format!("agent-{}", account.user));
+            if name.parse::<u32>().is_err() {
+                launch
+                    .env
+                    .extend(USER_VARIABLES.map(|key| (key.to_owned(), name.as_str().into())));
+            }
+        }
+        launch
+            .env
+            .extend(spec.env.iter().map(|(key, value)| (key.clone(), value.into())));
+        launch.env.extend(more);
+        let told = [
+            ("QUORATE_AGENT", spec.name.to_string()),
+            ("QUORATE_AGENT_ID", who.replica.agent.to_string()),
+            ("QUORATE_REPLICA", who.replica.ordinal.to_string()),
+            ("QUORATE_PLACEMENT", who.placement.to_string()),
+            ("QUORATE_EPOCH", who.epoch.to_string()),
+            ("QUORATE_CONTAINER", who.container.to_string()),
+        ];
+        launch
+            .env
+            .extend(told.map(|(key, value)| (key.to_owned(), value.into())));
+        launch
+    }
+}
+
+impl Launch {
+    fn variable(&self, name: &str) -> Option<&OsString> {
+        self.env
+            .iter()
+            .rfind(|(key, _)| key == name)
+            .map(|(_, value)| value)
+    }
+
+    /// A hint for the reason of a failure, if the mode of the working directory keeps the user from writing there. Blocks.
+    pub(in crate::runner) fn unwritable_dir(&self) -> Option<String> {
+        let account = self
+            .options
+            .confinement
+            .user
+            .filter(|account| account.user != 0)?;
+        let found = fs::metadata(&self.dir).ok()?;
+        let write = match (found.uid() == account.user, found.gid() == account.group) {
+            (true, _) => 0o200,
+            (false, true) => 0o020,
+            (false, false) => 0o002,
+        };
+        let dir = self.dir.display();
+        (found.mode() & write == 0).then(|| {
+            format!(
+                "its user cannot write to {dir}: if it needs to, set `working_dir` or `user`, or use $QUORATE_WORK_DIR"
+            )
+        })
+    }
+
+    /// The same, of this command. Blocks.
+    ///
+    /// # Errors
+    /// Why it can't be started, for a person to act on.
+    pub(in crate::runner) fn of_command(&self, command: &str, args: &[String]) -> Result<Self, String> {
+        let dir = self.dir.display();
+        let found =
+            fs::metadata(&self.dir).map_err(|e| format!("the working directory {dir}: {}", plain(&e)))?;
+        if !found.is_dir() {
+            return Err(format!("the working directory {dir} is not a directory"));
+        }
+        let path = self.variable("PATH").cloned().unwrap_or_default();
+        Ok(Self {
+            program: find_program(command, &self.dir, &path)?,
+            args: args.to_vec(),
+            ..self.clone()
+        })
+    }
+
+    /// Starts a command beside what this launches: as the same user, in the same environment, under the same fence.
+    ///
+    /// # Errors
+    /// Why it can't be started, for a person to act on.
+    pub(in crate::runner) async fn beside(
+        &self,
+        spawner: &Spawner,
+        command: Vec<String>,
+        wiring: Wiring,
+    ) -> Result<Process, String> {
+        let part = Self {
+            mark: self.mark.of_part(),
+            ..self.clone()
+        };
+        let launch = blocking(move || {
+            let (program, args) = command.split_first().ok_or("no command was given")?;
+            part.of_command(program, args)
+        });
+        spawner
+            .spawn(launch.await?, wiring)
+            .await
+            .map_err(|e| format!("cannot start a process: {e}"))
+    }
+}
+
+/// A process's exit code as a shell has it: 128 and the number of a signal that ended it.
+pub(in crate::runner) fn exit_code(status: ExitStatus) -> u8 {
+    let code = status.code().or(status.signal().map(|signal| 128 + signal));
+    code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
+}
+
+/// The file of a command: a path (relative ones from the working directory), or a name on `PATH`.
+pub(in crate::runner) fn find_program(command: &str, dir: &Path, path: &OsString) -> Result<PathBuf, String> {
+    if command.contains('/') {
+        let file = dir.join(command);
+        return check_program(&file).map(|()| file);
+    }
+    let mut refused = None;
+    for place in env::split_paths(path) {
+        let file = dir.join(place).join(command);
+        match check_program(&file) {
+            Ok(()) => return Ok(file),
+            Err(why) if file.exists() => refused = refused.or(Some(why)),
+            Err(_) => {}
+        }
+    }
+    Err(refused.unwrap_or_else(|| format!("no such program on PATH ({}): {command}", path.display())))
+}
+
+fn check_program(file: &Path) -> Result<(), String> {
+    let found = fs::metadata(file).map_err(|e| format!("{}: {}", plain(&e), file.display()))?;
+    if found.is_dir() {
+        return Err(format!("a directory, not a program: {}", file.display()));
+    }
+    if found.permissions().mode() & 0o111 == 0 {
+        return Err(format!("not executable (chmod +x it): {}", file.display()));
+    }
+    Ok(())
+}
+
+fn plain(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::NotFound => "no such file".into(),
+        io::ErrorKind::PermissionDenied => "permission denied".into(),
+        _ => error.to_string(),
+    }
+}
+
+/// How a process ended, in words; `last` is what it said last.
+pub(in crate::runner) fn ending(status: ExitStatus, last: Option<&str>) -> String {
+    let mut words = match (status.code(), status.signal()) {
+        (Some(code), _) => format!("exited with status {code}"),
+        (None, Some(number)) => {
+            let name =
+                Signal::try_from(number).map_or_else(|_| format!("signal {number}"), |s| s.to_string());
+            let hint = if number == Signal::SIGKILL as i32 {
+                " (by hand, or out of memory)"
+            } else {
+                ""
+            };
+            format!("killed by {name}{hint}")
+        }
+        (None, None) => format!("ended: {status}"),
+    };
+    if let Some(last) = last.filter(|_| !status.success()) {
+        words.push_str(LAST_WORDS);
+        // Otherwise a part of the output could pass for a clause of the reason, and not be hidden.
+        words.push_str(&last.replace("; ", ", "));
+    }
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{model::AgentId, runner::isolation::confinement::Confinement};
+
+    fn spec(command: &str) -> AgentSpec {
+        serde_json::from_value(serde_json::json!({
+            "name": "worker",
+            "command": command,
+            "args": ["-c", "true"],
+            "env": {"MODE": "test", "QUORATE_EPOCH": "999"},
+        }))
+        .unwrap()
+    }
+
+    fn try_launch(spec: &AgentSpec, home: &Path) -> Result<Launch, String> {
+        let who = Who {
+            container: ContainerId(2),
+            placement: PlacementId(3),
+            replica: ReplicaId {
+                agent: AgentId(1),
+                ordinal: 1,
+            },
+            epoch: 7,
+        };
+        let place = Workplace {
+            dir: home.to_owned(),
+            confinement: Confinement::default(),
+            own_user: None,
+        };
+        let inherited = Inherited {
+            env: vec![("KEY".into(), "the container's".into())],
+            dir: None,
+        };
+        inherited
+            .launch_of(spec, who, place, Vec::new())
+            .of_command(&spec.command, &spec.args)
+    }
+
+    #[test]
+    fn the_environment_is_the_containers_and_the_identity_is_not_the_specs() {
+        let home = tempfile::tempdir().unwrap();
+        let launch = try_launch(&spec("sh"), home.path()).unwrap();
+        assert!(launch.program.is_absolute() && launch.program.ends_with("sh"));
+        assert_eq!(launch.dir, home.path());
+        let last = |key: &str| {
+            let all = launch.env.iter().rev();
+            all.clone()
+                .find(|(k, _)| k == key)
+                .map(|(_, v)| v.to_str().unwrap().to_owned())
+        };
+        assert_eq!(last("MODE").as_deref(), Some("test"));
+        assert_eq!(last("QUORATE_EPOCH").as_deref(), Some("7"));
+        assert_eq!(last("QUORATE_AGENT").as_deref(), Some("worker"));
+        assert_eq!(last("QUORATE_AGENT_ID"), Some(AgentId(1).to_string()));
+        assert_eq!(last("QUORATE_REPLICA").as_deref(), Some("1"));
+        assert_eq!(last("QUORATE_PLACEMENT"), Some(PlacementId(3).to_string()));
+        assert_eq!(last("HOME").as_deref(), home.path().to_str());
+        assert_eq!(last("KEY").as_deref(), Some("the container's"));
+        let clean = AgentSpec {
+            clean_env: true,
+            ..spec("sh")
+        };
+        assert_eq!(try_launch(&clean, home.path()).unwrap().variable("KEY"), None);
+    }
+
+    #[test]
+    fn what_is_missing_is_named() {
+        let home = tempfile::tempdir().unwrap();
+        std::fs::write(home.path().join("data"), "x").unwrap();
+        for (command, reason) in [
+            ("/no/such/file", "no such file: /no/such/file"),
+            ("no-such-program", "no such program on PATH"),
+            ("./data", "not executable"),
+            ("/tmp/", "a directory, not a program"),
+        ] {
+            let error = try_launch(&spec(command), home.path()).unwrap_err();
+            assert!(error.contains(reason), "{command}: {error}");
+        }
+        let mut lost = spec("sh");
+        lost.working_dir = Some("/no/such/dir".into());
+        let error = try_launch(&lost, home.path()).unwrap_err();
+        assert_eq!(error, "the working directory /no/such/dir: no such file");
+    }
+
+    #[test]
+    fn endings_are_told_in_words() {
+        let exited = |code: i32| ExitStatus::from_raw(code << 8);
+        assert_eq!(ending(exited(0), Some("bye")), "exited with status 0");
+        assert_eq!(ending(exited(3), None), "exited with status 3");
+        assert_eq!(
+            ending(exited(1), Some("no db")),
+            "exited with status 1; its last words: no db"
+        );
+        assert_eq!(
+            ending(exited(127), Some("cannot run /x: nope")),
+            "exited with status 127; its last words: cannot run /x: nope"
+        );
+        assert_eq!(
+            ending(ExitStatus::from_raw(9), None),
+            "killed by SIGKILL (by hand, or out of memory)"
+        );
+        assert_eq!(ending(ExitStatus::from_raw(15), None), "killed by SIGTERM");
+    }
+}

@@ -1,0 +1,206 @@
+//! A command that an operator runs over a stream: `quorate agent exec` and `quorate container exec`.
+//!
+//! It has a keeper, so nothing that it starts is left. It is killed when its stream ends, and with the agent beside which
+//! it runs.
+
+use std::{io, pin::pin, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{
+    StreamExt, future,
+    stream::{self, BoxStream},
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt, split},
+    sync::mpsc,
+    time::timeout,
+};
+use tokio_util::io::ReaderStream;
+
+use super::terminal::Terminal;
+use crate::{
+    model::{
+        ContainerId, ExecInput, ExecOutput, MAX_STREAM_FRAME_BYTES, PlacementId, ProcessSignal, TerminalSize,
+    },
+    runner::{
+        agents::context::Facilities,
+        process::{
+            exec::Options,
+            handle::{Launch, Process, Wiring},
+            program::exit_code,
+            stray::Mark,
+        },
+    },
+    wire::{WireError, read_frame, streams::Stream, write_frame},
+};
+
+/// After so long without output the manager is told that the command still runs: an idle stream would be ended.
+const ALIVE: Duration = Duration::from_secs(15);
+
+/// What a terminal takes for the end of input: Ctrl-D.
+const END_OF_INPUT: u8 = 4;
+
+struct Running {
+    process: Process,
+    input: Input,
+    output: BoxStream<'static, ExecOutput>,
+}
+
+struct Input {
+    stdin: Option<Box<dyn AsyncWrite + Send + Unpin>>,
+    terminal: Option<Terminal>,
+}
+
+pub(in crate::runner) async fn serve(
+    mut stream: Stream,
+    facilities: &Facilities,
+    container: ContainerId,
+    placement: Option<PlacementId>,
+) -> Result<(), WireError> {
+    let first = read_frame(&mut stream, MAX_STREAM_FRAME_BYTES).await?;
+    let launch = match placement {
+        Some(id) => facilities.launches().get(&id).cloned(),
+        None => {
+            let options = Options {
+                confinement: facilities.separation.confinement(None),
+                ..Options::default()
+            };
+            Some(Arc::new(
+                facilities
+                    .inherited
+                    .launch(Mark::of_container(container), options),
+            ))
+        }
+    };
+    let started = match (first, launch) {
+        (Some(ExecInput::Start { command, terminal }), Some(launch)) => {
+            start(facilities, &launch, command, terminal).await
+        }
+        (_, None) => Err("the replica has no process now".to_owned()),
+        _ => Err("the first message must be `start`".to_owned()),
+    };
+    let last = match started {
+        Ok(running) => running.attend(&mut stream).await?,
+        Err(why) => ExecOutput::Error(why),
+    };
+    write_frame(&mut stream, &last, MAX_STREAM_FRAME_BYTES).await?;
+    stream.shutdown().await?;
+    // Input that is still on its way must not cut the stream before the last frame has arrived.
+    let _ = timeout(ALIVE, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
+    Ok(())
+}
+
+async fn start(
+    facilities: &Facilities,
+    launch: &Launch,
+    command: Vec<String>,
+    size: Option<TerminalSize>,
+) -> Result<Running, String> {
+    let Some(size) = size else {
+        let mut process = launch.beside(&facilities.spawner, command, Wiring::Pipes).await?;
+        let (stdin, out, err) = process.take_pipes().ok_or("its output can't be read")?;
+        let output = stream::select(chunks(out, ExecOutput::Stdout), chunks(err, ExecOutput::Stderr)).boxed();
+        let input = Input {
+            stdin: Some(Box::new(stdin)),
+            terminal: None,
+        };
+        return Ok(Running {
+            process,
+            input,
+            output,
+        });
+    };
+    let failed = |error: io::Error| format!("its container gives no terminal: {error}");
+    let (terminal, far) = Terminal::open(size).map_err(failed)?;
+    let (keyboard, screen) = terminal.halves().map_err(failed)?;
+    let mut launch = launch.clone();
+    launch.env.insert(0, ("TERM".into(), "xterm".into()));
+    Ok(Running {
+        process: launch
+            .beside(&facilities.spawner, command, Wiring::Terminal(far))
+            .await?,
+        input: Input {
+            stdin: Some(Box::new(keyboard)),
+            terminal: Some(terminal),
+        },
+        output: chunks(screen, ExecOutput::Stdout),
+    })
+}
+
+fn chunks(
+    from: impl AsyncRead + Send + 'static,
+    frame: fn(Bytes) -> ExecOutput,
+) -> BoxStream<'static, ExecOutput> {
+    // A terminal ends with an error, after which the stream gives nothing more.
+    let read = ReaderStream::with_capacity(from, MAX_STREAM_FRAME_BYTES / 4);
+    read.filter_map(move |chunk| future::ready(chunk.ok().map(frame)))
+        .boxed()
+}
+
+impl Running {
+    /// Carries input and output until the command has ended; gives the last frame.
+    async fn attend(self, stream: &mut Stream) -> Result<ExecOutput, WireError> {
+        let Self {
+            mut process,
+            input,
+            mut output,
+        } = self;
+        let ((from, mut to), (signal, mut signals)) = (split(stream), mpsc::channel(1));
+        let mut fed = pin!(input.feed(from, signal));
+        // Its keeper holds its output open until nothing of it is left.
+        let mut drained = pin!(async {
+            while let Some(frame) = timeout(ALIVE, output.next())
+                .await
+                .unwrap_or(Some(ExecOutput::Alive))
+            {
+                write_frame(&mut to, &frame, MAX_STREAM_FRAME_BYTES).await?;
+            }
+            Ok::<_, WireError>(())
+        });
+        loop {
+            tokio::select! {
+                drained = &mut drained => break drained?,
+                gone = &mut fed => return Err(gone),
+                Some(signal) = signals.recv() => process.signal(signal),
+            }
+        }
+        Ok(match process.wait().await {
+            Ok(status) => ExecOutput::Exit(exit_code(status)),
+            Err(error) => ExecOutput::Error(format!("it ended, and the system can't say how: {error}")),
+        })
+    }
+}
+
+impl Input {
+    /// Passes on what the operator sends, until the operator is gone.
+    async fn feed(
+        mut self,
+        mut from: impl AsyncRead + Unpin,
+        signals: mpsc::Sender<ProcessSignal>,
+    ) -> WireError {
+        loop {
+            match read_frame(&mut from, MAX_STREAM_FRAME_BYTES).await {
+                Ok(Some(ExecInput::Stdin(bytes))) => self.write(&bytes).await,
+                Ok(Some(ExecInput::Eof)) if self.terminal.is_some() => self.write(&[END_OF_INPUT]).await,
+                Ok(Some(ExecInput::Eof)) => self.stdin = None,
+                // Both fail only once the command has ended.
+                Ok(Some(ExecInput::Resize(size))) => {
+                    _ = self.terminal.as_ref().map(|terminal| terminal.resize(size))
+                }
+                Ok(Some(ExecInput::Signal(signal))) => _ = signals.send(signal).await,
+                Ok(Some(ExecInput::Start { .. })) => {}
+                Ok(None) => return io::Error::from(io::ErrorKind::UnexpectedEof).into(),
+                Err(error) => return error,
+            }
+        }
+    }
+
+    async fn write(&mut self, bytes: &[u8]) {
+        if let Some(stdin) = &mut self.stdin
+            && stdin.write_all(bytes).await.is_err()
+        {
+            // It reads no more, and may still have something to say.
+            self.stdin = None;
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Serves logs, `exec` and proxied calls on a second connection to the manager, so that they never delay heartbeats.
+
+pub(super) mod dispatch;
+mod exec;
+pub(super) mod proxy;
+mod terminal;
+pub(super) mod uplink;

@@ -1,0 +1,397 @@
+//! The runner's part of the proxy: it connects streams to what listens in its container, and passes on its agents' calls.
+//!
+//! It connects to loopback, or to the one socket of a placement, and to nothing else. A placement is reached only while its process
+//! acts under the epoch that the manager names, and an exclusive one only while there is a lease.
+
+mod owner;
+
+use std::{
+    collections::BTreeMap,
+    ffi::OsString,
+    fs::{DirBuilder, File},
+    future::pending,
+    io,
+    net::{Ipv4Addr, Ipv6Addr},
+    os::{
+        fd::AsRawFd,
+        unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, lchown},
+    },
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use nix::{
+    fcntl::{self, OFlag},
+    sys::stat::Mode,
+    unistd::Uid,
+};
+use tokio::{
+    io::AsyncWriteExt,
+    net::{TcpStream, UnixStream},
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    time::timeout,
+};
+use tokio_util::{either::Either, sync::CancellationToken};
+
+use crate::{
+    http::{
+        Body, Problem, Request, Response,
+        path::name_in,
+        proxy::{Outbound, vouched},
+    },
+    model::{
+        MAX_PROXY_FRAME_BYTES, PROXIED_IN, PROXIED_OUT, PlacementId, ProxyCall, ProxyError, ProxyPeer,
+        ProxyTarget, Revision, RunnerCall,
+    },
+    runner::{
+        agents::inputs::InputFiles, blocking, hub::AgentHub, isolation::account::Account,
+        liveness::lease::Lease,
+    },
+    wire::{self, WireError, streams::Stream},
+};
+
+pub(in crate::runner) const PATH: &str = "/v1/agents/";
+
+/// In a placement's memory: the directory that is the agent's own, and the socket that it may make there.
+const DIR: &str = "listen";
+const SOCKET: &str = "listen/http.sock";
+
+/// For what listens to take a connection. The manager waits longer.
+const CONNECT: Duration = Duration::from_secs(3);
+
+/// For the manager to reach a replica. It tries several.
+const REACH: Duration = Duration::from_secs(45);
+
+type Socket = Either<TcpStream, UnixStream>;
+
+/// Makes the place where a process may listen, and gives the variable that tells it. Blocks.
+///
+/// # Errors
+/// When the directory can't be made.
+pub(in crate::runner) fn prepare(memory: &Path, owner: Option<Account>) -> io::Result<(String, OsString)> {
+    let dir = memory.join(DIR);
+    DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+    lchown(
+        &dir,
+        owner.map(|owner| owner.user),
+        owner.map(|owner| owner.group),
+    )?;
+    Ok(("QUORATE_LISTEN_SOCKET".into(), memory.join(SOCKET).into()))
+}
+
+/// One process, as the proxy knows it.
+pub(in crate::runner) struct Endpoint {
+    epoch: watch::Receiver<Revision>,
+    lease: Option<Lease>,
+    socket: PathBuf,
+    user: u32,
+    /// Places for the calls that it takes, and for those that it makes. The latter leave it connections to its local API.
+    taken: Arc<Semaphore>,
+    made: Arc<Semaphore>,
+}
+
+impl Endpoint {
+    /// An exclusive agent has a `lease`.
+    pub(in crate::runner) fn new(
+        files: &InputFiles,
+        epoch: watch::Receiver<Revision>,
+        lease: Option<Lease>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            epoch,
+            lease,
+            socket: files.dir.join(SOCKET),
+            user: files.owner.map_or(Uid::effective().as_raw(), |owner| owner.user),
+            taken: places(PROXIED_IN / 2),
+            made: places(PROXIED_OUT / 2),
+        })
+    }
+
+    fn acts_under(&self, epoch: Revision) -> bool {
+        epoch != 0 && *self.epoch.borrow() == epoch && self.lease.as_ref().is_none_or(Lease::live)
+    }
+
+    /// Passes a request of this process on to the agent that its path names.
+    pub(in crate::runner) async fn call(
+        &self,
+        hub: &AgentHub,
+        request: Request<()>,
+        body: Body,
+    ) -> Result<Response, Problem> {
+        let agent = name_in(request.uri(), PATH)?;
+        let outbound = Outbound::of(request.into_parts().0, body, 3, "http")?;
+        let call = ProxyCall {
+            stamp: hub.stamp()?,
+            agent,
+            choice: outbound.choice,
+        };
+        let facilities = &hub.facilities;
+        let places = (
+            place(&self.made, "this agent makes", PROXIED_OUT / 2)?,
+            place(
+                &facilities.proxy.made,
+                "the agents of this container make",
+                PROXIED_OUT,
+            )?,
+        );
+        let mut stream = facilities
+            .uplink
+            .open(&RunnerCall::Proxy)
+            .await
+            .map_err(ProxyError::NoSession)?;
+        let asked = async {
+            wire::write_frame(&mut stream, &call, MAX_PROXY_FRAME_BYTES).await?;
+            wire::read_frame::<Result<ProxyPeer, ProxyError>, _>(&mut stream, MAX_PROXY_FRAME_BYTES).await
+        };
+        let Ok(Ok(Some(answer))) = timeout(REACH, asked).await else {
+            return Err(ProxyError::NoStream(
+                "the manager has not answered, and nothing was sent: try again".into(),
+            )
+            .into());
+        };
+        let until = async move {
+            let _places = places;
+            pending().await
+        };
+        outbound.send(stream, &answer?, until).await
+    }
+}
+
+fn places(count: u32) -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(count as usize))
+}
+
+fn place(places: &Arc<Semaphore>, who: &str, most: u32) -> Result<OwnedSemaphorePermit, ProxyError> {
+    let full = |_| {
+        ProxyError::Full(format!(
+            "{who} {most} calls already: try again when some have ended"
+        ))
+    };
+    places.clone().try_acquire_owned().map_err(full)
+}
+
+/// The processes of a runner that can be called, and the places for the calls that they make.
+pub(in crate::runner) struct Proxy {
+    endpoints: Mutex<BTreeMap<PlacementId, Arc<Endpoint>>>,
+    made: Arc<Semaphore>,
+}
+
+impl Default for Proxy {
+    fn default() -> Self {
+        Self {
+            endpoints: Mutex::default(),
+            made: places(PROXIED_OUT),
+        }
+    }
+}
+
+/// A connection to a target, with what a call to an agent holds.
+struct Connected {
+    socket: Socket,
+    lease: Option<Lease>,
+    _place: Option<OwnedSemaphorePermit>,
+}
+
+impl Proxy {
+    pub(in crate::runner) fn endpoints(&self) -> MutexGuard<'_, BTreeMap<PlacementId, Arc<Endpoint>>> {
+        self.endpoints.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Says whether the target is reached, and carries the bytes. Of a call `from_agent` the manager first says who makes it.
+    pub(in crate::runner) async fn serve(
+        &self,
+        mut stream: Stream,
+        target: ProxyTarget,
+        from_agent: bool,
+    ) -> Result<(), WireError> {
+        let connected = self.connect(target).await;
+        wire::write_frame(&mut stream, &connected.as_ref().map(drop), MAX_PROXY_FRAME_BYTES).await?;
+        let Ok(Connected {
+            socket,
+            lease,
+            _place,
+        }) = connected
+        else {
+            return Ok(stream.shutdown().await?);
+        };
+        let over = CancellationToken::new();
+        let _over = over.drop_guard_ref();
+        let target = if from_agent {
+            let caller: Option<String> = wire::read_frame(&mut stream, MAX_PROXY_FRAME_BYTES).await?;
+            let caller = caller.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
+            Either::Left(vouched(socket, &caller, over.clone()))
+        } else {
+            Either::Right(socket)
+        };
+        let fenced = async {
+            match &lease {
+                Some(lease) => lease.ended().await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = fenced => Ok(()),
+            carried = crate::http::splice(stream, target) => Ok(carried?),
+        }
+    }
+
+    /// Connects to a port unless another agent listens there. A server of the container itself may stand in for an agent.
+    async fn to_port_of(&self, endpoint: &Endpoint, port: u16) -> Result<TcpStream, ProxyError> {
+        let stream = to_port(port).await?;
+        let (Ok(server), Ok(client)) = (stream.peer_addr(), stream.local_addr()) else {
+            return Err(ProxyError::Unreachable(format!(
+                "the server at port {port} has reset the connection"
+            )));
+        };
+        let is_neighbour = |user: &u32| {
+            ![0, endpoint.user].contains(user) && self.endpoints().values().any(|other| other.user == *user)
+        };
+        if owner::of(server, client).await.iter().any(is_neighbour) {
+            return Err(ProxyError::Unreachable(format!(
+                "another agent of the container listens at port {port}: list the port in that agent's `ports`, or use another one"
+            )));
+        }
+        Ok(stream)
+    }
+
+    async fn connect(&self, target: ProxyTarget) -> Result<Connected, ProxyError> {
+        let (placement, epoch, port) = match target {
+            ProxyTarget::Port(port) => {
+                return Ok(Connected {
+                    socket: Either::Left(to_port(port).await?),
+                    lease: None,
+                    _place: None,
+                });
+            }
+            ProxyTarget::Agent {
+                placement,
+                epoch,
+                port,
+            } => (placement, epoch, port),
+        };
+        let endpoint = self.endpoints().get(&placement).cloned();
+        let endpoint = endpoint
+            .filter(|endpoint| endpoint.acts_under(epoch))
+            .ok_or_else(|| {
+                ProxyError::NotRunning(format!(
+                    "no process acts for the replica under epoch {epoch}: try again"
+                ))
+            })?;
+        let place = place(&endpoint.taken, "the replica has", PROXIED_IN / 2)?;
+        let socket = match port {
+            Some(port) => Either::Left(self.to_port_of(&endpoint, port).await?),
+            None => to_socket(endpoint.socket.clone(), endpoint.user)
+                .await
+                .map_err(|error| {
+                    ProxyError::Unreachable(format!(
+                        "the agent has no `ports`, and does not listen at `$QUORATE_LISTEN_SOCKET`: {error}"
+                    ))
+                })?,
+        };
+        Ok(Connected {
+            socket,
+            lease: endpoint.lease.clone(),
+            _place: Some(place),
+        })
+    }
+}
+
+/// Connects to 127.0.0.1, or else to ::1: a server that listens on `localhost` may have bound either.
+pub(in crate::runner) async fn to_loopback(port: u16) -> std::io::Result<TcpStream> {
+    match TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await {
+        Ok(stream) => Ok(stream),
+        Err(error) => TcpStream::connect((Ipv6Addr::LOCALHOST, port))
+            .await
+            .map_err(|_| error),
+    }
+}
+
+async fn to_port(port: u16) -> Result<TcpStream, ProxyError> {
+    let connected = async {
+        let stream = to_loopback(port).await?;
+        stream.set_nodelay(true).map(|()| stream)
+    };
+    let connected = timeout(CONNECT, connected)
+        .await
+        .unwrap_or_else(|late| Err(late.into()));
+    connected.map_err(|error| {
+        ProxyError::Unreachable(format!(
+            "nothing takes connections at port {port} of the container's loopback: {error}"
+        ))
+    })
+}
+
+/// The runner may be root, and the agent decides what is at the path. So the file is held first and looked at then, and the
+/// connection is made to what is held: a link to the engine's socket is not followed, whenever it is put there.
+async fn to_socket(path: PathBuf, user: u32) -> io::Result<Socket> {
+    let held = blocking(move || {
+        let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+        let held = File::from(fcntl::open(&path, flags, Mode::empty())?);
+        let found = held.metadata()?;
+        if !found.file_type().is_socket() || found.uid() != user {
+            return Err(io::Error::other("what is there is not a socket of its own"));
+        }
+        Ok(held)
+    })
+    .await?;
+    let connected = UnixStream::connect(format!("/proc/self/fd/{}", held.as_raw_fd()));
+    Ok(Either::Right(timeout(CONNECT, connected).await??))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink};
+
+    use tokio::net::UnixListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_socket_of_the_agents_own_is_connected_to() {
+        let (dir, me) = (tempfile::tempdir().unwrap(), Uid::effective().as_raw());
+        let (path, other) = (
+            PathBuf::from(prepare(dir.path(), None).unwrap().1),
+            dir.path().join("engine.sock"),
+        );
+        let _engine = UnixListener::bind(&other).unwrap();
+        assert!(to_socket(path.clone(), me).await.is_err());
+        symlink(&other, &path).unwrap();
+        assert!(UnixStream::connect(&path).await.is_ok());
+        assert!(to_socket(path.clone(), me).await.is_err());
+        fs::remove_file(&path).unwrap();
+        fs::hard_link(&other, &path).unwrap();
+        assert!(to_socket(path.clone(), me + 1).await.is_err());
+        fs::remove_file(&path).unwrap();
+        let _own = UnixListener::bind(&path).unwrap();
+        to_socket(path, me).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_placement_is_reached_only_under_its_epoch() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (proxy, port) = (Proxy::default(), Some(listener.local_addr().unwrap().port()));
+        let reached = async |epoch| {
+            let target = ProxyTarget::Agent {
+                placement: PlacementId(1),
+                epoch,
+                port,
+            };
+            proxy.connect(target).await.is_ok()
+        };
+        assert!(!reached(7).await);
+        let (epoch, told) = watch::channel(0);
+        let files = InputFiles {
+            dir: PathBuf::new(),
+            in_memory: true,
+            owner: None,
+        };
+        proxy
+            .endpoints()
+            .insert(PlacementId(1), Endpoint::new(&files, told, None));
+        assert!(!reached(0).await && !reached(7).await);
+        epoch.send_replace(7);
+        assert!(reached(7).await && !reached(6).await && !reached(8).await);
+    }
+}

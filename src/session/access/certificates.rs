@@ -1,0 +1,102 @@
+//! Certificates for runners, and what the log has to know of them: for which key they are, and of which CA.
+//!
+//! A runner's key is in the log before it gets a certificate. So a certificate that the log does not explain is forged.
+
+use std::time::{Duration, SystemTime};
+
+use tokio::time::Instant;
+
+use super::admit;
+use crate::{
+    command::{Command, ContainerCommand},
+    model::{ContainerId, KeyPrint, RunnerPin},
+    security::{self, Fingerprint, RUNNER_LIFETIME},
+    session::{
+        Core, Refusal,
+        connection::{open::Terms, outbox::Waiting},
+    },
+    state::State,
+};
+
+/// Between certificates of one session at least.
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// The certificates that a session's runner asks for.
+#[derive(Default)]
+pub(in crate::session) struct Certified {
+    asked: Option<Instant>,
+    /// The CA of the last one, until the runner says that it keeps it.
+    given: Option<Fingerprint>,
+    /// The CA of the last one that it keeps, until the log has it.
+    kept: Option<Fingerprint>,
+}
+
+impl Certified {
+    /// Another certificate for the runner's key; `None` for any other.
+    pub(in crate::session) fn renew(
+        &mut self,
+        core: &Core,
+        id: ContainerId,
+        terms: &mut Terms,
+        csr: &str,
+    ) -> Result<Option<String>, Refusal> {
+        if self.asked.is_some_and(|at| at.elapsed() < PAUSE) {
+            return Err(Refusal::for_now("certificates are asked for too often"));
+        }
+        self.asked = Some(Instant::now());
+        let ca = Some(core.keyring.ca().fingerprint());
+        match sign_again(core, csr, terms.key, id) {
+            Ok(chain) => {
+                terms.not_after = SystemTime::now() + RUNNER_LIFETIME;
+                (terms.ca, self.given) = (ca, ca);
+                Ok(Some(chain))
+            }
+            // The runner has a certificate that still serves, and asks again.
+            Err(refusal) => {
+                tracing::warn!(container = %id, reason = %refusal.reason, "no certificate was made");
+                Ok(None)
+            }
+        }
+    }
+
+    /// The runner keeps the last one. The log must not have it earlier: once all runners have moved the CA before counts no
+    /// more, and one that was never reached by its new certificate would be shut out with the old one.
+    pub(in crate::session) fn keeps(&mut self) {
+        self.kept = self.given.take().or(self.kept);
+    }
+}
+
+impl Waiting for Certified {
+    type Batch = Fingerprint;
+
+    const APART: Duration = Duration::ZERO;
+
+    fn take(&mut self) -> Option<Fingerprint> {
+        self.kept.take()
+    }
+
+    fn put_back(&mut self, ca: Fingerprint) {
+        self.kept.get_or_insert(ca);
+    }
+}
+
+/// The command that notes a runner's certificate; `None` when it is known here.
+pub(in crate::session) fn news(
+    state: &State,
+    id: ContainerId,
+    key: KeyPrint,
+    ca: Fingerprint,
+) -> Option<Command> {
+    let (ca, quarantined) = (ca.bytes(), false);
+    let known = state.runner_pin(id) == Some(RunnerPin { key, ca, quarantined });
+    (!known).then_some(Command::Container(ContainerCommand::PinRunner { id, key, ca }))
+}
+
+/// Another certificate for the same key. Whoever else has got at the key for a moment must not have one of his own for good.
+pub(super) fn sign_again(core: &Core, csr: &str, key: KeyPrint, id: ContainerId) -> Result<String, Refusal> {
+    match security::requested_key(csr) {
+        Ok(asked) if asked == key => admit::sign(core, csr, id),
+        Ok(_) => Err(Refusal::for_good("it is for another key than the runner's")),
+        Err(error) => Err(Refusal::for_good(error.to_string())),
+    }
+}

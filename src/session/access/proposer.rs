@@ -1,0 +1,140 @@
+//! On whose behalf a session proposes: its runner's, within what that one may cause.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use smol_str::SmolStr;
+use tokio::time::sleep;
+
+use super::{admit, limits::Allowance};
+use crate::{
+    command::{
+        AgentCommand, Command, ContainerCommand, HubCommand, MigrationCommand, Offence, Principal, Reply,
+    },
+    consensus::Consensus,
+    model::{ContainerId, PlacementId, session::PlacementReport},
+    session::{Core, connection::outbox::Answer},
+};
+
+/// Between attempts to propose.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// One start of a container's runner, as an author of proposals.
+#[derive(Clone)]
+pub(in crate::session) struct Author {
+    consensus: Consensus,
+    pub container: ContainerId,
+    pub boot: u64,
+    by: Principal,
+    /// What the runner may cause.
+    pub allowance: Arc<Allowance>,
+}
+
+impl Author {
+    pub(in crate::session) fn new(
+        core: &Core,
+        allowance: Arc<Allowance>,
+        container: ContainerId,
+        boot: u64,
+        from: IpAddr,
+    ) -> Self {
+        Self {
+            consensus: core.consensus.clone(),
+            container,
+            boot,
+            by: Principal::Runner { container, from },
+            allowance,
+        }
+    }
+
+    /// Proposes once.
+    pub(in crate::session) fn propose(&self, command: Command) -> BoxFuture<'static, Answer> {
+        let author = self.clone();
+        Box::pin(async move {
+            author.allowance.afford(&command).await;
+            author.try_once(command).await
+        })
+    }
+
+    async fn try_once(&self, command: Command) -> Answer {
+        self.consensus.propose(self.by.clone(), None, command).await
+    }
+
+    /// Proposes until there is an answer; the caller sets the bound. Only for commands that may be repeated.
+    pub(in crate::session) async fn insist(&self, command: &Command) -> Reply {
+        self.allowance.afford(command).await;
+        loop {
+            match self.try_once(command.clone()).await {
+                Ok(reply) => return reply,
+                Err(error) => {
+                    let _ = admit::unanswered(&error);
+                    sleep(PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Puts a refusal into the audit, unless this runner has had too many of them lately. It is refused either way.
+    pub(in crate::session) fn note_refusal(
+        &self,
+        placement: PlacementId,
+        offence: Offence,
+        target: Option<SmolStr>,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        self.allowance.may_note_refusal().then_some(())?;
+        tracing::warn!(container = %self.container, %placement, target = target.as_deref(), "{}", offence.operation());
+        let noting = self.propose(Command::Hub(HubCommand::NoteRefusal {
+            placement,
+            offence,
+            target,
+        }));
+        Some(async move {
+            if let Err(error) = noting.await {
+                tracing::warn!(%error, "a refusal may be missing in the audit");
+            }
+        })
+    }
+
+    /// What the runner observed of placements.
+    pub(in crate::session) fn report(&self, reports: Vec<PlacementReport>) -> Command {
+        Command::Agent(AgentCommand::Report {
+            container: self.container,
+            boot: self.boot,
+            reports,
+        })
+    }
+
+    /// That the runner has answered while another start wanted its place.
+    pub(in crate::session) fn expose(&self, rival: u64) -> Command {
+        Command::Container(ContainerCommand::Expose {
+            id: self.container,
+            boot: self.boot,
+            rival,
+        })
+    }
+
+    /// That the runner has stopped its agents and leaves.
+    pub(in crate::session) fn leave(&self) -> Command {
+        Command::Container(ContainerCommand::Leave {
+            id: self.container,
+            boot: self.boot,
+        })
+    }
+
+    /// That the runner is to end, and wants its replicas moved before.
+    pub(in crate::session) fn drain(&self) -> Command {
+        Command::Migration(MigrationCommand::DrainOwn {
+            id: self.container,
+            boot: self.boot,
+        })
+    }
+
+    /// That the runner was sent away for what it did.
+    pub(in crate::session) fn cut_off(&self, reason: &str) -> Command {
+        Command::Container(ContainerCommand::CutOff {
+            id: self.container,
+            boot: self.boot,
+            reason: reason.to_owned(),
+        })
+    }
+}

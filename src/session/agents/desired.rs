@@ -1,0 +1,124 @@
+//! What a container shall have, read from the state.
+
+use crate::{
+    model::{Container, ContainerId, ContainerState, Placement, Revision, session::Assignment},
+    session::Refusal,
+    state::State,
+};
+
+/// A container's placements as its runner is told of them, by id.
+pub(super) fn assignments(state: &State, id: ContainerId) -> Vec<Assignment> {
+    // Who has taken the room of others starts once they have ended.
+    let crowded_since = state
+        .placements_in(id)
+        .filter_map(|placement| placement.displaced)
+        .min();
+    let placements = state.placements_in(id).filter_map(|placement| {
+        let run = state.shall_run(placement);
+        // A process that ended for good is not started again, not even by a new start of the runner.
+        let held_back =
+            placement.is_over() || crowded_since.is_some_and(|since| came(state, placement) >= since);
+        (!(run && held_back)).then(|| Assignment {
+            placement: placement.id,
+            replica: placement.replica,
+            epoch: placement.epoch,
+            generation: placement.generation,
+            role: placement.role,
+            run,
+        })
+    });
+    placements.collect()
+}
+
+/// The revision at which a placement took its room.
+fn came(state: &State, placement: &Placement) -> Revision {
+    let migration = state.last_migration(placement.replica);
+    let migration = migration.filter(|one| one.target == placement.id);
+    migration.map_or(placement.epoch, |one| one.began)
+}
+
+/// The container, if the state still knows the session that was opened at revision `opened`.
+///
+/// # Errors
+/// Why the session is over.
+pub(in crate::session) fn standing(
+    state: &State,
+    id: ContainerId,
+    boot: u64,
+    opened: Revision,
+) -> Result<&Container, Refusal> {
+    let Some(container) = state.container(id) else {
+        return Err(removed(id));
+    };
+    if container.boot != boot {
+        return Err(Refusal::for_now(if container.boot == 0 {
+            format!(
+                "container `{}` was taken for dead: {}",
+                container.name, container.reason
+            )
+        } else {
+            format!(
+                "another start of the runner of container `{}` came later",
+                container.name
+            )
+        }));
+    }
+    if container.connected > opened {
+        return Err(replaced());
+    }
+    // The runner's next hello makes it ready at once; its heartbeats would only after a while.
+    if container.state == ContainerState::Lost {
+        return Err(Refusal::for_now(format!(
+            "container `{}` was lost: {}",
+            container.name, container.reason
+        )));
+    }
+    Ok(&**container)
+}
+
+pub(in crate::session) fn removed(id: ContainerId) -> Refusal {
+    Refusal::for_good(format!(
+        "{id} is not known to the cluster any more: it was removed, or another runner took its place; remove the runner's data directory to join anew"
+    ))
+}
+
+pub(in crate::session) fn replaced() -> Refusal {
+    Refusal::for_now("a later session of this container has taken this one's place")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        model::{AgentState, Desired, PlacementId},
+        state::fixture::StateBench,
+    };
+
+    const ID: ContainerId = ContainerId(1);
+
+    #[test]
+    fn only_what_a_runner_can_tell_apart_makes_another_list() {
+        let mut bench = StateBench::with_containers(1);
+        let list = |bench: &StateBench| -> Vec<_> {
+            let all = assignments(&bench.state, ID).into_iter();
+            all.map(|one| (one.placement, one.epoch, one.run)).collect()
+        };
+        bench.waiting(7, "", 0);
+        assert!(bench.place(7, 1));
+        let epoch = bench.revision;
+        let first = PlacementId(1);
+        assert_eq!(list(&bench), [(first, epoch, true)]);
+        bench.report(1, 7, AgentState::Running).unwrap();
+        assert_eq!(list(&bench), [(first, epoch, true)]);
+        bench.desire(7, Desired::Stopped).unwrap();
+        assert_eq!(list(&bench), [(first, epoch, false)]);
+        bench.report(1, 7, AgentState::Stopped).unwrap();
+        assert_eq!(list(&bench), []);
+        bench.desire(7, Desired::Running).unwrap();
+        assert!(bench.place(7, 1));
+        assert_eq!(list(&bench), [(PlacementId(2), bench.revision, true)]);
+        assert!(bench.revision > epoch);
+        bench.report(1, 7, AgentState::Failed).unwrap();
+        assert_eq!(list(&bench), [], "it ended for good");
+    }
+}

@@ -1,0 +1,253 @@
+//! The list of a container's placements on its way to the runner: specs, inputs and checkpoints first, each once, then the list in
+//! parts. A list that has begun is sent whole, so that one gets through however often there is another.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::{
+    consensus::MAX_PROPOSAL_BYTES,
+    model::{
+        AgentId, ContainerId, Generation, InputKey, InputValue, PlacementId, Revision,
+        session::{Assignment, FromManager, LIST_PART, MAX_FRAME_BYTES},
+    },
+    security::{Keyring, SecurityError},
+    state::State,
+};
+
+use super::desired::assignments;
+
+// What the log has taken can be told: a spec in a frame is hardly larger than in the command that deployed it.
+const _: () = assert!(MAX_PROPOSAL_BYTES + (1 << 10) < MAX_FRAME_BYTES);
+
+/// What a session has told, and is telling, of its container's placements.
+#[derive(Default)]
+pub(in crate::session) struct Lists {
+    /// The list that was begun last.
+    told: Option<Vec<Assignment>>,
+    /// The specs that the runner has once that list is whole.
+    specs: BTreeSet<(AgentId, Generation)>,
+    /// The same of configs and secrets, with their versions.
+    inputs: BTreeMap<InputKey, Revision>,
+    /// The versions of the checkpoints that the runner was told of.
+    checkpoints: BTreeMap<PlacementId, Revision>,
+    /// Whether a secret could not be read. The keys of a new CA reach a manager a moment after the state names them.
+    pub lacks_key: bool,
+    under_way: Option<UnderWay>,
+}
+
+/// A list of which not all is sent.
+struct UnderWay {
+    revision: Revision,
+    /// Specs, inputs and checkpoints.
+    ahead: VecDeque<FromManager>,
+    /// How much of the list is sent.
+    sent: usize,
+}
+
+impl Lists {
+    /// Whether the first list was begun.
+    pub(in crate::session) fn begun(&self) -> bool {
+        self.told.is_some()
+    }
+
+    /// Whether a list was begun and is not sent whole.
+    pub(in crate::session) fn under_way(&self) -> bool {
+        self.under_way.is_some()
+    }
+
+    /// Begins with the list as it is in a state, if it is another one than before. None may be under way.
+    pub(in crate::session) fn begin(&mut self, state: &State, id: ContainerId, keyring: &Keyring) {
+        let list = assignments(state, id);
+        let (mut specs, mut inputs, mut ahead) = (BTreeSet::new(), BTreeSet::new(), VecDeque::new());
+        for assignment in &list {
+            let (agent, generation) = (assignment.replica.agent, assignment.generation);
+            if specs.insert((agent, generation))
+                && let Some(spec) = state
+                    .agent(agent)
+                    .and_then(|agent| agent.spec_of(generation))
+                    .cloned()
+            {
+                inputs.extend(spec.inputs().map(|(key, _)| key));
+                if !self.specs.contains(&(agent, generation)) {
+                    ahead.push_back(FromManager::Spec {
+                        agent,
+                        generation,
+                        spec,
+                    });
+                }
+            }
+        }
+        self.inputs.retain(|key, _| inputs.contains(key));
+        self.lacks_key = false;
+        ahead.extend(
+            inputs
+                .into_iter()
+                .filter_map(|key| self.news(state, key, keyring)),
+        );
+        ahead.extend(self.new_checkpoints(state, &list));
+        if self.told.as_ref() == Some(&list) && ahead.is_empty() {
+            return;
+        }
+        self.specs = specs;
+        self.told = Some(list);
+        self.under_way = Some(UnderWay {
+            revision: state.revision(),
+            ahead,
+            sent: 0,
+        });
+    }
+
+    /// The frames with those latest checkpoints that the runner was not told of.
+    fn new_checkpoints(&mut self, state: &State, list: &[Assignment]) -> Vec<FromManager> {
+        let (before, mut frames) = (std::mem::take(&mut self.checkpoints), Vec::new());
+        for &Assignment {
+            placement, replica, ..
+        } in list
+        {
+            let Some(checkpoint) = state.checkpoint(replica) else {
+                continue;
+            };
+            self.checkpoints.insert(placement, checkpoint.version);
+            if before.get(&placement) != Some(&checkpoint.version) {
+                frames.push(FromManager::Checkpoint {
+                    placement,
+                    checkpoint,
+                });
+            }
+        }
+        frames
+    }
+
+    /// The frame with an input, unless the runner has it as it is.
+    fn news(&mut self, state: &State, key: InputKey, keyring: &Keyring) -> Option<FromManager> {
+        if state.input_version(&key) == self.inputs.get(&key).copied() {
+            return None;
+        }
+        let value = value_of(state, &key, keyring)
+            .transpose()
+            .unwrap_or_else(|error| {
+                tracing::debug!(%error, "a runner waits for a secret");
+                self.lacks_key = true;
+                None
+            });
+        match &value {
+            Some(value) => self.inputs.insert(key.clone(), value.version),
+            None => Some(self.inputs.remove(&key)?),
+        };
+        Some(FromManager::Input { key, value })
+    }
+
+    /// The next frame of the list that is under way.
+    pub(in crate::session) fn next(&mut self) -> Option<FromManager> {
+        let (Some(under_way), Some(list)) = (&mut self.under_way, &self.told) else {
+            return None;
+        };
+        if let Some(frame) = under_way.ahead.pop_front() {
+            return Some(frame);
+        }
+        let rest = list.get(under_way.sent..).unwrap_or_default();
+        let part = rest.get(..LIST_PART).unwrap_or(rest);
+        under_way.sent += part.len();
+        let frame = FromManager::Desired {
+            revision: under_way.revision,
+            placements: part.to_vec(),
+            last: part.len() == rest.len(),
+        };
+        if part.len() == rest.len() {
+            self.under_way = None;
+        }
+        Some(frame)
+    }
+}
+
+fn value_of(state: &State, key: &InputKey, keyring: &Keyring) -> Option<Result<InputValue, SecurityError>> {
+    let version = state.input_version(key)?;
+    let bytes = match key {
+        InputKey::Config(name) => Ok(state.config(name)?.value.clone()),
+        InputKey::Secret(name) => keyring.unseal(name, &state.secret(name)?.sealed),
+    };
+    Some(bytes.map(|bytes| InputValue { version, bytes }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{model::Desired, security::Ca, state::fixture::StateBench};
+
+    const ID: ContainerId = ContainerId(1);
+
+    /// The frames of the next list.
+    fn frames(lists: &mut Lists, bench: &StateBench) -> Vec<FromManager> {
+        let keyring = Keyring::of(&Ca::generate("test").unwrap()).unwrap();
+        lists.begin(&bench.state, ID, &keyring);
+        std::iter::from_fn(|| lists.next()).collect()
+    }
+
+    /// How many specs and parts there are, and how many placements.
+    fn counted(frames: &[FromManager]) -> (usize, usize, usize) {
+        let specs = |frame: &&FromManager| matches!(frame, FromManager::Spec { .. });
+        let specs = frames.iter().take_while(specs).count();
+        let mut placements = 0;
+        for (at, frame) in frames.iter().enumerate().skip(specs) {
+            let FromManager::Desired {
+                placements: part,
+                last,
+                ..
+            } = frame
+            else {
+                panic!("{frame:?}");
+            };
+            assert_eq!(*last, at + 1 == frames.len());
+            placements += part.len();
+        }
+        (specs, frames.len() - specs, placements)
+    }
+
+    #[test]
+    fn a_spec_is_sent_once_while_lists_name_it() {
+        let mut bench = StateBench::with_containers(1);
+        let mut lists = Lists::default();
+        assert_eq!(
+            counted(&frames(&mut lists, &bench)),
+            (0, 1, 0),
+            "the first one comes even if it is empty"
+        );
+        for n in 1..=2 {
+            bench.waiting(n, "", 0);
+            assert!(bench.place(n, 1));
+        }
+        assert_eq!(counted(&frames(&mut lists, &bench)), (2, 1, 2));
+        assert_eq!(frames(&mut lists, &bench), []);
+        bench.desire(1, Desired::Stopped).unwrap();
+        assert_eq!(counted(&frames(&mut lists, &bench)), (0, 1, 2), "it has them");
+        bench.report(1, 1, crate::model::AgentState::Stopped).unwrap();
+        assert_eq!(counted(&frames(&mut lists, &bench)), (0, 1, 1));
+        bench.desire(1, Desired::Running).unwrap();
+        assert!(bench.place(1, 1));
+        assert_eq!(
+            counted(&frames(&mut lists, &bench)),
+            (1, 1, 2),
+            "the list before did not name it"
+        );
+    }
+
+    /// Above 4 MiB the last placed agents once did not start, and nothing but a line in a log said so.
+    #[test]
+    fn five_thousand_large_specs_are_told_in_frames_that_fit() {
+        const COUNT: usize = 5_000;
+        let mut bench = StateBench::with_containers(1);
+        bench.unchecked = true;
+        for n in 1..=COUNT as u64 {
+            bench
+                .deploy(n, |spec| spec.args = vec!["x".repeat(8 << 10)])
+                .unwrap();
+            assert!(bench.place(n, 1));
+        }
+        bench.state.check().unwrap();
+        let frames = frames(&mut Lists::default(), &bench);
+        assert_eq!(counted(&frames), (COUNT, COUNT / LIST_PART, COUNT));
+        for frame in frames {
+            let mut bytes = bytes::BytesMut::new();
+            crate::wire::encode(&frame, &mut bytes, MAX_FRAME_BYTES / 16).unwrap();
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! What the first frame of a connection to the session port says: whom it introduces, and what for.
+
+use std::time::SystemTime;
+
+use crate::{
+    model::{
+        ContainerId, Mismatch, Versions,
+        session::{FromRunner, Hello, spoken},
+    },
+    security::{PeerIdentity, PeerRole},
+    session::{Refusal, streams},
+    wire::{self, WireError},
+};
+
+/// The first frame, or why it is refused at once.
+pub(in crate::session) type Spoken = Result<FromRunner, Refusal>;
+
+/// The first frame, unless it offers other versions alone: of that only the beginning can be counted on,
+/// which is the kind of frame and the versions.
+pub(super) fn understood(body: &[u8]) -> Result<Spoken, WireError> {
+    let frame = wire::decode(body);
+    let theirs = match &frame {
+        Ok(
+            FromRunner::Enroll { protocol, .. }
+            | FromRunner::JoinManager { protocol, .. }
+            | FromRunner::Hello { protocol, .. },
+        ) => Some(*protocol),
+        Ok(_) => None,
+        Err(_) => match postcard::take_from_bytes::<(u32, Versions)>(body) {
+            Ok(((0..=2, theirs), _)) => Some(theirs),
+            _ => None,
+        },
+    };
+    match theirs.map(|theirs| (theirs, Versions::common(spoken(), theirs))) {
+        Some((theirs, Err(mismatch))) => Ok(Err(no_common_version(theirs, mismatch))),
+        _ => Ok(Ok(frame?)),
+    }
+}
+
+/// A first frame of any bytes is understood, refused, or put down as no frame of ours.
+#[cfg(feature = "fuzzing")]
+pub(in crate::session) fn fuzzing(body: &[u8]) {
+    if let Ok(Ok(frame)) = understood(body) {
+        let again = wire::fuzzing::frame(&frame);
+        assert!(matches!(understood(&again[wire::HEADER..]), Ok(Ok(same)) if same == frame));
+    }
+}
+
+/// Not for good: one of the two will be upgraded, and until then the runner's agents go on.
+fn no_common_version(theirs: Versions, mismatch: Mismatch) -> Refusal {
+    let first = match mismatch {
+        Mismatch::WeAreOlder => "this manager",
+        Mismatch::TheyAreOlder => "what dials",
+    };
+    Refusal::for_now(format!(
+        "this manager speaks session versions {}, what dials speaks {theirs}: upgrade {first} first",
+        spoken()
+    ))
+}
+
+/// What a runner's connection is for.
+pub(in crate::session) enum Introduced {
+    Session(ContainerId, Box<(u16, Hello)>),
+    Streams(streams::Claim),
+    /// It asks for another certificate, with this request.
+    Again(ContainerId, String),
+}
+
+impl Introduced {
+    /// Whose runner it is.
+    pub(in crate::session) fn container(&self) -> ContainerId {
+        match self {
+            Self::Session(id, _) | Self::Again(id, _) => *id,
+            Self::Streams(claim) => claim.container,
+        }
+    }
+}
+
+/// The runner that a certificate and its first frame introduce.
+pub(super) fn introduced(frame: FromRunner, identity: &PeerIdentity) -> Result<Introduced, Refusal> {
+    let id = match identity.role {
+        PeerRole::Runner => identity.name.parse().map_err(|_| {
+            Refusal::for_good(format!(
+                "the certificate names `{}`, which is no container",
+                identity.name
+            ))
+        })?,
+        PeerRole::Manager => {
+            return Err(Refusal::for_good(
+                "this port is for runners: managers meet at the peer port",
+            ));
+        }
+    };
+    match frame {
+        FromRunner::Renew { csr } => Ok(Introduced::Again(id, csr)),
+        _ if identity.not_after <= SystemTime::now() => Err(Refusal::for_now(
+            "the runner's certificate has ended: it has to ask for another one first",
+        )),
+        FromRunner::Hello { protocol, hello } => {
+            let common = Versions::common(spoken(), protocol);
+            let version = common.map_err(|mismatch| no_common_version(protocol, mismatch))?;
+            Ok(Introduced::Session(id, Box::new((version, hello))))
+        }
+        FromRunner::Streams { container, .. } if container != id => Err(Refusal::for_good(format!(
+            "the certificate is for container {id}, not for {container}"
+        ))),
+        FromRunner::Streams { boot, ticket, .. } => Ok(Introduced::Streams(streams::Claim {
+            container: id,
+            boot,
+            ticket,
+        })),
+        _ => Err(Refusal::for_good("a runner with a certificate says hello first")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_counts_where_the_rest_is_not_understood() {
+        let later = Versions::only(900);
+        let frame = postcard::to_stdvec(&(2_u32, later, "more")).unwrap();
+        let refusal = no_common_version(later, Mismatch::WeAreOlder);
+        assert!(refusal.retry, "a runner goes on with its agents and tries again");
+        assert_eq!(understood(&frame).unwrap(), Err(refusal));
+        let noise = postcard::to_stdvec(&(900_u32, later)).unwrap();
+        assert!(understood(&noise).is_err());
+        let ours = postcard::to_stdvec(&FromRunner::Goodbye).unwrap();
+        assert_eq!(understood(&ours).unwrap(), Ok(FromRunner::Goodbye));
+    }
+}

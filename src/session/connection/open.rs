@@ -1,0 +1,219 @@
+//! From a runner's hello to its open session.
+
+use std::{
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use tokio::{
+    net::TcpStream,
+    task::JoinSet,
+    time::{Instant, timeout_at},
+};
+use tokio_rustls::server::TlsStream;
+
+use super::{accept::complain, channel::Channel, registry::Handle, serve::Session};
+use crate::{
+    command::{Command, ContainerCommand, Outcome, Rejection},
+    consensus::ReadError,
+    model::{ContainerId, KeyPrint, Revision, session::Hello},
+    security::{Fingerprint, PeerIdentity},
+    session::{
+        Core, Refusal,
+        access::{admit, certificates, limits::Allowance, proposer::Author},
+        agents::{
+            desired,
+            reports::{self, bounded},
+        },
+        containers::{host_info, location},
+    },
+    task::SpawnBoxed,
+};
+
+/// For all of it. A runner waits a little longer.
+const OPENING: Duration = Duration::from_secs(5);
+
+/// Under what a session was opened.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::session) struct Terms {
+    /// The revision of its `Connect`.
+    pub opened: Revision,
+    /// The number of the runner's start.
+    pub start: Revision,
+    /// The end of the runner's certificate.
+    pub not_after: SystemTime,
+    /// Its key.
+    pub key: KeyPrint,
+    /// The CA that it is of.
+    pub ca: Option<Fingerprint>,
+    /// The version of the session's frames.
+    pub version: u16,
+}
+
+/// Opens the session and serves it to its end.
+pub(in crate::session) async fn serve(
+    core: &Arc<Core>,
+    stream: TlsStream<TcpStream>,
+    address: SocketAddr,
+    identity: PeerIdentity,
+    allowance: Arc<Allowance>,
+    id: ContainerId,
+    (version, hello): (u16, Hello),
+) {
+    let (name, boot, proof) = (hello.name.clone(), hello.boot, hello.engine_proof.clone());
+    let author = Author::new(core, allowance, id, boot, address.ip());
+    let deadline = Instant::now() + OPENING;
+    let mut channel = Channel::new(stream);
+    let opening = async {
+        let late = |_| Refusal::for_now("the managers did not confirm the session in time");
+        timeout_at(
+            deadline,
+            open(core, &author, id, &identity, address, hello, deadline),
+        )
+        .await
+        .unwrap_or_else(|elapsed| Err(late(elapsed)))
+    };
+    let opened = tokio::select! {
+        biased;
+        // Looked at before anything is proposed: a runner that has gone must not take the place of one that came
+        // after it.
+        () = channel.closed() => {
+            tracing::debug!(container = %id, %address, "a runner has gone before its session was open");
+            return;
+        }
+        () = core.shutdown.cancelled() => Err(super::serve::stopping()),
+        opened = opening => opened,
+    };
+    let (opened, start) = match opened {
+        Ok(opened) => opened,
+        Err(refusal) => {
+            if core.shutdown.is_cancelled() {
+                // Every runner is sent away then.
+            } else if refusal.retry {
+                // Without a quorum this happens to all runners, and the log takes their lines for one.
+                tracing::warn!(tried = %name, error = %refusal.reason, "a session can't be opened for now");
+            } else {
+                complain(core, address, &refusal.reason);
+            }
+            return channel.farewell(&refusal.into()).await;
+        }
+    };
+    tracing::info!(container = %id, %name, %address, "a session is open");
+    let handle = Arc::new(Handle::new(id, boot));
+    // Before the state is read for the first list: from here on no change is missed.
+    let entered = core.roster.enter(handle.clone());
+    let terms = Terms {
+        opened,
+        start,
+        not_after: identity.not_after,
+        key: identity.key,
+        ca: identity.ca,
+        version,
+    };
+    let sampled = core.samples.open(id);
+    let mut finding = JoinSet::new();
+    finding.spawn_boxed(location::find(core.clone(), author.clone(), id, boot, proof));
+    let end = Session::new(core, handle, author, terms, channel).run().await;
+    drop((entered, sampled, finding));
+    tracing::info!(container = %id, %name, %address, "a session is over: {end}");
+}
+
+/// Makes the session known to the cluster: the revision at which this manager's state knows it, and the number of the
+/// runner's start.
+async fn open(
+    core: &Core,
+    author: &Author,
+    id: ContainerId,
+    identity: &PeerIdentity,
+    address: SocketAddr,
+    hello: Hello,
+    deadline: Instant,
+) -> Result<(Revision, Revision), Refusal> {
+    let boot = hello.boot;
+    // First of all: who is not known must not take a session's place.
+    recognize(core, author, id, identity).await?;
+    let connect = Command::Container(ContainerCommand::Connect {
+        id,
+        boot,
+        manager: core.consensus.id(),
+        address: address.to_string(),
+        engine_container: admit::engine_id(hello.engine_container),
+        labels: hello.labels,
+        capabilities: hello.capabilities,
+        resources: host_info::possible(id, hello.resources),
+        start: hello.start,
+        as_of: core.consensus.objects().revision(),
+    });
+    let reply = author.insist(&connect).await;
+    let opened = reply.revision;
+    match reply.result {
+        Ok(Outcome::NotAdmitted { reason, retry }) => return Err(Refusal { reason, retry }),
+        Ok(_) => {}
+        Err(rejection) => return Err(refused(id, rejection)),
+    }
+    let mut known = opened;
+    if let Some(found) = hello.assessment {
+        let found = host_info::within_bounds(id, found, &mut false);
+        let news = host_info::news(&core.consensus.objects(), id, boot, &found);
+        if let Some(news) = news {
+            known = told(author, &news).await?;
+        }
+    }
+    let late = |error: ReadError| Refusal::for_now(error.to_string());
+    // Whatever this runner was told of is in this state: it was, before it asked for this session.
+    let state = core.consensus.at_least(known, deadline).await.map_err(late)?;
+    let mut placements = state.abandoned_placements(id, &hello.placements);
+    let held = hello.placements.into_iter();
+    placements.extend(held.filter(|report| state.report_matters(id, report)));
+    for reports in placements.chunks(reports::BATCH) {
+        let report = author.report(reports.iter().cloned().map(bounded).collect());
+        known = told(author, &report).await?;
+    }
+    let state = core.consensus.at_least(known, deadline).await.map_err(late)?;
+    let container = desired::standing(&state, id, boot, opened)?;
+    Ok((opened, container.starts.number))
+}
+
+/// That the runner is the one that has joined. A certificate is not enough: the CA's key may be in other hands.
+async fn recognize(
+    core: &Core,
+    author: &Author,
+    id: ContainerId,
+    identity: &PeerIdentity,
+) -> Result<(), Refusal> {
+    if core.consensus.objects().runner_pin(id).is_none() {
+        // This manager may be behind the one that has let it join.
+        let state = core.consensus.read().await;
+        let state =
+            state.map_err(|error| Refusal::for_now(format!("can't look the container up: {error}")))?;
+        let imported = state.container(id).is_some_and(|known| known.is_imported());
+        if state.runner_pin(id).is_none() && !imported {
+            return Err(desired::removed(id));
+        }
+    }
+    let ca = identity.ca.unwrap_or(Fingerprint::from_bytes([0; 32]));
+    let news = certificates::news(&core.consensus.objects(), id, identity.key, ca);
+    match news {
+        Some(news) => {
+            let reply = author.insist(&news).await;
+            reply.result.map(drop).map_err(|rejection| refused(id, rejection))
+        }
+        None => Ok(()),
+    }
+}
+
+fn refused(id: ContainerId, rejection: Rejection) -> Refusal {
+    match rejection {
+        Rejection::NotFound { .. } => desired::removed(id),
+        Rejection::Refused(why) => Refusal::for_good(why),
+        other => Refusal::for_now(other.to_string()),
+    }
+}
+
+/// Proposes what the runner tells besides, and gives the revision.
+async fn told(author: &Author, command: &Command) -> Result<Revision, Refusal> {
+    let reply = author.insist(command).await;
+    let refused = |rejection: Rejection| Refusal::for_now(rejection.to_string());
+    reply.result.map_err(refused).map(|_| reply.revision)
+}

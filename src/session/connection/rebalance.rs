@@ -1,0 +1,87 @@
+//! Spreads sessions over the managers again, after one has returned or joined.
+//!
+//! A manager that holds clearly more than its share tells some runners of the one that holds the fewest. That one has just said
+//! that it serves, and a runner goes only if it reaches it. Sessions with streams are left alone.
+
+use std::{sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::{
+    peers::{Lane, Peers, Question, QuestionId},
+    session::Core,
+};
+
+/// Between two looks.
+const PERIOD: Duration = Duration::from_secs(15);
+
+/// Sessions that are sent away at a time. Each costs a handshake and an entry.
+const AT_ONCE: usize = 50;
+
+/// Fewer sessions than this are no load.
+const FEW: usize = 4;
+
+/// For a linearizable read.
+const ANSWER: Duration = Duration::from_secs(3);
+
+/// Asks how many sessions a manager holds. Only one that could open another one answers.
+#[derive(Debug, Serialize, Deserialize)]
+struct AskSessions;
+
+impl Question for AskSessions {
+    const ID: QuestionId = QuestionId(55);
+    type Answer = usize;
+}
+
+pub(in crate::session) async fn run(core: Arc<Core>, peers: Peers) {
+    peers.answer(Lane::FORWARD, &core, |core, _, AskSessions| async move {
+        let serves = core.consensus.read().await;
+        serves
+            .map(|_| core.roster.count())
+            .map_err(|error| error.to_string())
+    });
+    loop {
+        sleep(PERIOD).await;
+        if core.roster.count() < FEW {
+            continue;
+        }
+        let others = peers.ask_others(&AskSessions, ANSWER).await.answered;
+        let counts = Vec::from_iter(others.values().copied());
+        let emptiest = others.iter().min_by_key(|(_, count)| **count);
+        if let Some(member) = emptiest.and_then(|(id, _)| peers.others().remove(id)) {
+            core.roster
+                .send_to(&member.info.session, surplus(core.roster.count(), &counts));
+        }
+    }
+}
+
+/// How many sessions go to the emptiest of the others.
+fn surplus(own: usize, others: &[usize]) -> usize {
+    let share = others
+        .iter()
+        .fold(own, |sum, count| sum.saturating_add(*count))
+        .div_ceil(others.len() + 1);
+    let room = share.saturating_sub(others.iter().copied().min().unwrap_or(share));
+    // Two that are as full may both send some.
+    let fuller = 1 + others.iter().filter(|count| **count > share).count();
+    if room <= 1 + share / 5 {
+        return 0;
+    }
+    own.saturating_sub(share).min(room.div_ceil(fuller)).min(AT_ONCE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_is_clearly_too_much_is_sent_away() {
+        assert_eq!(surplus(6, &[6, 0]), 2);
+        assert_eq!(surplus(12, &[0, 0]), 4);
+        assert_eq!(surplus(2_500, &[2_500, 0]), AT_ONCE);
+        for (own, others) in [(5, &[4, 3][..]), (110, &[100, 90]), (4, &[8, 0]), (9, &[])] {
+            assert_eq!(surplus(own, others), 0, "{own} beside {others:?}");
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! What a session's runner finds in its container, as it waits for the log: the latest, proposed not too often and
+//! only when it says something new.
+//!
+//! A runner's word is bounded before it is proposed, and a bound that it broke is told once a session.
+
+use std::time::Duration;
+
+use crate::{
+    command::{Command, ContainerCommand},
+    model::{Assessment, ContainerId, Resources},
+    session::connection::outbox::Waiting,
+    state::State,
+};
+
+/// Between proposals of one session at least, whatever its runner sends. A runner looks once a minute.
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// The latest assessment that waits for the log.
+#[derive(Default)]
+pub(in crate::session) struct Assessed {
+    latest: Option<Assessment>,
+    complained: bool,
+}
+
+impl Assessed {
+    /// Takes one in, in the place of an earlier one.
+    pub(in crate::session) fn add(&mut self, id: ContainerId, found: Assessment) {
+        self.latest = Some(within_bounds(id, found, &mut self.complained));
+    }
+}
+
+impl Waiting for Assessed {
+    type Batch = Assessment;
+
+    const APART: Duration = PAUSE;
+
+    fn take(&mut self) -> Option<Assessment> {
+        self.latest.take()
+    }
+
+    fn put_back(&mut self, found: Assessment) {
+        self.latest.get_or_insert(found);
+    }
+}
+
+/// The command that keeps an assessment; `None` when it says nothing that this manager does not know yet.
+pub(in crate::session) fn news(
+    state: &State,
+    id: ContainerId,
+    boot: u64,
+    found: &Assessment,
+) -> Option<Command> {
+    let known = state.container(id).filter(|container| container.boot == boot);
+    let known = known.and_then(|container| container.assessment.as_ref());
+    let is_news = known.is_none_or(|known| known.number < found.number && !known.says_the_same(found));
+    is_news.then(|| {
+        let assessment = found.clone();
+        Command::Container(ContainerCommand::Assess { id, boot, assessment })
+    })
+}
+
+/// An assessment as it goes into the log; a runner that lied gets one line in it.
+pub(in crate::session) fn within_bounds(
+    id: ContainerId,
+    found: Assessment,
+    complained: &mut bool,
+) -> Assessment {
+    let (bounded, cut) = found.bounded();
+    if !cut.is_empty() && !std::mem::replace(complained, true) {
+        tracing::warn!(
+            container = %id,
+            "its runner says what no machine has, or too much; cut to what is possible: {}",
+            cut.join(", ")
+        );
+    }
+    bounded
+}
+
+/// What a container can host, as it goes into the log.
+pub(in crate::session) fn possible(id: ContainerId, told: Resources) -> Resources {
+    let bounded = told.bounded();
+    if bounded != told {
+        tracing::warn!(container = %id, ?told, "its runner says that it can host more than any machine has; cut to what is possible");
+    }
+    bounded
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{future::pending, sync::Mutex};
+
+    use futures::future::BoxFuture;
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+    use crate::{
+        command::{Outcome, Rejection, Reply},
+        consensus::ProposeError,
+        session::connection::outbox::{Answer, Outbox},
+        state::fixture::StateBench,
+    };
+
+    const ONE: ContainerId = ContainerId(1);
+
+    fn found(number: u64, kernel: &str) -> Assessment {
+        Assessment {
+            number,
+            kernel: kernel.into(),
+            ..Assessment::default()
+        }
+    }
+
+    /// A log that takes what it is told to, and the state that comes of it.
+    struct Log {
+        bench: Mutex<StateBench>,
+        proposed: Mutex<Vec<u64>>,
+        answers: Mutex<Vec<bool>>,
+    }
+
+    impl Log {
+        fn answering(answers: &[bool]) -> Self {
+            Self {
+                bench: Mutex::new(StateBench::with_containers(1)),
+                proposed: Mutex::default(),
+                answers: Mutex::new(answers.iter().rev().copied().collect()),
+            }
+        }
+
+        async fn drain(&self, assessed: &mut Outbox<Assessed>) -> Option<Rejection> {
+            let propose = |found: &Assessment| -> Option<BoxFuture<'static, Answer>> {
+                let command = news(&self.bench.lock().unwrap().state, ONE, 1, found)?;
+                self.proposed.lock().unwrap().push(found.number);
+                let answer = self.answers.lock().unwrap().pop();
+                if answer == Some(true) {
+                    self.bench.lock().unwrap().apply(command).unwrap();
+                }
+                Some(Box::pin(async move {
+                    match answer {
+                        Some(true) => Ok(Reply {
+                            revision: 1,
+                            replayed: false,
+                            result: Ok(Outcome::Done),
+                        }),
+                        Some(false) => Err(ProposeError::Overloaded),
+                        None => pending().await,
+                    }
+                }))
+            };
+            timeout(Duration::from_secs(60), assessed.run(propose)).await.ok()
+        }
+
+        fn proposed(&self) -> Vec<u64> {
+            self.proposed.lock().unwrap().clone()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_news_enter_the_log_and_the_latest_is_enough() {
+        let log = Log::answering(&[true; 9]);
+        let mut assessed = Outbox::<Assessed>::default();
+        for (number, kernel) in [(1, "6.1"), (2, "6.2"), (3, "6.2"), (4, "6.3")] {
+            assessed.waiting.add(ONE, found(number, kernel));
+            if number == 1 || number == 2 {
+                assert_eq!(log.drain(&mut assessed).await, None);
+            }
+        }
+        assert_eq!(log.drain(&mut assessed).await, None);
+        assert_eq!(log.proposed(), [1, 2, 4], "3 was overtaken");
+        for (number, kernel) in [(5, "6.3"), (3, "6.0")] {
+            assessed.waiting.add(ONE, found(number, kernel));
+            assert_eq!(log.drain(&mut assessed).await, None);
+        }
+        assert_eq!(log.proposed(), [1, 2, 4], "the same, or older");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_runner_that_always_says_something_else_is_slowed_down() {
+        let log = Log::answering(&[true; 99]);
+        let mut assessed = Outbox::<Assessed>::default();
+        let began = Instant::now();
+        for number in 1..=4 {
+            assessed.waiting.add(ONE, found(number, &number.to_string()));
+            let drained = log.drain(&mut assessed);
+            let _ = timeout(Duration::from_millis(1), drained).await;
+        }
+        assert_eq!((log.proposed(), began.elapsed() < PAUSE), (vec![1], true));
+        assert_eq!(log.drain(&mut assessed).await, None);
+        assert_eq!(log.proposed(), [1, 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_was_not_confirmed_is_proposed_again_unless_a_newer_one_came() {
+        let log = Log::answering(&[false, false, true]);
+        let mut assessed = Outbox::<Assessed>::default();
+        assessed.waiting.add(ONE, found(1, "a"));
+        assert_eq!(log.drain(&mut assessed).await, None);
+        assert_eq!(log.proposed(), [1, 1, 1]);
+        let log = Log::answering(&[]);
+        assessed.waiting.add(ONE, found(2, "b"));
+        assert_eq!(log.drain(&mut assessed).await, None);
+        assessed.answer(Err(ProposeError::Overloaded));
+        assessed.waiting.add(ONE, found(3, "c"));
+        assert_eq!(log.drain(&mut assessed).await, None);
+        assert_eq!(log.proposed(), [2, 3]);
+    }
+}

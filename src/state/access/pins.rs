@@ -1,0 +1,78 @@
+//! By which keys managers and runners are known.
+//!
+//! Whoever has a certificate of the cluster is let in by its key, once that is known: a certificate alone can be made by
+//! whoever has got hold of the CA's key.
+
+use crate::{
+    command::{Outcome, Rejection},
+    model::{ContainerId, KeyPrint, ManagerId, ManagerPin, RunnerPin},
+    state::{Decision, State},
+};
+
+impl State {
+    /// One that is told late must not bring a removed manager back, and no other one may take its key over.
+    pub(in crate::state) fn pin_manager(&mut self, id: ManagerId, key: KeyPrint) -> Decision {
+        if self.manager_pin(id).retired {
+            return Err(Rejection::Refused(format!("manager {id} was removed")));
+        }
+        let known = |pin: &ManagerPin| pin.key == Some(key);
+        if let Some((other, _)) = self
+            .manager_pins
+            .iter()
+            .find(|(other, pin)| **other != id && known(pin))
+        {
+            let why = format!("manager {id} has the key of manager {other}: each needs one of its own");
+            return Err(Rejection::Refused(why));
+        }
+        let pin = ManagerPin {
+            key: Some(key),
+            retired: false,
+        };
+        self.manager_pins.insert(id, pin);
+        Ok(Outcome::Done)
+    }
+
+    /// An id never has another key: who takes a record over gets another id.
+    pub(in crate::state) fn pin_runner(&mut self, id: ContainerId, key: KeyPrint, ca: [u8; 32]) -> Decision {
+        let container = self.known_container(id)?;
+        if self.runner_pins.get(&id).is_some_and(|known| known.key != key) {
+            let why = format!("container `{}` is known by another key", container.name);
+            return Err(Rejection::Refused(why));
+        }
+        let pin = RunnerPin {
+            key,
+            ca,
+            quarantined: false,
+        };
+        self.runner_pins.insert(id, pin);
+        Ok(Outcome::Done)
+    }
+
+    /// A runner has come with a certificate that had ended: it waits until an operator takes the cordon away.
+    pub(in crate::state) fn quarantine(&mut self, id: ContainerId) -> Decision {
+        let known = self.known_container(id)?;
+        let Some(pin) = self.runner_pins.get(&id).copied() else {
+            let why = format!("the key of container `{}` is not known", known.name);
+            return Err(Rejection::Refused(why));
+        };
+        let quarantined = true;
+        self.runner_pins.insert(id, RunnerPin { quarantined, ..pin });
+        if known.cordoned.is_none() {
+            let mut cordoned = (*known).clone();
+            cordoned.cordoned =
+                Some("its runner was away until its certificate had ended, and waits to be let in".into());
+            self.replace_container(&known, cordoned);
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// What tells this manager from whoever else comes under its id.
+    pub fn manager_pin(&self, id: ManagerId) -> ManagerPin {
+        self.manager_pins.get(&id).copied().unwrap_or_default()
+    }
+
+    /// What tells the runner of this container from others, once it has connected.
+    pub fn runner_pin(&self, id: ContainerId) -> Option<RunnerPin> {
+        self.runner_pins.get(&id).copied()
+    }
+}

@@ -1,0 +1,258 @@
+//! Agents: deploy, desired state, and the indexes over them.
+
+use std::{ops::Bound, sync::Arc};
+
+use crate::{
+    command::{AgentCommand, Condition, Outcome, Rejection},
+    model::{Agent, AgentId, AgentSpec, AgentState, Desired, Name, ObjectKind, Replica},
+    state::{
+        Decision, Index, State,
+        cluster::quota::{MAX_AGENTS, room},
+    },
+};
+
+impl State {
+    pub(in crate::state) fn decide_agent(&mut self, command: &AgentCommand) -> Decision {
+        match command {
+            AgentCommand::Deploy { id, spec } => self.deploy(*id, spec),
+            AgentCommand::SetDesired {
+                id,
+                desired,
+                condition,
+            } => {
+                let known = self.agent_to_change(*id, condition)?;
+                self.set_desired(&known, *desired)
+            }
+            AgentCommand::Place(bindings) => {
+                let made = bindings.iter().filter(|binding| self.bind(binding)).count();
+                // A plan has at most some thousands of bindings, far below u32::MAX.
+                Ok(Outcome::Placed {
+                    made: made as u32,
+                    refused: (bindings.len() - made) as u32,
+                })
+            }
+            AgentCommand::Report {
+                container,
+                boot,
+                reports,
+            } => {
+                let known = self.containers.get(container).filter(|known| known.boot == *boot);
+                let known = known
+                    .cloned()
+                    .ok_or_else(|| Rejection::Busy(format!("{container} has no session of this start")))?;
+                self.renew_abandoned(*container, reports);
+                reports.iter().for_each(|report| self.report(&known, report));
+                Ok(Outcome::Done)
+            }
+            AgentCommand::Change {
+                id,
+                change,
+                condition,
+            } => {
+                let known = self.agent_to_change(*id, condition)?;
+                self.edit(&known, change)
+            }
+            AgentCommand::Advance(agents) => {
+                agents.iter().for_each(|id| self.advance_agent(*id));
+                Ok(Outcome::Done)
+            }
+            AgentCommand::Preempt(preemption) => self.preempt(preemption),
+            AgentCommand::Unschedulable { replicas, reason } => {
+                self.note_unschedulable(replicas, reason);
+                Ok(Outcome::Done)
+            }
+        }
+    }
+
+    fn deploy(&mut self, id: AgentId, spec: &Arc<AgentSpec>) -> Decision {
+        room(self.agents.len(), MAX_AGENTS, ObjectKind::Agent)?;
+        if self.index.agent_names.contains_key(&spec.name) || self.agents.contains_key(&id) {
+            return Err(Rejection::Exists {
+                kind: ObjectKind::Agent,
+                name: spec.name.to_string(),
+            });
+        }
+        self.room_for_replicas(0, spec.replicas)?;
+        self.room_for_spec(0, spec.bytes())?;
+        self.put_agent(Agent {
+            id,
+            spec: Arc::clone(spec),
+            generation: 1,
+            desired: Desired::Running,
+            replicas: (0..spec.replicas).map(|_| self.new_replica()).collect(),
+            version: self.revision,
+            deployed_at: self.now,
+            history: Box::default(),
+            rollout: None,
+            restarted: 0,
+        });
+        Ok(Outcome::AgentDeployed(id))
+    }
+
+    pub(super) fn new_replica(&self) -> Replica {
+        Replica {
+            waiting_since: self.now,
+            ..Replica::default()
+        }
+    }
+
+    fn agent_to_change(&self, id: AgentId, condition: &Condition) -> Result<Arc<Agent>, Rejection> {
+        let known = self.agents.get(&id).ok_or_else(|| Rejection::NotFound {
+            kind: ObjectKind::Agent,
+            name: id.to_string(),
+        })?;
+        condition.check(Some(known.version))?;
+        Ok(known.clone())
+    }
+
+    pub(super) fn set_desired(&mut self, known: &Agent, desired: Desired) -> Decision {
+        let id = known.id;
+        if desired != Desired::Removed {
+            not_removed(known)?;
+        }
+        let placements: Vec<_> = self.placements_of(id).cloned().collect();
+        let runs = desired == Desired::Running;
+        if runs && known.desired != Desired::Running && !placements.is_empty() {
+            let name = &known.spec.name;
+            return Err(Rejection::Busy(format!(
+                "agent `{name}` is still stopping: start it once it has stopped"
+            )));
+        }
+        if desired == Desired::Removed && placements.is_empty() {
+            self.drop_agent(id);
+            return Ok(Outcome::Done);
+        }
+        // Work that is done is not done again because of a pause.
+        let pauses = desired == Desired::Paused || runs && known.desired == Desired::Paused;
+        if known.desired != desired {
+            let now = self.now;
+            self.change_agent(id, |agent| {
+                agent.desired = desired;
+                // Whatever starts next runs the spec of now.
+                agent.rollout.take_if(|rollout| !rollout.state.is_complete());
+                let anew = agent
+                    .replicas
+                    .iter_mut()
+                    .filter(|replica| !pauses || replica.ended.is_none());
+                anew.for_each(|replica| replica.begin_anew(now));
+            });
+        }
+        if runs && !pauses {
+            self.revive(id, AgentState::is_over);
+        }
+        for placement in placements.iter().filter(|_| !runs) {
+            if placement.is_over() {
+                self.end_placement(placement, None);
+            } else if known.desired == Desired::Running {
+                self.tell_placement(placement, AgentState::Stopping, "its runner is asked to stop it");
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Gives replicas that have ended in such a state a new placement, and so a new epoch.
+    pub(in crate::state) fn revive(&mut self, id: AgentId, which: impl Fn(AgentState) -> bool) {
+        let replicas = self.agents.get(&id).map(|agent| self.replicas(agent));
+        let now = self.now;
+        for status in replicas
+            .into_iter()
+            .flatten()
+            .filter(|status| which(status.state))
+        {
+            self.change_replica(status.id, |replica| replica.begin_anew(now));
+            if let Some(placement) = &status.active {
+                self.dismiss(placement, "it is started anew");
+            }
+        }
+    }
+
+    /// Changes an agent, and gives it a new version.
+    pub(super) fn change_agent(&mut self, id: AgentId, change: impl FnOnce(&mut Agent)) {
+        if let Some(known) = self.agents.get(&id) {
+            let mut agent = (**known).clone();
+            self.index.forget_agent(&agent);
+            change(&mut agent);
+            self.put_agent(agent);
+        }
+    }
+
+    fn put_agent(&mut self, mut agent: Agent) {
+        agent.version = self.revision;
+        self.index.note_agent(&agent);
+        let replicas = agent.replica_ids();
+        let agent = Arc::new(agent);
+        self.agents.insert(agent.id, agent.clone());
+        self.follow_spec(&agent);
+        replicas.for_each(|id| self.note_replica(id));
+    }
+
+    /// Forgets an agent that has no placement.
+    pub(super) fn drop_agent(&mut self, id: AgentId) {
+        self.drop_mailboxes(id);
+        if let Some(old) = self.agents.remove(&id) {
+            self.index.forget_agent(&old);
+            self.drop_checkpoints(id);
+            old.replica_ids().for_each(|id| self.note_replica(id));
+        }
+    }
+
+    /// An agent by id.
+    pub fn agent(&self, id: AgentId) -> Option<&Arc<Agent>> {
+        self.agents.get(&id)
+    }
+
+    /// An agent by name or id.
+    pub fn find_agent(&self, name_or_id: &str) -> Option<&Arc<Agent>> {
+        let id = match self.index.agent_names.get(name_or_id) {
+            Some(id) => *id,
+            None => name_or_id.parse().ok()?,
+        };
+        self.agents.get(&id)
+    }
+
+    /// Agents by name, from after `after` on.
+    pub fn agents<'a>(&'a self, after: Option<&Name>) -> impl Iterator<Item = &'a Arc<Agent>> + use<'a> {
+        let from = after.map_or(Bound::Unbounded, |name| Bound::Excluded(name.clone()));
+        self.index
+            .agent_names
+            .range((from, Bound::Unbounded))
+            .filter_map(|(_, id)| self.agents.get(id))
+    }
+}
+
+pub(super) fn not_removed(agent: &Agent) -> Result<(), Rejection> {
+    if agent.desired == Desired::Removed {
+        return Err(Rejection::Busy(format!(
+            "agent `{}` is being deleted",
+            agent.spec.name
+        )));
+    }
+    Ok(())
+}
+
+impl Index {
+    pub(in crate::state) fn note_agent(&mut self, agent: &Agent) {
+        self.agent_names.insert(agent.spec.name.clone(), agent.id);
+        self.spec_bytes += agent.spec_bytes();
+        self.replicas += agent.replicas.len();
+        self.readers
+            .extend(agent.spec.inputs().map(|(key, _)| (key, agent.id)));
+        if agent
+            .rollout
+            .as_ref()
+            .is_some_and(|rollout| rollout.state.is_under_way())
+        {
+            self.rolling.insert(agent.id);
+        }
+    }
+
+    fn forget_agent(&mut self, agent: &Agent) {
+        self.agent_names.remove(&agent.spec.name);
+        self.spec_bytes -= agent.spec_bytes();
+        self.replicas -= agent.replicas.len();
+        for (key, _) in agent.spec.inputs() {
+            self.readers.remove(&(key, agent.id));
+        }
+        self.rolling.remove(&agent.id);
+    }
+}

@@ -1,0 +1,340 @@
+//! Whether a container may take an agent: the filters, and why one says no.
+//!
+//! The plan decides by them, apply checks each placement again by them, and what people are told is what
+//! they returned. A filter is a function from what is asked and what is offered to `Ok` or [`Why`]. A new
+//! one is a variant of [`Why`] with its words and its remedy, a function, and a line in one of the three lists below. All
+//! filters in the order of the lists, and so of the variants, are the pipeline; the first that says no is
+//! the reason. Two last filters look at who else is there; [`Applicant`] has them.
+//!
+//! Pure, and cheap where nothing is told: a [`Why`] borrows what it names.
+
+use std::fmt;
+
+use serde::Serialize;
+
+pub use super::topology_counts::Company;
+use crate::{
+    model::{Agent, AgentSpec, Constraints, Container, ContainerState, HealthStatus, Name, Resources},
+    state::State,
+};
+
+/// What an agent asks of a container. Agents that ask for the same have the same answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Needs<'a> {
+    /// How much it takes.
+    pub resources: Resources,
+    /// What the container has to be.
+    pub constraints: &'a Constraints,
+}
+
+impl<'a> Needs<'a> {
+    /// What a spec asks for.
+    pub fn of(spec: &'a AgentSpec) -> Self {
+        Self {
+            resources: spec.resources,
+            constraints: &spec.constraints,
+        }
+    }
+}
+
+/// A container, and what is left in it for one more agent.
+#[derive(Debug, Clone, Copy)]
+pub struct Offer<'a> {
+    /// The container.
+    pub container: &'a Container,
+    /// What no agent has taken.
+    pub free: Resources,
+}
+
+/// The filter that says no, with what it looked at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(tag = "verdict", rename_all = "snake_case")]
+pub enum Why<'a> {
+    /// It is not ready.
+    NotReady {
+        /// Where it stands.
+        state: ContainerState,
+        /// Why.
+        reason: &'a str,
+    },
+    /// An operator wants no new agents in it.
+    Cordoned {
+        /// Why.
+        reason: &'a str,
+    },
+    /// It is being emptied, or was.
+    Drained,
+    /// Its engine's health check fails.
+    Unhealthy,
+    /// Its labels, or what its runner found, are not what the agent asks for.
+    Mismatch {
+        /// The agent's constraints.
+        constraints: &'a Constraints,
+        /// The first of their terms that does not hold.
+        term: &'a str,
+    },
+    /// It has not enough left.
+    NoRoom {
+        /// What the agent asks for.
+        needs: Resources,
+        /// What is left.
+        free: Resources,
+    },
+    /// A replica that the agent keeps away from is close to it.
+    AntiAffinity {
+        /// Whose replica.
+        agent: &'a Name,
+        /// What they would share.
+        by: &'a str,
+    },
+    /// Another agent in it listens on a port that this one needs.
+    PortTaken {
+        /// The port.
+        port: u16,
+    },
+}
+
+/// An agent that asks for a container in one state.
+#[derive(Debug)]
+pub struct Applicant<'a> {
+    state: &'a State,
+    spec: &'a AgentSpec,
+    shunned: Vec<Company<'a>>,
+}
+
+impl<'a> Applicant<'a> {
+    /// Looks up whom the agent keeps away from.
+    pub fn of(state: &'a State, agent: &'a Agent) -> Self {
+        Self {
+            state,
+            spec: &agent.spec,
+            shunned: Company::named(state, agent, &agent.spec.anti_affinity),
+        }
+    }
+
+    /// Whether one more replica may be placed there: the whole pipeline.
+    ///
+    /// # Errors
+    /// The first filter that says no.
+    pub fn check(&self, container: &'a Container) -> Result<(), Why<'a>> {
+        self.check_offer(self.state.offer(container))
+    }
+
+    /// As [`Self::check`], if so much were free.
+    ///
+    /// # Errors
+    /// The first filter that says no.
+    pub fn check_offer(&self, offer: Offer<'a>) -> Result<(), Why<'a>> {
+        check(Needs::of(self.spec), offer)?;
+        self.anti_affinity(offer.container)?;
+        self.ports(offer.container)
+    }
+
+    fn anti_affinity(&self, container: &'a Container) -> Result<(), Why<'a>> {
+        let close = self.shunned.iter().find(|company| company.near(container) > 0);
+        close.map_or(Ok(()), |&Company { agent, by, .. }| {
+            Err(Why::AntiAffinity { agent, by })
+        })
+    }
+
+    fn ports(&self, container: &Container) -> Result<(), Why<'a>> {
+        let taken = |port: &u16| {
+            self.state
+                .placed(container.id)
+                .is_some_and(|placed| placed.ports.contains(port))
+        };
+        let port = self.spec.ports.iter().copied().find(taken);
+        port.map_or(Ok(()), |port| Err(Why::PortTaken { port }))
+    }
+}
+
+type Filter = for<'a> fn(Needs<'a>, Offer<'a>) -> Result<(), Why<'a>>;
+/// One that looks at the container alone.
+type OpenFilter = for<'a> fn(&'a Container) -> Result<(), Why<'a>>;
+
+/// Whether it takes agents at all.
+const OPEN: [OpenFilter; 4] = [state, cordon, drain, health];
+
+/// Whether it is what the agent asks for. No placement changes it.
+const SUITED: [Filter; 1] = [constraints];
+
+/// Whether what placements use up is left.
+const LEFT: [Filter; 1] = [room];
+
+/// The filters that need not know who else is there, in their order.
+///
+/// # Errors
+/// The first filter that says no.
+pub fn check<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
+    open(offer.container)?;
+    suited(needs, offer)?;
+    left(needs, offer)
+}
+
+/// The first part of [`check`]: whether the container takes agents at all.
+///
+/// # Errors
+/// The first filter that says no.
+pub fn open(container: &Container) -> Result<(), Why<'_>> {
+    OPEN.iter().try_for_each(|filter| filter(container))
+}
+
+/// The second part of [`check`]: whether the container is what the agent asks for.
+///
+/// # Errors
+/// The first filter that says no.
+pub fn suited<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
+    SUITED.iter().try_for_each(|filter| filter(needs, offer))
+}
+
+/// The last part of [`check`]: whether what placements use up is left.
+///
+/// # Errors
+/// The first filter that says no.
+pub fn left<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
+    LEFT.iter().try_for_each(|filter| filter(needs, offer))
+}
+
+fn state(container: &Container) -> Result<(), Why<'_>> {
+    match container.state {
+        ContainerState::Ready => Ok(()),
+        state => Err(Why::NotReady {
+            state,
+            reason: &container.reason,
+        }),
+    }
+}
+
+fn cordon(container: &Container) -> Result<(), Why<'_>> {
+    match &container.cordoned {
+        None => Ok(()),
+        Some(reason) => Err(Why::Cordoned { reason }),
+    }
+}
+
+fn drain(container: &Container) -> Result<(), Why<'_>> {
+    container.drain.as_ref().map_or(Ok(()), |_| Err(Why::Drained))
+}
+
+fn health(container: &Container) -> Result<(), Why<'_>> {
+    match container.health {
+        HealthStatus::Unhealthy => Err(Why::Unhealthy),
+        HealthStatus::Unchecked | HealthStatus::Starting | HealthStatus::Healthy => Ok(()),
+    }
+}
+
+fn constraints<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
+    let constraints = needs.constraints;
+    let failing = constraints.failing(|key| offer.container.fact(key));
+    failing.map_or(Ok(()), |term| Err(Why::Mismatch { constraints, term }))
+}
+
+fn room<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
+    let (needs, free) = (needs.resources, offer.free);
+    if needs.fits(free) {
+        Ok(())
+    } else {
+        Err(Why::NoRoom { needs, free })
+    }
+}
+
+impl fmt::Display for Why<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotReady { state, reason } => {
+                let state = format!("{state:?}").to_lowercase();
+                write!(f, "is not ready but {state}: {reason}")
+            }
+            Self::Cordoned { reason: "" } => f.write_str("is cordoned"),
+            Self::Cordoned { reason } => write!(f, "is cordoned: {reason}"),
+            Self::Drained => f.write_str("is drained"),
+            Self::Unhealthy => f.write_str(
+                "is unhealthy: its engine's health check fails, and `docker inspect` shows what the check says",
+            ),
+            Self::Mismatch { term, .. } => write!(f, "does not match `{term}`"),
+            Self::NoRoom { needs, free } => write!(f, "no room: needs {needs}, {free} free"),
+            Self::AntiAffinity { agent, by } => write!(f, "a replica of `{agent}` is in the same {by}"),
+            Self::PortTaken { port } => write!(f, "another agent listens on port {port}"),
+        }
+    }
+}
+
+impl Why<'_> {
+    /// Takes in what another container was refused for, so that it can be told of both. Does nothing and
+    /// returns false if that was another filter, or another term of the constraints.
+    pub fn merge(&mut self, other: &Self) -> bool {
+        if let (Self::Mismatch { term, .. }, Self::Mismatch { term: another, .. }) = (&*self, other) {
+            return term == another;
+        }
+        if let (Self::NoRoom { free, .. }, Self::NoRoom { free: more, .. }) = (&mut *self, other) {
+            *free = free.larger_of(*more);
+        }
+        std::mem::discriminant(self) == std::mem::discriminant(other)
+    }
+
+    /// What an operator can do about it.
+    pub fn remedy(&self) -> &'static str {
+        match self {
+            Self::NotReady { .. } => "`quorate container ls` says why they are not ready",
+            Self::Cordoned { .. } => "open one with `quorate container uncordon`, or add a container",
+            Self::Drained => "open one with `quorate container undrain`, or add a container",
+            Self::Unhealthy => "`docker inspect` shows why the health check fails",
+            Self::Mismatch { term, .. } if is_found(term) => {
+                "add a container that has it, or change the agent's `constraints`"
+            }
+            Self::Mismatch { .. } => {
+                "label one with `quorate container label`, or change the agent's `constraints`"
+            }
+            Self::NoRoom { .. } => "add a container, stop another agent, or ask for less in `resources`",
+            Self::AntiAffinity { .. } => {
+                "add a container elsewhere, run fewer replicas, or change `anti_affinity`"
+            }
+            Self::PortTaken { .. } => "add a container, run fewer replicas, or change the agent's `ports`",
+        }
+    }
+
+    /// The same of several containers, such as `2 are cordoned`.
+    pub fn of_several(&self, n: usize) -> String {
+        let (is, does, has) = if n == 1 {
+            ("is", "does", "has")
+        } else {
+            ("are", "do", "have")
+        };
+        match self {
+            Self::NotReady { .. } => format!("{n} {is} not ready"),
+            Self::Cordoned { .. } => format!("{n} {is} cordoned"),
+            Self::Drained => format!("{n} {is} drained"),
+            Self::Unhealthy => format!("{n} {is} unhealthy"),
+            Self::Mismatch { term, .. } => format!("{n} {does} not match `{term}`"),
+            Self::NoRoom { needs, free } => {
+                let apart = if needs.fits(*free) {
+                    ", not in one container"
+                } else {
+                    ""
+                };
+                format!("{n} {has} no room (needs {needs}, at most {free} free{apart})")
+            }
+            Self::AntiAffinity { agent, by } => format!("{n} {has} a replica of `{agent}` in the same {by}"),
+            Self::PortTaken { port } => format!("{n} {has} port {port} taken"),
+        }
+    }
+}
+
+/// Whether a term asks for what a runner finds, rather than for a label.
+fn is_found(term: &str) -> bool {
+    let key = term.trim_start_matches('!').trim_start();
+    ["cap.", "capability/", "interpreter/"]
+        .iter()
+        .any(|prefix| key.starts_with(prefix))
+}
+
+impl State {
+    /// What a container has to offer now.
+    pub fn offer<'a>(&self, container: &'a Container) -> Offer<'a> {
+        let used = self.placed(container.id).map(|placed| placed.used);
+        Offer {
+            container,
+            free: container.capacity().minus(used.unwrap_or_default()),
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! Applies commands to agents: deployment, updates, rollouts, rollbacks, placements, and the filters that decide whether a
+//! container can run a replica.
+
+mod agent;
+pub mod fit;
+pub(super) mod placement;
+pub(super) mod replica;
+mod report;
+mod rollback;
+mod rollout;
+mod successor;
+mod topology_counts;
+mod update;

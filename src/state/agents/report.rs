@@ -1,0 +1,132 @@
+//! What runners report of placements, and what follows when a process has ended.
+//!
+//! A runner restarts a process that crashes, and gives up after three crashes in five minutes. The replica is then moved,
+//! after a pause that doubles each time. After five moves it is in a crash loop, and stays so until an operator acts.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    model::{
+        AgentState, Container, ContainerId, Desired, Placement, PlacementRole, session::PlacementReport,
+    },
+    state::{State, cluster::quota::bounded},
+};
+
+/// Moves in a row after which a replica is not tried again.
+const MOVES: u8 = 5;
+/// The pause before the first move. It goes on where the runner's own pauses ended.
+const FIRST_PAUSE: Duration = Duration::from_secs(4);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// Moves that are further apart are not in a row.
+const IN_A_ROW: Duration = Duration::from_secs(30 * 60);
+
+impl State {
+    /// Whether a report of a container's runner would change anything, here or in any later state: one that is not about a
+    /// placement there does not, nor one that has been overtaken.
+    pub fn report_matters(&self, container: ContainerId, report: &PlacementReport) -> bool {
+        let container = self.containers.get(&container);
+        container.is_some_and(|container| self.reported(container, report).is_some())
+    }
+
+    /// Takes a report of a container's runner in.
+    pub(in crate::state) fn report(&mut self, container: &Container, report: &PlacementReport) {
+        match self.reported(container, report) {
+            // The end of one that is to come or to go is its migration's business, and not the replica's end.
+            Some((known, Some(seen))) if seen.is_over() && seen.role != PlacementRole::Active => {
+                self.replace_placement(&known, seen);
+            }
+            Some((known, Some(seen))) if seen.is_over() => self.note_end(&known, seen, report.exit_code),
+            Some((known, Some(seen))) => self.observe_placement(&known, seen),
+            Some((known, None)) => {
+                if report.exit_code.is_some() && self.is_interrupted(&known) {
+                    self.change_replica(known.replica, |replica| {
+                        (replica.ended, replica.exit_code) = (Some(report.state), report.exit_code);
+                    });
+                }
+                let reason = if known.leaving {
+                    &known.reason
+                } else {
+                    &report.reason
+                };
+                self.end_placement(&known, Some(bounded(reason).into()));
+            }
+            None => {}
+        }
+    }
+
+    /// The placement that a report is about, and what becomes of it: nothing where it is over. `None` if it speaks of a
+    /// placement that has ended, was overtaken by a later one of the same start on its way here, or says nothing new.
+    fn reported(
+        &self,
+        container: &Container,
+        report: &PlacementReport,
+    ) -> Option<(Arc<Placement>, Option<Placement>)> {
+        let named = self.placements.get(&report.placement).cloned();
+        let meant =
+            named.or_else(|| planted!(StaleEpochAccepted).then(|| self.active(report.replica).cloned())?);
+        let known = meant.filter(|known| known.container == container.id)?;
+        // A runner holds no replica that waits for a container; whoever says so says nothing.
+        let nonsense = report.state.is_unplaced();
+        // Within an epoch a later generation is the same process.
+        let current = known.epoch == report.epoch && known.generation >= report.generation;
+        if nonsense || !(current || planted!(StaleEpochAccepted)) {
+            return None;
+        }
+        let overtaken = known.reporter == container.started && report.number <= known.reported;
+        // What has ended for good under an epoch is never started again under it.
+        if overtaken || known.is_over() {
+            return None;
+        }
+        let stopping = !self.shall_run(&known);
+        if report.state.is_over() && stopping {
+            return Some((known, None));
+        }
+        // What an operator asked for is not undone by a report that was on its way.
+        let mut seen = (*known).clone();
+        (seen.reporter, seen.reported) = (container.started, report.number);
+        seen.restarts = report.restarts;
+        if stopping {
+            seen.state = AgentState::Stopping;
+        } else {
+            seen.state = report.state;
+            seen.reason = bounded(&report.reason);
+            let unbroken = known.running_since.filter(|_| known.restarts == report.restarts);
+            seen.running_since = (report.state == AgentState::Running).then(|| unbroken.unwrap_or(self.now));
+        }
+        (seen != *known).then_some((known, Some(seen)))
+    }
+
+    /// Whether a placement is stopped only for now. Work that it finished before it heard of that is not done again.
+    fn is_interrupted(&self, placement: &Placement) -> bool {
+        self.agents.get(&placement.replica.agent).is_some_and(|agent| {
+            let moves = self.index.moving.contains_key(&placement.replica);
+            placement.role == PlacementRole::Active
+                && (agent.desired == Desired::Paused || placement.displaced.is_some() || moves)
+                && !agent.is_outdated(placement)
+        })
+    }
+
+    /// Takes in that a process has ended and that its runner does not start it again.
+    fn note_end(&mut self, known: &Arc<Placement>, mut seen: Placement, exit_code: Option<u8>) {
+        let now = self.now;
+        self.change_replica(known.replica, |replica| {
+            if seen.state != AgentState::CrashLoop {
+                (replica.ended, replica.exit_code) = (Some(seen.state), exit_code);
+                return;
+            }
+            if now.since(replica.move_at) > IN_A_ROW {
+                replica.moves = 0;
+            }
+            if replica.moves >= MOVES && !planted!(CrashesForEver) {
+                replica.ended = Some(AgentState::CrashLoop);
+                seen.reason += &format!("; it was moved {MOVES} times: update or restart the agent");
+                return;
+            }
+            let pause = LONGEST_PAUSE.min(FIRST_PAUSE * (1 << replica.moves));
+            (replica.moves, replica.move_at) = (replica.moves + 1, now.after(pause));
+            seen.state = AgentState::Failed;
+            seen.reason += &format!("; it is placed anew in {} s", pause.as_secs());
+        });
+        self.replace_placement(known, seen);
+    }
+}

@@ -1,0 +1,77 @@
+//! Chooses the generation that a rollback returns to.
+
+use crate::{
+    command::Rejection,
+    model::{Agent, AgentState, Generation, PastSpec, Placement, RolloutState},
+    state::{ReplicaStatus, State},
+};
+
+impl State {
+    /// Whether the current spec of an agent has not finished its roll-out, or fails in every replica.
+    pub(super) fn is_unproven(&self, agent: &Agent) -> bool {
+        match agent
+            .rollout
+            .as_ref()
+            .filter(|rollout| !rollout.state.is_complete())
+        {
+            // The replicas that fail are those of the spec that is being reverted.
+            Some(rollout) if rollout.state == RolloutState::Reverting => return false,
+            Some(rollout)
+                if agent
+                    .spec_of(rollout.from)
+                    .is_some_and(|from| !from.runs_as(&agent.spec)) =>
+            {
+                return true;
+            }
+            _ => {}
+        }
+        let settle = u64::from(agent.spec.update.unwrap_or_default().settle_seconds);
+        let has_crashed = |one: &Placement| {
+            one.restarts > 0
+                && one
+                    .running_since
+                    .is_none_or(|since| self.now.since(since).as_secs() < settle)
+        };
+        let is_failing = |replica: &ReplicaStatus| match replica.state {
+            AgentState::Failed | AgentState::CrashLoop => true,
+            AgentState::Stopped => false,
+            _ => replica.active.as_deref().is_some_and(has_crashed),
+        };
+        self.replicas(agent).iter().all(is_failing)
+    }
+}
+
+/// Generation `to`, or else the last one that ran a different process and worked.
+pub(in crate::state) fn target(agent: &Agent, to: Option<Generation>) -> Result<&PastSpec, Rejection> {
+    let name = &agent.spec.name;
+    let missing = |what: &str| {
+        Rejection::Busy(format!(
+            "agent `{name}` keeps no earlier generation {what}: `quorate agent history {name}` shows those it keeps"
+        ))
+    };
+    if let Some(to) = to {
+        let found = agent.history.iter().find(|past| past.generation == to);
+        return found.ok_or_else(|| missing(&to.to_string()));
+    }
+    let mut skipped: Option<&PastSpec> = None;
+    for past in agent.history.iter().rev() {
+        if past.spec.runs_as(&agent.spec) {
+            // The failed update has been undone already. Going further back would undo a good one, too.
+            if skipped.is_some() && !past.unproven {
+                break;
+            }
+        } else if past.unproven || skipped.is_some_and(|later| later.spec.runs_as(&past.spec)) {
+            skipped = Some(past);
+        } else {
+            return Ok(past);
+        }
+    }
+    Err(match skipped {
+        None => missing("that ran something else"),
+        Some(past) => Rejection::Busy(format!(
+            "agent `{name}` has nothing to roll back: generation {} is not known to work, and has been replaced already; \
+             use `--to` to choose a generation from `quorate agent history {name}`",
+            past.generation
+        )),
+    })
+}

@@ -1,0 +1,131 @@
+//! Checks that a replica's successor could start, before a roll-out stops the replica.
+//!
+//! The successors are placed on a copy of the state. Nothing is reserved, so another agent can still take the room first.
+
+use std::{iter::Peekable, sync::Arc};
+
+use super::fit::{Applicant, Offer, Why};
+use crate::{
+    model::{Agent, Container, Millis, Placement, PlacementRole, ReplicaId},
+    state::{State, cluster::quota::bounded},
+};
+
+impl State {
+    /// Truncates `outdated` to the placements that can be replaced now. Returns the reason if it removes all of them.
+    pub(super) fn keep_replaceable(
+        &self,
+        agent: &Agent,
+        outdated: &mut Vec<Arc<Placement>>,
+        now: Millis,
+    ) -> Option<String> {
+        if outdated.is_empty() || !self.is_v2() {
+            return None;
+        }
+        let (count, why) = self.first_obstacle(agent, outdated, now)?;
+        outdated.truncate(count);
+        (count == 0).then(|| bounded(&why))
+    }
+
+    /// The index of the first placement whose successor could not start, and why.
+    fn first_obstacle(
+        &self,
+        agent: &Agent,
+        outdated: &[Arc<Placement>],
+        now: Millis,
+    ) -> Option<(usize, String)> {
+        if let Some((key, _)) = agent
+            .spec
+            .inputs()
+            .find(|(key, _)| self.input_version(key).is_none())
+        {
+            return Some((0, format!("{key} does not exist")));
+        }
+        // Replicas that have been stopped already get their room first.
+        let mut trial = self.at(now);
+        for placement in self.placements_of(agent.id).filter(|one| one.leaving) {
+            trial.end_placement(placement, None);
+        }
+        let mut candidates = self.containers.values().peekable();
+        for replica in agent.replica_ids() {
+            let is_unplaced = trial.is_pending(replica) && !self.index.moving.contains_key(&replica);
+            if is_unplaced && !trial.place_first_fit(agent, replica, &mut candidates) {
+                break;
+            }
+        }
+        let mut candidates = self.containers.values().peekable();
+        outdated.iter().enumerate().find_map(|(at, old)| {
+            let home = self.containers.get(&old.container)?;
+            trial.end_placement(old, None);
+            let verdict = trial.admits(agent, &Applicant::of(&trial, agent), home);
+            let Err(why) = verdict.map_err(|why| why.to_string()) else {
+                trial.add_placement(old.replica, agent.generation, home.id, PlacementRole::Active);
+                return None;
+            };
+            let fits = trial.place_first_fit(agent, old.replica, &mut candidates);
+            (!fits).then(|| {
+                (
+                    at,
+                    format!("no container can take its successor (`{}`: {why})", home.name),
+                )
+            })
+        })
+    }
+
+    /// Consumes the candidates that do not fit, so that many replicas together cost one pass over the containers.
+    fn place_first_fit<'a>(
+        &mut self,
+        agent: &Agent,
+        replica: ReplicaId,
+        candidates: &mut Peekable<impl Iterator<Item = &'a Arc<Container>>>,
+    ) -> bool {
+        let applicant = Applicant::of(self, agent);
+        while candidates
+            .next_if(|one| self.admits(agent, &applicant, one).is_err())
+            .is_some()
+        {}
+        drop(applicant);
+        let Some(container) = candidates.peek() else {
+            return false;
+        };
+        self.add_placement(replica, agent.generation, container.id, PlacementRole::Active);
+        true
+    }
+
+    /// Whether a container can take one more replica, if necessary by preemption.
+    fn admits<'a>(
+        &self,
+        agent: &Agent,
+        applicant: &Applicant<'a>,
+        container: &'a Container,
+    ) -> Result<(), Why<'a>> {
+        match (applicant.check(container), self.placed(container.id)) {
+            (Err(Why::NoRoom { .. }), Some(placed)) if agent.spec.priority > 0 => {
+                let victims = self
+                    .placements_in(container.id)
+                    .filter(|one| self.yields(one, &agent.spec));
+                let used = victims
+                    .filter_map(|one| self.spec_of(one))
+                    .fold(placed.used, |used, spec| used.minus(spec.resources));
+                let free = container.capacity().minus(used);
+                applicant.check_offer(Offer { container, free })
+            }
+            (verdict, _) => verdict,
+        }
+    }
+
+    /// For each roll-out that has an obstacle, the placement that it would replace next.
+    pub fn held_back(&self) -> impl Iterator<Item = &Arc<Placement>> {
+        let rolling = self.index.rolling.iter().filter_map(|id| self.agents.get(id));
+        rolling
+            .filter(|agent| {
+                agent
+                    .rollout
+                    .as_ref()
+                    .is_some_and(|rollout| rollout.obstacle.is_some())
+            })
+            .filter_map(|agent| {
+                self.placements_of(agent.id)
+                    .find(|one| !one.leaving && agent.is_outdated(one))
+            })
+    }
+}

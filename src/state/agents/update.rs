@@ -1,0 +1,151 @@
+//! What operators change of an agent: its spec, its number of replicas, a rollback, a restart.
+//!
+//! Each other spec is a new generation. A placement whose process is one of the new spec, too, takes that generation as it
+//! runs. All others are outdated, and a roll-out ([`super::rollout`]) replaces them. So scaling restarts nobody, and going
+//! back to a spec leaves alone whoever still runs it.
+
+use std::sync::Arc;
+
+use super::{agent::not_removed, rollback};
+use crate::{
+    command::{AgentEdit, Outcome, Rejection},
+    model::{Agent, AgentId, AgentSpec, AgentState, Desired, Generation, PastSpec, Placement},
+    state::{Decision, State},
+};
+
+/// Earlier generations that are kept for rollbacks.
+const HISTORY: Generation = 10;
+
+impl State {
+    pub(in crate::state) fn edit(&mut self, known: &Agent, edit: &AgentEdit) -> Decision {
+        not_removed(known)?;
+        let runs = known.desired == Desired::Running;
+        match edit {
+            AgentEdit::Update(spec) => self.update(known, spec.clone(), "the spec was updated")?,
+            AgentEdit::Scale(replicas) if *replicas == known.spec.replicas => {}
+            AgentEdit::Scale(replicas) => {
+                let spec = scaled(&known.spec, *replicas);
+                self.admit_spec(known, &spec)?;
+                self.set_spec(known, spec);
+            }
+            AgentEdit::Rollback(to) => {
+                let past = rollback::target(known, *to)?;
+                let reason = format!("rolled back to generation {}", past.generation);
+                self.update(known, scaled(&past.spec, known.spec.replicas), &reason)?;
+            }
+            AgentEdit::Restart if runs => {
+                self.revive(known.id, AgentState::is_over);
+                self.restart(known.id, "restarted by an operator");
+            }
+            AgentEdit::Resume if runs => self.resume_rollout(known),
+            AgentEdit::Restart | AgentEdit::Resume => return self.set_desired(known, Desired::Running),
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn update(&mut self, known: &Agent, spec: Arc<AgentSpec>, reason: &str) -> Result<(), Rejection> {
+        if spec == known.spec {
+            return Ok(());
+        }
+        self.admit_spec(known, &spec)?;
+        let same_process = spec.runs_as(&known.spec);
+        self.set_spec(known, spec);
+        if same_process {
+            self.revive(known.id, |state| state == AgentState::CrashLoop);
+        } else {
+            self.revive(known.id, |state| state.is_over() || state.is_unplaced());
+            self.begin_rollout(known, reason);
+        }
+        Ok(())
+    }
+
+    /// Has all placements of now replaced.
+    pub(in crate::state) fn restart(&mut self, id: AgentId, reason: &str) {
+        if let Some(known) = self.agents.get(&id).cloned() {
+            let revision = self.revision;
+            self.change_agent(id, |agent| agent.restarted = revision);
+            self.begin_rollout(&known, reason);
+        }
+    }
+
+    fn admit_spec(&self, known: &Agent, spec: &AgentSpec) -> Result<(), Rejection> {
+        if spec.name != known.spec.name {
+            return Err(Rejection::Busy(format!(
+                "agent `{}` keeps its name: deploy `{}` as another agent",
+                known.spec.name, spec.name
+            )));
+        }
+        self.room_for_replicas(known.replicas.len(), spec.replicas)?;
+        self.room_for_spec(0, spec.bytes())
+    }
+
+    /// Makes a spec the next generation.
+    pub(super) fn set_spec(&mut self, known: &Agent, spec: Arc<AgentSpec>) {
+        let placements: Vec<_> = self.placements_of(known.id).cloned().collect();
+        let generation = known.generation + 1;
+        let history = self.history_with(known, &placements);
+        let mut replicas = Vec::from_iter(known.replicas.iter().cloned());
+        replicas.resize(replicas.len().max(spec.replicas as usize), self.new_replica());
+        let unwanted = replicas.iter_mut().skip(known.spec.replicas as usize);
+        unwanted.for_each(|replica| replica.begin_anew(self.now));
+        self.change_agent(known.id, |agent| {
+            (agent.spec, agent.generation) = (spec.clone(), generation);
+            (agent.history, agent.replicas) = (history, replicas.into_iter().collect());
+        });
+        // Specs may be large, and placements many: each spec is compared once.
+        let past = known.history.iter().map(|past| (past.generation, &past.spec));
+        let alike = past
+            .chain([(known.generation, &known.spec)])
+            .filter(|(_, past)| spec.runs_as(past));
+        let alike: Vec<_> = alike.map(|(generation, _)| generation).collect();
+        for placement in &placements {
+            if placement.replica.ordinal > spec.replicas {
+                self.dismiss(placement, "the agent was scaled down");
+            } else if alike.contains(&placement.generation) && !planted!(RevertReplacesAll) {
+                self.replace_placement(
+                    placement,
+                    Placement {
+                        generation,
+                        ..(**placement).clone()
+                    },
+                );
+            }
+        }
+        self.drop_surplus(known.id);
+    }
+
+    /// An agent's history once its spec of now is part of it.
+    fn history_with(&self, known: &Agent, placements: &[Arc<Placement>]) -> Box<[PastSpec]> {
+        let needed = |past: &&PastSpec| {
+            past.generation + HISTORY > known.generation
+                || known
+                    .rollout
+                    .as_ref()
+                    .is_some_and(|rollout| rollout.from == past.generation)
+                || placements
+                    .iter()
+                    .any(|placement| placement.generation == past.generation)
+        };
+        let last = PastSpec {
+            generation: known.generation,
+            spec: known.spec.clone(),
+            until: self.now,
+            unproven: self.is_v2() && self.is_unproven(known),
+        };
+        known
+            .history
+            .iter()
+            .filter(needed)
+            .cloned()
+            .chain([last])
+            .collect()
+    }
+}
+
+/// The same spec with so many replicas.
+pub(super) fn scaled(spec: &AgentSpec, replicas: u32) -> Arc<AgentSpec> {
+    Arc::new(AgentSpec {
+        replicas,
+        ..spec.clone()
+    })
+}

@@ -1,0 +1,237 @@
+//! Checkpoints, and the blobs that they name.
+//!
+//! Only the active placement of a replica writes its checkpoints, or an operator while it has no placement. So a runner that
+//! was told the latest one when it got the placement knows of all later ones. They stay until their agent is deleted.
+//!
+//! A blob is stored before the entry that names it, and that entry may come late or never. So a manager keeps each blob
+//! that it has stored until a `Collect` has passed the revision of its storing; after that no entry can name it.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    command::{CheckpointCommand, Condition, Outcome, Rejection, Stored, Writer},
+    model::{Agent, AgentId, Blob, BlobId, Checkpoint, Desired, ObjectKind, ReplicaId, Revision},
+    state::{Decision, Index, State},
+};
+
+impl State {
+    pub(in crate::state) fn decide_checkpoint(&mut self, command: &CheckpointCommand) -> Decision {
+        match command {
+            CheckpointCommand::Put {
+                replica,
+                writer,
+                stored,
+                condition,
+            } => self.put_checkpoint(*replica, *writer, *stored, condition),
+            CheckpointCommand::Remove { replica, version } => self.remove_checkpoint(*replica, *version),
+            CheckpointCommand::RecordLosses { lost, cleared } => self.record_losses(lost, cleared),
+            CheckpointCommand::Collect { before } => {
+                self.collected = self.collected.max(self.revision.min(*before));
+                Ok(Outcome::Done)
+            }
+        }
+    }
+
+    fn put_checkpoint(
+        &mut self,
+        replica: ReplicaId,
+        writer: Option<Writer>,
+        Stored { blob, as_of, quota }: Stored,
+        condition: &Condition,
+    ) -> Decision {
+        self.may_save(replica, writer)?;
+        let (latest, epoch) = (self.checkpoint(replica), writer.map_or(0, |writer| writer.epoch));
+        if let Err(rejection) = condition.check(latest.map(|one| one.version)) {
+            // The answer to the first try was lost. Otherwise the same bytes get a new version, too: that refuses a late write.
+            let same = latest.filter(|one| writer.is_some() && (one.blob, one.epoch) == (blob, epoch));
+            return same.map(Outcome::CheckpointSaved).ok_or(rejection);
+        }
+        Blob::check_size(blob.bytes).map_err(|why| Rejection::Refused(why.into()))?;
+        if as_of < self.collected {
+            return Err(Rejection::Busy(
+                "its bytes were stored too long ago: send it again".into(),
+            ));
+        }
+        self.room_for_checkpoint(replica, blob, quota)?;
+        let saved = Checkpoint {
+            version: self.revision,
+            blob,
+            epoch,
+            at: self.now,
+        };
+        let kept = self.outliving_next(replica).iter().copied().chain([saved]);
+        self.set_checkpoints(replica, kept.collect());
+        Ok(Outcome::CheckpointSaved(saved))
+    }
+
+    /// Whether a process may write a replica's checkpoints now, or else an operator.
+    ///
+    /// # Errors
+    /// `Refused` for a process that is fenced, `NotFound` and `Busy` for an operator.
+    pub fn may_save(&self, replica: ReplicaId, writer: Option<Writer>) -> Result<(), Rejection> {
+        let Some(writer) = writer else {
+            let agent = self.agents.get(&replica.agent);
+            let agent = agent.filter(|agent| agent.replica(replica.ordinal).is_some());
+            return agent.map_or_else(
+                || Err(no_replica(replica)),
+                |agent| self.has_no_process(agent, replica),
+            );
+        };
+        let acts = self.active(replica).is_some_and(|one| {
+            let runner = self.containers.get(&one.container);
+            (one.id, one.epoch) == (writer.placement, writer.epoch)
+                && runner.is_some_and(|runner| runner.holds(writer.boot))
+        });
+        if acts || planted!(StaleCheckpointAccepted) {
+            return Ok(());
+        }
+        Err(Rejection::Refused(format!(
+            "epoch {} is over: this process is not the replica any more",
+            writer.epoch
+        )))
+    }
+
+    fn has_no_process(&self, agent: &Agent, replica: ReplicaId) -> Result<(), Rejection> {
+        if self.placements_of_replica(replica).next().is_none() {
+            return Ok(());
+        }
+        let (name, ordinal) = (&agent.spec.name, replica.ordinal);
+        Err(Rejection::Busy(match agent.desired {
+            Desired::Running => format!(
+                "replica {name}/{ordinal} is placed, and its checkpoint is its own: run `quorate agent pause {name} --wait` first"
+            ),
+            _ => format!("replica {name}/{ordinal} is still stopping: try again once it has"),
+        }))
+    }
+
+    /// Whether the cluster has room for one more checkpoint. One that takes no more than those that it replaces always has.
+    ///
+    /// # Errors
+    /// `Quota`.
+    pub fn room_for_checkpoint(&self, replica: ReplicaId, blob: Blob, quota: u64) -> Result<(), Rejection> {
+        let weight = |all: &[Checkpoint]| all.iter().map(|one| one.blob.weight()).sum::<u64>();
+        let freed = weight(self.checkpoints(replica)) - weight(self.outliving_next(replica));
+        let total = self.index.blob_bytes - freed + blob.weight();
+        if total <= quota || blob.weight() <= freed {
+            return Ok(());
+        }
+        Err(Rejection::Quota(format!(
+            "all checkpoints together would take {total} bytes, over the quota of {quota}: remove some, lower `checkpoint.keep`, or raise `blobs.quota` of the managers"
+        )))
+    }
+
+    /// The checkpoints of a replica that stay when the next one comes.
+    fn outliving_next(&self, replica: ReplicaId) -> &[Checkpoint] {
+        let agent = self.agents.get(&replica.agent);
+        let policy = agent.and_then(|agent| agent.spec.checkpoint).unwrap_or_default();
+        let (all, age) = (
+            self.checkpoints(replica),
+            Duration::from_secs(policy.keep_seconds.into()),
+        );
+        let too_old = all.partition_point(|one| !age.is_zero() && self.now.since(one.at) > age);
+        let too_many = (all.len() + 1).saturating_sub(policy.keep.max(1) as usize);
+        &all[too_old.max(too_many)..]
+    }
+
+    fn remove_checkpoint(&mut self, replica: ReplicaId, version: Revision) -> Decision {
+        let (all, agent) = (self.checkpoints(replica), self.agents.get(&replica.agent));
+        let agent = agent.filter(|_| all.iter().any(|one| one.version == version));
+        let agent = agent.ok_or_else(|| Rejection::NotFound {
+            kind: ObjectKind::Checkpoint,
+            name: version.to_string(),
+        })?;
+        if all.last().is_some_and(|latest| latest.version == version) {
+            self.has_no_process(agent, replica)?;
+        }
+        let kept = all.iter().copied().filter(|one| one.version != version);
+        self.set_checkpoints(replica, kept.collect());
+        Ok(Outcome::Done)
+    }
+
+    fn set_checkpoints(&mut self, replica: ReplicaId, kept: Arc<[Checkpoint]>) {
+        kept.iter().for_each(|one| self.index.note_blob(one.blob));
+        let before = if kept.is_empty() {
+            self.checkpoints.remove(&replica)
+        } else {
+            self.checkpoints.insert(replica, kept)
+        };
+        for one in before.iter().flat_map(|before| before.iter()) {
+            self.index.forget_blob(one.blob);
+        }
+    }
+
+    /// Forgets the checkpoints of an agent that is gone.
+    pub(in crate::state) fn drop_checkpoints(&mut self, agent: AgentId) {
+        let replicas: Vec<_> = self.checkpoints_of(agent).map(|(replica, _)| replica).collect();
+        for replica in replicas {
+            self.set_checkpoints(replica, Arc::default());
+        }
+    }
+
+    /// The latest checkpoint of a replica.
+    pub fn checkpoint(&self, replica: ReplicaId) -> Option<Checkpoint> {
+        self.checkpoints(replica).last().copied()
+    }
+
+    /// The checkpoints of a replica, oldest first.
+    pub fn checkpoints(&self, replica: ReplicaId) -> &[Checkpoint] {
+        self.checkpoints.get(&replica).map_or(&[], |all| all)
+    }
+
+    /// Those of each replica that an agent has or had, by ordinal.
+    pub fn checkpoints_of(&self, agent: AgentId) -> impl Iterator<Item = (ReplicaId, &[Checkpoint])> {
+        let of = |ordinal| ReplicaId { agent, ordinal };
+        let all = self.checkpoints.range(of(0)..=of(u32::MAX));
+        all.map(|(replica, all)| (*replica, &**all))
+    }
+
+    /// All blobs that are named, by id.
+    pub fn blobs(&self) -> impl Iterator<Item = Blob> {
+        self.index.blobs.values().map(|(blob, _)| *blob)
+    }
+
+    /// Whether a blob is named.
+    pub fn names_blob(&self, id: BlobId) -> bool {
+        self.index.blobs.contains_key(&id)
+    }
+
+    /// What all checkpoints take of the quota, in bytes.
+    pub fn blob_bytes(&self) -> u64 {
+        self.index.blob_bytes
+    }
+
+    /// No entry will name a blob that was stored before this revision and is not named now.
+    pub fn collected(&self) -> Revision {
+        self.collected
+    }
+}
+
+fn no_replica(replica: ReplicaId) -> Rejection {
+    Rejection::NotFound {
+        kind: ObjectKind::Agent,
+        name: replica.to_string(),
+    }
+}
+
+impl Index {
+    pub(in crate::state) fn note_blob(&mut self, blob: Blob) {
+        self.blob_bytes += blob.weight();
+        self.name_blob(blob);
+    }
+
+    /// Keeps a blob, and counts nothing against the quota of checkpoints.
+    pub(in crate::state) fn name_blob(&mut self, blob: Blob) {
+        self.blobs.entry(blob.id).or_insert((blob, 0)).1 += 1;
+    }
+
+    fn forget_blob(&mut self, blob: Blob) {
+        self.blob_bytes -= blob.weight();
+        self.unname_blob(blob);
+    }
+
+    pub(in crate::state) fn unname_blob(&mut self, blob: Blob) {
+        if let Some((blob, names @ 2..)) = self.blobs.remove(&blob.id) {
+            self.blobs.insert(blob.id, (blob, names - 1));
+        }
+    }
+}

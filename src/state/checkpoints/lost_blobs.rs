@@ -1,0 +1,82 @@
+//! Blobs of which no manager has an intact copy.
+//!
+//! The leader records each loss once. It is reported until a copy reappears, or until the checkpoints and messages that
+//! need the blob are deleted.
+
+use crate::{
+    command::Outcome,
+    model::{BlobId, BlobOwner, EventType, Subject},
+    state::{Decision, State},
+};
+
+impl State {
+    pub(in crate::state) fn record_losses(
+        &mut self,
+        lost: &[(BlobId, BlobOwner)],
+        cleared: &[BlobId],
+    ) -> Decision {
+        for id in cleared {
+            self.lost_blobs.remove(id);
+        }
+        for (id, owner) in lost {
+            if !self.names_blob(*id) || self.lost_blobs.contains_key(id) {
+                continue;
+            }
+            self.lost_blobs.insert(*id, self.now);
+            let (subject, name) = match owner {
+                BlobOwner::Checkpoint { agent, name, .. } => (Subject::Agent(*agent), Some(name)),
+                BlobOwner::Message { address, .. } | BlobOwner::DeadLetter { address, .. } => {
+                    (Subject::Mailbox, address.name())
+                }
+            };
+            let reason = format!("{owner} is lost on all managers; run `quorate cluster health`");
+            self.tell_of(subject, name.cloned(), (EventType::DataLost, reason));
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// The blobs that are recorded as lost. A record briefly outlives the last object that needed its blob.
+    pub fn lost_blobs(&self) -> impl Iterator<Item = BlobId> {
+        self.lost_blobs.keys().copied()
+    }
+
+    /// Whether a blob is recorded as lost.
+    pub fn is_blob_lost(&self, id: BlobId) -> bool {
+        self.lost_blobs.contains_key(&id)
+    }
+
+    /// The objects that need the `wanted` blobs. This scans all checkpoints and messages.
+    pub fn blob_owners(&self, wanted: &dyn Fn(BlobId) -> bool) -> Vec<(BlobId, BlobOwner)> {
+        let mut owners = Vec::new();
+        for (replica, checkpoints) in &self.checkpoints {
+            for checkpoint in checkpoints.iter().filter(|one| wanted(one.blob.id)) {
+                let owner = self
+                    .agents
+                    .get(&replica.agent)
+                    .map(|agent| BlobOwner::Checkpoint {
+                        agent: replica.agent,
+                        name: agent.spec.name.clone(),
+                        replica: replica.ordinal,
+                        version: checkpoint.version,
+                    });
+                owners.extend(owner.map(|owner| (checkpoint.blob.id, owner)));
+            }
+        }
+        for (id, mailbox) in &self.mailboxes {
+            for message in mailbox.messages() {
+                if let Some(blob) = message.post.blob.filter(|blob| wanted(blob.id)) {
+                    let address = self.address_of(id).unwrap_or_else(|| message.post.to.clone());
+                    let number = message.number;
+                    owners.push((blob.id, BlobOwner::Message { address, number }));
+                }
+            }
+        }
+        for dead in self.dead_letters.values() {
+            if let Some(blob) = dead.message.post.blob.filter(|blob| wanted(blob.id)) {
+                let (address, number) = (dead.address.clone(), dead.number);
+                owners.push((blob.id, BlobOwner::DeadLetter { address, number }));
+            }
+        }
+        owners
+    }
+}

@@ -1,0 +1,6 @@
+//! Cluster-wide state: identity, manager ids, the cluster version, quotas, the event log and disaster recovery.
+
+mod commands;
+pub(super) mod events;
+pub(super) mod quota;
+mod recovery;

@@ -1,0 +1,113 @@
+//! Bounds of the whole cluster: what a client can make it hold.
+
+#[cfg(doc)]
+use crate::model::{AgentSpec, Container};
+use crate::{
+    command::Rejection,
+    model::{MAX_REPLICAS, ObjectKind, text::foreign},
+    state::State,
+};
+
+/// Agents in all, and replicas in all.
+pub const MAX_AGENTS: usize = 2_000_000;
+/// Containers in all.
+pub const MAX_CONTAINERS: usize = 100_000;
+/// Containers whose runners joined with the same join token, above which it lets nobody in who needs a new record: as many
+/// as one manager holds sessions.
+pub const MAX_JOINED: usize = 20_000;
+/// Engines in all.
+pub const MAX_ENGINES: usize = 1_000;
+/// Pools in all.
+pub const MAX_POOLS: usize = 100;
+/// API tokens in all, and join tokens in all.
+pub const MAX_TOKENS: usize = 10_000;
+/// Secrets in all: 256 MiB if each is as large as it may be.
+pub const MAX_SECRETS: usize = 4_096;
+/// Names and values of all configs together, in bytes.
+pub const MAX_CONFIG_TOTAL_BYTES: u64 = 1 << 30;
+/// The specs of all agents together, in bytes of [`AgentSpec::bytes`].
+pub const MAX_SPEC_TOTAL_BYTES: u64 = 1 << 30;
+/// The records of all containers together, in bytes of [`Container::bytes`], above which there are no new ones. Those
+/// that are there have bounds of their own, and no runner is kept out of its record for what others hold.
+pub const MAX_CONTAINER_TOTAL_BYTES: u64 = 1 << 30;
+
+/// Refuses one more when there are `limit` already.
+pub(in crate::state) fn room(count: usize, limit: usize, kind: ObjectKind) -> Result<(), Rejection> {
+    if count < limit {
+        return Ok(());
+    }
+    Err(Rejection::Quota(format!(
+        "the cluster holds {count} {}, its bound: remove some first",
+        kind.plural()
+    )))
+}
+
+/// Texts that runners and engines choose are kept up to this many characters.
+const MAX_TEXT: usize = 512;
+
+/// A text that others chose, shortened so that it can't fill the state, and without what a terminal would act on.
+pub(in crate::state) fn bounded(text: &str) -> String {
+    foreign(text, MAX_TEXT)
+}
+
+/// The id that a runner says its container has on its engine, if it can be one: it is shown, and others are found by it.
+pub(in crate::state) fn engine_id(told: Option<&String>) -> Option<&str> {
+    let part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+    told.map(String::as_str)
+        .filter(|id| (1..=128).contains(&id.len()) && id.bytes().all(part))
+}
+
+impl State {
+    /// About how many bytes what it holds for others takes: all that has a bound in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.config_bytes + self.index.spec_bytes + self.index.container_bytes + self.hub_totals().bytes
+    }
+
+    /// Refuses one more container when there are as many as there may be, or their records hold as much.
+    pub(in crate::state) fn room_for_container(&self) -> Result<(), Rejection> {
+        room(self.containers.len(), MAX_CONTAINERS, ObjectKind::Container)?;
+        let total = self.index.container_bytes;
+        if total < MAX_CONTAINER_TOTAL_BYTES {
+            return Ok(());
+        }
+        Err(Rejection::Quota(format!(
+            "the records of all containers together hold {total} bytes, over the bound of {MAX_CONTAINER_TOTAL_BYTES}: remove some first, or give them fewer labels"
+        )))
+    }
+
+    /// Refuses a number of replicas for an agent that has `old` now.
+    pub(in crate::state) fn room_for_replicas(&self, old: usize, new: u32) -> Result<(), Rejection> {
+        let total = self.index.replicas - old + new as usize;
+        Err(Rejection::Quota(if !(1..=MAX_REPLICAS).contains(&new) {
+            format!("an agent has 1 to {MAX_REPLICAS} replicas, not {new}")
+        } else if total > MAX_AGENTS {
+            format!(
+                "all agents together would have {total} replicas, over the bound of {MAX_AGENTS}: scale some down first"
+            )
+        } else {
+            return Ok(());
+        }))
+    }
+
+    /// Refuses specs that would be over the bound together, after one changes from `old` to `new` bytes.
+    pub(in crate::state) fn room_for_spec(&self, old: u64, new: u64) -> Result<(), Rejection> {
+        let total = self.index.spec_bytes - old + new;
+        if total <= MAX_SPEC_TOTAL_BYTES {
+            return Ok(());
+        }
+        Err(Rejection::Quota(format!(
+            "the specs of all agents together would hold {total} bytes, over the bound of {MAX_SPEC_TOTAL_BYTES}: delete agents first, or make specs smaller"
+        )))
+    }
+
+    /// The bytes of all configs after one changes from `old` to `new` bytes.
+    pub(in crate::state) fn config_bytes_after(&self, old: u64, new: u64) -> Result<u64, Rejection> {
+        let total = self.config_bytes - old + new;
+        if total <= MAX_CONFIG_TOTAL_BYTES {
+            return Ok(total);
+        }
+        Err(Rejection::Quota(format!(
+            "all configs together would hold {total} bytes, over the bound of {MAX_CONFIG_TOTAL_BYTES}: delete some first"
+        )))
+    }
+}

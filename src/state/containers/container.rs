@@ -1,0 +1,429 @@
+//! Containers: sessions, liveness.
+//!
+//! The one rule that everything here serves: an exclusive agent leaves its container only when the
+//! container is *fenced*, that is, proven unable to act. Silence alone never fences; a verdict by
+//! the liveness clock, the runner's own goodbye or an engine's report of death does.
+
+use std::{ops::Bound, sync::Arc};
+
+use super::incarnations::{Admission, Asking};
+use crate::{
+    command::{Condition, ContainerCommand, Outcome, Rejection},
+    model::{
+        Capabilities, CapacityBounds, Container, ContainerId, ContainerLabels, ContainerState,
+        DisconnectPolicy, HealthStatus, Labels, Name, Networks, ObjectKind, Resources, Starts,
+    },
+    state::{
+        Decision, Placed, State,
+        cluster::quota::{bounded, engine_id},
+        engines::{adopt, locate},
+    },
+};
+
+impl State {
+    pub(in crate::state) fn decide_container(&mut self, command: &ContainerCommand) -> Decision {
+        match command {
+            ContainerCommand::Enroll {
+                id,
+                token,
+                name,
+                engine_container,
+            } => self.enroll(*id, *token, name, engine_id(engine_container.as_ref())),
+            ContainerCommand::Register { id, name, labels } => {
+                self.room_for_container()?;
+                if self.index.container_names.contains_key(name) || self.containers.contains_key(id) {
+                    return Err(Rejection::Exists {
+                        kind: ObjectKind::Container,
+                        name: name.to_string(),
+                    });
+                }
+                let reason = "registered; its runner has not joined yet";
+                let mut container =
+                    self.blank_container(*id, name.clone(), ContainerState::Registered, reason);
+                container.labels.operator = labels.clone();
+                self.insert_container(container);
+                Ok(Outcome::Enrolled(*id))
+            }
+            ContainerCommand::Connect { .. } => self.connect(command),
+            ContainerCommand::Judge { .. } => self.judge(command),
+            ContainerCommand::Leave { id, boot } => {
+                let known = self.known_container(*id)?;
+                if known.boot == 0 || known.boot != *boot {
+                    return Err(Rejection::Busy(format!("{id} has no runner of this start")));
+                }
+                self.bury(&known, ContainerState::Stopped, "its runner left");
+                Ok(Outcome::Done)
+            }
+            ContainerCommand::Observe { engine, as_of, found } => self.observe(*engine, *as_of, found),
+            ContainerCommand::Remove { id, condition } => self.remove_container(*id, condition),
+            ContainerCommand::Cordon {
+                id,
+                reason,
+                condition,
+            } => self.cordon(*id, Some(reason), condition),
+            ContainerCommand::Uncordon { id, condition } => self.cordon(*id, None, condition),
+            ContainerCommand::Assess { id, boot, assessment } => self.assess(*id, *boot, assessment),
+            ContainerCommand::Approve { .. } => self.approve(command),
+            ContainerCommand::Adopt { .. } => self.adopt(command),
+            ContainerCommand::Expose { id, boot, rival } => self.expose(*id, *boot, *rival),
+            ContainerCommand::Label {
+                id,
+                labels,
+                condition,
+            } => self.label(*id, labels, condition),
+            ContainerCommand::Forget { ids, after } => self.forget_stopped(ids, *after),
+            ContainerCommand::Locate {
+                id,
+                boot,
+                engine_container,
+                answer,
+            } => self.locate(*id, *boot, engine_container, answer),
+            ContainerCommand::Limit { .. } => self.limit(command),
+            ContainerCommand::CutOff { id, boot, reason } => self.cut_off(*id, *boot, reason),
+            ContainerCommand::PinRunner { id, key, ca } => self.pin_runner(*id, *key, *ca),
+            ContainerCommand::Quarantine { id } => self.quarantine(*id),
+        }
+    }
+
+    fn connect(&mut self, command: &ContainerCommand) -> Decision {
+        let ContainerCommand::Connect {
+            id,
+            boot,
+            manager,
+            address,
+            engine_container,
+            labels,
+            capabilities,
+            resources,
+            start,
+            as_of,
+        } = command
+        else {
+            return Ok(Outcome::Done);
+        };
+        let known = self.known_container(*id)?;
+        if *boot == 0 {
+            return Err(Rejection::Refused(
+                "a runner's start is never numbered zero".into(),
+            ));
+        }
+        let asking = Asking {
+            boot: *boot,
+            start,
+            manager: *manager,
+            address,
+            as_of: *as_of,
+        };
+        match asking.admission(&known)? {
+            Admission::Opens => {}
+            Admission::Open => return Ok(Outcome::Done),
+            Admission::Waits => return Ok(self.let_wait(&known, &asking)),
+            Admission::Refused => return Ok(self.refuse_start(&known, &asking)),
+        }
+        let restarted = known.boot != *boot;
+        let mut open = (*known).clone();
+        open.state = ContainerState::Ready;
+        open.reason = "its session is open".into();
+        open.fenced = false;
+        open.silent_since = 0;
+        if restarted {
+            open.boot = *boot;
+            open.started = self.revision;
+            open.assessment = None;
+            open.cut_off = None;
+            open.drain.take_if(|drain| drain.by_runner);
+        }
+        open.starts = Starts {
+            last: *boot,
+            number: open.started,
+            shown: *start,
+            refused: known.starts.refused,
+            ..Starts::default()
+        };
+        open.connected = self.revision;
+        open.manager = Some(*manager);
+        open.enrolled = true;
+        open.fingerprint = None;
+        if let Some(token) = open.invited.take() {
+            self.join_tokens.remove(&token);
+        }
+        open.address = Some(bounded(address));
+        // Another start may run elsewhere, in no container that it knows of. Of the first one it was found out when it joined.
+        let moved = known.starts.last != 0 && known.starts.last != *boot;
+        let theirs = engine_id(engine_container.as_ref());
+        if moved || theirs.is_some() {
+            locate::claim(&mut open, theirs, moved);
+        }
+        open.labels.runner = labels.without_own();
+        open.capabilities = Capabilities {
+            platform: bounded(&capabilities.platform),
+            runner: bounded(&capabilities.runner),
+        };
+        open.resources = *resources;
+        adopt::connected(&mut open);
+        self.replace_container(&known, open);
+        if restarted {
+            self.note_runner_restart(*id);
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Takes a verdict of the liveness clock in, if it still is about the container as it is now and
+    /// comes from the leader that appended it.
+    fn judge(&mut self, command: &ContainerCommand) -> Decision {
+        let ContainerCommand::Judge {
+            id,
+            version,
+            term,
+            state,
+            fenced,
+            reason,
+        } = command
+        else {
+            return Ok(Outcome::Done);
+        };
+        use ContainerState::{Lost, Ready, Suspect};
+        let known = self.known_container(*id)?;
+        let busy = |why: String| Err(Rejection::Busy(why));
+        if *term != self.term {
+            return busy(format!("{id} was judged in term {term}, which is over"));
+        }
+        if known.version != *version {
+            return busy(format!("{id} has changed since it was judged"));
+        }
+        let follows = match (known.state, state, fenced) {
+            (Ready, Suspect, false) | (Ready | Suspect, Lost, _) | (Lost, Lost, true) => true,
+            (Suspect | Lost, Ready, false) => known.boot != 0,
+            _ => false,
+        };
+        if !follows {
+            return busy(format!("{id} can't go from {:?} to {state:?}", known.state));
+        }
+        if *state == Lost && self.breaker.open.is_some() && !planted!(BreakerIgnored) {
+            return busy(format!(
+                "{id} may be cut off with many others: the breaker is open"
+            ));
+        }
+        let reason = self.reason_while_open(*state, bounded(reason));
+        self.set_container(&known, *state, *fenced, &reason);
+        Ok(Outcome::Done)
+    }
+
+    /// Moves a container to a state; placements end as the state demands.
+    pub(in crate::state) fn set_container(
+        &mut self,
+        known: &Arc<Container>,
+        state: ContainerState,
+        fenced: bool,
+        reason: &str,
+    ) {
+        if known.state == state && known.fenced == fenced {
+            return;
+        }
+        let mut moved = (**known).clone();
+        moved.state = state;
+        moved.fenced = fenced;
+        moved.reason = reason.to_owned();
+        if fenced {
+            moved.starts.ended = self.revision;
+            moved.starts.rival = None;
+        }
+        if state == ContainerState::Ready {
+            moved.silent_since = 0;
+            adopt::connected(&mut moved);
+        } else if known.state == ContainerState::Ready {
+            moved.silent_since = self.revision;
+        }
+        self.replace_container(known, moved);
+        let why = format!("its container `{}` is gone: {reason}", known.name);
+        if fenced {
+            self.end_placements(known.id, &why, |_| true);
+        } else if state == ContainerState::Lost {
+            self.end_placements(known.id, &why, |spec| {
+                spec.on_disconnect == DisconnectPolicy::AtLeastOnce || planted!(FenceNotAwaited)
+            });
+        }
+    }
+
+    /// Proof of death: what was never trusted is forgotten, the rest is `lost` or `stopped` and fenced at
+    /// once, and no late heartbeat of the dead start counts any more.
+    pub(in crate::state) fn bury(&mut self, known: &Arc<Container>, end: ContainerState, reason: &str) {
+        match known.state {
+            ContainerState::Candidate => return self.drop_container(known),
+            // Who said goodbye is not missed, however its process then ended.
+            ContainerState::Stopped => return,
+            _ => self.set_container(known, end, true, reason),
+        }
+        let Some(dead) = self.containers.get(&known.id).filter(|c| c.boot != 0).cloned() else {
+            return;
+        };
+        let mut silent = Container {
+            boot: 0,
+            started: 0,
+            connected: 0,
+            manager: None,
+            silent_since: 0,
+            ..(*dead).clone()
+        };
+        silent.starts.ended = self.revision;
+        self.replace_container(&dead, silent);
+    }
+
+    fn remove_container(&mut self, id: ContainerId, condition: &Condition) -> Decision {
+        let known = self.known_container(id)?;
+        condition.check(Some(known.version))?;
+        let agents = self.placed(id).map_or(0, |p| p.placements.len());
+        if agents > 0 {
+            return Err(Rejection::Busy(format!(
+                "container `{}` still has {agents} agents: drain it first, or stop or delete them",
+                known.name
+            )));
+        }
+        self.drop_container(&known);
+        Ok(Outcome::Done)
+    }
+
+    pub(in crate::state) fn blank_container(
+        &self,
+        id: ContainerId,
+        name: Name,
+        state: ContainerState,
+        reason: &str,
+    ) -> Container {
+        Container {
+            id,
+            name,
+            state,
+            since: self.now,
+            reason: reason.to_owned(),
+            fenced: false,
+            cordoned: None,
+            drain: None,
+            silent_since: 0,
+            engine: None,
+            engine_container: None,
+            engine_claim: None,
+            engine_name: None,
+            address: None,
+            fingerprint: None,
+            invited: None,
+            image: None,
+            networks: Networks::default(),
+            health: HealthStatus::Unchecked,
+            labels: ContainerLabels::default(),
+            capabilities: Capabilities::default(),
+            resources: Resources::default(),
+            bounds: CapacityBounds::default(),
+            assessment: None,
+            adoption: None,
+            enrolled: false,
+            boot: 0,
+            started: 0,
+            connected: 0,
+            manager: None,
+            starts: Starts::default(),
+            cloned: None,
+            cut_off: None,
+            joined_with: None,
+            version: self.revision,
+            registered_at: self.now,
+        }
+    }
+
+    pub(in crate::state) fn known_container(&self, id: ContainerId) -> Result<Arc<Container>, Rejection> {
+        self.containers
+            .get(&id)
+            .cloned()
+            .ok_or_else(|| Rejection::NotFound {
+                kind: ObjectKind::Container,
+                name: id.to_string(),
+            })
+    }
+
+    pub(in crate::state) fn insert_container(&mut self, mut container: Container) -> Arc<Container> {
+        container.version = self.revision;
+        let before = self.containers.get(&container.id);
+        if before.is_none_or(|before| before.state != container.state) {
+            container.since = self.now;
+        }
+        self.index.note_container(&container);
+        let container = Arc::new(container);
+        self.containers.insert(container.id, container.clone());
+        container
+    }
+
+    pub(in crate::state) fn replace_container(
+        &mut self,
+        old: &Arc<Container>,
+        new: Container,
+    ) -> Arc<Container> {
+        self.index.forget_container(old);
+        self.drop_adoption_token(old, new.adoption.as_ref());
+        self.insert_container(new)
+    }
+
+    pub(in crate::state) fn drop_container(&mut self, old: &Arc<Container>) {
+        self.index.forget_container(old);
+        // Without its record the token would be good for any name.
+        if let Some(token) = old.invited {
+            self.join_tokens.remove(&token);
+        }
+        self.drop_adoption_token(old, None);
+        self.containers.remove(&old.id);
+        self.runner_pins.remove(&old.id);
+    }
+
+    /// A container by id.
+    pub fn container(&self, id: ContainerId) -> Option<&Arc<Container>> {
+        self.containers.get(&id)
+    }
+
+    /// A container by name or id.
+    pub fn find_container(&self, name_or_id: &str) -> Option<&Arc<Container>> {
+        let id = match self.index.container_names.get(name_or_id) {
+            Some(id) => *id,
+            None => name_or_id.parse().ok()?,
+        };
+        self.containers.get(&id)
+    }
+
+    /// Containers by id, from after `after` on.
+    pub fn containers(&self, after: Option<ContainerId>) -> impl Iterator<Item = &Arc<Container>> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.containers
+            .range((from, Bound::Unbounded))
+            .map(|(_, container)| container)
+    }
+
+    /// The placements in a container, if there are any.
+    pub fn placed(&self, id: ContainerId) -> Option<&Placed> {
+        self.index.placed.get(&id)
+    }
+}
+
+/// The record without a runner, in a state that waits for another one: nothing that the last one said, and
+/// nothing of the token that it had joined with, is true of that.
+pub(in crate::state) fn vacant(known: &Container, state: ContainerState, reason: &str) -> Container {
+    Container {
+        state,
+        reason: reason.to_owned(),
+        fenced: false,
+        boot: 0,
+        started: 0,
+        connected: 0,
+        manager: None,
+        silent_since: 0,
+        engine_claim: None,
+        address: None,
+        labels: ContainerLabels {
+            token: Labels::default(),
+            runner: Labels::default(),
+            ..known.labels.clone()
+        },
+        capabilities: Capabilities::default(),
+        resources: Resources::default(),
+        bounds: known.bounds.of_operator(),
+        assessment: None,
+        ..known.clone()
+    }
+}

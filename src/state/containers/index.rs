@@ -1,0 +1,42 @@
+//! Containers as they are found by what is in their records, and counted.
+
+use crate::{
+    model::{Container, DrainState},
+    state::Index,
+};
+
+impl Index {
+    pub(in crate::state) fn note_container(&mut self, container: &Container) {
+        self.container_names.insert(container.name.clone(), container.id);
+        if let Some(theirs) = &container.engine_container {
+            self.engine_containers.insert(theirs.clone(), container.id);
+        }
+        if let Some(token) = container.joined_with {
+            *self.joined.entry(token).or_default() += 1;
+        }
+        if let Some(drain) = &container.drain
+            && drain.state != DrainState::Drained
+        {
+            self.draining
+                .insert(container.id, drain, self.placed.get(&container.id));
+        }
+        self.note_candidate(container);
+        self.container_bytes += container.bytes();
+    }
+
+    pub(in crate::state) fn forget_container(&mut self, container: &Container) {
+        self.container_names.remove(&container.name);
+        if let Some(theirs) = &container.engine_container {
+            self.engine_containers.remove(theirs);
+        }
+        if let Some(token) = container.joined_with {
+            let others = self.joined.remove(&token).unwrap_or_default().saturating_sub(1);
+            if others > 0 {
+                self.joined.insert(token, others);
+            }
+        }
+        self.draining.remove(container.id);
+        self.forget_candidate(container);
+        self.container_bytes -= container.bytes();
+    }
+}

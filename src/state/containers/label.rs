@@ -1,0 +1,46 @@
+//! What operators say of containers, beside other sources: their labels, and what they host at most.
+
+use crate::{
+    command::{Condition, ContainerCommand, Outcome},
+    model::{ContainerId, Labels},
+    state::{Decision, State},
+};
+
+impl State {
+    /// Gives a container these labels of operators, in place of all that it had of them.
+    pub(in crate::state) fn label(
+        &mut self,
+        id: ContainerId,
+        labels: &Labels,
+        condition: &Condition,
+    ) -> Decision {
+        let known = self.known_container(id)?;
+        condition.check(Some(known.version))?;
+        if known.labels.operator != *labels {
+            let mut changed = (*known).clone();
+            changed.labels.operator = labels.clone();
+            self.replace_container(&known, changed);
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Says what a container hosts at most, in place of what operators said before.
+    pub(in crate::state) fn limit(&mut self, command: &ContainerCommand) -> Decision {
+        let ContainerCommand::Limit {
+            id,
+            capacity,
+            condition,
+        } = command
+        else {
+            return Ok(Outcome::Done);
+        };
+        let known = self.known_container(*id)?;
+        condition.check(Some(known.version))?;
+        if known.bounds.operator != *capacity {
+            let mut changed = (*known).clone();
+            changed.bounds.operator = *capacity;
+            self.replace_container(&known, changed);
+        }
+        Ok(Outcome::Done)
+    }
+}

@@ -1,0 +1,12 @@
+//! Applies commands to containers: registration, runner sessions, names, labels and cordons.
+
+pub(super) mod container;
+mod cordon;
+mod cut_off;
+mod enroll;
+mod host_info;
+mod incarnations;
+mod index;
+mod label;
+pub(super) mod naming;
+mod stopped;

@@ -1,0 +1,263 @@
+//! Pools: their specs, and which containers they have.
+//!
+//! A container is noted here before any engine is asked to make it, and until an engine has said that it is gone. Its name follows
+//! from its number, so whoever leads can make or remove it as often as it takes.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    command::{Condition, Outcome, PoolCommand, PoolStep, Rejection},
+    model::{
+        Assessment, Container, ContainerId, ContainerState, Engine, EngineId, EngineRef, EngineState, Found,
+        Labels, ObjectKind, OnDeadline, POOL_LABEL, Pool, PoolId, PoolMember, PoolSpec, Resources,
+    },
+    state::{
+        Decision, State,
+        cluster::quota::{MAX_POOLS, bounded, room},
+    },
+};
+
+/// How long the replicas in a container that is given up have to move, before they are stopped.
+const DRAINED_WITHIN: Duration = Duration::from_secs(120);
+
+impl State {
+    pub(in crate::state) fn decide_pool(&mut self, command: &PoolCommand) -> Decision {
+        match command {
+            PoolCommand::Create { id, spec } => return self.create_pool(*id, spec),
+            PoolCommand::Update { id, spec, condition } => {
+                let mut pool = self.pool_to_change(*id, condition)?;
+                if pool.deleted || spec.name != pool.spec.name {
+                    let name = &pool.spec.name;
+                    return Err(Rejection::Busy(format!(
+                        "pool `{name}` is being deleted, or the spec has another name"
+                    )));
+                }
+                self.knows_engines(spec)?;
+                pool.digest.take_if(|_| spec.image != pool.spec.image);
+                pool.found
+                    .take_if(|_| spec.image != pool.spec.image || spec.engines != pool.spec.engines);
+                (pool.spec, pool.trouble) = (spec.clone(), None);
+                self.put_pool(pool);
+            }
+            PoolCommand::Delete { id, condition } => {
+                let pool = self.pool_to_change(*id, condition)?;
+                self.put_pool(Pool {
+                    deleted: true,
+                    reason: "the pool is deleted".into(),
+                    ..pool
+                });
+            }
+            PoolCommand::Step { id, step } => {
+                let mut pool = self.pool_to_change(*id, &Condition::Any)?;
+                self.step_pool(&mut pool, step)?;
+                self.put_pool(pool);
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn create_pool(&mut self, id: PoolId, spec: &Arc<PoolSpec>) -> Decision {
+        room(self.pools.len(), MAX_POOLS, ObjectKind::Pool)?;
+        if self.pools.contains_key(&id) || self.pools().any(|pool| pool.spec.name == spec.name) {
+            return Err(Rejection::Exists {
+                kind: ObjectKind::Pool,
+                name: spec.name.to_string(),
+            });
+        }
+        self.knows_engines(spec)?;
+        self.put_pool(Pool {
+            id,
+            spec: spec.clone(),
+            members: Default::default(),
+            next: 1,
+            digest: None,
+            found: None,
+            reason: "created".into(),
+            trouble: None,
+            deleted: false,
+            version: 0,
+            created_at: self.now,
+        });
+        Ok(Outcome::PoolCreated(id))
+    }
+
+    fn knows_engines(&self, spec: &PoolSpec) -> Result<(), Rejection> {
+        let unknown = spec.engines.iter().find(|name| self.find_engine(name).is_none());
+        unknown.map_or(Ok(()), |name| {
+            Err(Rejection::Busy(format!(
+                "there is no engine `{name}`: `quorate engine ls` shows those that there are"
+            )))
+        })
+    }
+
+    fn pool_to_change(&self, id: PoolId, condition: &Condition) -> Result<Pool, Rejection> {
+        let known = self.pools.get(&id).ok_or_else(|| Rejection::NotFound {
+            kind: ObjectKind::Pool,
+            name: id.to_string(),
+        })?;
+        condition.check(Some(known.version))?;
+        Ok((**known).clone())
+    }
+
+    fn step_pool(&mut self, pool: &mut Pool, step: &PoolStep) -> Result<(), Rejection> {
+        let holds = |holds: bool| {
+            let outdated = || Rejection::Busy("the state has changed since this was planned".into());
+            holds.then_some(()).ok_or_else(outdated)
+        };
+        match step {
+            PoolStep::Grow {
+                first,
+                engines,
+                reason,
+            } => {
+                let given = |id: &EngineId| self.engines_of(pool).any(|one| one.id == *id);
+                holds(*first == pool.next && engines.len() <= pool.room() && engines.iter().all(given))?;
+                for &engine in engines {
+                    pool.members.insert(
+                        pool.next,
+                        PoolMember {
+                            engine,
+                            leaving: false,
+                        },
+                    );
+                    pool.next += 1;
+                }
+                pool.reason = bounded(reason);
+            }
+            PoolStep::Retire { number, idle, reason } => {
+                let record = self.pool_container(pool, *number).cloned();
+                let is_empty = record.as_ref().is_none_or(|one| self.is_idle(one.id));
+                let is_spare = is_empty && pool.staying().count() > pool.spec.min as usize;
+                holds(pool.members.contains_key(number) && (is_spare || !idle))?;
+                if let Some(member) = pool.members.get_mut(number).filter(|member| !member.leaving) {
+                    (member.leaving, pool.reason) = (true, bounded(reason));
+                }
+                if let Some(found) = record.as_ref().and_then(|one| one.assessment.clone()) {
+                    pool.found = Some(found);
+                }
+                match record {
+                    Some(record) if is_empty => {
+                        self.end_placements(record.id, "its pool has given up its container", |_| true);
+                        self.drop_container(&record);
+                    }
+                    Some(record) if !is_retired(&record) => {
+                        let drain = self.new_drain(Some(DRAINED_WITHIN), OnDeadline::Force);
+                        self.set_drain(&record, Some(drain));
+                    }
+                    _ => {}
+                }
+            }
+            PoolStep::Removed(number) => {
+                holds(pool.members.get(number).is_some_and(|member| member.leaving))?;
+                pool.members.remove(number);
+            }
+            PoolStep::Pin { image, digest } => {
+                holds(*image == pool.spec.image)?;
+                pool.digest.get_or_insert_with(|| bounded(digest));
+            }
+            PoolStep::Trouble(why) => pool.trouble = why.as_deref().map(bounded),
+        }
+        Ok(())
+    }
+
+    /// Whether nothing runs in a container, or is about to. A replica that waits to be moved after crashes still needs it.
+    pub fn is_idle(&self, id: ContainerId) -> bool {
+        self.placements_in(id)
+            .all(|one| self.is_v2() && one.is_over() && !self.index.crashed.contains(&one.replica))
+    }
+
+    fn put_pool(&mut self, mut pool: Pool) {
+        if pool.deleted && pool.members.is_empty() {
+            self.pools.remove(&pool.id);
+        } else if self.pools.get(&pool.id).is_none_or(|known| **known != pool) {
+            pool.version = self.revision;
+            self.pools.insert(pool.id, Arc::new(pool));
+        }
+    }
+
+    /// Whether a container that an engine tells of was made by a pool which does not keep it, or by another cluster's.
+    pub(super) fn is_strange_to_pools(&self, engine: EngineId, found: &Found) -> bool {
+        found.labels.get(POOL_LABEL).is_some_and(|id| {
+            let pool = id.parse::<PoolId>().ok().and_then(|id| self.pools.get(&id));
+            let member = pool.and_then(|pool| pool.members.get(&pool.number_of(&found.name)?));
+            member.is_none_or(|member| member.leaving || member.engine != engine)
+        })
+    }
+
+    /// The record of one of a pool's containers, once its engine has told of it.
+    pub fn pool_container(&self, pool: &Pool, number: u64) -> Option<&Arc<Container>> {
+        let (member, known) = (
+            pool.members.get(&number)?,
+            self.find_container(&pool.member_name(number))?,
+        );
+        let there = known
+            .engine
+            .as_ref()
+            .is_some_and(|place| place.engine == member.engine);
+        (there && known.labels.engine.get(POOL_LABEL) == Some(&pool.id.to_string())).then_some(known)
+    }
+
+    /// Supposes that a container of a pool is ready, with so much to host and with what its runner finds. For plans, on a copy of
+    /// the state.
+    pub fn suppose_ready(
+        &mut self,
+        pool: &Pool,
+        number: u64,
+        (resources, assessment): (Resources, Option<Arc<Assessment>>),
+    ) {
+        let name = pool.spec.name.clone();
+        let id = ContainerId(pool.id.0.wrapping_add(number));
+        let mut container = self.blank_container(id, name, ContainerState::Ready, "");
+        let labels = pool
+            .spec
+            .labels
+            .iter()
+            .map(|(key, value)| (key.into(), value.into()));
+        container.labels.engine = Labels::lenient(labels.chain([(POOL_LABEL.into(), pool.id.to_string())])).0;
+        let engine = pool.members.get(&number).map(|member| member.engine);
+        container.engine = engine
+            .or_else(|| self.engine_for(pool, number))
+            .map(|engine| EngineRef {
+                engine,
+                container: String::new(),
+            });
+        (container.resources, container.assessment) = (resources, assessment);
+        self.containers.insert(id, Arc::new(container));
+    }
+
+    /// The engine that a new container of a pool is made on. Those that are connected take turns.
+    pub fn engine_for(&self, pool: &Pool, number: u64) -> Option<EngineId> {
+        let engines = self
+            .engines_of(pool)
+            .filter(|engine| engine.state == EngineState::Connected);
+        let engines: Vec<_> = engines.map(|engine| engine.id).collect();
+        Some(engines[number.checked_rem(engines.len() as u64)? as usize])
+    }
+
+    /// The engines that a pool was given, as far as they are still watched.
+    pub fn engines_of<'a>(&'a self, pool: &'a Pool) -> impl Iterator<Item = &'a Arc<Engine>> {
+        pool.spec.engines.iter().filter_map(|name| self.find_engine(name))
+    }
+
+    /// A pool by id.
+    pub fn pool(&self, id: PoolId) -> Option<&Arc<Pool>> {
+        self.pools.get(&id)
+    }
+
+    /// A pool by name or id.
+    pub fn find_pool(&self, name_or_id: &str) -> Option<&Arc<Pool>> {
+        let named = self.pools().find(|pool| pool.spec.name.as_str() == name_or_id);
+        named.or_else(|| self.pools.get(&name_or_id.parse::<PoolId>().ok()?))
+    }
+
+    /// All pools, by id.
+    pub fn pools(&self) -> impl Iterator<Item = &Arc<Pool>> {
+        self.pools.values()
+    }
+}
+
+/// Whether a container has a drain that is certain to empty it.
+pub fn is_retired(container: &Container) -> bool {
+    let drain = container.drain.as_deref();
+    drain.is_some_and(|drain| drain.deadline.is_some() && drain.on_deadline == OnDeadline::Force)
+}

@@ -1,0 +1,145 @@
+//! The ids of the messages that each sender has sent lately, so that a repeat gets the first answer.
+
+use std::{sync::Arc, time::Duration};
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+
+use super::{HubIndex, Work};
+use crate::{
+    model::{
+        Millis,
+        hub::{Accepted, Sender},
+    },
+    state::{State, store::table},
+};
+
+const KEEP_FOR: Duration = Duration::from_secs(3600);
+/// Of one sender. It pushes out only its own.
+const KEEP_AT_MOST: usize = 100_000;
+/// Of all senders: about 150 MB of memory. Above it no sender's ids become more, but for those of the last call.
+const KEEP_IN_ALL: usize = 1_000_000;
+const KEEP_AT_LEAST: usize = crate::model::hub::MAX_BATCH;
+
+/// The ids of one sender.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::state) struct RecentMessageIds {
+    /// Log time of the last one.
+    last: Millis,
+    /// The number of each message, and how many mailboxes took and refused it.
+    #[serde(deserialize_with = "table::read")]
+    answers: OrdMap<SmolStr, (u64, u32, u32)>,
+    #[serde(deserialize_with = "table::read")]
+    by_number: OrdMap<u64, (SmolStr, Millis)>,
+}
+
+impl HubIndex {
+    pub(super) fn note_seen(&mut self, sender: Sender, seen: &RecentMessageIds) {
+        self.quiet.insert((seen.last.after(KEEP_FOR), sender));
+        self.ids += seen.answers.len();
+    }
+}
+
+impl State {
+    /// The answer that the first message with this id has got.
+    pub(super) fn accepted_before(&self, sender: Sender, id: &SmolStr) -> Option<Accepted> {
+        let (number, recipients, refused) = *self.sent.get(&sender)?.answers.get(id)?;
+        Some(Accepted {
+            id: id.clone(),
+            number,
+            recipients,
+            refused,
+            repeated: true,
+        })
+    }
+
+    pub(super) fn remember(&mut self, sender: Sender, accepted: &Accepted) {
+        let (now, index) = (self.now, &mut self.index.hub);
+        let seen = Arc::make_mut(self.sent.entry(sender).or_default());
+        if seen.last != now || seen.answers.is_empty() {
+            index.quiet.remove(&(seen.last.after(KEEP_FOR), sender));
+            index.quiet.insert((now.after(KEEP_FOR), sender));
+            seen.last = now;
+        }
+        index.ids -= seen.answers.len();
+        let Accepted {
+            id,
+            number,
+            recipients,
+            refused,
+            ..
+        } = accepted;
+        seen.answers.insert(id.clone(), (*number, *recipients, *refused));
+        seen.by_number.insert(*number, (id.clone(), now));
+        let is_crowded = index.ids + seen.answers.len() > KEEP_IN_ALL;
+        let bound = if is_crowded { KEEP_AT_LEAST } else { KEEP_AT_MOST };
+        // Two for each new one, so that they become fewer, and no entry takes long.
+        for _ in 0..2 {
+            if let Some((number, (id, at))) = seen.by_number.get_min().cloned()
+                && (seen.by_number.len() > bound || now.since(at) >= KEEP_FOR)
+            {
+                seen.by_number.remove(&number);
+                seen.answers.remove(&id);
+            }
+        }
+        index.ids += seen.answers.len();
+    }
+
+    pub(super) fn forget_quiet_senders(&mut self, work: &mut Work) {
+        let index = &mut self.index.hub;
+        while let Some((due, sender)) = index.quiet.get_min().copied()
+            && due <= self.now
+            && !work.is_done()
+        {
+            index.quiet.remove(&(due, sender));
+            let ids = self.sent.remove(&sender).map_or(0, |seen| seen.answers.len());
+            index.ids -= ids;
+            work.spend(ids);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use smol_str::ToSmolStr;
+
+    use super::*;
+    use crate::model::TokenId;
+
+    fn remember(state: &mut State, token: u64, numbers: impl Iterator<Item = usize>) {
+        for number in numbers {
+            let accepted = Accepted {
+                id: number.to_smolstr(),
+                number: number as u64,
+                recipients: 1,
+                refused: 0,
+                repeated: false,
+            };
+            state.remember(Sender::Operator(TokenId(token)), &accepted);
+        }
+    }
+
+    fn knows(state: &State, token: u64, number: usize) -> bool {
+        let sender = Sender::Operator(TokenId(token));
+        state.accepted_before(sender, &number.to_smolstr()).is_some()
+    }
+
+    #[test]
+    fn a_sender_pushes_out_only_its_own_ids() {
+        let mut state = State::default();
+        remember(&mut state, 1, 0..1);
+        remember(&mut state, 2, 0..=KEEP_AT_MOST);
+        assert!(knows(&state, 1, 0) && !knows(&state, 2, 0) && knows(&state, 2, 1));
+        assert_eq!(state.index.hub.ids, KEEP_AT_MOST + 1);
+    }
+
+    #[test]
+    fn in_a_crowded_cluster_a_sender_keeps_the_ids_of_its_last_call() {
+        let mut state = State::default();
+        remember(&mut state, 1, 0..2 * KEEP_AT_LEAST);
+        state.index.hub.ids += KEEP_IN_ALL;
+        remember(&mut state, 1, 2 * KEEP_AT_LEAST..4 * KEEP_AT_LEAST);
+        assert!(!knows(&state, 1, 3 * KEEP_AT_LEAST - 1) && knows(&state, 1, 3 * KEEP_AT_LEAST));
+    }
+}

@@ -1,0 +1,42 @@
+//! How long runners may be silent: the windows are one for all managers, and change in the order of the log.
+
+use crate::{
+    command::{Condition, Outcome, Rejection},
+    model::{Liveness, Revision, Windows},
+    state::{Decision, State},
+};
+
+impl State {
+    pub(in crate::state) fn set_windows(&mut self, windows: &Windows, condition: &Condition) -> Decision {
+        condition.check(Some(self.liveness.version))?;
+        if let Some((key, reason)) = windows.problems().first() {
+            return Err(Rejection::Refused(format!("`{key}` {reason}")));
+        }
+        if self.liveness.windows != *windows {
+            let before = self.liveness.in_force().fence;
+            self.liveness = Liveness {
+                windows: *windows,
+                earlier_fence: Some(before).filter(|before| *before > windows.fence),
+                version: self.revision,
+            };
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// The leader has waited for as long as the earlier fence, on its own clock and in its own term.
+    pub(in crate::state) fn drop_earlier_fence(&mut self, term: u64, version: Revision) -> Decision {
+        if term != self.term || version != self.liveness.version {
+            return Err(Rejection::Busy(
+                "the windows have changed since, or another leader waits for them".into(),
+            ));
+        }
+        self.liveness.earlier_fence = None;
+        self.liveness.version = self.revision;
+        Ok(Outcome::Done)
+    }
+
+    /// How long runners may be silent.
+    pub fn liveness(&self) -> &Liveness {
+        &self.liveness
+    }
+}

@@ -1,0 +1,185 @@
+//! Drains: containers whose replicas are to move away.
+//!
+//! A drain stands beside the state of a container, as a cordon does. The leader plans its migrations. What needs no plan follows
+//! here, after each entry: that the container is empty, or that the deadline has passed.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    command::{Outcome, Rejection, Selection},
+    model::{Container, ContainerId, Drain, DrainState, Millis, OnDeadline, Placement, PlacementRole},
+    state::{Decision, State, cluster::quota::bounded},
+};
+
+impl State {
+    pub(in crate::state) fn drain(
+        &mut self,
+        which: &Selection,
+        within: Option<Duration>,
+        on_deadline: OnDeadline,
+    ) -> Decision {
+        let selected = self.select(which)?;
+        for known in &selected {
+            self.set_drain(known, Some(self.new_drain(within, on_deadline)));
+        }
+        Ok(Outcome::Selected(selected.iter().map(|one| one.id).collect()))
+    }
+
+    pub(super) fn undrain(&mut self, which: &Selection) -> Decision {
+        let selected = self.select(which)?;
+        selected.iter().for_each(|known| self.set_drain(known, None));
+        Ok(Outcome::Selected(selected.iter().map(|one| one.id).collect()))
+    }
+
+    pub(super) fn drain_own(&mut self, id: ContainerId, boot: u64) -> Decision {
+        let known = self.known_container(id)?;
+        if !known.holds(boot) {
+            return Err(Rejection::Busy(format!("{id} has no runner of this start")));
+        }
+        let drain = match known.drain.as_deref() {
+            None => Drain {
+                by_runner: true,
+                ..self.new_drain(None, OnDeadline::Pause)
+            },
+            Some(paused) if paused.state == DrainState::Paused => Drain {
+                by_runner: paused.by_runner,
+                ..self.new_drain(None, OnDeadline::Pause)
+            },
+            // An operator's drain keeps its deadline, and still outlives the runner.
+            Some(_) => return Ok(Outcome::Done),
+        };
+        self.set_drain(&known, Some(drain));
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn note_obstacle(&mut self, id: ContainerId, obstacle: Option<&str>) -> Decision {
+        let known = self.known_container(id)?;
+        if let Some(drain) = known
+            .drain
+            .as_deref()
+            .filter(|drain| drain.state == DrainState::Draining)
+        {
+            let obstacle = obstacle.map(bounded);
+            self.set_drain(
+                &known,
+                Some(Drain {
+                    obstacle,
+                    ..drain.clone()
+                }),
+            );
+        }
+        Ok(Outcome::Done)
+    }
+
+    pub(in crate::state) fn new_drain(&self, within: Option<Duration>, on_deadline: OnDeadline) -> Drain {
+        Drain {
+            state: DrainState::Draining,
+            obstacle: None,
+            deadline: within.map(|within| self.now.after(within)),
+            on_deadline,
+            by_runner: false,
+        }
+    }
+
+    fn select(&self, which: &Selection) -> Result<Vec<Arc<Container>>, Rejection> {
+        match which {
+            Selection::One(id, condition) => {
+                let known = self.known_container(*id)?;
+                condition.check(Some(known.version))?;
+                Ok(vec![known])
+            }
+            Selection::Matching { engine, selector } => {
+                let matches = |one: &&Arc<Container>| {
+                    let theirs = one.engine.as_ref().map(|place| place.engine);
+                    (engine.is_none() || theirs == *engine) && selector.failing(|key| one.fact(key)).is_none()
+                };
+                Ok(self.containers.values().filter(matches).cloned().collect())
+            }
+        }
+    }
+
+    pub(in crate::state) fn set_drain(&mut self, known: &Arc<Container>, drain: Option<Drain>) {
+        if known.drain.as_deref() != drain.as_ref() {
+            let drain = drain.map(Arc::new);
+            self.replace_container(
+                known,
+                Container {
+                    drain,
+                    ..(**known).clone()
+                },
+            );
+        }
+    }
+
+    /// Does what is due for all drains.
+    pub(in crate::state) fn advance_drains(&mut self) {
+        for id in self.index.draining.due(self.now) {
+            let Some(known) = self.containers.get(&id).cloned() else {
+                continue;
+            };
+            let Some(drain) = known.drain.as_deref() else {
+                continue;
+            };
+            // Of a replica that has ended there is nothing to move.
+            let forced = self.is_forced(&known, self.now);
+            let stopped = self.staying_in(known.id).filter(|one| forced || one.is_over());
+            for placement in stopped.cloned().collect::<Vec<_>>() {
+                self.dismiss(&placement, "its container was not drained by the deadline");
+            }
+            let (state, obstacle) = match drain.on_deadline {
+                _ if self.placed(known.id).is_none() => (DrainState::Drained, None),
+                OnDeadline::Pause if is_late(drain, self.now) => (DrainState::Paused, drain.obstacle.clone()),
+                OnDeadline::Abort if is_late(drain, self.now) => {
+                    self.set_drain(&known, None);
+                    continue;
+                }
+                _ => continue,
+            };
+            self.set_drain(
+                &known,
+                Some(Drain {
+                    state,
+                    obstacle,
+                    ..drain.clone()
+                }),
+            );
+        }
+    }
+
+    /// Whether an entry at this time would do something for a drain.
+    pub(in crate::state) fn drains_are_due(&self, now: Millis) -> bool {
+        self.draining().any(|one| {
+            let acts = |drain: &Drain| match drain.on_deadline {
+                OnDeadline::Force => self.staying_in(one.id).next().is_some(),
+                OnDeadline::Pause | OnDeadline::Abort => drain.state == DrainState::Draining,
+            };
+            one.drain
+                .as_deref()
+                .is_some_and(|drain| is_late(drain, now) && acts(drain))
+        })
+    }
+
+    /// Whether the replicas in a container are stopped without regard to their budgets.
+    pub(super) fn is_forced(&self, container: &Container, now: Millis) -> bool {
+        let drain = container.drain.as_deref();
+        drain.is_some_and(|drain| drain.on_deadline == OnDeadline::Force && is_late(drain, now))
+    }
+
+    /// The placements in a container that nobody has told to leave it.
+    pub fn staying_in(&self, id: ContainerId) -> impl Iterator<Item = &Arc<Placement>> {
+        let stays = |one: &&Arc<Placement>| one.role == PlacementRole::Active && self.shall_run(one);
+        self.placements_in(id).filter(stays)
+    }
+
+    /// The containers with a drain that have not become empty.
+    pub fn draining(&self) -> impl Iterator<Item = &Arc<Container>> {
+        self.index
+            .draining
+            .containers()
+            .filter_map(|id| self.containers.get(id))
+    }
+}
+
+fn is_late(drain: &Drain, now: Millis) -> bool {
+    drain.deadline.is_some_and(|deadline| deadline <= now)
+}

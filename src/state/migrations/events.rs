@@ -1,0 +1,69 @@
+//! The events of migrations, drains and pools.
+
+use crate::{
+    model::{Container, DrainState, EventType, Migration, MigrationCause, MigrationStep, Pool},
+    state::{State, cluster::events::TypeAndReason},
+};
+
+pub(in crate::state) fn of_migration(
+    state: &State,
+    old: Option<&Migration>,
+    new: &Migration,
+) -> Option<TypeAndReason> {
+    let (what, reason) = match new.step {
+        MigrationStep::Done => (EventType::MigrationDone, state.awaited(new)),
+        MigrationStep::Undone => (EventType::MigrationUndone, state.awaited(new)),
+        MigrationStep::Failed => (EventType::MigrationFailed, state.awaited(new)),
+        _ if old.is_some() => return None,
+        _ => {
+            let (from, to) = (state.container_name(new.from), state.container_name(new.to));
+            let cause = match new.cause {
+                MigrationCause::Operator => "an operator",
+                MigrationCause::Drain => "a drain",
+                MigrationCause::Rebalance => "a rebalance",
+                MigrationCause::Update => "a roll-out",
+                MigrationCause::Preemption => "a more important agent",
+            };
+            (
+                EventType::MigrationStarted,
+                format!("from `{from}` to `{to}`, for {cause}"),
+            )
+        }
+    };
+    Some((
+        what,
+        format!("replica {}, {}: {reason}", new.replica.ordinal, new.id),
+    ))
+}
+
+pub(in crate::state) fn of_drain(old: Option<&Container>, new: &Container) -> Option<TypeAndReason> {
+    let (old, new) = (old.and_then(|old| old.drain.as_deref()), new.drain.as_deref());
+    if old.map(|old| old.state) == new.map(|new| new.state) {
+        return None;
+    }
+    let (what, reason) = match new.map(|new| (new.state, new.by_runner)) {
+        Some((DrainState::Draining, true)) => (EventType::Draining, "its runner is to end"),
+        Some((DrainState::Draining, false)) => (EventType::Draining, "its replicas are moved away"),
+        Some((DrainState::Paused, _)) => (EventType::DrainPaused, "it was not empty by the deadline"),
+        Some((DrainState::Drained, _)) => (EventType::Drained, "no replica is left"),
+        None => (EventType::Undrained, "it takes agents again"),
+    };
+    Some((what, reason.into()))
+}
+
+pub(in crate::state) fn of_pool(old: Option<&Pool>, new: Option<&Pool>) -> Option<TypeAndReason> {
+    let (Some(old), Some(new)) = (old, new) else {
+        let what = new.map_or(EventType::Removed, |_| EventType::Added);
+        return Some((what, "by an operator".into()));
+    };
+    if old.spec != new.spec {
+        Some((EventType::Updated, "by an operator".into()))
+    } else if old.next != new.next {
+        Some((EventType::Grown, new.reason.clone()))
+    } else if new.staying().count() < old.staying().count() {
+        Some((EventType::Shrunk, new.reason.clone()))
+    } else {
+        let trouble = new.trouble.clone().filter(|_| old.trouble != new.trouble);
+        trouble.map(|why| (EventType::Failed, why))
+    }
+}

@@ -1,0 +1,9 @@
+//! Applies planned moves of replicas between containers: migrations, drains and evictions, within each agent's disruption budget.
+
+pub(super) mod disruption_budget;
+mod drain;
+pub(super) mod drain_index;
+pub(super) mod events;
+mod eviction;
+pub(super) mod migration;
+pub(super) mod saga;

@@ -1,0 +1,113 @@
+//! What can be computed from the tables. It is kept in step with each change, left out of snapshots, and made anew from them.
+
+use imbl::{OrdMap, OrdSet};
+
+use crate::{
+    model::{
+        AgentId, Blob, BlobId, ContainerId, EngineId, InputKey, JoinTokenId, MigrationId, Name, PlacementId,
+        ReplicaId, Resources,
+    },
+    state::{
+        ByState, State,
+        agents::{
+            placement::{self, ByReplica},
+            replica,
+        },
+        hub::HubIndex,
+        migrations::drain_index::DrainIndex,
+    },
+};
+
+/// What can be computed from the tables, kept for speed.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(in crate::state) struct Index {
+    pub container_names: OrdMap<Name, ContainerId>,
+    pub engine_containers: OrdMap<String, ContainerId>,
+    /// The sum of what all records of containers take.
+    pub container_bytes: u64,
+    pub agent_names: OrdMap<Name, AgentId>,
+    /// The sum of what all specs take.
+    pub spec_bytes: u64,
+    /// How many replicas all agents have.
+    pub replicas: usize,
+    /// The sum of the restarts in all placements.
+    pub restarts: u64,
+    /// How many agents have a placement.
+    pub placed_agents: usize,
+    pub placed: OrdMap<ContainerId, Placed>,
+    pub by_replica: ByReplica,
+    pub pending: OrdSet<ReplicaId>,
+    /// Replicas that wait to be moved after their runner gave up.
+    pub crashed: OrdSet<ReplicaId>,
+    /// Placements that have lost their room and are not told to stop yet.
+    pub displaced: OrdSet<PlacementId>,
+    /// Agents with a roll-out under way.
+    pub rolling: OrdSet<AgentId>,
+    /// Which agents name which config or secret.
+    pub readers: OrdSet<(InputKey, AgentId)>,
+    pub by_state: ByState,
+    pub engine_names: OrdMap<Name, EngineId>,
+    /// Candidates of scans by their keys.
+    pub fingerprints: OrdMap<String, ContainerId>,
+    /// Approved ones, and those that a runner is brought into, by the token that lets it in.
+    pub invitations: OrdMap<JoinTokenId, ContainerId>,
+    /// How many containers there are whose runners joined with a token.
+    pub joined: OrdMap<JoinTokenId, usize>,
+    /// The blobs that are named, and by how many checkpoints and letters.
+    pub blobs: OrdMap<BlobId, (Blob, u32)>,
+    /// The sum of what all checkpoints take.
+    pub blob_bytes: u64,
+    /// The migrations that are under way.
+    pub moving: OrdMap<ReplicaId, MigrationId>,
+    pub last_migration: OrdMap<ReplicaId, MigrationId>,
+    /// Containers with a drain that have not become empty.
+    pub draining: DrainIndex,
+    pub hub: HubIndex,
+}
+
+/// The placements in one container, and what they ask for together.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Placed {
+    /// The placements.
+    pub placements: OrdSet<PlacementId>,
+    /// The sum of their requested resources.
+    pub used: Resources,
+    /// The ports that they listen on.
+    pub ports: OrdSet<u16>,
+    /// How many of them have ended.
+    pub ended: usize,
+    /// How many of them are active and have not been told to leave.
+    pub staying: usize,
+}
+
+impl State {
+    pub(in crate::state) fn compute_index(&self) -> Index {
+        let mut index = Index::default();
+        for container in self.containers.values() {
+            index.note_container(container);
+            index.by_state.note_container(container.state);
+        }
+        for placement in self.placements.values() {
+            index.note_placement(placement, self.holding(placement).as_deref());
+        }
+        for agent in self.agents.values() {
+            index.note_agent(agent);
+            for (id, replica) in agent.replica_ids().zip(agent.replicas.iter()) {
+                let active = placement::active(id, &self.placements, &index.by_replica).cloned();
+                let active = active.as_deref();
+                index
+                    .by_state
+                    .note_replica(replica::state_of(agent, id, replica, active));
+                index.note_replica(id, Some(agent), active);
+            }
+        }
+        for (id, engine) in &self.engines {
+            index.engine_names.insert(engine.name.clone(), *id);
+        }
+        let checkpoints = self.checkpoints.values().flat_map(|all| all.iter());
+        checkpoints.for_each(|one| index.note_blob(one.blob));
+        self.migrations.values().for_each(|one| index.note_migration(one));
+        self.index_hub(&mut index);
+        index
+    }
+}

@@ -1,0 +1,12 @@
+//! The storage mechanics of the state, for all subjects: snapshots, derived indexes, change tracking and idempotency keys.
+
+pub(super) mod changes;
+pub(super) mod idempotency;
+#[cfg(feature = "program")]
+pub(super) mod import;
+pub(super) mod index;
+pub(super) mod part;
+pub(super) mod sections;
+mod snapshot;
+pub(super) mod table;
+pub(super) mod touched;

@@ -1,0 +1,36 @@
+//! What there is to know of each part of the state, for whatever goes over all of them: snapshots, and what a command
+//! has touched.
+
+use std::io;
+
+use super::sections::{Section, SnapshotError, Writer};
+use crate::{model::ObjectKind, state::State};
+
+/// A field of the state.
+pub(in crate::state) struct Part {
+    /// Its section in snapshots.
+    pub section: &'static str,
+    /// Who waits for changes of such objects is woken when it changes.
+    pub kinds: &'static [ObjectKind],
+    pub write: fn(&State, &mut Writer<'_>) -> io::Result<()>,
+    pub read: fn(&mut State, &Section) -> Result<(), SnapshotError>,
+    pub differs: fn(&State, &State) -> bool,
+}
+
+/// A [`Part`]: the field, whether it is a `table` or another `value`, its section, and its kind of objects if it has
+/// one.
+macro_rules! part {
+    ($field:ident, $form:ident $section:literal $(, $kind:ident)?) => {
+        $crate::state::store::part::Part {
+            section: $section,
+            kinds: &[$($crate::model::ObjectKind::$kind)?],
+            write: |state, out| out.part($section, 1, &state.$field),
+            read: |state, section| {
+                state.$field = section.$form(1)?;
+                Ok(())
+            },
+            differs: |one, other| one.$field != other.$field,
+        }
+    };
+}
+pub(in crate::state) use part;

@@ -1,0 +1,4 @@
+//! Tests of the audit log and certificate authorities.
+
+mod audit;
+mod authority;

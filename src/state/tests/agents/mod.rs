@@ -1,0 +1,5 @@
+//! Tests of agents, placements and rollouts.
+
+mod deploy;
+mod endings;
+pub(super) mod updates;

@@ -1,0 +1,4 @@
+//! Tests of manager ids and the event log.
+
+pub(super) mod events;
+mod managers;

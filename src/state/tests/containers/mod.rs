@@ -1,0 +1,6 @@
+//! Tests of containers and their runners.
+
+mod impostors;
+mod incarnations;
+mod records;
+mod sessions;

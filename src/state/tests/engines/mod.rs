@@ -1,0 +1,5 @@
+//! Tests of engines, adoption and scans.
+
+mod adopt;
+mod discovery;
+mod observe;

@@ -1,0 +1,172 @@
+//! Positions in streams of JetStream: the rules of holders and attempts, for messages that the state does not have.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::fixture::*;
+use crate::{
+    command::{Errand, HubCommand},
+    model::hub::{DeadReason, HubErrorKind, Message, NatsReading, Party, Verdict, first_number_of},
+    state::tests::*,
+};
+
+const STREAM: &str = "S";
+
+fn number(sequence: u64) -> u64 {
+    first_number_of(STREAM) + sequence
+}
+
+/// The stream has 1 to 4, and 2 is for somebody else. These come whole.
+fn reading(dead: &[u64], max: u32, after: Option<u64>) -> NatsReading {
+    let whole = |n: &u64| {
+        Arc::new(Message::of_cluster(
+            number(*n),
+            Millis(0),
+            post(&n.to_string(), "topic:t.a"),
+        ))
+    };
+    NatsReading {
+        stream: STREAM.into(),
+        from: 1,
+        to: 5,
+        found: vec![1, 3, 4],
+        dead: dead.iter().map(whole).collect(),
+        max,
+        after,
+    }
+}
+
+impl StateBench {
+    fn with_stream(containers: &[u64], mailbox: Value) -> Self {
+        let mut bench = Self::with_hub(containers, json!({"subscribe": ["t.*"], "mailbox": mailbox}));
+        // The second one changes nothing.
+        for next in [1, 9] {
+            let (stream, mailboxes) = (STREAM.into(), vec![SHARED]);
+            bench
+                .errand(
+                    &operator(None),
+                    Errand::OpenPositions {
+                        stream,
+                        mailboxes,
+                        next,
+                    },
+                )
+                .unwrap();
+        }
+        bench
+    }
+
+    /// The sequences that are handed out, marked as by [`shown`].
+    fn streamed(&mut self, party: &Party, reading: NatsReading) -> String {
+        let cursor = self.fetched(party, Errand::TakeFromNats(reading)).cursor;
+        let position = self.state.position(&SHARED, STREAM).unwrap();
+        let each = cursor
+            .into_iter()
+            .flat_map(|cursor| position.handed_out(cursor))
+            .map(|(sequence, note)| {
+                let mark = if note.deliveries > 1 { "*" } else { "" };
+                format!("{sequence}{mark}{}", "!".repeat(note.attempts as usize))
+            });
+        each.collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[test]
+fn one_replica_at_a_time_holds_messages_of_a_stream() {
+    let mut bench = StateBench::with_stream(&[2, 3], json!({}));
+    let (one, other) = (bench.process(2, 1), bench.process(2, 2));
+    assert_eq!(bench.streamed(&one, reading(&[], 2, None)), "1 3");
+    bench.through_snapshot();
+    assert_eq!(bench.streamed(&other, reading(&[], 9, None)), "");
+    assert!(!bench.ack(&other, &[number(1)]) && !bench.ack(&one, &[number(4)]));
+    assert_eq!(
+        bench.streamed(&one, reading(&[], 2, Some(0))),
+        "1* 3*",
+        "its answer was lost"
+    );
+    assert!(bench.ack(&one, &[number(1), number(3)]));
+    assert_eq!(
+        bench.streamed(&other, reading(&[], 9, None)),
+        "4",
+        "an old reading brings nothing back"
+    );
+}
+
+#[test]
+fn a_move_costs_no_attempt_in_a_stream_and_fences_the_source() {
+    let mut bench = StateBench::with_stream(&[2], json!({}));
+    let source = bench.process(2, 1);
+    assert_eq!(bench.streamed(&source, reading(&[], 9, None)), "1 3 4");
+    bench.move_to(2, 3);
+    let late = bench.errand(&source, Errand::TakeFromNats(reading(&[], 9, None)));
+    assert_eq!(refusal(late), HubErrorKind::Fenced);
+    let target = bench.process(2, 1);
+    assert_eq!(bench.streamed(&target, reading(&[], 9, None)), "1* 3* 4*");
+    assert_eq!(
+        bench.streamed(&started_at(&target, 200), reading(&[], 9, None)),
+        "1*!",
+        "a crash costs one"
+    );
+}
+
+#[test]
+fn deadlines_and_delays_end_in_a_stream_and_a_dead_letter_is_made_once() {
+    let mut bench = StateBench::with_stream(&[2], json!({"ack_seconds": 10, "max_attempts": 2}));
+    let receiver = bench.process(2, 1);
+    assert_eq!(bench.streamed(&receiver, reading(&[], 9, None)), "1 3 4");
+    bench.settle_as(&receiver, &[number(1)], nack(5, false));
+    assert_eq!(bench.streamed(&receiver, reading(&[], 9, None)), "");
+    bench.tick_after(5);
+    assert_eq!(bench.streamed(&receiver, reading(&[], 9, None)), "1*!");
+    bench.tick_after(6);
+    assert!(
+        bench
+            .settle_as(&receiver, &[number(1)], Verdict::Extend)
+            .is_empty()
+    );
+    bench.tick_after(6);
+    assert_eq!(
+        bench.streamed(&receiver, reading(&[1], 9, None)),
+        "",
+        "it is still held"
+    );
+    assert_eq!(bench.dead(), []);
+    bench.tick_after(4);
+    assert_eq!(
+        bench.streamed(&receiver, reading(&[], 9, None)),
+        "",
+        "nothing passes it without its payload"
+    );
+    assert_eq!(bench.streamed(&receiver, reading(&[1], 0, None)), "");
+    assert_eq!(bench.streamed(&receiver, reading(&[1, 3], 9, None)), "4*");
+    assert_eq!(
+        bench.dead(),
+        [("1", DeadReason::Attempts), ("3", DeadReason::Expired)]
+    );
+    bench.all_dead(HubCommand::Resend).unwrap();
+    assert_eq!(shown(&bench.consume(&receiver)), "1* 3*");
+    assert_eq!(bench.state.hub_violation(), None);
+}
+
+#[test]
+fn a_deadline_that_ends_late_costs_a_message_of_a_stream_no_attempt() {
+    for (seconds, expected) in [(10, "1*!"), (12, "1*")] {
+        let mut bench = StateBench::with_stream(&[2], json!({"ack_seconds": 10}));
+        let receiver = bench.process(2, 1);
+        assert_eq!(bench.streamed(&receiver, reading(&[], 1, None)), "1");
+        bench.tick_after(seconds);
+        assert_eq!(bench.streamed(&receiver, reading(&[], 1, None)), expected);
+    }
+}
+
+#[test]
+fn dead_letters_from_a_stream_are_bounded_by_their_mailbox() {
+    let mut bench = StateBench::with_stream(&[2], json!({"max_messages": 1}));
+    let receiver = bench.process(2, 1);
+    let full = bench.errand(&receiver, Errand::TakeFromNats(reading(&[1, 3], 9, None)));
+    assert_eq!(refusal(full), HubErrorKind::MailboxFull);
+    bench.all_dead(HubCommand::Purge).unwrap();
+    assert_eq!(bench.streamed(&receiver, reading(&[1, 3], 9, None)), "4");
+    assert_eq!(bench.dead(), [("3", DeadReason::Expired)]);
+}

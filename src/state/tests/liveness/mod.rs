@@ -1,0 +1,4 @@
+//! Tests of the heartbeat timeouts and the circuit breaker.
+
+mod breaker;
+mod timeouts;

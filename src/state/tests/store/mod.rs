@@ -1,0 +1,7 @@
+//! Tests of encodings, snapshots, change tracking and idempotency keys.
+
+mod changes;
+mod codec;
+mod golden;
+mod replay;
+mod requests;

@@ -1,0 +1,6 @@
+//! Checkpoints, backups and recovery.
+
+mod blobs;
+mod recovery;
+mod restores;
+mod saving;

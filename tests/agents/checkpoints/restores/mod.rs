@@ -1,0 +1,102 @@
+//! What a restore does to messages and epochs, and checkpoint saves whose answers are lost.
+
+mod saves;
+
+use std::fs;
+
+use quorate::model::AgentState;
+use serde_json::{Value, json};
+
+use crate::{
+    processes::local_api::LocalApi,
+    stage::{IDLE, Stage},
+};
+
+/// A cluster whose runner is not given up while it looks for the restored manager, with an `at_least_once` agent `shop`.
+async fn shop() -> Option<(Stage, LocalApi)> {
+    let stage = Stage::with(&["a"]).await?;
+    stage.ok("cluster liveness set --lost 15s --fence 15s").await;
+    let fields =
+        json!({"on_disconnect": "at_least_once", "local_api": "loopback", "mailbox": {"ack_seconds": 600}});
+    stage.deploy("shop", IDLE, fields).await;
+    stage.running("shop").await;
+    let api = LocalApi::of(&stage, "shop").await;
+    Some((stage, api))
+}
+
+async fn save(stage: &Stage) {
+    fs::write(stage.cluster.bundle().join("passphrase"), "correct horse").unwrap();
+    stage
+        .ok("cluster snapshot save backup --passphrase-file passphrase")
+        .await;
+}
+
+async fn restore(stage: &mut Stage, options: &str) {
+    (0..3).for_each(|at| stage.cluster.kill(at));
+    fs::remove_dir_all(stage.cluster.data_dir(0)).unwrap();
+    let line =
+        "cluster snapshot restore backup --passphrase-file passphrase --config ../manager-1/manager.toml";
+    stage.ok(&format!("{line} {options}")).await;
+    stage.cluster.restart(0);
+}
+
+/// Receives one message, and checks its text and its mark. No attempt of it has failed.
+async fn receives(api: &LocalApi, text: &str, duplicate: bool) -> Value {
+    let answer = api.ok("receive", json!({"wait_seconds": 30})).await;
+    let message = &answer["messages"][0];
+    assert_eq!(
+        json!([message["text"], message["duplicate"], message["attempt"]]),
+        json!([text, duplicate, 1])
+    );
+    json!({"numbers": [message["number"]]})
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn state_and_mailbox_go_back_together_and_repeats_are_marked() {
+    let Some((mut stage, api)) = shop().await else {
+        return;
+    };
+    stage.ok("hub send shop held").await;
+    stage.ok("hub send shop waiting").await;
+    let held = receives(&api, "held", false).await;
+    assert_eq!(api.call("PUT /v1/checkpoint", "", b"0 sold").await.0, 200);
+    save(&stage).await;
+    api.ok("ack", held).await;
+    api.ok("ack", receives(&api, "waiting", false).await).await;
+    assert_eq!(api.call("PUT /v1/checkpoint", "", b"2 sold").await.0, 200);
+    let before = stage.running("shop").await;
+
+    restore(&mut stage, "").await;
+    assert!(stage.running("shop").await.epoch > before.epoch);
+    let api = LocalApi::of(&stage, "shop").await;
+    assert_eq!(api.call("GET /v1/checkpoint", "", b"").await.1, "0 sold");
+    stage.ok("hub send shop new").await;
+    for (text, duplicate) in [("held", true), ("waiting", true), ("new", false)] {
+        api.ok("ack", receives(&api, text, duplicate).await).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keep_running_keeps_processes_but_never_revives_an_old_epoch() {
+    let Some((mut stage, api)) = shop().await else {
+        return;
+    };
+    stage
+        .deploy("other", IDLE, json!({"on_disconnect": "at_least_once"}))
+        .await;
+    let first = stage.running("other").await;
+    stage.ok("hub send shop held").await;
+    receives(&api, "held", false).await;
+    save(&stage).await;
+    stage.ok("agent restart other").await;
+    let second = stage
+        .until("other", |now| {
+            now.state == AgentState::Running && now.epoch > first.epoch
+        })
+        .await;
+
+    restore(&mut stage, "--keep-running").await;
+    assert!(stage.running("other").await.epoch > second.epoch);
+    // The token of the local API belongs to one process.
+    receives(&api, "held", true).await;
+}

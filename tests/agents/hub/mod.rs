@@ -1,0 +1,5 @@
+//! Messages between agents.
+
+mod mailboxes;
+mod messages;
+mod messages_faults;

@@ -1,0 +1,6 @@
+//! `exec` and the proxy.
+
+mod exec;
+mod nginx;
+mod proxy;
+pub(super) mod proxy_ends;

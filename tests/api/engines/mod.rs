@@ -1,0 +1,7 @@
+//! Docker Engines and their networks.
+
+mod daemon;
+mod docker;
+mod networks;
+mod proxy;
+mod registry;

@@ -1,0 +1,5 @@
+//! The hub's endpoints.
+
+mod input;
+mod messages;
+mod readers;
