@@ -155,7 +155,7 @@ impl Actor {
             } => Some(self.take_up(order, record, process).await),
             Earlier { process: None, .. } => {
                 while Ending::is_awaited(self.context.facilities.dirs.home(self.id)).await {
-                    let words = "waits for the end of a process that an earlier runner started and this one can't reach";
+                    let words = "waiting for an unreachable process of the previous runner to exit";
                     self.report(order, AgentState::Starting, words.into(), restarts);
                     sleep(LOOK).await;
                 }
@@ -173,7 +173,7 @@ impl Actor {
             .get(&self.id)
             .is_some_and(|known| known.epoch == order.epoch && known.state.is_over());
         if !ended {
-            self.report(order, AgentState::Stopped, "stopped as ordered".into(), 0);
+            self.report(order, AgentState::Stopped, "stopped as requested".into(), 0);
         }
     }
 
@@ -273,10 +273,10 @@ impl Actor {
                 .find(|key| !latest.inputs.contains_key(key));
             let words = match &missing {
                 Some(key) => {
-                    format!("waits for {key}, which does not exist: put it, or take it out of the spec")
+                    format!("waiting for {key}, which does not exist: create it, or remove it from the spec")
                 }
                 None if order.is_exclusive() && !lease.allows_start() => {
-                    "exclusive: starts once the managers have confirmed this container".into()
+                    "exclusive: waiting for the managers to confirm this container".into()
                 }
                 None => return Some(latest),
             };
@@ -293,7 +293,7 @@ impl Actor {
         let mut pauses = checkpoint::PAUSES;
         while let Err(why) = self.checkpoint.provide().await {
             let order = self.orders.borrow().clone();
-            let words = format!("waits for its checkpoint: {why}");
+            let words = format!("waiting for its checkpoint: {why}");
             self.report(&order, AgentState::Starting, words, restarts);
             sleep(pauses.whole()).await;
         }

@@ -48,7 +48,7 @@ pub(super) const PAUSES: Backoff = Backoff::new(Duration::from_millis(100), Dura
 const SILENT: Duration = Duration::from_secs(10);
 
 fn outcome_unknown(why: &str) -> Problem {
-    let detail = format!("the checkpoint may or may not be saved: {why}");
+    let detail = format!("the checkpoint may or may not have been saved: {why}");
     Problem::new(Code::OutcomeUnknown, detail)
 }
 
@@ -143,7 +143,7 @@ impl CheckpointFile {
                     // The one that was asked for is not kept any more.
                     Err(CallAnswer::Latest(other)) if other != Some(latest) => self.known().latest = other,
                     Err(CallAnswer::Failed(why) | CallAnswer::Fenced(why)) => return Err(why),
-                    Err(_) => return Err("the manager's answer makes no sense".into()),
+                    Err(_) => return Err("unexpected response from the manager".into()),
                     Ok(()) => {}
                 }
                 continue;
@@ -189,7 +189,7 @@ impl CheckpointFile {
         .await?;
         *fetched = None;
         if !self.holds(FETCHED, checkpoint.blob).await {
-            return Err(CallAnswer::Failed("it came damaged".into()));
+            return Err(CallAnswer::Failed("the downloaded checkpoint is corrupt".into()));
         }
         self.put_in_place(FETCHED).await.map_err(failed)
     }
@@ -217,9 +217,10 @@ impl CheckpointFile {
                     break own;
                 }
                 if in_doubt && latest.is_some_and(|one| one.epoch > epoch) {
-                    return Err(outcome_unknown("a later epoch has saved another one"));
+                    return Err(outcome_unknown("a later epoch has saved another checkpoint"));
                 }
-                let detail = "the latest checkpoint is not the expected one: `GET /v1/checkpoint` gives it";
+                let detail =
+                    "the latest checkpoint is not the expected one: fetch it with `GET /v1/checkpoint`";
                 return Err(Problem::new(Code::PreconditionFailed, detail).with("current_version", after));
             }
             let placement = self.placement;
@@ -244,10 +245,10 @@ impl CheckpointFile {
                 // An earlier write has taken effect, of which no answer came.
                 CallAnswer::Latest(latest) => {
                     self.known().latest = latest;
-                    "the latest checkpoint is another one".into()
+                    "the latest checkpoint has changed".into()
                 }
                 CallAnswer::Failed(why) => why,
-                CallAnswer::Bytes { .. } => "the manager's answer makes no sense".into(),
+                CallAnswer::Bytes { .. } => "unexpected response from the manager".into(),
             };
             if began.elapsed() >= SAVED_WITHIN {
                 return Err(outcome_unknown(&format!("{why}; send it again")));
@@ -267,7 +268,7 @@ impl CheckpointFile {
         let full = |error: io::Error| {
             Problem::new(
                 Code::NoRoom,
-                format!("the container's disk takes no checkpoint: {error}"),
+                format!("cannot write the checkpoint to the container's disk: {error}"),
             )
         };
         self.clear(SENT)
@@ -280,11 +281,17 @@ impl CheckpointFile {
             .open(self.path(SENT))
             .await;
         let (mut file, mut digest) = (opened.map_err(full)?, Digest::default());
-        let late = |_| Problem::new(Code::BodyTimeout, "the body stopped arriving: send it again");
+        let late = |_| {
+            Problem::new(
+                Code::BodyTimeout,
+                "timed out reading the request body: send it again",
+            )
+        };
         while digest.bytes() <= MAX_BLOB_BYTES
             && let Some(part) = timeout(SILENT, body.next()).await.map_err(late)?
         {
-            let part = part.map_err(|_| Problem::new(Code::InvalidRequest, "the body broke off"))?;
+            let part =
+                part.map_err(|_| Problem::new(Code::InvalidRequest, "the request body is incomplete"))?;
             digest.update(&part);
             file.write_all(&part).await.map_err(full)?;
         }

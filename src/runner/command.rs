@@ -74,7 +74,7 @@ pub(super) async fn serve(
         (Some(ExecInput::Start { command, terminal }), Some(launch)) => {
             start(facilities, &launch, command, terminal).await
         }
-        (_, None) => Err("the replica has no process now".to_owned()),
+        (_, None) => Err("the replica has no running process".to_owned()),
         _ => Err("the first message must be `start`".to_owned()),
     };
     let last = match started {
@@ -96,7 +96,7 @@ async fn start(
 ) -> Result<Running, String> {
     let Some(size) = size else {
         let mut process = launch.beside(&facilities.spawner, command, Wiring::Pipes).await?;
-        let (stdin, out, err) = process.take_pipes().ok_or("its output can't be read")?;
+        let (stdin, out, err) = process.take_pipes().ok_or("cannot read the command's output")?;
         let output = stream::select(chunks(out, ExecOutput::Stdout), chunks(err, ExecOutput::Stderr)).boxed();
         let input = Input {
             stdin: Some(Box::new(stdin)),
@@ -108,7 +108,7 @@ async fn start(
             output,
         });
     };
-    let failed = |error: io::Error| format!("its container gives no terminal: {error}");
+    let failed = |error: io::Error| format!("cannot open a terminal in the container: {error}");
     let (terminal, far) = Terminal::open(size).map_err(failed)?;
     let (keyboard, screen) = terminal.halves().map_err(failed)?;
     let mut launch = launch.clone();
@@ -164,7 +164,9 @@ impl Running {
         }
         Ok(match process.wait().await {
             Ok(status) => ExecOutput::Exit(exit_code(status)),
-            Err(error) => ExecOutput::Error(format!("it ended, and the system can't say how: {error}")),
+            Err(error) => ExecOutput::Error(format!(
+                "the command exited, but its exit status is unknown: {error}"
+            )),
         })
     }
 }

@@ -142,12 +142,12 @@ impl Confinement {
             // A program may open `/dev/stdout` anew.
             for output in [io::stdout().as_fd(), io::stderr().as_fd()] {
                 fchown(output, Some(Uid::from_raw(user.user)), None)
-                    .map_err(failed("hand over its output"))?;
+                    .map_err(failed("change the owner of stdout and stderr"))?;
             }
             // And `/dev/stdin`, if that is a pipe. It may also be /dev/null, which belongs to everybody.
             if fstat(io::stdin()).is_ok_and(|input| input.st_mode & libc::S_IFMT == libc::S_IFIFO) {
                 fchown(io::stdin(), Some(Uid::from_raw(user.user)), None)
-                    .map_err(failed("hand over its input"))?;
+                    .map_err(failed("change the owner of stdin"))?;
             }
             limit(Resource::RLIMIT_NPROC, PROCESSES)?;
         }
@@ -163,15 +163,15 @@ impl Confinement {
         if let Some(user) = self.user {
             let (uid, gid) = (Uid::from_raw(user.user), Gid::from_raw(user.group));
             let groups: Vec<_> = groups.iter().copied().map(Gid::from_raw).collect();
-            setgroups(&groups).map_err(failed("set its groups"))?;
-            setresgid(gid, gid, gid).map_err(failed("change its group"))?;
-            setresuid(uid, uid, uid).map_err(failed("change its user"))?;
+            setgroups(&groups).map_err(failed("set the supplementary groups"))?;
+            setresgid(gid, gid, gid).map_err(failed("set the group ID"))?;
+            setresuid(uid, uid, uid).map_err(failed("set the user ID"))?;
         }
         if self.unprivileged {
             for set in [CapSet::Effective, CapSet::Permitted, CapSet::Inheritable] {
-                caps::clear(None, set).map_err(failed("give its capabilities up"))?;
+                caps::clear(None, set).map_err(failed("drop capabilities"))?;
             }
-            set_no_new_privs().map_err(failed("refuse new privileges"))?;
+            set_no_new_privs().map_err(failed("set no_new_privs"))?;
         }
         Ok(())
     }
@@ -184,15 +184,15 @@ impl Confinement {
         if !self.filtered {
             return Ok(());
         }
-        for filter in filters().map_err(failed("make the filter of its system calls"))? {
-            apply_filter(&filter).map_err(failed("filter its system calls"))?;
+        for filter in filters().map_err(failed("build the seccomp filter"))? {
+            apply_filter(&filter).map_err(failed("apply the seccomp filter"))?;
         }
         Ok(())
     }
 }
 
 fn failed<E: Display>(what: &str) -> impl FnOnce(E) -> String {
-    move |error| format!("it can't {what}: {error}")
+    move |error| format!("failed to {what}: {error}")
 }
 
 /// Lowers a limit; who has less keeps that.
@@ -202,7 +202,7 @@ pub(super) fn lower(what: Resource, most: rlim_t) -> nix::Result<()> {
 }
 
 fn limit(what: Resource, most: rlim_t) -> Result<(), String> {
-    lower(what, most).map_err(failed("lower its limits"))
+    lower(what, most).map_err(failed("lower the resource limits"))
 }
 
 /// Whether system calls can be refused here: not by every kernel, nor in every sandbox. Blocks.

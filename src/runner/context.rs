@@ -96,7 +96,7 @@ impl Facilities {
         if let killed @ 1.. = blocking(sweep).await {
             tracing::warn!(
                 killed,
-                "ended processes left over from an earlier start of this runner"
+                "killed processes left over from a previous runner process"
             );
         }
     }

@@ -39,7 +39,7 @@ impl Deadline {
     pub(super) fn set(&self, Moment(at): Moment) {
         if let Err(error) = self.write(u64::try_from(at.as_nanos()).unwrap_or(u64::MAX)) {
             // Then the last end that was written holds, which is earlier.
-            tracing::warn!(%error, "the end of the lease can't be told to the agents' keepers");
+            tracing::warn!(%error, "cannot pass the lease expiry time to the agents' supervisor processes");
         }
     }
 

@@ -54,7 +54,7 @@ impl Dirs {
         }
         let mut memory = Path::new(SHARED_MEMORY).join(format!("quorate-{:016x}", id ^ lock));
         if let Err(error) = passable(&memory) {
-            tracing::warn!(dir = %memory.display(), %error, "agents can't be given secrets as files here");
+            tracing::warn!(dir = %memory.display(), %error, "cannot use shared memory; agents cannot receive secrets as files");
             memory = data.join("run");
             passable(&memory)?;
         }
@@ -82,7 +82,7 @@ impl Dirs {
         for entry in fs::read_dir(&self.agents).into_iter().flatten().flatten() {
             if entry.file_name().to_string_lossy().parse::<AgentId>().is_ok() {
                 let dir = entry.path();
-                tracing::warn!(dir = %dir.display(), "an agent's files from release 0d13ebb are kept here; the agent now has a new working directory (see docs/upgrading.md)");
+                tracing::warn!(dir = %dir.display(), "an agent's files from release 0d13ebb remain in this directory; the agent now has a new working directory (see docs/upgrading.md)");
             }
         }
     }
@@ -143,7 +143,9 @@ pub(super) fn passable(dir: &Path) -> io::Result<()> {
     }
     let found = fs::symlink_metadata(dir)?;
     if !found.is_dir() || found.uid() != Uid::effective().as_raw() {
-        return Err(io::Error::other("it is somebody else's"));
+        return Err(io::Error::other(
+            "the path is not a directory owned by the runner's user",
+        ));
     }
     fs::set_permissions(dir, Permissions::from_mode(0o711))
 }
@@ -162,6 +164,6 @@ fn complain(dir: &Path, removed: io::Result<()>) {
         .err()
         .filter(|error| error.kind() != io::ErrorKind::NotFound)
     {
-        tracing::warn!(dir = %dir.display(), %error, "a directory is not removed");
+        tracing::warn!(dir = %dir.display(), %error, "cannot remove a directory");
     }
 }

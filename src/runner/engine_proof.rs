@@ -9,14 +9,14 @@ use crate::{
     security::files::{self, Access},
 };
 
-const WITHOUT: &str = "managers can't be shown in which container this runner is";
+const WITHOUT: &str = "cannot prove to the managers which container this runner is in";
 
 /// Leaves another proof in the data directory for each start. Without one managers know the runner all the same, and only
 /// not where it is.
 pub(super) fn leave(dir: &Path) -> Option<EngineProof> {
     let mut nonce = [0; 32];
     if OsRng.try_fill_bytes(&mut nonce).is_err() {
-        tracing::warn!("the system has no randomness to give: {WITHOUT}");
+        tracing::warn!("the system's random number generator failed: {WITHOUT}");
         return None;
     }
     // Managers follow no link on the way to it.

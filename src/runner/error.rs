@@ -9,7 +9,7 @@ use crate::{model::with_causes, security::SecurityError, wire::WireError};
 #[derive(Debug, thiserror::Error)]
 pub enum RunnerError {
     /// A value of the configuration is not usable.
-    #[error("`{key}` in the runner's configuration is not usable: {reason}")]
+    #[error("invalid `{key}` in the runner's configuration: {reason}")]
     Config {
         /// The key.
         key: &'static str,
@@ -26,18 +26,19 @@ pub enum RunnerError {
         source: io::Error,
     },
     /// Another runner uses the data directory.
-    #[error("another runner uses the data directory {}; give each its own `data_dir`", .0.display())]
+    #[error("another runner uses the data directory {}; give each runner its own `data_dir`", .0.display())]
     Taken(PathBuf),
     /// What the runner keeps, its identity for one, can't be read, made or kept.
-    #[error("cannot use what the runner keeps")]
+    #[error("cannot load or store the runner's identity or state")]
     Identity(#[from] SecurityError),
     /// There is no identity and no way to get one.
     #[error(
-        "this runner has not joined yet: set `join_token` or `join_token_file`, from `quorate cluster join-token`, and start it again"
+        "this runner has not joined yet: set `join_token` or `join_token_file` to a token from `quorate cluster join-token`, \
+         and restart the runner"
     )]
     NoToken,
     /// The managers do not want this runner.
-    #[error("the managers refuse this runner: {0}")]
+    #[error("the managers rejected this runner: {0}")]
     Refused(String),
 }
 
@@ -53,27 +54,27 @@ impl RunnerError {
 /// Why a session is over. All but some refusals are followed by another session.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SessionError {
-    #[error("cannot reach it")]
+    #[error("cannot reach the manager")]
     Dial(#[source] io::Error),
     #[error(
-        "it can't be known, as its certificate is out of date by the clock of this machine: see that the clock is right"
+        "the manager's certificate is expired or not yet valid by this machine's clock: check that the clock is right"
     )]
     Date(#[source] io::Error),
-    #[error("it did not {what} within {after:?}")]
+    #[error("the manager did not {what} within {after:?}")]
     Silent { what: &'static str, after: Duration },
-    #[error("the connection broke")]
+    #[error("the connection failed")]
     Wire(#[from] WireError),
-    #[error("it closed the connection")]
+    #[error("the manager closed the connection")]
     Closed,
-    #[error("it said what no manager says there: {0}")]
+    #[error("unexpected message from the manager: {0}")]
     Unexpected(&'static str),
-    #[error("it refused: {reason}")]
+    #[error("the manager rejected the request: {reason}")]
     Refused { reason: String, retry: bool },
-    #[error("no heartbeat was counted for {0:?}; exclusive agents are stopped")]
+    #[error("no heartbeat was acknowledged for {0:?}; stopping exclusive agents")]
     Lapsed(Duration),
-    #[error("most managers have another CA than this one, which was removed or is far behind")]
+    #[error("this manager's CA differs from that of most managers: it was removed or is far behind")]
     Outvoted,
-    #[error("it holds many sessions, and has sent this runner on to {0}")]
+    #[error("the manager has many sessions and redirected this runner to {0}")]
     Preferred(String),
     #[error(transparent)]
     Security(#[from] SecurityError),

@@ -132,8 +132,12 @@ fn begin(mut args: impl Iterator<Item = OsString>) -> Result<Infallible, (i32, S
     }
     let program = args.next().ok_or_else(usage)?;
     let parent = Pid::from_raw(parent);
-    set_dumpable(false)
-        .map_err(|errno| (CANNOT_RUN, format!("cannot close a process to others: {errno}")))?;
+    set_dumpable(false).map_err(|errno| {
+        (
+            CANNOT_RUN,
+            format!("cannot make the process non-dumpable: {errno}"),
+        )
+    })?;
     if second_step {
         become_program(parent, &options, &program, args)
     } else {
@@ -187,17 +191,20 @@ fn become_program(
     options
         .limit
         .enter()
-        .map_err(|error| free(format!("it can't be put under its limits: {error}")))?;
+        .map_err(|error| free(format!("failed to apply the resource limits: {error}")))?;
     if options.terminal {
-        take_terminal().map_err(|error| free(format!("it can't have its terminal: {error}")))?;
+        take_terminal().map_err(|error| free(format!("failed to attach the terminal: {error}")))?;
     }
     // Before the tie, which the kernel forgets with a change of the user.
     confinement.give_up(&options.groups).map_err(free)?;
-    let failed = |errno| (CANNOT_RUN, format!("cannot tie to the keeper: {errno}"));
+    let failed = |errno| (CANNOT_RUN, format!("cannot set the parent-death signal: {errno}"));
     set_pdeathsig(Signal::SIGKILL).map_err(failed)?;
     // The keeper may have died before the line above; then no signal ever comes.
     if getppid() != keeper {
-        return Err((RUNNER_GONE, "the keeper ended before the agent began".into()));
+        return Err((
+            RUNNER_GONE,
+            "the supervisor process exited before the agent started".into(),
+        ));
     }
     // The keeper blocks all signals, and what it starts inherits that.
     SigSet::empty().thread_set_mask().map_err(failed)?;
@@ -217,8 +224,8 @@ fn become_program(
     if let (io::ErrorKind::PermissionDenied, Some(user)) = (error.kind(), confinement.user) {
         // It was looked for by root.
         why = format!(
-            "its user, {}, may not: let others read and run the file and enter the directories above it, or set \
-             `agents.separation` of the runner",
+            "permission denied for user {}: let others read and execute the file and enter its parent directories, or set \
+             the runner's `agents.separation`",
             user.user
         );
     }

@@ -69,7 +69,7 @@ impl Shared {
     fn wake_at(&self, at: Option<Moment>) {
         if let Err(error) = self.alarm.set(at.unwrap_or_default()) {
             // The keepers know the end of the lease too.
-            tracing::warn!(%error, "the end of the lease can't be waited for");
+            tracing::warn!(%error, "cannot set the timer for the lease expiry");
         }
     }
 

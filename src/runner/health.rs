@@ -71,13 +71,15 @@ impl Checker<'_> {
             .await;
             // A command that hangs is killed by being dropped.
             let checked = timeout(seconds(timeout_seconds), self.once(&mut heartbeats)).await;
-            match checked.unwrap_or_else(|_| Err(format!("no answer within {timeout_seconds} s"))) {
+            match checked.unwrap_or_else(|_| Err(format!("no response within {timeout_seconds} s"))) {
                 Ok(()) => {
                     failed = 0;
                     healthy.send_if_modified(|healthy| !std::mem::replace(healthy, true));
                 }
                 Err(_) if starting => {}
-                Err(why) if failed + 1 >= failures => return format!("unhealthy: its check failed: {why}"),
+                Err(why) if failed + 1 >= failures => {
+                    return format!("unhealthy: health check failed: {why}");
+                }
                 Err(_) => failed += 1,
             }
         }
@@ -92,9 +94,9 @@ impl Checker<'_> {
                 self.dial().await.map_err(|error| format!("port {port}: {error}"))
             }
             CheckKind::Heartbeat if beats || signs.is_busy() => Ok(()),
-            CheckKind::Heartbeat => Err("it has sent no heartbeat".into()),
+            CheckKind::Heartbeat => Err("the agent has sent no heartbeat".into()),
             CheckKind::Ready if signs.ready => Ok(()),
-            CheckKind::Ready => Err("it has not said that it is ready".into()),
+            CheckKind::Ready => Err("the agent has not reported that it is ready".into()),
         }
     }
 
@@ -103,7 +105,7 @@ impl Checker<'_> {
             .launch
             .beside(self.spawner, self.check.command.clone(), Wiring::Pipes)
             .await?;
-        let (_, out, err) = process.take_pipes().ok_or("its output can't be read")?;
+        let (_, out, err) = process.take_pipes().ok_or("cannot read the command's output")?;
         let (out, err, status) = tokio::join!(first_words(out), first_words(err), process.wait());
         let status = status.map_err(|error| error.to_string())?;
         status
@@ -129,9 +131,9 @@ impl Checker<'_> {
         }
         let answer = status.escape_ascii();
         Err(io::Error::other(if status.starts_with(b"HTTP/") {
-            format!("it answered `{answer}`")
+            format!("the response was `{answer}`")
         } else {
-            format!("its answer is not HTTP{LAST_WORDS}{answer}")
+            format!("the response is not HTTP{LAST_WORDS}{answer}")
         }))
     }
 }
@@ -159,7 +161,7 @@ pub(super) async fn stuck(deadline: u32, log: PathBuf, signs: watch::Receiver<Si
             progressed = Instant::now();
         }
     }
-    format!("stuck: for {deadline} s it wrote nothing, sent no heartbeat and did not say that it is busy")
+    format!("stuck: no output, heartbeat or busy report for {deadline} s")
 }
 
 pub(super) fn seconds(count: u32) -> Duration {

@@ -1,7 +1,7 @@
-//! The hub as one process of an agent calls it, below `/v1/hub/` of its local API. `docs/hub.md` has the calls.
+//! The hub endpoints of an agent process's local API, under `/v1/hub/`. They are documented in `docs/hub.md`.
 //!
-//! The runner stamps each call with the placement and the epoch, makes it again while a manager is replaced, and keeps the cursor
-//! of what has reached the process. So an agent notices the loss of a manager only as a pause.
+//! The runner adds the placement and epoch to each call, retries the call while it switches managers, and tracks which
+//! messages have reached the process. An agent therefore sees the loss of a manager only as a delay.
 
 mod credit;
 mod stream;
@@ -90,9 +90,8 @@ impl AgentHub {
     pub(super) fn stamp(&self) -> Result<Stamp, HubError> {
         let epoch = *self.epoch.borrow();
         if epoch == 0 {
-            return Err(
-                HubErrorKind::Fenced.because("this process stands by: wait in `GET /v1/active` first")
-            );
+            return Err(HubErrorKind::Fenced
+                .because("this process is on standby: wait for `GET /v1/active` to return first"));
         }
         if self.lease.as_ref().is_some_and(|lease| !lease.live()) {
             return Err(
@@ -147,7 +146,7 @@ impl AgentHub {
             _ => {
                 return Err(Problem::new(
                     Code::NoSuchPath,
-                    "the hub has no such call: `quorate agent-api` shows them",
+                    "no such hub endpoint: run `quorate agent-api` to list them",
                 ));
             }
         };
@@ -214,7 +213,7 @@ impl AgentHub {
                 *wait = waits_until.saturating_duration_since(Instant::now());
             }
             let attempt = async { hub.call(uplink, self.stamp()?, call.clone()).await };
-            let late = |_| Err(HubErrorKind::Unknown.because("no manager has answered in time"));
+            let late = |_| Err(HubErrorKind::Unknown.because("no manager responded in time"));
             let answer = timeout_at(deadline, attempt).await.unwrap_or_else(late);
             let (why, did_some) = match &answer {
                 Err(why) => (why, false),
@@ -244,6 +243,6 @@ impl AgentHub {
 fn fetched(answer: HubAnswer) -> Result<Fetched, HubError> {
     match answer {
         HubAnswer::Fetched(fetched) => Ok(fetched),
-        _ => Err(HubErrorKind::Unknown.because("the manager's answer was not understood")),
+        _ => Err(HubErrorKind::Unknown.because("unexpected response from the manager")),
     }
 }

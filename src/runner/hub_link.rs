@@ -71,7 +71,8 @@ impl HubLink {
             self.frames(uplink).await?,
             self.calls.fetch_add(1, Ordering::Relaxed),
         );
-        let ended = || HubErrorKind::Unavailable.because("the way to the manager has ended; try again");
+        let ended =
+            || HubErrorKind::Unavailable.because("the connection to the manager was closed; try again");
         let place = self.places.clone().acquire_owned().await.map_err(|_| ended())?;
         let (answer, answered) = oneshot::channel();
         let sent = frames.send((HubFrame::Call(number, stamp, call), Some((answer, place))));
@@ -79,8 +80,9 @@ impl HubLink {
         let mut cancel = Cancel(Some((frames, number)));
         let answer = answered.await;
         cancel.0 = None;
-        answer
-            .unwrap_or_else(|_| Err(HubErrorKind::Unknown.because("the manager was lost before it answered")))
+        answer.unwrap_or_else(|_| {
+            Err(HubErrorKind::Unknown.because("the connection to the manager was lost before it responded"))
+        })
     }
 
     /// Says something that has no answer, if a manager is reached.
@@ -100,7 +102,7 @@ impl HubLink {
         let (frames, queue) = mpsc::unbounded_channel();
         spawn_boxed(async move {
             if let Err(error) = carry(stream, queue).await {
-                tracing::debug!(%error, "the stream to the hub has ended");
+                tracing::debug!(%error, "the stream to the hub closed");
             }
         });
         Ok(open.insert(frames).clone())

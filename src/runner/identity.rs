@@ -108,7 +108,7 @@ impl Identity {
         let identity = leaf.identity()?;
         if identity.name != kept.container.to_string() {
             return Err(SecurityError::Refused(format!(
-                "the certificate is {}'s, not {}'s",
+                "the certificate is for {}, not for {}",
                 identity.name, kept.container
             )));
         }
@@ -164,7 +164,7 @@ impl Managers {
             && let Ok(text) = serde_json::to_vec(self.tour.all())
             && let Err(error) = files::write(&self.file, &text, Access::Public)
         {
-            tracing::warn!(%error, "the managers' addresses are not kept");
+            tracing::warn!(%error, "cannot store the managers' addresses");
         }
     }
 

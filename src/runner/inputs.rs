@@ -51,10 +51,10 @@ impl InputFiles {
             let value = inputs.get(&key).ok_or_else(|| format!("{key} does not exist"))?;
             if how.env.is_none() {
                 self.write(&key, value)
-                    .map_err(|error| format!("{key} can't be made a file: {error}"))?;
+                    .map_err(|error| format!("cannot write {key} to a file: {error}"))?;
             } else if value.bytes.contains(&0) {
                 return Err(format!(
-                    "{key} holds a NUL byte, which no variable can: leave `env` out"
+                    "{key} contains a NUL byte, which an environment variable cannot hold: omit `env`"
                 ));
             }
         }
@@ -68,7 +68,7 @@ impl InputFiles {
             InputKey::Secret(name) if self.in_memory => (self.dir.join(SECRETS), name),
             InputKey::Secret(_) => {
                 return Err(io::Error::other(
-                    "its container has no /dev/shm, and it must not reach a disk",
+                    "the container has no /dev/shm, and secrets are never written to disk",
                 ));
             }
         };

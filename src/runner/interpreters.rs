@@ -168,7 +168,7 @@ async fn ask(spawner: &Spawner, launch: Launch) -> Answer {
     match timeout(ANSWER, answer).await {
         Ok(answer) => answer,
         Err(_) => {
-            tracing::debug!(program = %program.display(), "did not tell its version within {ANSWER:?}");
+            tracing::debug!(program = %program.display(), "an interpreter did not report its version within {ANSWER:?}");
             // It was given up, whatever comes of its end.
             let _ = process.kill().await;
             Answer::Late

@@ -1,9 +1,8 @@
-//! The port on which a runner that has not joined waits for a scan to find it (see [`probe`](crate::probe)).
+//! The port on which a runner that has not joined waits to be discovered by a scan (see [`probe`](crate::probe)).
 //!
-//! The runner listens only while it has no usable certificate. Connections are bounded, in total and for each
-//! source ([`ConnectionLimits`]), and so are the bytes and the time of each one. The runner follows an
-//! invitation only after it has reached a manager of the cluster that the invitation's token is for
-//! ([`proving`]).
+//! The runner listens only while it has no usable certificate. Connections are limited in total and per source
+//! ([`ConnectionLimits`]), and each one is limited in bytes and time. The runner follows an invitation only after
+//! it has reached a manager of the cluster that the invitation's token is for.
 
 mod proving;
 
@@ -73,9 +72,12 @@ impl JoinListener {
             .as_ref()
             .map(|text| text.to_ascii_lowercase().parse::<Fingerprint>());
         let ca = ca.transpose().map_err(|e| unusable("probe.ca", format!("{e}")))?;
-        let key = leaf
-            .fingerprint()
-            .ok_or_else(|| unusable("data_dir", "its probe.pem holds no certificate".into()))?;
+        let key = leaf.fingerprint().ok_or_else(|| {
+            unusable(
+                "data_dir",
+                "probe.pem in this directory contains no certificate".into(),
+            )
+        })?;
         let host = Host {
             name: config.name.parse().map_err(|e| RunnerError::config("name", e))?,
             key,
@@ -85,8 +87,12 @@ impl JoinListener {
         let acceptor = TlsAcceptor::from(security::probe_server(&leaf)?);
         let listener = listen(address).await?;
         match &host.token {
-            Some(_) => tracing::info!(%address, "waits for a scan that proves to know its join token"),
-            None => tracing::info!(%address, fingerprint = %host.key, "waits to be found and approved"),
+            Some(_) => {
+                tracing::info!(%address, "waiting for a scan by a manager that knows this runner's join token");
+            }
+            None => {
+                tracing::info!(%address, fingerprint = %host.key, "waiting to be discovered and approved");
+            }
         }
         let (invite, invitations) = mpsc::channel(proving::AT_ONCE);
         let mut accepting = JoinSet::new();
@@ -133,7 +139,7 @@ impl Runner {
     pub(super) async fn follow(&mut self, proven: Proven, shutdown: &CancellationToken) {
         let following = timeout(FOLLOW, self.join_by(proven));
         if let Some(Err(_)) = shutdown.run_until_cancelled(following).await {
-            tracing::warn!("the invitation led nowhere within {FOLLOW:?}; waits for another one");
+            tracing::warn!("could not join within {FOLLOW:?} of an invitation; waiting for another one");
         }
     }
 
@@ -148,7 +154,7 @@ impl Runner {
         let mut link = Some(link);
         let first = managers.iter().position(|address| *address == at).unwrap_or(0);
         for address in managers.iter().cycle().skip(first) {
-            tracing::info!(manager = %address, "follows an invitation");
+            tracing::info!(manager = %address, "joining by invitation");
             let pinned = match link.take() {
                 Some(pinned) => Ok(pinned),
                 None => Pinned::dial(address, &token).await,
@@ -185,7 +191,7 @@ async fn listen(address: &Address) -> Result<TcpListener, RunnerError> {
     bound.map_err(|error| {
         RunnerError::config(
             "probe.listen",
-            format!("can't listen on {address}: {error}; set it to a free address of this machine"),
+            format!("cannot listen on {address}: {error}; set it to a free address of this machine"),
         )
     })
 }
@@ -237,12 +243,12 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, host: Arc<Host>, i
                 match proof {
                     Ok(proven) => {
                         if invite.try_send(proven).is_err() && due.lost.now() {
-                            tracing::warn!("an invitation came to nothing: as many as can wait are waiting");
+                            tracing::warn!("dropped an invitation: too many are pending");
                         }
                     }
                     Err(unproven) if due.nowhere.now() => {
                         let source = unproven.source;
-                        tracing::warn!(%source, "an invitation led to no manager of its cluster within {PROVE:?}");
+                        tracing::warn!(%source, "could not reach a manager of the inviting cluster within {PROVE:?}");
                     }
                     Err(_) => {}
                 }
@@ -253,7 +259,7 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, host: Arc<Host>, i
             Ok((stream, from)) => {
                 let permit = limits.admit(from.ip());
                 if permit.as_ref().is_none_or(|permit| permit.crowded) && due.full.now() {
-                    tracing::warn!(%from, "turned a connection to the probe port away, the oldest that says nothing or else the newest: too many at a time");
+                    tracing::warn!(%from, "too many connections to the probe port; closed the oldest idle one, or else the newest");
                 }
                 let Some(permit) = permit else { continue };
                 let (acceptor, host, bring) = (acceptor.clone(), host.clone(), bring.clone());
@@ -266,7 +272,7 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, host: Arc<Host>, i
             }
             Err(error) => {
                 if due.failed.now() {
-                    tracing::warn!(%error, "can't accept a connection to the probe port");
+                    tracing::warn!(%error, "cannot accept a connection to the probe port");
                 }
                 sleep(AFTER_FAILURE).await;
             }
@@ -277,8 +283,8 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, host: Arc<Host>, i
 /// Looking and going again is what scans do; the rest is worth a line.
 fn complain(due: &mut Due, address: IpAddr, error: &ProbeError) {
     match error {
-        ProbeError::Io(_) => tracing::debug!(%address, %error, "a connection to the probe port ended"),
-        _ if due.now() => tracing::warn!(%address, %error, "a connection to the probe port came to nothing"),
+        ProbeError::Io(_) => tracing::debug!(%address, %error, "a connection to the probe port closed"),
+        _ if due.now() => tracing::warn!(%address, %error, "a handshake on the probe port failed"),
         _ => {}
     }
 }

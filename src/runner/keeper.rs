@@ -1,23 +1,23 @@
-//! The keeper of one agent: a small process between the runner and the program.
+//! The supervisor process of one agent: a small process between the runner and the agent's program.
 //!
 //! ```text
-//!   runner ──> keeper (this; leads nothing) ──> program ──> whatever it starts
-//!                │  subreaper: what loses its parent becomes the keeper's
-//!                └─ ends only when it has no child left, with the program's status
+//!   runner ──> supervisor (not a group leader) ──> program ──> its descendants
+//!                │  subreaper: orphaned descendants become its children
+//!                └─ exits with the program's status once it has no children left
 //! ```
 //!
-//! - The kernel hands it every descendant whose parent ends, so that having no child is proof that
-//!   nothing of the agent is left, in whatever group or session.
-//! - It stops them in order ([`watch`]) when the program exits or the runner asks ([`control`]). [`END_ALL`] kills them at once.
-//! - An agent's keeper writes its log ([`super::output`]), and waits a while for the next runner when its own has died
-//!   ([`super::tether`]). The keeper of anything else, such as a health check, ends with its runner.
-//! - An exclusive agent's keeper reads until when the agent may act ([`super::deadline`]) and kills all
-//!   of it then, so that a runner which stands still stops nobody from being stopped.
-//! - The process group the runner made, whose id is the keeper's, holds the program and what stays in
-//!   it, and not the keeper: the runner kills the group by itself and the keeper lives to do the rest.
-//! - If the keeper is killed, the program is (see [`super::exec`]), and the runner looks for the rest.
+//! - The kernel reparents every orphaned descendant to the supervisor. Having no children therefore proves that
+//!   no process of the agent is left, in any process group or session.
+//! - It stops these processes in order when the program exits or the runner requests it. [`END_ALL`] kills them immediately.
+//! - An agent's supervisor writes the agent's log. If its runner dies, it waits a limited time for the next runner.
+//!   The supervisor of any other command, such as a health check, exits with its runner.
+//! - An exclusive agent's supervisor reads the lease expiry time and kills all of the agent's processes at that
+//!   time, so a stalled runner cannot delay fencing.
+//! - The runner creates a process group with the supervisor's id. It contains the program and the descendants that stay
+//!   in it, but not the supervisor, so the runner can kill the group directly and the supervisor survives to clean up.
+//! - If the supervisor is killed, the program is killed too, and the runner searches for the remaining processes.
 //!
-//! All signals are blocked and read one by one: there are no handlers and no runtime.
+//! All signals are blocked and read one at a time: there are no signal handlers and no async runtime.
 
 pub(super) mod control;
 pub(super) mod signals;
@@ -76,14 +76,14 @@ pub(super) fn run(
     program: &OsStr,
     args: impl Iterator<Item = OsString>,
 ) -> Result<Infallible, (i32, String)> {
-    let failed = |errno: Errno| (CANNOT_RUN, format!("cannot keep an agent: {errno}"));
+    let failed = |errno: Errno| (CANNOT_RUN, format!("cannot supervise an agent: {errno}"));
     let signals = SigSet::all();
     signals.thread_block().map_err(failed)?;
     let queue = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC).map_err(failed)?;
     set_child_subreaper(true).map_err(failed)?;
     // It only wakes the keeper, which then looks at who its parent is.
     set_pdeathsig(Signal::SIGCHLD).map_err(failed)?;
-    let broken = |error: io::Error| (CANNOT_RUN, format!("cannot keep an agent: {error}"));
+    let broken = |error: io::Error| (CANNOT_RUN, format!("cannot supervise an agent: {error}"));
     let tether = options
         .log
         .as_ref()
@@ -92,7 +92,7 @@ pub(super) fn run(
         .map_err(broken)?;
     // The runner may have died before the signal was asked for; then none ever comes.
     if tether.is_none() && getppid() != runner {
-        return Err((RUNNER_GONE, "the runner ended before the agent began".into()));
+        return Err((RUNNER_GONE, "the runner exited before the agent started".into()));
     }
     let lease = options
         .lease

@@ -33,7 +33,7 @@ impl LastWords {
     pub(super) fn say(&self, error: &dyn Error) {
         let Some(path) = &self.0 else { return };
         if let Err(error) = files::write(path, with_causes(error).as_bytes(), Access::Public) {
-            tracing::warn!(%error, "why this runner ends is not kept");
+            tracing::warn!(%error, "cannot record why this runner is exiting");
         }
     }
 }

@@ -43,7 +43,9 @@ impl Actor {
                 Err(words) => return ProcessEnd::not_started(words),
             };
         if let Err(error) = self.checkpoint.give_to(setup.files.owner).await {
-            return ProcessEnd::not_started(format!("its checkpoint can't be given to it: {error}"));
+            return ProcessEnd::not_started(format!(
+                "cannot give the agent access to its checkpoint: {error}"
+            ));
         }
         match self.context.facilities.spawner.spawn(launch, wiring).await {
             Ok(process) => {
@@ -95,7 +97,7 @@ impl Actor {
                 .await
             }
             Err(why) => {
-                tracing::warn!(replica = %self.replica, why, "a process can't be taken up, and is ended");
+                tracing::warn!(replica = %self.replica, why, "cannot reattach to a process; killing it");
                 // What can go wrong here is only knowing how it ended.
                 let _ = process.kill().await;
                 ProcessEnd::Abandoned

@@ -31,9 +31,12 @@ impl Leaving {
         let stop = stops.clone();
         let waiting = spawn_boxed(async move {
             shutdown.cancelled().await;
-            tracing::info!(?within, "this runner ends once its replicas have moved away");
+            tracing::info!(
+                ?within,
+                "this runner will exit once its replicas have moved to other containers"
+            );
             if timeout(within, reports.wait_for(Latest::is_empty)).await.is_err() {
-                tracing::warn!("not all replicas have moved in time; they are stopped");
+                tracing::warn!("some replicas did not move in time; stopping them");
             }
             stop.cancel();
         });

@@ -61,9 +61,9 @@ impl Origin {
     fn words(self) -> Option<&'static str> {
         match self {
             Self::Started => None,
-            Self::TakenUp => Some("taken up after its runner restarted"),
-            Self::AfterLease => Some("started again because no manager renewed its lease in time"),
-            Self::AfterRunnerLoss => Some("started again after its runner was down"),
+            Self::TakenUp => Some("reattached after its runner restarted"),
+            Self::AfterLease => Some("restarted because no manager renewed its lease in time"),
+            Self::AfterRunnerLoss => Some("restarted after its runner was down"),
         }
     }
 }
@@ -150,7 +150,7 @@ impl Life<'_> {
             let runs = matches!(latest.want, Want::Run | Want::StandBy);
             if !runs || !latest.continues(self.order) || orders.has_changed().is_err() {
                 cues.wanted.send_replace(Some(Wanted::Last));
-                return match self.stop("stops as ordered", fenced).await {
+                return match self.stop("stopping as requested", fenced).await {
                     Some(end @ ProcessEnd::Itself { code, .. }) if !latest.spec.restarts_after(code == 0) => {
                         end
                     }
@@ -197,11 +197,11 @@ impl Life<'_> {
     async fn end_fenced(&mut self) -> ProcessEnd {
         self.report(
             AgentState::Stopping,
-            "fenced: no manager has counted this runner in time".into(),
+            "fenced: no manager renewed the runner's lease in time".into(),
         );
         // What can go wrong here is only knowing how it ended.
         let _ = self.process.kill().await;
-        tracing::warn!(replica = %self.actor.replica, "stopped: no manager has counted this runner in time");
+        tracing::warn!(replica = %self.actor.replica, "stopped a replica: no manager renewed this runner's lease in time");
         // It may have finished while this runner stood still.
         match self.actor.how_it_ended(None).await {
             finished @ ProcessEnd::Itself { code: 0, .. } => finished,
@@ -283,7 +283,7 @@ impl Life<'_> {
             let Some(value) = value.cloned() else { continue };
             let (files, version) = (self.setup.files.clone(), value.version);
             if let Err(error) = blocking(move || files.write(&key, &value)).await {
-                tracing::warn!(replica = %self.actor.replica, %error, "the file of {name} keeps its old value");
+                tracing::warn!(replica = %self.actor.replica, %error, "cannot update the file of {name}; it still has the old value");
                 continue;
             }
             let signals = how.on_change() == ChangePolicy::Signal;
@@ -308,7 +308,7 @@ impl Life<'_> {
         );
         if let Err(error) = blocking(move || record.save(&home)).await {
             // The next start of the runner would check or signal it once more.
-            tracing::warn!(replica = %self.actor.replica, %error, "the record of a process is not up to date");
+            tracing::warn!(replica = %self.actor.replica, %error, "cannot update the record of a process");
         }
     }
 
@@ -394,16 +394,16 @@ impl Life<'_> {
     fn report_running(&self, acts: bool, waits: bool) {
         if !acts {
             let (state, words) = match self.order.want {
-                Want::StandBy if waits => (AgentState::Running, "stands by"),
+                Want::StandBy if waits => (AgentState::Running, "on standby"),
                 Want::StandBy => (
                     AgentState::Starting,
-                    "runs, and has not called `GET /v1/active` yet",
+                    "running, but has not called `GET /v1/active` yet",
                 ),
-                _ => (AgentState::Starting, "takes over"),
+                _ => (AgentState::Starting, "taking over"),
             };
             return self.report(state, words.into());
         }
-        let mut words = vec![format!("runs as process {}", self.process.pid())];
+        let mut words = vec![format!("running as process {}", self.process.pid())];
         let healthy = self.setup.record.healthy;
         words.extend((!healthy).then(|| "its health check has not passed yet".into()));
         words.extend(self.origin.words().map(str::to_owned));

@@ -39,7 +39,7 @@ const PERIOD: u64 = 100_000;
 /// The kernel takes no smaller share of a period, in microseconds.
 const LEAST_QUOTA: u64 = 1_000;
 
-const OVER_LIMIT: &str = "oom: it needed more than its `resources.memory_bytes`";
+const OVER_LIMIT: &str = "oom: the agent exceeded its `resources.memory_bytes`";
 
 /// How a process is limited. By default it is not.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -168,14 +168,13 @@ impl Limit {
             return None;
         }
         let Some(dir) = &self.memory_group else {
-            return killed.then_some(
-                "oom: its container ran out of memory, which this agent or another one had taken",
-            );
+            return killed
+                .then_some("oom: the container ran out of memory, used by this agent or another one");
         };
         let hits = counter(dir, "memory.events", "oom ").or_else(|| counter(dir, "memory.failcnt", ""));
         Some(match hits {
             Some(1..) => OVER_LIMIT,
-            _ => "oom: its container ran out of memory, although this agent kept to its limit",
+            _ => "oom: the container ran out of memory, although this agent was within its limit",
         })
     }
 }
@@ -204,7 +203,7 @@ impl Cgroups {
         }
         parents.retain(|dir| dir.join("cgroup.procs").exists());
         for dir in configured.iter().filter(|dir| !parents.contains(dir)) {
-            tracing::warn!(dir = %dir.display(), "`agents.cgroups` names what is no control group");
+            tracing::warn!(dir = %dir.display(), "a directory in `agents.cgroups` is not a cgroup");
         }
         for dir in &parents {
             hand_down(dir);

@@ -60,7 +60,7 @@ impl Link {
     pub(super) async fn send(&mut self, frame: &FromRunner) -> Result<(), SessionError> {
         self.push(frame)?;
         let silent = SessionError::Silent {
-            what: "take what was sent",
+            what: "read the data sent to it",
             after: WRITE,
         };
         Ok(timeout(WRITE, self.writer.flush()).await.map_err(|_| silent)??)
@@ -69,7 +69,7 @@ impl Link {
     /// The answer to the first frame.
     pub(super) async fn answer(&mut self) -> Result<FromManager, SessionError> {
         let silent = SessionError::Silent {
-            what: "answer",
+            what: "respond",
             after: ANSWER,
         };
         let frame = timeout(ANSWER, self.reader.read()).await.map_err(|_| silent)??;
@@ -101,7 +101,7 @@ pub(super) async fn dial(
             .await
     };
     let silent = SessionError::Silent {
-        what: "answer the call",
+        what: "accept the connection",
         after: DIAL,
     };
     timeout(DIAL, connect)
@@ -180,7 +180,7 @@ impl Pinned {
             asking.answered();
         }
         let FromManager::Certificate { container, chain } = answer? else {
-            return Err(SessionError::Unexpected("something else than a certificate"));
+            return Err(SessionError::Unexpected("expected a certificate"));
         };
         // Another CA than the one that the token names may sign by now.
         let ca = Trust::of_chain(&chain)?;

@@ -94,12 +94,12 @@ impl Arriving {
         last: bool,
     ) -> Result<Option<Vec<Listed>>, SessionError> {
         if !self.parts.is_empty() && self.revision != revision {
-            return Err(SessionError::Unexpected("a part of another list"));
+            return Err(SessionError::Unexpected("a part of a different placement list"));
         }
         self.revision = revision;
         self.parts.extend(placements);
         if self.parts.len() > MAX {
-            return Err(SessionError::Unexpected("a list of too many placements"));
+            return Err(SessionError::Unexpected("a list with too many placements"));
         }
         if !last {
             return Ok(None);
@@ -118,7 +118,7 @@ impl Arriving {
         let whole = parts.into_iter().map(|one| {
             let spec = self.specs.get(&named(&one));
             let spec = spec.ok_or(SessionError::Unexpected(
-                "a list that names a spec that did not come",
+                "a placement list that refers to a spec that was not sent",
             ))?;
             let checkpoint = self.checkpoints.get(&one.placement).copied();
             Ok((one, spec.clone(), self.inputs_of(spec), checkpoint))

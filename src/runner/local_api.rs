@@ -178,14 +178,14 @@ impl AgentApi {
                     .parse("seconds", "a number")?
                     .filter(|asked| *asked <= BUSY);
                 let asked =
-                    asked.ok_or_else(|| refused(format!("say for how long: `seconds` is 0 to {BUSY}")))?;
+                    asked.ok_or_else(|| refused(format!("`seconds` is required and must be 0 to {BUSY}")))?;
                 self.signs
                     .send_modify(|signs| signs.busy_until = Some(Instant::now() + seconds(asked)));
             }
             _ => {
                 return Err(Problem::new(
                     Code::NoSuchPath,
-                    "there is no such call: `quorate agent-api` shows them",
+                    "no such endpoint: run `quorate agent-api` to list them",
                 ));
             }
         }
@@ -249,8 +249,8 @@ impl AgentApi {
 
     async fn read_checkpoint(&self) -> Result<Response, Problem> {
         let provided = self.checkpoint.provide().await;
-        let provided =
-            provided.map_err(|why| Problem::new(Code::NoSession, format!("it can't be had now: {why}")))?;
+        let provided = provided
+            .map_err(|why| Problem::new(Code::NoSession, format!("the checkpoint is unavailable: {why}")))?;
         let (latest, file) =
             provided.ok_or_else(|| Problem::new(Code::NotFound, "this replica has no checkpoint"))?;
         Ok((
@@ -265,7 +265,7 @@ impl AgentApi {
         if epoch == 0 {
             return Err(Problem::new(
                 Code::Fenced,
-                "this process stands by: wait in `GET /v1/active` first",
+                "this process is on standby: wait for `GET /v1/active` to return first",
             ));
         }
         http::body::expect_identity(request.headers())?;
@@ -319,7 +319,7 @@ impl AgentApi {
         let absent = || {
             Problem::new(
                 Code::NotFound,
-                format!("this agent's spec names no {key}, or there is none"),
+                format!("{key} is not in this agent's spec, or does not exist"),
             )
         };
         let value = order.inputs.get(&key).ok_or_else(absent)?;

@@ -63,7 +63,7 @@ impl Looks {
                 if !found.borrow().as_ref().is_some_and(told) {
                     number += 1;
                     seen.number = number;
-                    tracing::info!(number, "looked at the container: {}", words(&seen));
+                    tracing::info!(number, "inspected the container: {}", words(&seen));
                     found.send_replace(Some(Arc::new(seen)));
                 }
             }
@@ -91,7 +91,7 @@ impl Looks {
 fn words(seen: &Assessment) -> String {
     let interpreters: Vec<_> = seen.interpreters.keys().map(String::as_str).collect();
     format!(
-        "{} processors, {} MiB, {} GPUs, interpreters: {}",
+        "{} CPUs, {} MiB, {} GPUs, interpreters: {}",
         seen.cpus,
         seen.memory_bytes >> 20,
         seen.gpus.len(),

@@ -1,19 +1,18 @@
 //! `quorate runner`: the small process inside a container that starts and stops its agents.
 //!
 //! ```text
-//!   manager <── session ──> Runner ── list ──> Supervisor ── order ──> one task a placement
+//!   manager <── session ──> Runner ── list ──> Supervisor ── order ──> one task per placement
 //!                 │  ^                                                             │   │
 //!                 v  └──────────────── latest reports <────────────────────────────┘   v
-//!               lease ──────────── may exclusive agents act? ──────────────────> keeper, program
+//!               lease ──────────── may exclusive agents act? ───────> supervisor process, program
 //! ```
 //!
-//! - The runner dials out, to any manager, and goes on to the next one when a session breaks. Agents
-//!   do not notice.
-//! - Exclusive agents act only under a lease ([`lease`]) that acknowledged heartbeats renew.
-//! - What shall run comes as a whole list, what is observed goes as the latest report of each agent:
-//!   both are levels, so a lost frame or session costs time and nothing else.
-//! - Agents end with all that they started ([`keeper`]). They outlive a runner that dies or is upgraded, for as long as
-//!   their lease does, and the next one takes them up ([`tether`]).
+//! - The runner connects to any manager, and moves to the next one when a session fails. Agents are not affected.
+//! - Exclusive agents run only under a lease, which acknowledged heartbeats renew.
+//! - The desired state arrives as a complete list, and the observed state is sent as each agent's latest report.
+//!   Both are level-triggered, so a lost frame or session only causes a delay.
+//! - Stopping an agent stops all processes that it started. Agents outlive a runner that dies or is upgraded for as
+//!   long as their lease lasts, and the next runner process reattaches to them.
 
 mod account;
 mod agent;
@@ -416,7 +415,7 @@ impl Runner {
         if let Err(error) = self.start.admitted(number) {
             tracing::warn!(
                 error = with_causes(&error),
-                "this start's number is not kept; it is tried again"
+                "cannot store this runner process's number; will retry"
             );
         }
         if self.swept != Some(container) {
@@ -439,7 +438,7 @@ impl Runner {
         key: String,
     ) -> Result<Duration, SessionError> {
         let identity = Identity::keep(&self.dir, container, ca, chain, key)?;
-        tracing::info!(%container, "the certificate is renewed");
+        tracing::info!(%container, "renewed the certificate");
         let next = identity.renew_in();
         self.identity = Some(identity);
         Ok(next)

@@ -126,7 +126,7 @@ impl Spawner {
     /// # Errors
     /// When the system can't start one.
     pub(super) async fn spawn(&self, launch: Launch, wiring: Wiring) -> io::Result<Process> {
-        let gone = || io::Error::other("the thread that starts processes has ended");
+        let gone = || io::Error::other("the thread that starts processes has exited");
         let (answer, wait) = oneshot::channel();
         let job = Job::Start(Box::new(launch), wiring, answer);
         self.jobs.send(job).map_err(|_| gone())?;
@@ -367,7 +367,11 @@ impl Process {
         let mark = self.mark.clone();
         let swept = spawn_blocking(move || stray::sweep(&mark)).await;
         if let Ok(killed @ 1..) = swept {
-            tracing::warn!(pid = self.pid, killed, "ended what an agent's processes left");
+            tracing::warn!(
+                pid = self.pid,
+                killed,
+                "killed processes that an agent left behind"
+            );
         }
         status
     }

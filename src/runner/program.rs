@@ -160,8 +160,8 @@ impl Launch {
     /// Why it can't be started, for a person to act on.
     pub(super) fn of_command(&self, command: &str, args: &[String]) -> Result<Self, String> {
         let dir = self.dir.display();
-        let found =
-            fs::metadata(&self.dir).map_err(|e| format!("the working directory {dir}: {}", plain(&e)))?;
+        let found = fs::metadata(&self.dir)
+            .map_err(|e| format!("cannot use the working directory {dir}: {}", plain(&e)))?;
         if !found.is_dir() {
             return Err(format!("the working directory {dir} is not a directory"));
         }
@@ -249,13 +249,13 @@ pub(super) fn ending(status: ExitStatus, last: Option<&str>) -> String {
             let name =
                 Signal::try_from(number).map_or_else(|_| format!("signal {number}"), |s| s.to_string());
             let hint = if number == Signal::SIGKILL as i32 {
-                " (by hand, or out of memory)"
+                " (manually, or out of memory)"
             } else {
                 ""
             };
             format!("killed by {name}{hint}")
         }
-        (None, None) => format!("ended: {status}"),
+        (None, None) => format!("exited: {status}"),
     };
     if let Some(last) = last.filter(|_| !status.success()) {
         words.push_str(LAST_WORDS);
@@ -347,7 +347,10 @@ mod tests {
         let mut lost = spec("sh");
         lost.working_dir = Some("/no/such/dir".into());
         let error = try_launch(&lost, home.path()).unwrap_err();
-        assert_eq!(error, "the working directory /no/such/dir: no such file");
+        assert_eq!(
+            error,
+            "cannot use the working directory /no/such/dir: no such file"
+        );
     }
 
     #[test]
@@ -365,7 +368,7 @@ mod tests {
         );
         assert_eq!(
             ending(ExitStatus::from_raw(9), None),
-            "killed by SIGKILL (by hand, or out of memory)"
+            "killed by SIGKILL (manually, or out of memory)"
         );
         assert_eq!(ending(ExitStatus::from_raw(15), None), "killed by SIGTERM");
     }

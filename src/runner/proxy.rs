@@ -1,7 +1,7 @@
-//! The runner's part of the proxy: it connects streams to what listens in its container, and passes on its agents' calls.
+//! The runner's side of the proxy: it connects incoming streams to servers in its container, and forwards its agents' calls.
 //!
-//! It connects to loopback, or to the one socket of a placement, and to nothing else. A placement is reached only while its process
-//! acts under the epoch that the manager names, and an exclusive one only while there is a lease.
+//! It connects only to loopback or to a placement's own socket. A placement is reachable only while its process is active
+//! in the epoch that the manager specifies, and an exclusive placement only while the runner holds a lease.
 
 mod owner;
 
@@ -125,10 +125,10 @@ impl Endpoint {
         };
         let facilities = &hub.facilities;
         let places = (
-            place(&self.made, "this agent makes", PROXIED_OUT / 2)?,
+            place(&self.made, "this agent has", PROXIED_OUT / 2)?,
             place(
                 &facilities.proxy.made,
-                "the agents of this container make",
+                "the agents in this container have",
                 PROXIED_OUT,
             )?,
         );
@@ -143,7 +143,7 @@ impl Endpoint {
         };
         let Ok(Ok(Some(answer))) = timeout(REACH, asked).await else {
             return Err(ProxyError::NoStream(
-                "the manager has not answered, and nothing was sent: try again".into(),
+                "the manager did not respond, and nothing was sent: try again".into(),
             )
             .into());
         };
@@ -162,7 +162,7 @@ fn places(count: u32) -> Arc<Semaphore> {
 fn place(places: &Arc<Semaphore>, who: &str, most: u32) -> Result<OwnedSemaphorePermit, ProxyError> {
     let full = |_| {
         ProxyError::Full(format!(
-            "{who} {most} calls already: try again when some have ended"
+            "{who} {most} calls in progress already: try again when some have finished"
         ))
     };
     places.clone().try_acquire_owned().map_err(full)
@@ -239,7 +239,7 @@ impl Proxy {
         let stream = to_port(port).await?;
         let (Ok(server), Ok(client)) = (stream.peer_addr(), stream.local_addr()) else {
             return Err(ProxyError::Unreachable(format!(
-                "the server at port {port} has reset the connection"
+                "the server on port {port} reset the connection"
             )));
         };
         let is_neighbour = |user: &u32| {
@@ -247,7 +247,7 @@ impl Proxy {
         };
         if owner::of(server, client).await.iter().any(is_neighbour) {
             return Err(ProxyError::Unreachable(format!(
-                "another agent of the container listens at port {port}: list the port in that agent's `ports`, or use another one"
+                "another agent in the container listens on port {port}: list the port in that agent's `ports`, or use another port"
             )));
         }
         Ok(stream)
@@ -273,7 +273,7 @@ impl Proxy {
             .filter(|endpoint| endpoint.acts_under(epoch))
             .ok_or_else(|| {
                 ProxyError::NotRunning(format!(
-                    "no process acts for the replica under epoch {epoch}: try again"
+                    "the replica has no active process in epoch {epoch}: try again"
                 ))
             })?;
         let place = place(&endpoint.taken, "the replica has", PROXIED_IN / 2)?;
@@ -283,7 +283,7 @@ impl Proxy {
                 .await
                 .map_err(|error| {
                     ProxyError::Unreachable(format!(
-                        "the agent has no `ports`, and does not listen at `$QUORATE_LISTEN_SOCKET`: {error}"
+                        "the agent has no `ports` and is not listening on `$QUORATE_LISTEN_SOCKET`: {error}"
                     ))
                 })?,
         };
@@ -315,7 +315,7 @@ async fn to_port(port: u16) -> Result<TcpStream, ProxyError> {
         .unwrap_or_else(|late| Err(late.into()));
     connected.map_err(|error| {
         ProxyError::Unreachable(format!(
-            "nothing takes connections at port {port} of the container's loopback: {error}"
+            "cannot connect to port {port} on the container's loopback interface: {error}"
         ))
     })
 }
@@ -328,7 +328,9 @@ async fn to_socket(path: PathBuf, user: u32) -> io::Result<Socket> {
         let held = File::from(fcntl::open(&path, flags, Mode::empty())?);
         let found = held.metadata()?;
         if !found.file_type().is_socket() || found.uid() != user {
-            return Err(io::Error::other("what is there is not a socket of its own"));
+            return Err(io::Error::other(
+                "the path is not a socket owned by the agent's user",
+            ));
         }
         Ok(held)
     })

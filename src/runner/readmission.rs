@@ -48,7 +48,7 @@ impl Runner {
         }
         self.anew = true;
         Identity::forget(&self.dir)?;
-        tracing::warn!("the managers do not want this identity; joining anew");
+        tracing::warn!("the managers rejected this runner's identity; joining again with a new one");
         Ok(true)
     }
 
@@ -61,7 +61,7 @@ impl Runner {
         let csr = request.csr_pem;
         link.send(&FromRunner::Renew { csr }).await?;
         let FromManager::Certificate { container, chain } = link.answer().await? else {
-            return Err(SessionError::Unexpected("something else than a certificate"));
+            return Err(SessionError::Unexpected("expected a certificate"));
         };
         let ca = Trust::of_chain(&chain)?;
         let opinion = SecondOpinion {
@@ -74,7 +74,7 @@ impl Runner {
             return Err(SessionError::Outvoted);
         }
         let identity = Identity::keep(&self.dir, container, ca.pem(), chain, request.key_pem)?;
-        tracing::info!(%container, "let in again");
+        tracing::info!(%container, "readmitted to the cluster");
         Ok(identity)
     }
 }

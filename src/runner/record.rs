@@ -68,7 +68,7 @@ impl Record {
     /// Forgets a process that the runner has ended: how it took that says nothing of its work. Blocks.
     pub(super) fn forget(home: &Path) {
         if let Err(error) = fs::remove_file(home.join(FILE)) {
-            tracing::warn!(dir = %home.display(), %error, "the record of a process is not removed");
+            tracing::warn!(dir = %home.display(), %error, "cannot remove the record of a process");
         }
     }
 }

@@ -71,7 +71,9 @@ impl Renewal {
             };
             match self.issued.take() {
                 Some((issued, _)) if is_trusted => return Due::Issued(issued),
-                _ => tracing::warn!("this manager offers another CA than most have; asking again"),
+                _ => tracing::warn!(
+                    "this manager offered a CA that differs from that of most managers; retrying"
+                ),
             }
         }
     }
@@ -98,7 +100,7 @@ impl Renewal {
     /// One has come. Whether to keep it is known a little later.
     pub(super) fn issued(&mut self, container: ContainerId, chain: String) -> Result<(), SessionError> {
         if !std::mem::take(&mut self.asked) {
-            return Err(SessionError::Unexpected("a certificate nobody asked for"));
+            return Err(SessionError::Unexpected("a certificate that was not requested"));
         }
         // Another CA may sign by now.
         let ca = Trust::of_chain(&chain)?;

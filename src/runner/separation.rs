@@ -68,7 +68,7 @@ pub(super) struct Separation {
 impl Separation {
     /// Finds out what is possible. `home` holds the directories of all placements. Blocks.
     pub(super) fn find(config: &AgentsConfig, home: &Path) -> Self {
-        let set = |level: &str| format!("`agents.separation` is \"{level}\" in its runner's configuration");
+        let set = |level: &str| format!("`agents.separation` is \"{level}\" in the runner's configuration");
         let mut lacks = Vec::new();
         let users = match config.separation {
             SeparationLevel::Users => Users::find(config.first_user_id, home),
@@ -79,7 +79,7 @@ impl Separation {
         let unprivileged = config.separation != SeparationLevel::None;
         let filtered = unprivileged && can_filter();
         if unprivileged && !filtered {
-            lacks.push("its kernel filters no system calls".to_owned());
+            lacks.push("the kernel does not support seccomp filters".to_owned());
         }
         let told = model::Separation {
             own_users: users.is_some(),
@@ -87,7 +87,7 @@ impl Separation {
             filtered,
             reason: lacks.join("; "),
         };
-        tracing::info!(by = ?told.words(), lacks = %told.reason, "agents are kept apart");
+        tracing::info!(by = ?told.words(), lacks = %told.reason, "agent isolation in effect");
         Self { told, users }
     }
 
@@ -110,7 +110,7 @@ impl Separation {
     /// # Errors
     /// Why it can't be had, for a person to act on.
     pub(super) fn prepare(&self, placement: &Path, asked: Option<&str>) -> Result<Workplace, String> {
-        let failed = |error: io::Error| format!("cannot make {} ready: {error}", placement.display());
+        let failed = |error: io::Error| format!("cannot prepare {}: {error}", placement.display());
         let asked = asked.map(|asked| self.named(asked)).transpose()?;
         let dir = placement.join(WORK);
         let make = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
@@ -148,16 +148,20 @@ impl Separation {
     fn named(&self, asked: &str) -> Result<Account, String> {
         let table = read_table(PASSWD);
         let found = Account::find(asked, &table)
-            .ok_or_else(|| format!("its container has no user `{asked}`: {PASSWD} does not name it"))?;
+            .ok_or_else(|| format!("the container has no user `{asked}`: it is not in {PASSWD}"))?;
         let own = Uid::effective().as_raw();
         let why = match &self.users {
             None if found.user == own => return Ok(found),
             None => self.told.reason.as_str(),
-            Some(_) if found.user == own => "that is its runner's, which `agents.separation` keeps apart",
-            Some(users) if users.ids.contains(&found.user) => "that may be another agent's",
+            Some(_) if found.user == own => {
+                "that is the runner's user, which `agents.separation` isolates from agents"
+            }
+            Some(users) if users.ids.contains(&found.user) => {
+                "that ID is in the range reserved for agents' own users"
+            }
             Some(_) => return Ok(found),
         };
-        Err(format!("it can't be the user `{asked}` here: {why}"))
+        Err(format!("cannot run as user `{asked}` in this container: {why}"))
     }
 
     /// The users that placements of this runner have for themselves. Blocks.
@@ -192,18 +196,18 @@ impl Users {
     /// `Err` says why there can't be any.
     fn find(first: u32, home: &Path) -> Result<Self, String> {
         if !Uid::effective().is_root() {
-            return Err("its runner is not root".to_owned());
+            return Err("the runner is not root".to_owned());
         }
         for needed in NEEDED {
             if !caps::has_cap(None, CapSet::Effective, needed).unwrap_or(false) {
-                return Err(format!("its runner lacks {needed}"));
+                return Err(format!("the runner lacks {needed}"));
             }
         }
         let ids = first..first.saturating_add(USERS);
         for map in ["/proc/self/uid_map", "/proc/self/gid_map"] {
             if !fs::read_to_string(map).is_ok_and(|map| has_all(&map, &ids)) {
                 return Err(format!(
-                    "its user name space does not have all ids from {} to {}",
+                    "the user namespace does not map all IDs from {} to {}",
                     ids.start,
                     ids.end - 1
                 ));
@@ -211,13 +215,18 @@ impl Users {
         }
         let made = DirBuilder::new().recursive(true).mode(0o700).create(home);
         let closed = made.and_then(|()| closed_above(home));
-        match closed.map_err(|error| format!("{} can't be opened to them: {error}", home.display()))? {
+        match closed.map_err(|error| {
+            format!(
+                "cannot make {} accessible to agents' users: {error}",
+                home.display()
+            )
+        })? {
             None => Ok(Self {
                 ids,
                 taken: Arc::default(),
             }),
             Some(dir) => Err(format!(
-                "other users can't enter {}, above its runner's `data_dir`",
+                "other users cannot enter {}, a parent of the runner's `data_dir`",
                 dir.display()
             )),
         }
@@ -245,7 +254,7 @@ impl Users {
         let user = (from..agents.end)
             .chain(agents.start..from)
             .find(|id| !taken.users.contains(id))
-            .ok_or_else(|| io::Error::other("all users for agents are taken"))?;
+            .ok_or_else(|| io::Error::other("all user IDs for agents are in use"))?;
         lchown(work, Some(user), Some(user))?;
         taken.users.insert(user);
         Ok(user)
@@ -330,7 +339,7 @@ mod tests {
             return;
         }
         let reason = &closed.told.reason;
-        assert!(reason.contains("other users can't enter"), "{reason}");
+        assert!(reason.contains("other users cannot enter"), "{reason}");
         pass(dir.path()).unwrap();
         let opened = found();
         assert_eq!((opened.told.own_users, opened.told.reason.as_str()), (true, ""));
@@ -358,8 +367,8 @@ mod tests {
         fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
         let own = Uid::effective().to_string();
         assert_eq!(prepared(&own).unwrap().confinement.user, None);
-        refused("1234", "it can't be the user `1234` here: ");
-        refused("no-such-user", "its container has no user `no-such-user`");
+        refused("1234", "cannot run as user `1234` in this container: ");
+        refused("no-such-user", "the container has no user `no-such-user`");
         if !Uid::effective().is_root() {
             return;
         }
@@ -370,8 +379,8 @@ mod tests {
             (place.own_user, fs::metadata(&place.dir).unwrap().uid()),
             (None, 1234)
         );
-        refused("root", "that is its runner's");
+        refused("root", "that is the runner's user");
         let others = (config.first_user_id + 1).to_string();
-        refused(&others, "that may be another agent's");
+        refused(&others, "reserved for agents' own users");
     }
 }

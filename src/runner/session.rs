@@ -101,13 +101,17 @@ impl<'a> Session<'a> {
             start,
         } = link.answer().await?
         else {
-            return Err(SessionError::Unexpected("something else than a welcome"));
+            return Err(SessionError::Unexpected("expected a welcome message"));
         };
         if !spoken().has(version) {
-            return Err(SessionError::Unexpected("a version that was not offered"));
+            return Err(SessionError::Unexpected(
+                "a protocol version that was not offered",
+            ));
         }
         if container != identity.container {
-            return Err(SessionError::Unexpected("a welcome for another container"));
+            return Err(SessionError::Unexpected(
+                "a welcome message for another container",
+            ));
         }
         let mut known = runner.managers.all().to_vec();
         runner.managers.learn(managers);
@@ -190,7 +194,7 @@ impl<'a> Session<'a> {
                 Ok(()) = self.samples.changed(), if room => self.tell_sample()?,
                 () = lease.ended(), if held => return Err(SessionError::Lapsed(self.fence_after)),
                 () = sleep_until(self.counted + PATIENCE) => {
-                    return Err(SessionError::Silent { what: "get a heartbeat counted", after: PATIENCE });
+                    return Err(SessionError::Silent { what: "acknowledge a heartbeat", after: PATIENCE });
                 }
                 due = self.renewal.due() => self.attend(due)?,
                 () = facilities.uplink.wanted() => self.link.push(&FromRunner::WantStreams)?,
@@ -331,14 +335,18 @@ impl<'a> Session<'a> {
                 self.streams = Some(invited.follow());
                 Ok(())
             }
-            FromManager::StreamsOpen => Err(SessionError::Unexpected("an answer to a second connection")),
+            FromManager::StreamsOpen => Err(SessionError::Unexpected(
+                "a response meant for a stream connection",
+            )),
             FromManager::Echo { number } if self.link.writer.pending() < AHEAD => {
                 self.link.push(&FromRunner::Echo { number })
             }
             // Late it would tell nothing.
             FromManager::Echo { .. } => Ok(()),
-            FromManager::Welcome { .. } => Err(SessionError::Unexpected("a second welcome")),
-            FromManager::Admitted { .. } => Err(SessionError::Unexpected("an answer to a manager")),
+            FromManager::Welcome { .. } => Err(SessionError::Unexpected("a second welcome message")),
+            FromManager::Admitted { .. } => {
+                Err(SessionError::Unexpected("a response meant for a joining manager"))
+            }
         }
     }
 

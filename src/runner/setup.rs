@@ -71,7 +71,7 @@ impl Setup {
             restarts,
             started: Moment::now().0,
             own_user: None,
-            gpus: gpus.ok_or("not enough GPUs are free in its container")?,
+            gpus: gpus.ok_or("not enough GPUs are free in the container")?,
             token: format!("{:032x}", rand::random::<u128>()),
             port: 0,
             inputs: order

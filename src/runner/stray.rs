@@ -1,16 +1,16 @@
-//! Processes that outlived what they belong to, found in `/proc` and ended.
+//! Finds leftover agent processes in `/proc` and kills them.
 //!
-//! A process that an agent started may leave its group and session, and so no signal to a group is
-//! proof that nothing of the agent acts any more. What belongs together is known by its environment,
-//! which names the container and the replica, by its user where it has one of its own, and by descent. Nothing here
-//! returns before a look finds nothing more that can be killed.
+//! A process that an agent started can leave its process group and session, so signalling the group does not prove
+//! that the agent has stopped. An agent's processes are identified by their environment, which names the container
+//! and the replica, by their user if the agent has its own, and by ancestry. A sweep returns only after a pass finds
+//! nothing more that can be killed.
 //!
-//! In most containers not even root may read the environment of other users' processes, and nobody that of a keeper
-//! ([`super::keeper`]), which has the same words on its command line.
+//! In most containers even root cannot read the environment of other users' processes. No process can read that of a
+//! supervisor process, which therefore carries the same markers on its command line.
 //!
-//! Left out: what cleared its environment *and* lost its keeper to a SIGKILL, where it has no user of its own; and, where
-//! nobody may read environments, all that lost its keeper and has a user that its spec named. If a process without a keeper
-//! forks and exits during a look, its child may be missed, too.
+//! A sweep misses a process that cleared its environment *and* lost its supervisor to SIGKILL, unless the agent has its own
+//! user. Where environments are unreadable, it misses any process that lost its supervisor and runs as a user named in the
+//! spec. It may also miss the child of an unsupervised process that forks and exits during a pass.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -271,7 +271,7 @@ pub(super) fn sweep(mark: &Mark) -> usize {
             tracing::warn!(
                 killed,
                 ?mark,
-                "processes were killed and are still there; waiting for their end"
+                "killed processes are still present; waiting for them to exit"
             );
         }
         thread::sleep(LOOK);

@@ -81,7 +81,7 @@ impl Invited {
                     .await
                 }
                 Err(error) => {
-                    tracing::warn!(manager = %self.address, "no connection for streams: {}", with_causes(&error));
+                    tracing::warn!(manager = %self.address, "cannot open the stream connection: {}", with_causes(&error));
                 }
             }
         }))
@@ -97,12 +97,14 @@ impl Invited {
         let silent = |what, after| move |_| SessionError::Silent { what, after };
         timeout(WRITE, wire::write_frame(&mut stream, &frame, MAX_FRAME_BYTES))
             .await
-            .map_err(silent("take what was sent", WRITE))??;
+            .map_err(silent("read the data sent to it", WRITE))??;
         let answer = timeout(ANSWER, wire::read_frame(&mut stream, MAX_FRAME_BYTES)).await;
-        match answer.map_err(silent("answer", ANSWER))?? {
+        match answer.map_err(silent("respond", ANSWER))?? {
             Some(FromManager::StreamsOpen) => Ok(stream),
             Some(FromManager::Refused { reason, retry }) => Err(SessionError::Refused { reason, retry }),
-            Some(_) => Err(SessionError::Unexpected("something else than an open connection")),
+            Some(_) => Err(SessionError::Unexpected(
+                "expected confirmation of the stream connection",
+            )),
             None => Err(SessionError::Closed),
         }
     }
@@ -135,7 +137,7 @@ async fn one(header: StreamHeader, stream: Stream, container: ContainerId, facil
         refuse(stream, reason).await
     };
     if let Err(error) = done {
-        tracing::debug!(service = ?header.service, %error, "a stream broke");
+        tracing::debug!(service = ?header.service, %error, "a stream failed");
     }
 }
 

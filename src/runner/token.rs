@@ -39,7 +39,7 @@ pub(super) fn forget(config: &mut RunnerConfig) {
     if let Some(file) = own
         && let Err(error) = fs::remove_file(&file)
     {
-        tracing::warn!(file = %file.display(), %error, "a join token that was used is still there: remove it");
+        tracing::warn!(file = %file.display(), %error, "cannot remove a used join token file: remove it manually");
     }
 }
 

@@ -31,7 +31,7 @@ fn failed(error: impl std::error::Error + 'static) -> CallAnswer {
 async fn hear(stream: &mut Stream) -> Result<CallAnswer, CallAnswer> {
     let answer = timeout(ANSWER, wire::read_frame(stream, MAX_CALL_ANSWER_BYTES)).await;
     let answer = answer.map_err(failed)?.map_err(failed)?;
-    answer.ok_or_else(|| CallAnswer::Failed("the manager gave no answer".into()))
+    answer.ok_or_else(|| CallAnswer::Failed("the manager did not respond".into()))
 }
 
 /// The offset of the bytes that are to follow; any other answer is the last one.
@@ -97,6 +97,6 @@ pub(super) async fn fetch(
     let mut bytes = stream.take(left);
     let copied = copy(&mut bytes, &mut file).await;
     file.flush().await.and(copied).map_err(failed)?;
-    let cut_short = || CallAnswer::Failed("not all of it has come".into());
+    let cut_short = || CallAnswer::Failed("the download is incomplete".into());
     (bytes.limit() == 0).then_some(()).ok_or_else(cut_short)
 }

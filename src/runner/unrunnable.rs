@@ -26,29 +26,30 @@ pub(super) fn why(program: &Path, error: &io::Error) -> String {
 fn missing_part(head: &[u8]) -> String {
     if let Some(interpreter) = interpreter(head) {
         return match interpreter.strip_suffix('\r') {
-            Some(_) => "its first line ends with a carriage return, as editors on Windows have it: save it with line \
-                 ends of Unix"
-                .to_owned(),
-            None => format!("its interpreter {interpreter}, which its first line names, is not there"),
+            Some(_) => {
+                "its first line ends with a carriage return, as on Windows: save it with Unix line endings"
+                    .to_owned()
+            }
+            None => format!("the interpreter {interpreter} in its `#!` line does not exist"),
         };
     }
     match loader(head) {
         Some(loader) => {
             format!(
-                "its loader {loader} is not there: it was built for another C library than this container has"
+                "its loader {loader} does not exist: it was built for another C library than this container's"
             )
         }
-        None => "something that it needs to run is not there".to_owned(),
+        None => "a file that it needs to run does not exist".to_owned(),
     }
 }
 
 fn foreign_form(head: &[u8]) -> &'static str {
     match head {
         [0xef, 0xbb, 0xbf, b'#', b'!', ..] => {
-            "it begins with a byte order mark, where a script begins with `#!`: save it without one"
+            "it starts with a byte order mark instead of `#!`: save it without the mark"
         }
-        [0x7f, b'E', b'L', b'F', ..] => "it was built for another kind of machine",
-        _ => "it is no program, and no script, which begins with `#!` and the path of its interpreter",
+        [0x7f, b'E', b'L', b'F', ..] => "it was built for another CPU architecture",
+        _ => "it is neither a binary nor a script that starts with `#!` and the path of its interpreter",
     }
 }
 
@@ -100,9 +101,9 @@ mod tests {
         for (script, words) in [
             (
                 "#!/no/such/python -u\nprint()",
-                "its interpreter /no/such/python, which",
+                "the interpreter /no/such/python in its",
             ),
-            ("#! /no/such/python", "its interpreter /no/such/python, which"),
+            ("#! /no/such/python", "the interpreter /no/such/python in its"),
             ("#!/bin/sh\r\ntrue\r\n", "carriage return"),
         ] {
             let why = tried(script.as_bytes());
@@ -137,9 +138,9 @@ mod tests {
     #[test]
     fn what_is_no_program_is_told_what_one_is() {
         for (bytes, words) in [
-            (&b"echo hello\n"[..], "begins with `#!`"),
+            (&b"echo hello\n"[..], "starts with `#!`"),
             (b"\xef\xbb\xbf#!/bin/sh\n", "byte order mark"),
-            (b"\x7fELF\x01\x02nonsense", "another kind of machine"),
+            (b"\x7fELF\x01\x02nonsense", "another CPU architecture"),
         ] {
             assert!(foreign_form(bytes).contains(words), "{words}");
         }

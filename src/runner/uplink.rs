@@ -82,6 +82,6 @@ impl Uplink {
             }
         };
         let stream = timeout(CONNECTED, opened).await;
-        stream.map_err(|_| "no manager is reached".into())
+        stream.map_err(|_| "no manager is reachable".into())
     }
 }

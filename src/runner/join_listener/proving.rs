@@ -88,7 +88,7 @@ async fn prove(invitation: Invitation) -> Option<Proven> {
         tokio::select! {
             Some((at, met)) = dials.next() => match met {
                 Ok(link) => return Some(Proven { invitation, at, link }),
-                Err(error) => tracing::debug!(manager = %at, %error, "an invitation does not lead there"),
+                Err(error) => tracing::debug!(manager = %at, %error, "cannot connect to a manager named in an invitation"),
             },
             () = sleep(NEXT), if more => {}
         }

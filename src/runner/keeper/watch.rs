@@ -291,8 +291,8 @@ impl Keeper {
         let kill = killed.map(|cause| match cause {
             Cause::Lease => "because its lease expired",
             Cause::NoRunner => "because it had no runner",
-            Cause::Failure => "because its keeper failed",
-            Cause::Runner if stopped.is_none() => "on its runner's request",
+            Cause::Failure => "because its supervisor process failed",
+            Cause::Runner if stopped.is_none() => "at its runner's request",
             Cause::Runner | Cause::Timeout => "at the end of the stop grace period",
         });
         let how = match kill {

@@ -26,7 +26,7 @@ impl Archive {
             && let Some((oldest, _)) = kept.pop_front()
         {
             if let Err(error) = fs::remove_dir_all(&oldest) {
-                tracing::warn!(dir = %oldest.display(), %error, "an old log is not removed");
+                tracing::warn!(dir = %oldest.display(), %error, "cannot remove an old log");
             }
         }
     }

@@ -1,13 +1,13 @@
-//! What an agent prints: written by its keeper, read by its runner, and kept for a while after its placement.
+//! Agent logs: written by the agent's supervisor process, read by the runner, and retained for a while after the placement ends.
 //!
-//! A placement's log is two files, `output.log` and before it `output.log.1`. Each line of them is
+//! A placement's log consists of two files, `output.log` and the older `output.log.1`. Each line has the form
 //!
 //! ```text
 //! NUMBER MILLISECONDS SOURCE TEXT
 //! ```
 //!
-//! The source is `o`, `e` or `n` for a note, in capitals where the agent's line goes on. Numbers count from 1 over all starts
-//! of the process, so a reader can resume at one, and can tell what it has missed.
+//! The source is `o` (stdout), `e` (stderr) or `n` (a note), in upper case if the agent's line continues in a later entry.
+//! Numbers count from 1 across all restarts of the process, so a reader can resume at a number and detect gaps.
 
 mod archive;
 mod capture;

@@ -61,7 +61,7 @@ impl LogWriter {
     /// Notes that so many bytes were dropped, and counts them.
     pub(super) fn note_dropped(&mut self, bytes: usize) {
         self.note(&format!(
-            "{bytes} bytes of output were dropped: they came too fast"
+            "{bytes} bytes of output were dropped: they were written too fast"
         ));
         // The note tells of them all the same.
         let _ = dropped::count(&self.dir, bytes as u64);
