@@ -39,9 +39,11 @@ pub struct Invitation {
 /// Fresh randomness of the system.
 pub(super) fn nonce() -> Result<Nonce, ProbeError> {
     let mut nonce = [0; 32];
-    OsRng
-        .try_fill_bytes(&mut nonce)
-        .map_err(|_| ProbeError::Io(std::io::Error::other("the system has no randomness to give")))?;
+    OsRng.try_fill_bytes(&mut nonce).map_err(|_| {
+        ProbeError::Io(std::io::Error::other(
+            "the system's random number generator failed",
+        ))
+    })?;
     Ok(nonce)
 }
 
@@ -113,11 +115,9 @@ async fn proven(stream: &mut TlsStream<TcpStream>, proof: &Proof) -> Result<(), 
 async fn refuse(stream: &mut TlsStream<TcpStream>, refusal: Refusal) -> Result<(), ProbeError> {
     write(stream, &Reply::Refused(refusal)).await?;
     Err(ProbeError::Unexpected(match refusal {
-        Refusal::Unproven | Refusal::Token => {
-            "an invitation without a proof, or without the token that it needs"
-        }
-        Refusal::OtherCa => "an invitation into a cluster whose CA is not the one of `probe.ca`",
-        Refusal::Busy => "an invitation while another one is followed",
+        Refusal::Unproven | Refusal::Token => "an invitation without the required proof or join token",
+        Refusal::OtherCa => "an invitation to a cluster whose CA does not match `probe.ca`",
+        Refusal::Busy => "an invitation while another one is in progress",
         Refusal::Addresses => "an invitation without usable addresses",
     }))
 }

@@ -211,7 +211,7 @@ impl Prober {
         match read(&mut stream).await? {
             Tell::Versions(theirs) => Err(ProbeError::Version { theirs }),
             Tell::Runner { version, .. } if !PROTOCOL.has(version) => {
-                Err(ProbeError::Unexpected("a version that was not offered"))
+                Err(ProbeError::Unexpected("a protocol version that was not offered"))
             }
             Tell::Runner {
                 version,
@@ -275,7 +275,9 @@ impl Opened {
             Reply::Proved(shown) if proof.is_runner(&shown) => Ok(self),
             Reply::Proved(_) => Err(ProbeError::Unproven),
             Reply::Refused(refusal) => Err(ProbeError::Refused(refusal.reason())),
-            Reply::Taken => Err(ProbeError::Unexpected("it follows before it was invited")),
+            Reply::Taken => Err(ProbeError::Unexpected(
+                "an acceptance before any invitation was sent",
+            )),
         }
     }
 
@@ -303,7 +305,9 @@ impl Opened {
         {
             Reply::Taken => Ok(()),
             Reply::Refused(refusal) => Err(ProbeError::Refused(refusal.reason())),
-            Reply::Proved(_) => Err(ProbeError::Unexpected("a proof where an answer belongs")),
+            Reply::Proved(_) => Err(ProbeError::Unexpected(
+                "a proof instead of a response to the invitation",
+            )),
         }
     }
 }

@@ -82,12 +82,14 @@ pub enum Refusal {
 impl Refusal {
     pub fn reason(self) -> &'static str {
         match self {
-            Self::Unproven => "the proof is not made with its join token",
-            Self::Token => "it wants a proof for the join token it holds, or a good token if it holds none",
-            Self::OtherCa => {
-                "the token is for another cluster than the one whose CA its configuration names as `probe.ca`"
+            Self::Unproven => "the proof does not match the runner's join token",
+            Self::Token => {
+                "a runner with a join token requires proof of that token, and a runner without one requires a valid token"
             }
-            Self::Busy => "it follows another invitation just now; try again in some seconds",
+            Self::OtherCa => {
+                "the join token is for another cluster: its CA does not match the runner's `probe.ca`"
+            }
+            Self::Busy => "another invitation is in progress; try again in a few seconds",
             Self::Addresses => "the managers' addresses are not usable",
         }
     }

@@ -1,44 +1,42 @@
-//! What a manager and a runner that has not joined say to each other when a scan finds the runner.
+//! The handshake between a scanning manager and a runner that has not joined yet.
 //!
 //! ```text
-//!  manager (dials)                                         runner (listens, until it has joined)
-//!     ── TLS 1.3; the runner shows a key of its own, nobody trusts anybody ──
+//!  manager (connects)                                      runner (listens until it has joined)
+//!     ── TLS 1.3; the runner presents its own key, and neither side trusts the other ──
 //!     Ask { versions, nonce }                       ──>
 //!                                                   <──    Tell { name, token's id or none, nonce }
-//!     Prove { HMAC(K, "manager", transcript) }      ──>    checks it
-//!                    checks it                      <──    Proved { HMAC(K, "runner", transcript, theirs) }
+//!     Prove { HMAC(K, "manager", transcript) }      ──>    verifies it
+//!                   verifies it                     <──    Proved { HMAC(K, "runner", transcript, theirs) }
 //!     Invite { managers' addresses }                ──>
-//!                                                   <──    Taken, and joins there as any runner does
+//!                                                   <──    Taken, then joins like any other runner
 //! ```
 //!
-//! `K` is made of the hash of the join token's secret: the runner computes it, managers keep it. The
-//! transcript holds both nonces, the version, the token's id, the runner's name and key, and a secret of the
-//! TLS connection ([`crate::security::channel_binding`]). A runner without a token says so and is noted as a
-//! candidate. Once an operator has approved its key, a manager dials again, makes sure that it meets that
-//! key, and the invitation carries a join token for this one runner.
+//! `K` is derived from the hash of the join token's secret, which the runner computes and the managers store. The
+//! transcript contains both nonces, the version, the token's id, the runner's name and key, and a secret of the
+//! TLS connection ([`crate::security::channel_binding`]). A runner without a token is recorded as a candidate.
+//! Once an operator has approved its key, a manager connects again, verifies that key, and sends an invitation
+//! with a join token for this one runner.
 //!
-//! # What an attacker on the network can and can't do
+//! # Threat model
 //!
-//! - *Who scans* learns of a runner that listens: its name, its key, the public half of its token. Without
-//!   the token's hash it can't make a runner take an invitation. Even with the hash it could not take the
-//!   runner over: the runner joins over TLS that its token pins to the cluster's CA.
-//! - *Who pretends to be a runner* gets one HMAC that is bound to its own connection, which is good for
-//!   nothing, and becomes a candidate at most. Proof alone lets nobody in: the token is still shown when joining.
-//! - *Who stands in the middle* has two connections with different secrets, so no proof made over one holds
-//!   over the other.
-//! - *A runner without a token* can't tell a manager from anybody else by a secret. It takes an invitation
-//!   only with a token for the CA that its configuration names (`probe.ca`, which is no secret): whoever else
-//!   invites it makes it dial an address where TLS then fails, and no more: several invitations are looked at
-//!   at a time, one of a source, each for a few seconds, and only one that leads to a manager is followed.
-//!   With `probe.trust_first` it follows whoever comes first; that is for networks where nobody else is.
-//! - *Who approves a candidate* approves a key. A candidate that calls itself like another container gets
-//!   its own record and never that one's.
-//! - *Who floods* the port costs the runner a few handshakes at a time: connections are bounded in number, in
-//!   all and by source, in bytes and in time, and those that say nothing go first. Who speaks, from many
-//!   sources, can keep a scan from getting through. Who answers on every address of a network fills the table of candidates, which is small and
-//!   bounded, and nothing else.
+//! - *A scanner* learns a listening runner's name, its key and the public half of its token. Without the token's
+//!   hash it cannot make the runner accept an invitation. Even with the hash it cannot take over the runner,
+//!   which joins over TLS that its token pins to the cluster's CA.
+//! - *A fake runner* obtains one HMAC, which is bound to its own connection and useless elsewhere, and becomes a
+//!   candidate at most. A proof alone admits no runner: joining still requires the token.
+//! - *A man in the middle* has two connections with different secrets, so a proof for one is invalid on the other.
+//! - *A runner without a token* has no secret with which to authenticate a manager. It accepts an invitation only
+//!   with a token for the CA in its configuration (`probe.ca`, which is public). A forged invitation only makes it
+//!   connect to an address where TLS then fails. It checks several invitations concurrently, one per source and
+//!   each for a few seconds, and follows only one that leads to a manager. With `probe.trust_first` it follows
+//!   the first invitation, so that setting is only for networks without untrusted hosts.
+//! - *Approval* applies to a key. A candidate that uses another container's name gets its own record, never that
+//!   container's.
+//! - *A flood* of the port costs the runner a few concurrent handshakes. Connections are limited in number (in total
+//!   and per source), bytes and time, and idle ones are closed first. An attacker who sends data from many sources
+//!   can block a scan. One who responds on every address of a network only fills the small, bounded table of candidates.
 //!
-//! It leaves out: which addresses are looked at and how fast (`control`), and joining itself (`runner`, `session`).
+//! Choosing the addresses and rate of a scan (`control`) and joining itself (`runner`, `session`) are handled elsewhere.
 
 mod answer;
 mod connect;
@@ -84,42 +82,44 @@ const MAX_ADDRESS_BYTES: usize = 300;
 #[derive(Debug, thiserror::Error)]
 pub enum ProbeError {
     /// Nobody is there, or the connection broke.
-    #[error("nothing answers there, or the connection broke")]
+    #[error("nothing responds at that address, or the connection failed")]
     Io(#[from] io::Error),
     /// It took too long.
-    #[error("it did not say what it should within {TALK:?}")]
+    #[error("the peer did not complete the handshake within {TALK:?}")]
     Slow,
     /// Another program.
-    #[error("what answers there is no runner that waits to join")]
+    #[error("the peer is not a runner that is waiting to join")]
     Foreign,
     /// The other side breaks the rules.
-    #[error("it does not keep to the protocol")]
+    #[error("the peer violated the probe protocol")]
     Garbage(#[source] WireError),
     /// The other side broke them in a way that decodes.
-    #[error("it said what nobody says there: {0}")]
+    #[error("unexpected message from the peer: {0}")]
     Unexpected(&'static str),
     /// The versions differ.
     #[error(
-        "it speaks version {theirs} of the protocol, this side version {PROTOCOL}: upgrade the older one"
+        "the peer uses probe protocol version {theirs}, but this side uses version {PROTOCOL}: upgrade the older one"
     )]
     Version {
         /// The other side's.
         theirs: Versions,
     },
     /// Somebody without the token.
-    #[error("it could not prove that it holds the join token")]
+    #[error("the peer could not prove that it holds the join token")]
     Unproven,
     /// The key is not the one that was asked for.
-    #[error("it shows another key than the one that was found: scan again, and look whose it is")]
+    #[error(
+        "the runner presented another key than the one that was discovered: scan again, and check who owns the new key"
+    )]
     OtherKey,
     /// Nobody needs to approve it.
-    #[error("it holds a join token by now and is let in by that: scan again")]
+    #[error("the runner now has a join token and needs no approval: scan again")]
     HasToken,
     /// The other side does not want it.
-    #[error("it refused: {0}")]
+    #[error("the runner rejected the request: {0}")]
     Refused(&'static str),
     /// Keys and certificates.
-    #[error("TLS can't be used")]
+    #[error("cannot set up TLS")]
     Security(#[from] SecurityError),
 }
 

@@ -68,17 +68,17 @@ const AFTER_FAILURE: Duration = Duration::from_millis(100);
 enum Greeting {
     #[error("the TLS handshake failed")]
     Tls(#[from] io::Error),
-    #[error("the certificate is not usable")]
+    #[error("the client's certificate is invalid")]
     Certificate(#[from] crate::security::SecurityError),
-    #[error("the first frame is not usable")]
+    #[error("the first frame is invalid")]
     Frame(#[from] WireError),
-    #[error("it closed the connection without a word")]
+    #[error("the client closed the connection without sending a frame")]
     Silent,
-    #[error("it only looked who is here")]
+    #[error("the client only checked this manager's identity")]
     Looked,
-    #[error("it did not say who it is within {GREETING:?}")]
+    #[error("the client did not identify itself within {GREETING:?}")]
     Slow,
-    #[error("it said nothing, and its place was needed for another one")]
+    #[error("the client sent nothing, and its slot was needed for another connection")]
     Replaced,
 }
 
@@ -160,7 +160,7 @@ async fn accept(
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                warn!(%error, "can't accept a session");
+                warn!(%error, "cannot accept a connection to the session port");
                 sleep(AFTER_FAILURE).await;
                 continue;
             }
@@ -169,7 +169,7 @@ async fn accept(
         let admitted = place.and_then(|place| Some((place, port.limits.admit(address.ip())?)));
         let Some((place, permit)) = admitted else {
             if core.complaints.due(address.ip()) {
-                warn!(%address, "turned a connection away: this manager holds as many as it may, {most} in all");
+                warn!(%address, "rejected a connection: this manager has reached a connection limit ({most} in total)");
             }
             continue;
         };
@@ -200,7 +200,7 @@ async fn connection(
         Err(Greeting::Looked) => return,
         Err(error) => {
             if core.complaints.due(address.ip()) {
-                warn!(%address, error = %with_causes(&error), "ended a connection to the session port");
+                warn!(%address, error = %with_causes(&error), "closed a connection to the session port");
             }
             return;
         }
@@ -224,7 +224,7 @@ async fn newcomer(
     frame: FromRunner,
 ) {
     if !port.newcomers.admit(address.ip()) {
-        let refusal = Refusal::for_now("too many ask to join from this address: it is to try again");
+        let refusal = Refusal::for_now("too many join requests from this address: try again later");
         permit.stay(refuse(core, stream, address, refusal)).await;
         return;
     }
@@ -327,7 +327,7 @@ async fn first_frame(stream: &mut (impl AsyncRead + Unpin), limit: usize) -> Res
 
 pub(super) fn complain(core: &Core, address: SocketAddr, reason: &str) {
     if core.complaints.due(address.ip()) {
-        warn!(%address, reason, "refused on the session port");
+        warn!(%address, reason, "rejected a client on the session port");
     }
 }
 
@@ -349,7 +349,7 @@ pub(super) async fn farewell(mut stream: TlsStream<TcpStream>, frame: &FromManag
     match timeout(FAREWELL, last).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => debug!(%error, "the last frame of a connection may not have arrived"),
-        Err(_) => debug!("a connection did not end in time"),
+        Err(_) => debug!("a connection did not close in time"),
     }
 }
 

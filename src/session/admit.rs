@@ -40,7 +40,7 @@ pub(super) async fn answer(core: &Core, from: IpAddr, frame: FromRunner) -> Opti
             ..
         } => join(core, from, &token, incarnation, key).await.map(Some),
         _ => Err(Refusal::for_good(
-            "without a certificate of this cluster there is nothing to say but to join: show a join token",
+            "a client without a certificate of this cluster can only join: present a join token",
         )),
     };
     answer.unwrap_or_else(|refusal| Some(refusal.into()))
@@ -60,7 +60,7 @@ async fn enroll(
         Err(refusal) if refusal.retry => return Ok(undecided(core, from, hello, &refusal.reason)),
         Err(refusal) => {
             let container = enrolled_before(core, &key).await.ok_or(refusal)?;
-            tracing::info!(%container, name = %hello.name, "a runner that has joined is answered again");
+            tracing::info!(%container, name = %hello.name, "a runner that already joined repeated its request; responding again");
             return certify(core, (JoinTokenId(shown.id()), from), csr, container, hello).await;
         }
     };
@@ -81,7 +81,7 @@ async fn enroll(
         Err(error) => return Ok(undecided(core, from, hello, &error)),
     };
     let Outcome::Enrolled(container) = outcome(reply)? else {
-        return Err(Refusal::for_now("the cluster gave an answer of another kind"));
+        return Err(Refusal::for_now("unexpected response from the cluster"));
     };
     tracing::info!(%container, name = %hello.name, "a runner has joined");
     certify(core, (token, from), csr, container, hello).await
@@ -124,7 +124,7 @@ pub(super) fn engine_id(told: Option<String>) -> Option<String> {
 /// Nothing is said to a runner of which nobody knows whether it has joined.
 fn undecided(core: &Core, from: IpAddr, hello: &Hello, why: &dyn std::fmt::Display) -> Option<FromManager> {
     if core.complaints.due(from) {
-        tracing::warn!(name = %hello.name, %from, %why, "whether a runner has joined is not known; it will ask again");
+        tracing::warn!(name = %hello.name, %from, %why, "the outcome of a runner's join request is unknown; the runner will retry");
     }
     None
 }
@@ -164,7 +164,9 @@ async fn join(
     let managers = core.consensus.status().managers;
     let managers: Vec<_> = managers.into_iter().map(|(id, m)| (id, m.info)).collect();
     if managers.is_empty() {
-        return Err(Refusal::for_now("this manager does not know the others yet"));
+        return Err(Refusal::for_now(
+            "this manager does not know the other managers yet",
+        ));
     }
     // The same data directory gets the same id, however often it has to ask.
     let key = request_key(token, format!("join-{incarnation:016x}"), token.0);
@@ -174,12 +176,12 @@ async fn join(
     let reply = reply.map_err(|error| unanswered(&error))?;
     let allocated = reply.revision;
     let Outcome::ManagerAllocated(id) = outcome(reply)? else {
-        return Err(Refusal::for_now("the cluster gave an answer of another kind"));
+        return Err(Refusal::for_now("unexpected response from the cluster"));
     };
     introduce(core, by, allocated, id, shows).await?;
     let ca = core.keyring.share(core.keyring.ca().fingerprint());
-    let ca = ca.ok_or_else(|| Refusal::for_now("the cluster's CA is just being replaced"))?;
-    tracing::info!(manager = id, "a manager may join");
+    let ca = ca.ok_or_else(|| Refusal::for_now("the cluster's CA is being replaced"))?;
+    tracing::info!(manager = id, "admitted a joining manager");
     Ok(FromManager::Admitted { id, ca, managers })
 }
 
@@ -195,7 +197,11 @@ async fn introduce(
     let state = state.map_err(|error| Refusal::for_now(error.to_string()))?;
     match state.manager_pin(id).key {
         Some(known) if known == key => return Ok(()),
-        Some(_) => return Err(Refusal::for_good(format!("manager {id} is known by another key"))),
+        Some(_) => {
+            return Err(Refusal::for_good(format!(
+                "manager {id} is registered with another key"
+            )));
+        }
         None => {}
     }
     let pin = Command::Cluster(ClusterCommand::PinManager { id, key });
@@ -206,14 +212,14 @@ async fn introduce(
 /// The token, if it is one of this cluster by its looks.
 fn shown(core: &Core, text: &str) -> Result<security::JoinToken, Refusal> {
     if core.consensus.state().cluster_id().is_none() {
-        return Err(Refusal::for_now("the cluster is not founded yet"));
+        return Err(Refusal::for_now("the cluster is not initialized yet"));
     }
     let shown: security::JoinToken = text
         .parse()
-        .map_err(|error| Refusal::for_good(format!("this is no join token: {error}")))?;
+        .map_err(|error| Refusal::for_good(format!("invalid join token: {error}")))?;
     if !core.keyring.leads_from(shown.ca()) {
         return Err(Refusal::for_good(
-            "the join token is for another cluster, or for a CA that this one had long ago: ask for a new one",
+            "the join token is for another cluster, or for a CA that this cluster replaced long ago: request a new token",
         ));
     }
     Ok(shown)
@@ -223,14 +229,14 @@ fn shown(core: &Core, text: &str) -> Result<security::JoinToken, Refusal> {
 async fn checked(core: &Core, shown: &security::JoinToken, role: JoinRole) -> Result<JoinTokenId, Refusal> {
     let state = core.consensus.state();
     let id = JoinTokenId(shown.id());
-    let bad = |why: &str| Refusal::for_good(format!("join token {id} {why}: ask for a new one"));
+    let bad = |why: &str| Refusal::for_good(format!("join token {id} {why}: request a new one"));
     let known = match state.join_token(id) {
         Some(known) => known.clone(),
         // It may be younger than what is known here.
         None => {
             let newest = core.consensus.read().await;
-            let newest =
-                newest.map_err(|error| Refusal::for_now(format!("can't look the token up: {error}")))?;
+            let newest = newest
+                .map_err(|error| Refusal::for_now(format!("cannot look up the join token: {error}")))?;
             let known = newest.join_token(id).cloned();
             known.ok_or_else(|| bad("is not valid"))?
         }
@@ -268,7 +274,7 @@ fn outcome(reply: Reply) -> Result<Outcome, Refusal> {
 
 /// What a runner is told when the log gave no answer.
 pub(super) fn unanswered(error: &ProposeError) -> Refusal {
-    tracing::debug!(%error, "a runner or manager was put off");
+    tracing::debug!(%error, "temporarily rejected a runner or manager");
     Refusal::for_now("the managers have no working quorum at the moment")
 }
 

@@ -141,7 +141,7 @@ impl Allowance {
         self.connect().map_err(|wait| {
             let seconds = wait.as_secs() + 1;
             Refusal::for_now(format!(
-                "this runner connects too often, or has said too much: it may come back in {seconds} s"
+                "this runner connects too often or has sent too much: it may reconnect in {seconds} s"
             ))
         })
     }

@@ -60,7 +60,7 @@ pub(super) fn within_bounds(id: ContainerId, found: Assessment, complained: &mut
     if !cut.is_empty() && !std::mem::replace(complained, true) {
         tracing::warn!(
             container = %id,
-            "its runner says what no machine has, or too much; cut to what is possible: {}",
+            "the runner reported impossible or oversized values, which were capped: {}",
             cut.join(", ")
         );
     }
@@ -71,7 +71,7 @@ pub(super) fn within_bounds(id: ContainerId, found: Assessment, complained: &mut
 pub(super) fn possible(id: ContainerId, told: Resources) -> Resources {
     let bounded = told.bounded();
     if bounded != told {
-        tracing::warn!(container = %id, ?told, "its runner says that it can host more than any machine has; cut to what is possible");
+        tracing::warn!(container = %id, ?told, "the runner reported an impossibly large capacity, which was capped");
     }
     bounded
 }

@@ -89,7 +89,7 @@ impl Author {
         }));
         Some(async move {
             if let Err(error) = noting.await {
-                tracing::warn!(%error, "a refusal may be missing in the audit");
+                tracing::warn!(%error, "a denied request may be missing from the audit log");
             }
         })
     }

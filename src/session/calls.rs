@@ -79,7 +79,7 @@ fn replica_of(state: &State, author: &Author, placement: PlacementId) -> Result<
     let known = state
         .placement(placement)
         .filter(|one| one.container == author.container);
-    let gone = || CallAnswer::Fenced("this process is not the replica any more".into());
+    let gone = || CallAnswer::Fenced("this process no longer belongs to the replica".into());
     known.map(|one| one.replica).ok_or_else(gone)
 }
 
@@ -151,7 +151,7 @@ async fn put(
             CallAnswer::Latest(core.consensus.read().await.map_err(failed)?.checkpoint(replica))
         }
         Err(rejection) => refused(rejection),
-        Ok(_) => CallAnswer::Failed("the answer was not understood".into()),
+        Ok(_) => CallAnswer::Failed("unexpected response from the cluster".into()),
     })
 }
 
@@ -189,7 +189,7 @@ async fn get(
     say(stream, &CallAnswer::Bytes { offset }).await?;
     // From here on only bytes are sent. The runner sees by their number and their hash whether all have come.
     if let Err(error) = copy_buf(&mut BufReader::with_capacity(PART, file), stream).await {
-        tracing::debug!(%placement, %error, "a checkpoint was not sent whole");
+        tracing::debug!(%placement, %error, "a checkpoint was only partly sent");
     }
     Ok(())
 }

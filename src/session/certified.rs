@@ -37,7 +37,7 @@ impl Certified {
         csr: &str,
     ) -> Result<Option<String>, Refusal> {
         if self.asked.is_some_and(|at| at.elapsed() < PAUSE) {
-            return Err(Refusal::for_now("certificates are asked for too often"));
+            return Err(Refusal::for_now("too many certificate requests"));
         }
         self.asked = Some(Instant::now());
         let ca = Some(core.keyring.ca().fingerprint());
@@ -49,7 +49,7 @@ impl Certified {
             }
             // The runner has a certificate that still serves, and asks again.
             Err(refusal) => {
-                tracing::warn!(container = %id, reason = %refusal.reason, "no certificate was made");
+                tracing::warn!(container = %id, reason = %refusal.reason, "cannot issue a certificate");
                 Ok(None)
             }
         }
@@ -87,7 +87,9 @@ pub(super) fn news(state: &State, id: ContainerId, key: KeyPrint, ca: Fingerprin
 pub(super) fn sign_again(core: &Core, csr: &str, key: KeyPrint, id: ContainerId) -> Result<String, Refusal> {
     match security::requested_key(csr) {
         Ok(asked) if asked == key => admit::sign(core, csr, id),
-        Ok(_) => Err(Refusal::for_good("it is for another key than the runner's")),
+        Ok(_) => Err(Refusal::for_good(
+            "the certificate request is for another key than the runner's",
+        )),
         Err(error) => Err(Refusal::for_good(error.to_string())),
     }
 }

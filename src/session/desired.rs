@@ -54,12 +54,12 @@ pub(super) fn standing(
     if container.boot != boot {
         return Err(Refusal::for_now(if container.boot == 0 {
             format!(
-                "container `{}` was taken for dead: {}",
+                "container `{}` was declared dead: {}",
                 container.name, container.reason
             )
         } else {
             format!(
-                "another start of the runner of container `{}` came later",
+                "a newer runner process has connected for container `{}`",
                 container.name
             )
         }));
@@ -79,12 +79,13 @@ pub(super) fn standing(
 
 pub(super) fn removed(id: ContainerId) -> Refusal {
     Refusal::for_good(format!(
-        "{id} is not known to the cluster any more: it was removed, or another runner took its place; remove the runner's data directory to join anew"
+        "{id} is no longer known to the cluster: it was removed, or another runner replaced it; \
+         remove the runner's data directory to join again"
     ))
 }
 
 pub(super) fn replaced() -> Refusal {
-    Refusal::for_now("a later session of this container has taken this one's place")
+    Refusal::for_now("a later session of this container has replaced this one")
 }
 
 #[cfg(test)]

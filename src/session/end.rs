@@ -23,10 +23,10 @@ pub(super) enum SessionEnd {
 impl fmt::Display for SessionEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Closed => f.write_str("the runner closed it"),
+            Self::Closed => f.write_str("the runner closed the connection"),
             Self::Broken(WireError::Io(error)) => write!(f, "the connection failed: {error}"),
             Self::Broken(error) => write!(f, "{error}"),
-            Self::Left => f.write_str("the runner said goodbye"),
+            Self::Left => f.write_str("the runner shut down"),
             Self::Stuck(how) => f.write_str(how),
             Self::Refused(refusal) => f.write_str(&refusal.reason),
         }

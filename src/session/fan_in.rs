@@ -76,7 +76,7 @@ impl FanIn {
         let deposed = async { drop(status.wait_for(|now| now.leader != Some(leader)).await) };
         tokio::select! {
             counted = self.send_to(leader, Digest { from, heartbeats }) => counted,
-            () = deposed => Err(AskError::Lost("another manager leads now".into())),
+            () = deposed => Err(AskError::Lost("another manager is now the leader".into())),
         }
     }
 
@@ -98,7 +98,7 @@ impl FanIn {
         let mut leadership = self.consensus.watch_leadership();
         let leads = timeout(ANSWER, leadership.wait_for(Option::is_some)).await;
         if !leads.is_ok_and(|leads| leads.is_ok()) {
-            return Err(AskError::NotSent("this manager does not lead yet".into()));
+            return Err(AskError::NotSent("this manager is not the leader yet".into()));
         }
         // Where the windows change right now, the shorter lease holds for both.
         let before = self.lease();

@@ -46,7 +46,7 @@ pub(super) async fn serve(core: &Core, author: &Author, stream: Stream) {
         return;
     };
     if let Err(error) = carry(core, author, stream).await {
-        tracing::debug!(container = %author.container, %error, "a runner's stream to the hub has ended");
+        tracing::debug!(container = %author.container, %error, "a runner's stream to the hub closed");
     }
 }
 

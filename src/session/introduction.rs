@@ -50,10 +50,10 @@ pub(super) fn fuzzing(body: &[u8]) {
 fn no_common_version(theirs: Versions, mismatch: Mismatch) -> Refusal {
     let first = match mismatch {
         Mismatch::WeAreOlder => "this manager",
-        Mismatch::TheyAreOlder => "what dials",
+        Mismatch::TheyAreOlder => "the connecting node",
     };
     Refusal::for_now(format!(
-        "this manager speaks session versions {}, what dials speaks {theirs}: upgrade {first} first",
+        "this manager supports session protocol versions {}, but the connecting node supports {theirs}: upgrade {first} first",
         spoken()
     ))
 }
@@ -81,20 +81,20 @@ pub(super) fn introduced(frame: FromRunner, identity: &PeerIdentity) -> Result<I
     let id = match identity.role {
         PeerRole::Runner => identity.name.parse().map_err(|_| {
             Refusal::for_good(format!(
-                "the certificate names `{}`, which is no container",
+                "the certificate names `{}`, which is not a container ID",
                 identity.name
             ))
         })?,
         PeerRole::Manager => {
             return Err(Refusal::for_good(
-                "this port is for runners: managers meet at the peer port",
+                "this port is for runners: managers connect to the peer port",
             ));
         }
     };
     match frame {
         FromRunner::Renew { csr } => Ok(Introduced::Again(id, csr)),
         _ if identity.not_after <= SystemTime::now() => Err(Refusal::for_now(
-            "the runner's certificate has ended: it has to ask for another one first",
+            "the runner's certificate has expired: the runner must renew it first",
         )),
         FromRunner::Hello { protocol, hello } => {
             let common = Versions::common(spoken(), protocol);
@@ -109,7 +109,9 @@ pub(super) fn introduced(frame: FromRunner, identity: &PeerIdentity) -> Result<I
             boot,
             ticket,
         })),
-        _ => Err(Refusal::for_good("a runner with a certificate says hello first")),
+        _ => Err(Refusal::for_good(
+            "a runner with a certificate must send hello first",
+        )),
     }
 }
 

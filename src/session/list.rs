@@ -125,7 +125,7 @@ impl Lists {
         let value = value_of(state, &key, keyring)
             .transpose()
             .unwrap_or_else(|error| {
-                tracing::debug!(%error, "a runner waits for a secret");
+                tracing::debug!(%error, "a runner is waiting for a secret");
                 self.lacks_key = true;
                 None
             });

@@ -1,33 +1,33 @@
 //! The manager side of runner sessions.
 //!
 //! ```text
-//!  runner ──TLS──> accept ──no certificate──> admit: Enroll, JoinManager (one answer, then the end)
+//!  runner ──TLS──> accept ──no certificate──> admit: Enroll, JoinManager (one response, then close)
 //!                    │
 //!                    └──a runner's certificate──> open: Connect, Report, Welcome
 //!                                                   │
 //!       log <── reports, one proposal at a time ── serve ──> list, when placements changed
-//!    leader <── one digest a manager ────────── heartbeats     ^ woken by roster: one look at the
+//!    leader <── one batch per manager ───────── heartbeats     ^ woken by one check of the
 //!       └────── counted ──> HeartbeatAck                      │ state for all sessions
 //!
-//!  runner ──TLS──> accept ──a ticket that its session was told──> streams: bytes, with credit; calls: checkpoints, the hub
+//!  runner ──TLS──> accept ──a ticket issued to its session──> streams: flow-controlled bytes; calls: checkpoints, the hub
 //! ```
 //!
-//! What holds:
+//! Guarantees:
 //!
-//! - Nothing is decided here. What a runner says becomes a command; what it is told is read from the
-//!   state, as a level: a list that was overtaken before it began is never sent.
-//! - A heartbeat is acknowledged only after the leader counted it and a quorum confirmed the leader, and only if it is
-//!   of the start of the runner that the leader's state holds.
-//! - The first list of placements of a session comes from a state in which the session is open.
-//! - A container has one session at a manager. A later one, here or at another manager, ends it. Which start of its
-//!   runner may have one is decided in `state`; see there (`starts`).
-//! - Whoever has no certificate gets one short frame, one answer and a few seconds.
-//! - What a runner says costs nobody else anything: what is not about a placement in its container is dropped before it is
-//!   proposed, and all else has a budget ([`allowance`]).
-//! - A session holds at most one list and one batch of reports in memory, and an hour of samples; a runner
-//!   that does not take what is sent to it is cut off.
+//! - This module makes no decisions. A runner's messages become commands, and what it receives is read from the
+//!   current state: a placement list that is superseded before sending starts is never sent.
+//! - A heartbeat is acknowledged only after the leader has counted it and a quorum has confirmed the leader, and only
+//!   if it comes from the runner process that is recorded in the leader's state.
+//! - A session's first placement list comes from a state in which the session is open.
+//! - A container has one session with one manager. A later session, with any manager, closes the earlier one.
+//!   `state` decides which runner process may open a session.
+//! - A client without a certificate gets one short frame, one response and a few seconds.
+//! - One runner's traffic does not affect others. Messages that are not about a placement in its container are dropped
+//!   before they are proposed, and all others are rate-limited.
+//! - A session holds at most one list, one batch of reports and an hour of samples in memory. A runner that does not
+//!   read what is sent to it is disconnected.
 //!
-//! It leaves out: judging silence (the leader's control loops) and placing agents.
+//! Failure detection (the leader's control loops) and scheduling are handled elsewhere.
 
 mod accept;
 mod admit;
@@ -203,7 +203,7 @@ async fn count_heartbeats(core: Arc<Core>, fan_in: Arc<FanIn>) {
         async move {
             let counted = fan_in.send(heartbeats).await;
             if let Err(error) = &counted {
-                tracing::debug!(%error, "a digest of heartbeats was not confirmed");
+                tracing::debug!(%error, "a batch of heartbeats was not confirmed");
             }
             counted.ok()
         }

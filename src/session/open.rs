@@ -83,7 +83,7 @@ pub(super) async fn serve(
         // Looked at before anything is proposed: a runner that has gone must not take the place of one that came
         // after it.
         () = channel.closed() => {
-            tracing::debug!(container = %id, %address, "a runner has gone before its session was open");
+            tracing::debug!(container = %id, %address, "a runner disconnected before its session was open");
             return;
         }
         () = core.shutdown.cancelled() => Err(super::serve::stopping()),
@@ -96,7 +96,7 @@ pub(super) async fn serve(
                 // Every runner is sent away then.
             } else if refusal.retry {
                 // Without a quorum this happens to all runners, and the log takes their lines for one.
-                tracing::warn!(tried = %name, error = %refusal.reason, "a session can't be opened for now");
+                tracing::warn!(tried = %name, error = %refusal.reason, "cannot open a session at the moment");
             } else {
                 complain(core, address, &refusal.reason);
             }
@@ -120,7 +120,7 @@ pub(super) async fn serve(
     finding.spawn_boxed(place::find(core.clone(), author.clone(), id, boot, proof));
     let end = Session::new(core, handle, author, terms, channel).run().await;
     drop((entered, sampled, finding));
-    tracing::info!(container = %id, %name, %address, "a session is over: {end}");
+    tracing::info!(container = %id, %name, %address, "a session closed: {end}");
 }
 
 /// Makes the session known to the cluster: the revision at which this manager's state knows it, and the number of the
@@ -190,7 +190,7 @@ async fn recognize(
         // This manager may be behind the one that has let it join.
         let state = core.consensus.read().await;
         let state =
-            state.map_err(|error| Refusal::for_now(format!("can't look the container up: {error}")))?;
+            state.map_err(|error| Refusal::for_now(format!("cannot look up the container: {error}")))?;
         let imported = state.container(id).is_some_and(|known| known.is_imported());
         if state.runner_pin(id).is_none() && !imported {
             return Err(desired::removed(id));

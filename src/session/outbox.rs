@@ -86,7 +86,7 @@ impl<W: Waiting> Outbox<W> {
                 }
                 Err(error) => {
                     let pause = self.backoff.pause();
-                    tracing::debug!(%error, ?pause, "what a runner said was not confirmed; it is proposed again");
+                    tracing::debug!(%error, ?pause, "a runner's update was not confirmed; proposing it again");
                     self.not_before = self.not_before.max(Some(Instant::now() + pause));
                     if let Some((batch, _)) = sent {
                         self.waiting.put_back(batch);

@@ -51,16 +51,20 @@ pub(super) async fn of_newcomer(
     let Some(place) = &record.engine else {
         return Ok(None);
     };
-    let late = || EngineAnswer::Unknown(format!("its engine did not answer within {JOINING:?}"));
+    let late = || {
+        EngineAnswer::Unknown(format!(
+            "the container's engine did not respond within {JOINING:?}"
+        ))
+    };
     let answer = timeout(JOINING, ask(core, place, hello.engine_proof.as_ref())).await;
     match answer.unwrap_or_else(|_| late()) {
         EngineAnswer::There => Ok(Some(theirs.clone())),
         EngineAnswer::Missing(why) | EngineAnswer::Unknown(why) => {
             let brought_in = record.adoption.as_ref().is_some_and(|it| it.token == Some(token));
-            tracing::info!(name = %hello.name, why, "a runner is not known to be in the container that it says");
+            tracing::info!(name = %hello.name, why, "cannot verify that a runner is in the container that it claims");
             if brought_in {
                 let words = format!(
-                    "join token {token} is good in the container of `{}` alone: {why}",
+                    "join token {token} is valid only in container `{}`: {why}",
                     record.name
                 );
                 return Err(Refusal::for_now(words));
@@ -73,7 +77,9 @@ pub(super) async fn of_newcomer(
 async fn ask(core: &Core, place: &EngineRef, proof: Option<&EngineProof>) -> EngineAnswer {
     match proof {
         Some(proof) => (core.find_runner)(place.clone(), proof.clone()).await,
-        None => EngineAnswer::Missing("its runner shows nothing to find it by: see its log".into()),
+        None => EngineAnswer::Missing(
+            "the runner sent no proof of which container it is in: see the runner's log".into(),
+        ),
     }
 }
 

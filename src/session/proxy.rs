@@ -61,7 +61,7 @@ impl ProxyPermits {
         let mut taken = self.lock();
         let own = taken.iter().filter(|one| **one == placement).count();
         if own >= PLACES_OF_ONE || taken.len() >= PROXIED_OUT as usize {
-            let why = "too many calls from this container are under way: try again when some have ended";
+            let why = "too many calls from this container are in progress: try again when some have finished";
             return Err(ProxyError::Full(why.into()));
         }
         taken.push(placement);
@@ -141,7 +141,7 @@ impl Destination {
             })
             .collect();
         if found.is_empty() {
-            let why = format!("agent `{name}` does not have this port: choose one of `ports` of its spec");
+            let why = format!("agent `{name}` does not have this port: choose one from `ports` in its spec");
             return Err(HubErrorKind::Invalid.because(why).into());
         }
         Ok(found)
@@ -208,7 +208,8 @@ fn placements(state: &State, agent: &Agent, ordinal: Option<u32>) -> Result<Vec<
     };
     let running: Vec<_> = state.placements_of(agent.id).filter(runs).collect();
     if running.is_empty() {
-        let why = format!("no replica of agent `{name}` runs: `quorate agent get {name}` says why");
+        let why =
+            format!("no replica of agent `{name}` is running: run `quorate agent get {name}` to see why");
         return Err(ProxyError::NotRunning(why));
     }
     Ok(running
@@ -251,7 +252,7 @@ impl Streams {
                 }
             }
         }
-        Err(failed.unwrap_or_else(|| ProxyError::NotRunning("no replica runs".into())))
+        Err(failed.unwrap_or_else(|| ProxyError::NotRunning("no replica is running".into())))
     }
 
     async fn connect(&self, container: ContainerId, service: StreamService) -> Result<Stream, ProxyError> {
@@ -266,7 +267,7 @@ impl Streams {
             Ok(Ok(Some(Err(ProxyError::NotRunning(why))))) => ProxyError::NotRunning(foreign(&why, 400)),
             Ok(Ok(Some(Err(ProxyError::Full(why))))) => ProxyError::Full(foreign(&why, 400)),
             Ok(Ok(Some(Err(why)))) => ProxyError::Unreachable(foreign(&why.to_string(), 400)),
-            _ => ProxyError::NoStream("the runner has not said whether it has connected: try again".into()),
+            _ => ProxyError::NoStream("the runner did not confirm the connection: try again".into()),
         })
     }
 }
@@ -343,7 +344,7 @@ async fn open(core: &Core, author: &Author, call: &ProxyCall) -> Result<(Stream,
     match told {
         Ok(Ok(())) => Ok((target, destination)),
         _ => Err(ProxyError::NoStream(
-            "the stream to the target broke: try again".into(),
+            "the stream to the target failed: try again".into(),
         )),
     }
 }
@@ -357,7 +358,7 @@ fn caller(state: &State, author: &Author, call: &ProxyCall) -> Result<String, Hu
         .map_or(&call.agent, |agent| &agent.spec.name);
     if !known.spec.is_some_and(|spec| spec.may_call(name)) {
         let why = format!(
-            "`{}` may not call `{}`: add its name to `allow.call` of the spec",
+            "`{}` may not call `{}`: add that name to `allow.call` in the caller's spec",
             known.from, call.agent
         );
         return Err(HubErrorKind::Forbidden.because(why));

@@ -34,14 +34,14 @@ async fn certify(
     csr: &str,
 ) -> Result<String, Refusal> {
     let state = core.consensus.read().await;
-    let state = state.map_err(|error| Refusal::for_now(format!("can't look the container up: {error}")))?;
+    let state = state.map_err(|error| Refusal::for_now(format!("cannot look up the container: {error}")))?;
     let container = state.container(id).ok_or_else(|| desired::removed(id))?;
     let pin = state.runner_pin(id).filter(|pin| pin.key == identity.key);
-    let pin = pin.ok_or_else(|| Refusal::for_good("the container is known by another key"))?;
+    let pin = pin.ok_or_else(|| Refusal::for_good("the container is registered with another key"))?;
     let (name, has_ended) = (&container.name, identity.not_after <= SystemTime::now());
     if has_ended && container.state == ContainerState::Ready {
         return Err(Refusal::for_now(format!(
-            "the runner of container `{name}` was heard a moment ago with a certificate that lasts: this one is a copy, or too early"
+            "the runner of container `{name}` was just seen with a valid certificate: this one is a copy, or reconnected too early"
         )));
     }
     if has_ended && !(pin.quarantined && container.cordoned.is_none()) {
@@ -52,10 +52,11 @@ async fn certify(
             reply.map_err(|error| admit::unanswered(&error))?;
         }
         return Err(Refusal::for_now(format!(
-            "the runner of container `{name}` was away until its certificate had ended: `quorate container uncordon {name}` lets it in again"
+            "the certificate of container `{name}` expired while its runner was offline: \
+             run `quorate container uncordon {name}` to readmit it"
         )));
     }
     let chain = certified::sign_again(core, csr, identity.key, id)?;
-    tracing::info!(container = %id, %name, "a runner has another certificate for its key");
+    tracing::info!(container = %id, %name, "issued a new certificate for a runner's existing key");
     Ok(chain)
 }

@@ -241,7 +241,7 @@ impl Samples {
                 since,
             });
         } else {
-            tracing::warn!(%container, "no room for its samples: this manager keeps those of {CONTAINERS} containers already");
+            tracing::warn!(%container, "cannot store a container's samples: this manager already stores those of {CONTAINERS} containers");
         }
         drop(held);
         Open {

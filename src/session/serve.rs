@@ -190,12 +190,12 @@ impl<'a> Session<'a> {
 
     fn check_stuck(&mut self) -> Result<(), SessionEnd> {
         if self.heard.elapsed() >= IDLE {
-            return Err(SessionEnd::Stuck("the runner is silent"));
+            return Err(SessionEnd::Stuck("the runner is unresponsive"));
         }
         self.note_progress();
         match self.sending {
             Some((at, _)) if at.elapsed() >= WRITE => {
-                Err(SessionEnd::Stuck("the runner does not take what is sent to it"))
+                Err(SessionEnd::Stuck("the runner is not reading the data sent to it"))
             }
             _ => Ok(()),
         }
@@ -295,7 +295,7 @@ impl<'a> Session<'a> {
     /// Takes a frame and all that have arrived with it.
     async fn take_all(&mut self, frame: FromRunner) -> Result<(), SessionEnd> {
         if self.terms.not_after <= SystemTime::now() {
-            return Err(Refusal::for_now("the runner's certificate has ended").into());
+            return Err(Refusal::for_now("the runner's certificate has expired").into());
         }
         self.heard = Instant::now();
         self.take(frame).await?;
@@ -317,7 +317,7 @@ impl<'a> Session<'a> {
 
     /// Sends a runner away that says too much, and has its container's record say so.
     async fn cut_off(&mut self) -> SessionEnd {
-        let reason = "its runner said more than a runner has to say, for longer than it may";
+        let reason = "the runner exceeded its rate limit for too long";
         let cut_off = self.author.cut_off(reason);
         // Unconfirmed, it is sent away all the same.
         let _ = timeout(LEAVING, self.author.insist(&cut_off)).await;
@@ -365,7 +365,7 @@ impl<'a> Session<'a> {
             FromRunner::Enroll { .. }
             | FromRunner::JoinManager { .. }
             | FromRunner::Hello { .. }
-            | FromRunner::Streams { .. } => Err(Refusal::for_now("this session is open already").into()),
+            | FromRunner::Streams { .. } => Err(Refusal::for_now("this session is already open").into()),
         }
     }
 
@@ -375,7 +375,7 @@ impl<'a> Session<'a> {
         if !state.report_matters(self.handle.container, &report) || self.reports.waiting.add(report) {
             return Ok(());
         }
-        Err(Refusal::for_now("the runner tells of more placements than a container has").into())
+        Err(Refusal::for_now("the runner reported more placements than a container can have").into())
     }
 
     fn renew(&mut self, csr: &str) -> Result<(), SessionEnd> {
@@ -402,7 +402,7 @@ impl<'a> Session<'a> {
         // Unconfirmed, the leader finds its silence, only later.
         match timeout(LEAVING, self.author.insist(&leave)).await {
             Ok(_) => SessionEnd::Left,
-            Err(_) => Refusal::for_now("the managers did not confirm the goodbye in time").into(),
+            Err(_) => Refusal::for_now("the managers did not confirm the runner's shutdown in time").into(),
         }
     }
 

@@ -57,15 +57,15 @@ pub(in crate::session) async fn serve(
     let (container, session) = (claim.container, core.roster.session(claim.container));
     let session = session.filter(|session| session.boot == claim.boot);
     let Some(session) = session else {
-        let why = "a connection for streams belongs to a session, and this one is not open here";
+        let why = "a stream connection requires a session, and the runner has none open on this manager";
         return refuse(core, stream, address, Refusal::for_now(why)).await;
     };
     if !session.streams.redeem(&claim.ticket) {
-        let why = "this is not the ticket that the session was told, or it was used, or it is too old";
+        let why = "the ticket was not issued to this session, was already used, or has expired";
         return refuse(core, stream, address, Refusal::for_now(why)).await;
     }
     let Ok(_place) = core.stream_places.try_acquire() else {
-        let why = format!("this manager holds {CONNECTIONS} connections for streams already");
+        let why = format!("this manager has reached its limit of {CONNECTIONS} stream connections");
         return refuse(core, stream, address, Refusal::for_now(why)).await;
     };
     let opened = wire::write_frame(&mut stream, &FromManager::StreamsOpen, MAX_FRAME_BYTES);
@@ -75,7 +75,7 @@ pub(in crate::session) async fn serve(
     let mux = Arc::new(Mux::new(stream, Role::Called, LIMITS));
     let closed = mux.closed();
     session.streams.fill(mux.clone());
-    tracing::debug!(%container, %address, "a connection for streams is open");
+    tracing::debug!(%container, %address, "a stream connection is open");
     let author = Author::new(
         core,
         core.allowances.of(container),
@@ -92,7 +92,7 @@ pub(in crate::session) async fn serve(
             closed.await
         }
     };
-    tracing::debug!(%container, %address, %reason, "a connection for streams is over");
+    tracing::debug!(%container, %address, %reason, "a stream connection closed");
 }
 
 /// Answers the runner's calls until the connection is over. One that was given up takes its place until it is done.
@@ -112,7 +112,7 @@ async fn answer_calls(core: &Core, author: &Author, mux: &Mux) {
 /// Waits until the connection has to end, and gives the reason.
 async fn over(core: &Core, slot: &Slot) -> String {
     tokio::select! {
-        () = slot.over() => "the session of the runner is over".to_owned(),
+        () = slot.over() => "the runner's session has closed".to_owned(),
         () = core.shutdown.cancelled() => stopping().reason,
     }
 }

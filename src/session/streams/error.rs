@@ -9,10 +9,10 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Nobody holds its session.
-    #[error("the container has no open session: its runner is away, or about to come back")]
+    #[error("the container has no open session: its runner is offline or reconnecting")]
     NoSession,
     /// The session ended while the stream was opened.
-    #[error("the session of the container ended")]
+    #[error("the container's session closed")]
     SessionEnded,
     /// Something took too long.
     #[error("{0} in time")]
@@ -21,10 +21,10 @@ pub enum OpenError {
     #[error(transparent)]
     Connection(#[from] StreamError),
     /// The stream broke before it was answered.
-    #[error("the stream broke before it was answered")]
+    #[error("the stream failed before a response arrived")]
     Broken(#[source] WireError),
     /// Another manager is not reached.
-    #[error("manager {id} is not reached")]
+    #[error("cannot reach manager {id}")]
     Manager {
         /// Which.
         id: ManagerId,

@@ -80,7 +80,7 @@ impl Managers {
                 Ok(stream) => return Ok(stream),
                 Err(OpenError::NoSession) => {}
                 Err(error) => {
-                    tracing::debug!(container = %header.container, %error, "a manager opened no stream");
+                    tracing::debug!(container = %header.container, %error, "another manager could not open a stream");
                     refused = error;
                 }
             }
@@ -101,7 +101,7 @@ impl Managers {
         }
         let unreached = |source| OpenError::Manager { id, source };
         let others = self.peers.others();
-        let gone = || unreached(std::io::Error::other("it is no member of this cluster"));
+        let gone = || unreached(std::io::Error::other("not a member of this cluster"));
         let member = others.get(&id).ok_or_else(gone)?;
         let stream = self
             .peers
@@ -141,7 +141,7 @@ impl Streams {
                 opened = mux.accept::<StreamHeader>() => match opened {
                     // A connection may be older than the end of its manager.
                     Ok(_) if !self.managers.is_member(from) => {
-                        return mux.close("this manager is no member of the cluster any more");
+                        return mux.close("this manager is no longer a member of the cluster");
                     }
                     Ok((header, stream)) => drop(serving.spawn_boxed(self.clone().pass(header, stream))),
                     Err(over) => return tracing::debug!(manager = from, "{over}"),
@@ -161,7 +161,7 @@ impl Streams {
             Err(error) => refuse(stream, &error).await,
         };
         if let Err(error) = carried {
-            tracing::debug!(container = %header.container, %error, "a stream through this manager was cut");
+            tracing::debug!(container = %header.container, %error, "a stream relayed by this manager was interrupted");
         }
     }
 }

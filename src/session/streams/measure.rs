@@ -34,13 +34,13 @@ pub enum MeasureError {
     #[error(transparent)]
     Open(#[from] OpenError),
     /// It broke before all was back.
-    #[error("the stream broke before all bytes were back")]
+    #[error("the stream failed before all bytes were echoed")]
     Broken(#[source] std::io::Error),
     /// Other bytes came back.
-    #[error("other bytes came back than were sent, after {0} of them")]
+    #[error("the echoed data differs from the data sent, after {0} bytes")]
     Different(u64),
     /// Not all was back in time.
-    #[error("not all bytes were back within {0:?}; send fewer")]
+    #[error("not all bytes were echoed within {0:?}; send fewer")]
     Late(Duration),
 }
 

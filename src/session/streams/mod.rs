@@ -1,17 +1,17 @@
-//! Streams into containers, from any manager.
+//! Opens byte streams into containers from any manager.
 //!
 //! ```text
-//!  open ──here──> session's runner: its second connection, asked for when it is needed
-//!    └──elsewhere──> the manager that holds the session ──> the same there, both streams put together
+//!  open ──local session──> the runner's second connection, requested on demand
+//!    └──remote session──> the manager that holds the session ──> the same there, relaying between both streams
 //! ```
 //!
-//! What holds:
+//! Guarantees:
 //!
-//! - Bulk has a connection of its own, which a heartbeat never waits behind.
-//! - The second connection is opened by the runner, for a ticket that only its session was told. It is for one
-//!   start of one container, and good once. It ends with the session, and when it was not used for a minute.
-//! - A stream that ends or breaks on one side of this manager does so on the other.
-//! - Whoever opens a stream gets it, or an answer why not, within a few seconds.
+//! - Bulk data has its own connection, so it never delays a heartbeat.
+//! - The runner opens the second connection with a single-use ticket that was sent only to its session and is valid for one
+//!   runner process of one container. The connection closes with the session, or after a minute without use.
+//! - When a stream closes or fails on one side of this manager, it does the same on the other.
+//! - Opening a stream succeeds or returns an error within a few seconds.
 
 mod connection;
 mod error;
@@ -94,7 +94,7 @@ async fn open_on(mux: &Mux, header: StreamHeader, spare: u32) -> Result<Stream, 
     let spare = if header.service.is_proxied() { spare } else { 0 };
     match timeout(ANSWER, mux.open_leaving(&header, spare)).await {
         Ok(opened) => Ok(opened?),
-        Err(_) => Err(OpenError::Late("the connection for streams did not answer")),
+        Err(_) => Err(OpenError::Late("the stream connection did not respond")),
     }
 }
 
@@ -104,8 +104,10 @@ async fn answer(stream: &mut Stream) -> Result<(), OpenError> {
         Ok(Ok(Some(StreamAnswer::Open))) => Ok(()),
         Ok(Ok(Some(StreamAnswer::NoSession))) => Err(OpenError::NoSession),
         Ok(Ok(Some(StreamAnswer::Refused { reason }))) => Err(OpenError::Refused(reason)),
-        Ok(Ok(None)) => Err(OpenError::Refused("it ended without an answer".into())),
+        Ok(Ok(None)) => Err(OpenError::Refused(
+            "the stream was closed without a response".into(),
+        )),
         Ok(Err(error)) => Err(OpenError::Broken(error)),
-        Err(_) => Err(OpenError::Late("the other end did not take the stream")),
+        Err(_) => Err(OpenError::Late("the other end did not accept the stream")),
     }
 }

@@ -63,7 +63,7 @@ impl Slot {
         };
         tokio::select! {
             open = timeout(ASKED, open) => {
-                open.map_err(|_| OpenError::Late("the runner did not open a connection for streams"))
+                open.map_err(|_| OpenError::Late("the runner did not open a stream connection"))
             }
             () = self.ended.cancelled() => Err(OpenError::SessionEnded),
         }

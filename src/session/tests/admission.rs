@@ -25,7 +25,7 @@ async fn a_runner_with_a_good_token_gets_its_certificate() {
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_tokens_are_refused_for_good_and_leave_nothing() {
     let bench = Bench::start().await;
-    assert_refused(bench.enroll("box", "qjt_x").await, false, "no join token");
+    assert_refused(bench.enroll("box", "qjt_x").await, false, "invalid join token");
 
     let foreign = Ca::generate("other").unwrap();
     let foreign = JoinToken::generate(foreign.fingerprint()).unwrap();
@@ -170,14 +170,14 @@ async fn a_manager_that_asks_twice_gets_the_same_id() {
 async fn before_the_cluster_is_founded_everybody_is_put_off() {
     let bench = Bench::start_with(false).await;
     let token = JoinToken::generate(bench.ca.fingerprint()).unwrap().to_string();
-    assert_refused(bench.enroll("box", &token).await, true, "not founded");
+    assert_refused(bench.enroll("box", &token).await, true, "not initialized");
     let manager = FromRunner::JoinManager {
         protocol: PROTOCOL,
         token,
         incarnation: 1,
         key: KeyPrint([7; 32]),
     };
-    assert_refused(bench.ask(manager).await, true, "not founded");
+    assert_refused(bench.ask(manager).await, true, "not initialized");
     bench.stop().await;
 }
 
@@ -199,7 +199,7 @@ async fn who_speaks_other_versions_alone_is_told_which_side_to_upgrade_and_may_t
     assert_refused(
         bench.ask(manager(earlier)).await,
         true,
-        "upgrade what dials first",
+        "upgrade the connecting node first",
     );
 
     // A later version's frame has fields that nobody knows here.

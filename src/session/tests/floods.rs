@@ -105,9 +105,9 @@ async fn who_floods_is_cut_off_and_its_record_says_so() {
     assert!(reason.contains("cut off") && retry, "{reason}");
     flood.abort();
     let told = bench.container(loud.id).cut_off.clone().unwrap();
-    assert!(told.contains("said more"), "{told}");
+    assert!(told.contains("exceeded its rate limit"), "{told}");
     let (reason, retry) = bench.hello(&loud, 5).await.refused().await;
-    assert!(reason.contains("may come back in") && retry, "{reason}");
+    assert!(reason.contains("may reconnect in") && retry, "{reason}");
     bench.session(&other, 5).await;
     bench.stop().await;
 }
@@ -131,6 +131,6 @@ async fn a_session_ends_with_its_certificate_and_renews_nothing_then() {
     let csr = runner.leaf.renewal().unwrap().csr_pem;
     peer.send(FromRunner::Renew { csr }).await;
     let (reason, retry) = peer.refused().await;
-    assert!(reason.contains("certificate has ended") && retry, "{reason}");
+    assert!(reason.contains("certificate has expired") && retry, "{reason}");
     bench.stop().await;
 }

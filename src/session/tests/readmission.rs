@@ -86,7 +86,7 @@ async fn a_certificate_that_has_ended_opens_no_session() {
     };
     let answer = bench.hello(&old, 6).await.read().await;
     assert!(
-        matches!(&answer, FromManager::Refused { reason, retry: true } if reason.contains("has ended")),
+        matches!(&answer, FromManager::Refused { reason, retry: true } if reason.contains("has expired")),
         "{answer:?}"
     );
     bench.stop().await;

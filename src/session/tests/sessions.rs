@@ -191,7 +191,7 @@ fn elsewhere(bench: &Bench, runner: &Runner, boot: u64) -> Command {
 async fn a_session_or_start_at_another_manager_ends_this_one() {
     let bench = Bench::start().await;
     let runner = bench.runner("box-1").await;
-    for (boot, words) in [(5, "later session"), (6, "another start")] {
+    for (boot, words) in [(5, "later session"), (6, "newer runner process")] {
         let mut peer = bench.session(&runner, 5).await;
         bench
             .propose(elsewhere(&bench, &runner, boot))

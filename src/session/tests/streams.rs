@@ -224,12 +224,12 @@ async fn streams_end_with_their_session() {
     let mut later = bench.session(&runner, 2).await;
     let error = timeout(WAIT, near.read_u8()).await.unwrap().unwrap_err();
     assert!(
-        error.to_string().contains("the session of the runner is over"),
+        error.to_string().contains("the runner's session has closed"),
         "{error}"
     );
     let error = timeout(WAIT, far.read_u8()).await.unwrap().unwrap_err();
     assert!(
-        error.to_string().contains("the session of the runner is over"),
+        error.to_string().contains("the runner's session has closed"),
         "{error}"
     );
     // Whoever waits for a connection of a session that ends is told so.
