@@ -31,7 +31,7 @@ const CONCURRENT_WAITS: usize = 32;
 /// Which files.
 #[derive(Debug, Args)]
 pub struct Files {
-    /// A file with agents and configs, in TOML, YAML or JSON; repeat it for more; `-` is standard input
+    /// File with agents and configs, in TOML, YAML or JSON; `-` reads standard input (repeatable)
     #[arg(short, long, required = true, num_args = 1..)]
     file: Vec<PathBuf>,
 }
@@ -41,10 +41,10 @@ pub struct Files {
 pub struct Apply {
     #[command(flatten)]
     files: Files,
-    /// Say what would be created or updated, and change nothing
+    /// Show what would be created or updated, without changing anything
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
-    /// Then wait for each agent until it is done or can't be; `--wait=90s` gives up on one sooner than after 15m
+    /// Wait until each agent's change completes or fails, for up to 15m per agent; `--wait=90s` sets another timeout
     #[arg(long, value_name = "SPAN", value_parser = lifetime, num_args = 0..=1, require_equals = true, default_missing_value = "15m")]
     wait: Option<u64>,
 }
@@ -82,9 +82,8 @@ impl Files {
         for path in &self.file {
             let source = input::called(path);
             let wrong = |why: String| {
-                let next =
-                    "correct it: each document is an agent's spec, or has the lists `agents` and `configs`";
-                Failure::usage(format!("{source} can't be used: {}", why.trim_end()), next)
+                let next = "fix the file: each document must be an agent spec, or contain the lists `agents` and `configs`";
+                Failure::usage(format!("{source} is invalid: {}", why.trim_end()), next)
             };
             let mut agents = Vec::new();
             let text = input::text(path, "agents and configs")?;
@@ -105,7 +104,7 @@ impl Files {
                     .find(|one| one.value.len() > MAX_CONFIG_BYTES)
                 {
                     return Err(wrong(format!(
-                        "config {} has more than {MAX_CONFIG_BYTES} bytes",
+                        "config {} is larger than {MAX_CONFIG_BYTES} bytes",
                         large.name
                     )));
                 }
@@ -124,8 +123,8 @@ impl Files {
             .find(|called| !seen.insert(*called))
         {
             return Err(Failure::usage(
-                format!("{kind} {name} is given twice"),
-                "leave one of them out",
+                format!("{kind} {name} is defined twice"),
+                "remove one of the definitions",
             ));
         }
         all.sort_by_key(|object| matches!(object, Object::Agent(_)));

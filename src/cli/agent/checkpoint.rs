@@ -23,47 +23,47 @@ use crate::{
 /// What can be done with checkpoints.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Lists the checkpoints of an agent's replicas, oldest first
+    /// List the checkpoints of an agent's replicas, oldest first
     #[command(visible_alias = "list")]
     Ls {
-        /// The agent's name or id
+        /// Agent name or ID
         name: String,
         #[command(flatten)]
         listing: Listing,
     },
-    /// Writes the bytes of a checkpoint to standard output, or into a file
+    /// Download a checkpoint to standard output or to a file
     Get {
-        /// The agent's name or id
+        /// Agent name or ID
         name: String,
-        /// Which checkpoint; the replica's latest when left out
+        /// Checkpoint version [default: the replica's latest]
         #[arg(id = "which", value_name = "VERSION")]
         version: Option<Revision>,
-        /// Which replica's latest
+        /// Number of the replica whose latest checkpoint to download
         #[arg(long, default_value_t = 1, conflicts_with = "which")]
         replica: u32,
-        /// The file; `-` is standard output
+        /// Write the checkpoint to this file; `-` is standard output
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// Gives a replica the checkpoint that it starts from; pause or stop its agent first
+    /// Upload the checkpoint that a replica will start from; pause or stop the agent first
     Put {
-        /// The agent's name or id
+        /// Agent name or ID
         name: String,
-        /// The file with the bytes, 64 MiB at most; `-` is standard input
+        /// File with the checkpoint data, at most 64 MiB; `-` reads standard input
         file: PathBuf,
-        /// Which replica
+        /// Number of the replica that receives the checkpoint
         #[arg(long, default_value_t = 1)]
         replica: u32,
-        /// Only if its latest checkpoint is this one
+        /// Upload only if the replica's latest checkpoint has this version
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
     },
-    /// Deletes a checkpoint; for the latest one of a replica, pause or stop its agent first
+    /// Delete a checkpoint; to delete a replica's latest one, pause or stop the agent first
     #[command(visible_aliases = ["remove", "delete"])]
     Rm {
-        /// The agent's name or id
+        /// Agent name or ID
         name: String,
-        /// Which checkpoint
+        /// Version of the checkpoint to delete
         #[arg(id = "which", value_name = "VERSION")]
         version: Revision,
         #[command(flatten)]
@@ -127,7 +127,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             }
             destination.write(&out, &read, Access::Secret)?;
             output.said(
-                &format!("checkpoint {} is in {}", which.version, out.display()),
+                &format!("checkpoint {} saved to {}", which.version, out.display()),
                 which,
             )
         }
@@ -148,17 +148,17 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             );
             let put = put.await?;
             output.said(
-                &format!("{name}/{replica} starts from checkpoint {}", put.version),
+                &format!("{name}/{replica} will start from checkpoint {}", put.version),
                 &put,
             )
         }
         Verb::Rm { name, version, sure } => {
             sure.warn(&format!(
-                "Checkpoint {version} of agent {name} will be deleted, and can't be brought back."
+                "Checkpoint {version} of agent {name} will be deleted permanently."
             ))
             .await?;
             let changed = client.delete_checkpoint(&name, version).await?;
-            output.changed(&format!("checkpoint {version} is deleted"), &changed)
+            output.changed(&format!("checkpoint {version} deleted"), &changed)
         }
     }
 }

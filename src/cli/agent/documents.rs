@@ -71,7 +71,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Vec<Value>, String> {
     });
     Some(documents.collect::<Vec<_>>())
         .filter(|all| !all.is_empty() && all.iter().all(Value::is_object))
-        .ok_or_else(|| "it has no fields".into())
+        .ok_or_else(|| "expected one or more objects with fields".into())
 }
 
 /// Parses the YAML value of `--set FIELD=VALUE`.

@@ -67,7 +67,7 @@ pub(super) fn warnings(spec: &Value) -> Vec<String> {
     for field in ["env", "labels"] {
         let entries = spec[field].as_object().into_iter().flatten();
         warnings.extend(entries.filter(|(_, value)| value.is_null()).map(|(key, _)| {
-            format!("`{field}.{key}` has no value and is left out; write \"\" for an empty value")
+            format!("`{field}.{key}` has no value and is ignored; write \"\" for an empty value")
         }));
     }
     if let Some(path) = spec["command"].as_str()
@@ -109,7 +109,7 @@ fn health_command(command: &mut Value) -> Result<(), String> {
 /// Reads `"8080"` or `"8080/tcp"`.
 fn port(text: &str) -> Result<u16, String> {
     text.strip_suffix("/tcp").unwrap_or(text).parse().map_err(|_| {
-        format!("`ports` has the entry `{text}`; write only the TCP port that the agent listens on, because none is published")
+        format!("`ports` has the entry `{text}`; write only the TCP port that the agent listens on: ports are not published")
     })
 }
 

@@ -28,16 +28,16 @@ const CONNECTIONS: usize = crate::model::PROXIED_IN as usize / 2;
 /// Which ports to forward to which agent.
 #[derive(Debug, Args)]
 pub struct Forward {
-    /// Its name or id
+    /// Agent name or ID
     pub name: String,
-    /// `8080:80` is port 8080 here and 80 there, `80` is the same on both sides, `:80` takes a free port here, and `8080:` the agent's
-    /// first port or its socket
+    /// Ports to forward, local port first: `8080:80` forwards local port 8080 to the agent's port 80, `80` uses the same port on
+    /// both sides, `:80` picks a free local port, and `8080:` forwards to the agent's first port or its socket
     #[arg(required = true, value_name = "HERE:THERE", value_parser = ports)]
     ports: Vec<Ports>,
-    /// Which replica; any that runs, for each connection, if left out
+    /// Replica number [default: any running replica, chosen for each connection]
     #[arg(long)]
     replica: Option<u32>,
-    /// Where to listen; whoever reaches it needs no token
+    /// Local IP address to listen on; anyone who can reach it can connect to the agent without a token
     #[arg(long, default_value_t = Ipv4Addr::LOCALHOST.into())]
     address: IpAddr,
 }
@@ -69,14 +69,14 @@ impl Forward {
         for Ports { here, there } in &self.ports {
             let failed = |error| {
                 Failure::local(
-                    format!("cannot listen at port {here} of {}: {error}", self.address),
-                    "choose another port, or leave it out as in `:80`",
+                    format!("cannot listen on port {here} of {}: {error}", self.address),
+                    "choose another local port, or omit it as in `:80` to use a free one",
                 )
             };
             let listener = TcpListener::bind((self.address, *here)).await.map_err(failed)?;
             let port = there.map(|port| format!("port {port} of ")).unwrap_or_default();
             print_lines(&format!(
-                "{} leads to {port}agent {name}\n",
+                "{} forwards to {port}agent {name}\n",
                 listener.local_addr().map_err(failed)?
             ))?;
             listening.push(self.serve(client, listener, *there));
@@ -106,7 +106,7 @@ impl Forward {
             // Programs end their connections in all ways, and each of them sees for itself how this one ended.
             Ok(mut there) => drop(copy_bidirectional(&mut here, &mut there).await),
             Err(error) => eprintln!(
-                "warning: a connection was not passed on: {}",
+                "warning: cannot forward a connection: {}",
                 escaped(&error.to_string())
             ),
         }

@@ -82,7 +82,7 @@ impl Goal {
             (Desired::Running, Desired::Running) => {}
             (Desired::Running, Desired::Removed) => return Err(overtaken(name, "removed")),
             (Desired::Running, desired) => {
-                let what = format!("agent {name} is {}, so it does not run", word(&desired));
+                let what = format!("agent {name} is {}, so it will not run", word(&desired));
                 return Err(Failure::local(what, format!("run `quorate agent start {name}`")));
             }
             // A removed agent cannot be started again, so this is a new one with the same name.
@@ -93,7 +93,7 @@ impl Goal {
         self.check_rollout(agent)?;
         let spec = self.spec.get_or_insert_with(|| Arc::clone(&agent.spec));
         if !spec.runs_as(&agent.spec) {
-            return Err(overtaken(name, "given another spec"));
+            return Err(overtaken(name, "updated again"));
         }
         if self.replicas.is_some_and(|count| count != agent.spec.replicas) {
             return Err(overtaken(name, "scaled again"));
@@ -110,11 +110,11 @@ impl Goal {
         };
         let next = match rollout.state {
             RolloutState::Paused => format!(
-                "update it again, or use `quorate agent rollback {name}` or `quorate agent resume {name}`"
+                "update the agent again, or run `quorate agent rollback {name}` or `quorate agent resume {name}`"
             ),
             RolloutState::Reverting | RolloutState::Reverted if rollout.began > self.change => {
                 format!(
-                    "the spec from before comes back; `quorate agent logs {name} --previous` shows the output"
+                    "the agent reverts to its previous spec; `quorate agent logs {name} --previous` shows the output"
                 )
             }
             _ => return Ok(()),
@@ -174,7 +174,7 @@ impl Goal {
 
 fn overtaken(name: &str, how: &str) -> Failure {
     Failure::local(
-        format!("agent {name} was {how} before this change was done"),
+        format!("agent {name} was {how} before this change completed"),
         "`quorate events` shows what happened",
     )
 }

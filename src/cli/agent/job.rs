@@ -25,16 +25,16 @@ use crate::{
 /// What to run.
 #[derive(Debug, Args)]
 pub struct Run {
-    /// Its name; a job of that name that has ended runs again
+    /// Job name; a finished job with the same name is run again [default: a random name]
     #[arg(long, conflicts_with = "file")]
     name: Option<Name>,
-    /// Delete it afterwards, with its exit code
+    /// Delete the job afterwards, including its recorded exit code
     #[arg(long)]
     rm: bool,
-    /// Stop it when it has run for so long, such as 10m; the exit code is 124 then
+    /// Stop the job after it has run this long, such as 10m, and exit with code 124
     #[arg(long, value_name = "SPAN", value_parser = lifetime)]
     timeout: Option<u64>,
-    /// How long the managers are asked for one answer, as --timeout is for other verbs
+    /// Timeout for each request to the managers (called --timeout in other commands)
     // It has the id of that option, and so takes its place and gives it its value.
     #[arg(id = "request_timeout", long = "request-timeout", value_name = "TIME", value_parser = patience::timeout)]
     _request_timeout: Option<Duration>,
@@ -92,7 +92,7 @@ async fn unless_interrupted(
     tokio::select! {
         done = step => done,
         () = async { while interrupts.next().await != SignalKind::interrupt() {} } => {
-            let next = format!("`quorate agent rm {name}` stops and removes it");
+            let next = format!("`quorate agent rm {name}` stops and removes the job");
             Err(Failure::local(format!("interrupted: job {name} may still be running"), next))
         }
     }
@@ -106,7 +106,7 @@ async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), Failure> {
     };
     if known.spec.kind != AgentKind::Job || !known.replicas.iter().all(|replica| replica.state.is_over()) {
         return Err(Failure::usage(
-            format!("agent {name} is not a job that has ended"),
+            format!("agent {name} already exists and is not a finished job"),
             "choose another name",
         ));
     }

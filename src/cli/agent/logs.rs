@@ -28,24 +28,24 @@ const FOLLOWED: usize = 32;
 /// Which output.
 #[derive(Debug, Default, Args)]
 pub struct Asked {
-    /// The agent's name or id
+    /// Agent name or ID
     pub(super) name: String,
-    /// Go on over restarts and moves, until the agent has ended
+    /// Stream new output, across restarts and migrations, until the agent stops
     #[arg(short, long)]
     follow: bool,
-    /// Only of this replica
+    /// Show only the output of the replica with this number
     #[arg(long)]
     replica: Option<u32>,
-    /// Only what is not older than this, such as 10m
+    /// Show only output newer than this duration, such as 10m
     #[arg(long, value_name = "SPAN", value_parser = lifetime)]
     since: Option<u64>,
-    /// Only so many of each replica's last lines
+    /// Show only the last LINES lines of each replica
     #[arg(long, value_name = "LINES")]
     tail: Option<u64>,
-    /// Of the placement before this one: before an update or a move
+    /// Show the output of the previous placement, from before the last update or migration
     #[arg(short, long)]
     previous: bool,
-    /// Show when each line was written
+    /// Prefix each line with the time it was written
     #[arg(short, long)]
     timestamps: bool,
 }
@@ -53,8 +53,8 @@ pub struct Asked {
 pub(super) async fn run(context: &Context, asked: Asked) -> Result<(), Failure> {
     if print(context, &asked).await?.iter().any(|gaps| gaps.is_cut_off) {
         return Err(Failure::local(
-            format!("a log of agent {} could not be read", asked.name),
-            "logs are kept in containers: see `quorate container ls`",
+            format!("cannot read a log of agent {}", asked.name),
+            "logs are stored in the agent's containers: check them with `quorate container ls`",
         ));
     }
     Ok(())
@@ -99,7 +99,7 @@ async fn show_all(context: &Context, asked: &Asked, printer: &Printer) -> Result
     }
     if count > FOLLOWED {
         let what = format!(
-            "agent {} has {count} replicas, and {FOLLOWED} can be followed at a time",
+            "agent {} has {count} replicas, but at most {FOLLOWED} can be followed at a time",
             agent.name
         );
         return Err(Failure::usage(

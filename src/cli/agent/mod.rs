@@ -1,4 +1,4 @@
-//! `quorate agent`.
+//! The `quorate agent` commands, which deploy, inspect, change and remove agents.
 
 pub(super) mod apply;
 mod checkpoint;
@@ -43,9 +43,9 @@ const ATTEMPTS: usize = 20;
 /// What can be done with agents.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Deploys an agent from a file or from options, or replaces the spec of the one with that name
+    /// Deploy an agent from a file or flags, or replace the spec of an existing agent with the same name
     Deploy {
-        /// Its name
+        /// Agent name
         #[arg(long, required_unless_present = "file", conflicts_with = "file")]
         name: Option<Name>,
         #[command(flatten)]
@@ -53,69 +53,69 @@ pub enum Verb {
         #[command(flatten)]
         spec: Box<SpecArgs>,
     },
-    /// Runs a job, shows its output, and ends with its exit code
+    /// Run a job, stream its output, and exit with its exit code
     Run(Box<job::Run>),
-    /// Changes some fields of an agent's spec, and keeps the others
+    /// Change the given fields of an agent's spec, leaving the others unchanged
     Update {
         #[command(flatten)]
         change: Change,
         #[command(flatten)]
         spec: Box<SpecArgs>,
     },
-    /// Lists agents
+    /// List agents
     #[command(visible_aliases = ["list", "ps"])]
     Ls(Listing),
-    /// Shows agents, with their replicas and their roll-outs
+    /// Show agents with their replicas and rollouts
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get(Names),
-    /// Says of each container why it has the agent, could take it, or not
+    /// Explain, for each container, why it runs an agent, could run it, or cannot
     Explain(Which),
-    /// Lists an agent's generations, and what each of them changed
+    /// List an agent's generations and the fields that each one changed
     History(Which),
-    /// Shows what an agent has printed
+    /// Show an agent's output
     Logs(logs::Asked),
-    /// Runs a command beside an agent, as its user and in its environment
+    /// Run a command in an agent's container, with the agent's user and environment
     Exec {
-        /// Which replica
+        /// Number of the replica to run the command in
         #[arg(long, default_value_t = 1)]
         replica: u32,
         #[command(flatten)]
         exec: ExecArgs,
     },
-    /// Passes the connections to ports of this machine on to an agent, until it is interrupted
+    /// Forward local ports to an agent until interrupted
     PortForward(forward::Forward),
-    /// Gives an agent another number of replicas; those that stay are not restarted
+    /// Set the number of replicas of an agent; the remaining replicas are not restarted
     Scale {
         #[command(flatten)]
         change: Change,
-        /// How many, from 1 to 1000
+        /// New number of replicas, from 1 to 1000
         #[arg(allow_negative_numbers = true)]
         replicas: u32,
     },
-    /// Moves a replica to another container, with its checkpoint
+    /// Move a replica and its checkpoint to another container
     Migrate(Migrate),
-    /// The saved states of an agent's replicas
+    /// Manage checkpoints, the saved state of an agent's replicas
     #[command(subcommand, visible_alias = "checkpoints")]
     Checkpoint(checkpoint::Verb),
-    /// Goes back to an earlier spec
+    /// Roll an agent back to an earlier spec
     Rollback {
         #[command(flatten)]
         change: Change,
-        /// Whose spec; that of the last generation that ran something else and worked, if left out
+        /// Generation whose spec to restore [default: the last working generation that ran something different]
         #[arg(long, value_name = "GENERATION")]
         to: Option<Generation>,
     },
-    /// Replaces an agent's replicas, a few at a time, and starts those that have ended
+    /// Restart an agent's replicas a few at a time, and start those that have exited
     Restart(Changes),
-    /// Starts a stopped agent, or those of its replicas that have ended
+    /// Start a stopped agent, or the replicas of an agent that have exited
     Start(Changes),
-    /// Stops an agent; it stays known
+    /// Stop an agent without removing it
     Stop(Changes),
-    /// Stops an agent for now; replicas that have finished stay finished
+    /// Stop an agent until it is resumed; finished replicas do not run again on resume
     Pause(Changes),
-    /// Lets a paused agent go on, or its paused roll-out
+    /// Resume a paused agent or a paused rollout
     Resume(Changes),
-    /// Stops an agent and forgets it
+    /// Stop and remove an agent
     #[command(visible_aliases = ["remove", "delete"])]
     Rm {
         #[command(flatten)]
@@ -128,14 +128,14 @@ pub enum Verb {
 /// Which agent.
 #[derive(Debug, Args)]
 pub struct Which {
-    /// Its name or id
+    /// Agent name or ID
     name: String,
 }
 
 /// Which agent to change, and how.
 #[derive(Debug, Args)]
 pub struct Change {
-    /// Its name or id
+    /// Agent name or ID
     name: String,
     #[command(flatten)]
     how: How,
@@ -153,13 +153,13 @@ pub struct Changes {
 /// Options of every change.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct How {
-    /// Only if it is at this version
+    /// Apply the change only if the agent is at this version
     #[arg(long, value_name = "VERSION")]
     if_version: Option<Revision>,
-    /// Show what it would lead to, and change nothing
+    /// Show the effect of the change without applying it
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
-    /// Show each replica's progress until it is done or can't be; `--wait=90s` gives up sooner than after 15m
+    /// Show each replica's progress until the change completes or fails, for up to 15m; `--wait=90s` sets another timeout
     #[arg(long, value_name = "SPAN", value_parser = lifetime, num_args = 0..=1, require_equals = true, default_missing_value = "15m")]
     wait: Option<u64>,
 }
@@ -219,7 +219,7 @@ pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure
         Verb::Rm { changes, sure } => {
             let sure = Some(sure).filter(|_| !changes.how.dry_run);
             changes
-                .make(context, AgentAction::Delete, "stopped and forgotten", sure)
+                .make(context, AgentAction::Delete, "stopped and removed", sure)
                 .await
         }
     }

@@ -54,7 +54,7 @@ impl Row for AgentView {
                 || self.reason.clone(),
                 |rollout| {
                     format!(
-                        "roll-out {}: {}",
+                        "rollout {}: {}",
                         word(&rollout.state),
                         rollout.obstacle.as_ref().unwrap_or(&rollout.reason)
                     )
@@ -168,7 +168,7 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), Failure> {
             .as_ref()
             .filter(|rollout| rollout.state == RolloutState::Reverted)
         {
-            print_lines(&format!("\nthe last roll-out was reverted: {}\n", rollout.reason))?;
+            print_lines(&format!("\nthe last rollout was reverted: {}\n", rollout.reason))?;
         }
     }
     Ok(())

@@ -29,73 +29,78 @@ const STRATEGIES: [&str; 6] = [
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Spec")]
 pub struct SpecArgs {
-    /// A file with the spec, in TOML, YAML or JSON; `-` is standard input
+    /// Spec file in TOML, YAML or JSON; `-` reads standard input. Flags override the file
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// The program and its arguments, after `--`
+    /// Program to run and its arguments, after `--`
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
-    /// How many copies of it there are
+    /// Number of replicas, from 1 to 1000
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
     replicas: Option<u32>,
-    /// An environment variable; repeat it for more
+    /// Set an environment variable (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     env: Vec<(String, String)>,
-    /// A secret, as a file in $QUORATE_SECRETS or as a variable; repeat it for all that it is to have
+    /// Provide a secret as a file in $QUORATE_SECRETS, or in VARIABLE (repeatable; replaces the current list)
     #[arg(long, value_name = "NAME[=VARIABLE]")]
     secret: Vec<String>,
-    /// A config, as a file in $QUORATE_CONFIGS or as a variable; repeat it for all that it is to have
+    /// Provide a config as a file in $QUORATE_CONFIGS, or in VARIABLE (repeatable; replaces the current list)
     #[arg(long, value_name = "NAME[=VARIABLE]")]
     config: Vec<String>,
-    /// A label; repeat it for more
+    /// Set a label on the agent (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     label: Vec<(String, String)>,
-    /// Its working directory
+    /// Working directory of the agent's process
     #[arg(long, value_name = "DIR")]
     working_dir: Option<String>,
-    /// Whom it runs as in its container, by name or number; a user of its own if left out
+    /// User to run as in the container, by name or UID; by default the agent gets a dedicated user
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// What its container must be, such as `zone in (a,b),interpreter/python3>=3.11`
+    /// Run only in containers that match this selector, such as `zone in (a,b),interpreter/python3>=3.11`
     #[arg(long, value_name = "SELECTOR")]
     constraints: Option<Constraints>,
-    /// The CPU that it needs, such as 500m or 2cores, or in thousandths of a core; a runner with a control group limits it to that
+    /// CPU to reserve per replica, such as 500m or 2cores; a bare number is millicores. Also the limit if the runner has a cgroup
     #[arg(long, value_name = "CPU", allow_negative_numbers = true, value_parser = cpu)]
     cpu: Option<u64>,
-    /// The memory that it needs and is limited to, such as 256MiB
+    /// Memory to reserve per replica, such as 256MiB; also the memory limit
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory: Option<u64>,
-    /// How many GPUs it needs
+    /// Number of GPUs to reserve per replica
     #[arg(long, value_name = "COUNT")]
     gpus: Option<u64>,
-    /// How its container is chosen among those that fit
+    /// How to choose among the containers that fit: lowest resource use (least-loaded, the default), least recently chosen
+    /// (round-robin), fewest capabilities (capability-match), highest resource use (resource-fit), closest to the agents in
+    /// the spec's `affinity` or else to its own replicas (affinity), or fewest replicas of this agent (spread)
     #[arg(long, value_parser = STRATEGIES)]
     strategy: Option<String>,
-    /// What its replicas are spread over: `container`, `engine` or the key of a label
+    /// Spread replicas evenly across `container`, `engine`, or the values of a label key such as `zone`
     #[arg(long, value_name = "KEY")]
     spread: Option<String>,
-    /// What happens when its process ends
+    /// When to restart the process after it exits: always (the default), unless it exited with 0 (on-failure), or never.
+    /// For a job, always means never
     #[arg(long, value_parser = ["always", "on-failure", "never"])]
     restart: Option<String>,
-    /// Two copies may overlap when its container can't be reached
+    /// Replace a replica as soon as its container is lost, even though two copies may then run at once
     #[arg(long)]
     at_least_once: bool,
-    /// The time between the stop signal and the kill, such as 30s
+    /// Time between the stop signal and SIGKILL, such as 30s
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     stop_grace: Option<u64>,
-    /// Topics whose messages it gets, such as `market.*`; repeat it for all that it is to have
+    /// Subscribe to topics, such as `market.*` (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
     subscribe: Vec<String>,
-    /// Addresses beyond its prefix that it may send to, such as `billing-*` or `topic:orders.>`; repeat it for all
+    /// Allow sending to addresses outside the agent's prefix (its name up to the first `-` or `.`), such as `billing-*` or
+    /// `topic:orders.>` (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
     allow_send: Vec<String>,
-    /// Agents beyond its prefix that it may call through the proxy; repeat it for all
+    /// Allow proxy calls to agents outside the agent's name prefix (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
     allow_call: Vec<String>,
-    /// Topics beyond its prefix that it may subscribe to while it runs; repeat it for all
+    /// Allow subscribing at run time to topics outside the agent's name prefix (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
     allow_read: Vec<String>,
-    /// Any other field, with a value in YAML, such as `health={kind: tcp, port: 80}`; `env.OLD=null` takes one away
+    /// Set any other spec field to a YAML value, such as `health={kind: tcp, port: 80}`; null removes a field, as in
+    /// `env.OLD=null` (repeatable)
     #[arg(long, value_name = "FIELD=VALUE", value_parser = pair)]
     set: Vec<(String, String)>,
 }
@@ -118,11 +123,11 @@ impl SpecArgs {
             .map_or_else(|| "the command line".into(), input::called);
         let mut from_file = json!({});
         if let Some(path) = &self.file {
-            let text = input::text(path, "an agent's spec")?;
+            let text = input::text(path, "an agent spec")?;
             let mut all = documents::parse(path, &text).map_err(|why| not_a_spec(&source, &why))?;
             if all.len() > 1 || all.iter().any(is_collection) {
-                let what = format!("{source} holds several objects");
-                return Err(Failure::usage(what, "give it to `quorate apply -f`"));
+                let what = format!("{source} contains several objects");
+                return Err(Failure::usage(what, "use `quorate apply -f` for this file"));
             }
             from_file = all.remove(0);
         }
@@ -275,10 +280,10 @@ fn merge(whole: &mut Value, patch: &Value) {
 fn not_a_spec(source: &str, why: &str) -> Failure {
     let next = match unknown_field(why).or_else(|| unknown_variant(why)) {
         Some((_, Some(near))) => format!("did you mean `{near}`?"),
-        _ => "correct it; a name and a command (after `--`) are all that is needed".to_owned(),
+        _ => "fix the spec; only a name and a command (after `--`) are required".to_owned(),
     };
     Failure::usage(
-        format!("{source} is not an agent's spec: {}", why.trim_end()),
+        format!("{source} is not a valid agent spec: {}", why.trim_end()),
         next,
     )
 }

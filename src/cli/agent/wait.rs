@@ -27,8 +27,8 @@ async fn look(client: &Client, name: &str, left: Duration) -> Result<Option<Agen
     let found = timeout(left.max(LAST_LOOK), patiently(async || find(client, name).await)).await;
     let late = |_| {
         Failure::local(
-            "the change was made, and no manager has said in time how far it is",
-            format!("see `quorate cluster status`, and then `quorate agent get {name}`"),
+            "the change was accepted, but no manager reported its progress in time",
+            format!("run `quorate cluster status`, then `quorate agent get {name}`"),
         )
     };
     Ok(found.map_err(late)??)
@@ -59,11 +59,11 @@ pub(super) async fn until_done(
         room.check(client, &agent).await?;
         if began.elapsed().as_secs() >= seconds {
             let next = format!(
-                "the change goes on: `quorate agent get {}` shows how far it is",
+                "the change is still in progress: follow it with `quorate agent get {}`",
                 agent.name
             );
             return Err(Failure::local(
-                format!("it is not done after {seconds} s: {}", agent.reason),
+                format!("the change is not done after {seconds} s: {}", agent.reason),
                 next,
             ));
         }
@@ -108,9 +108,12 @@ impl RoomWatch {
             }
             let name = &agent.name;
             return Err(Failure::local(
-                format!("agent {name} keeps an old replica running: {obstacle}"),
                 format!(
-                    "the roll-out goes on if that changes before its deadline; see `quorate agent explain {name}`, or update the agent again"
+                    "the rollout of agent {name} is blocked, so an old replica keeps running: {obstacle}"
+                ),
+                format!(
+                    "the rollout continues if this is resolved before its deadline; see `quorate agent explain {name}`, \
+                     or update the agent again"
                 ),
             ));
         }
@@ -140,9 +143,9 @@ impl RoomWatch {
             .iter()
             .filter_map(|one| Some(format!("\n  {}: {}", one.container_name.as_ref()?, one.verdict)));
         Err(Failure::local(
-            format!("no container can take agent {name}{}", lines.collect::<String>()),
+            format!("no container can run agent {name}{}", lines.collect::<String>()),
             format!(
-                "it is placed as soon as one can; `quorate agent explain {name}` tells of all containers"
+                "the agent will be placed as soon as a container fits; `quorate agent explain {name}` shows all containers"
             ),
         ))
     }

@@ -31,23 +31,23 @@ const GLIMPSE: usize = 40;
 /// What can be done with dead letters.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Lists dead letters, the oldest first
+    /// List dead letters, oldest first
     #[command(visible_alias = "list")]
     Ls {
-        /// Only those of the agent or the inbox with this name
+        /// Show only the dead letters of this agent or inbox
         name: Option<Name>,
         #[command(flatten)]
         listing: Listing,
     },
-    /// Shows a dead letter with its payload
+    /// Show a dead letter and its payload
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get {
-        /// Its number
+        /// Dead letter number, as shown by `quorate hub dead-letters ls`
         number: u64,
     },
-    /// Puts dead letters into their mailboxes again
+    /// Return dead letters to their mailboxes for redelivery
     Resend(Which),
-    /// Removes dead letters for good
+    /// Delete dead letters permanently
     #[command(visible_aliases = ["rm", "remove", "delete"])]
     Purge {
         #[command(flatten)]
@@ -61,13 +61,13 @@ pub enum Verb {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("chosen").required(true).args(["numbers", "all"])))]
 pub struct Which {
-    /// Their numbers
+    /// Dead letter numbers, as shown by `quorate hub dead-letters ls`
     #[arg(value_name = "NUMBER")]
     numbers: Vec<u64>,
-    /// All that are dead now
+    /// Select all current dead letters
     #[arg(long)]
     all: bool,
-    /// With --all: only those of the agent or the inbox with this name
+    /// With --all, select only the dead letters of this agent or inbox
     #[arg(long, conflicts_with = "numbers")]
     name: Option<Name>,
 }
@@ -194,11 +194,8 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         Verb::Resend(which) => {
             let named = which.named();
             let done = client.resend_dead_letters(&which.into()).await?;
-            output.said(
-                &format!("dead letters that are sent again: {}", done.count),
-                &done,
-            )?;
-            expect_all(named, done.count, "sent again")
+            output.said(&format!("dead letters resent: {}", done.count), &done)?;
+            expect_all(named, done.count, "resent")
         }
         Verb::Purge { which, sure } => {
             let whose = match (&which.name, which.all) {
@@ -206,11 +203,11 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 (None, true) => "All dead letters".to_owned(),
                 (None, false) => "These dead letters".to_owned(),
             };
-            sure.warn(&format!("{whose} will be removed, and can't be sent again."))
+            sure.warn(&format!("{whose} will be deleted, and cannot be resent."))
                 .await?;
             let named = which.named();
             let done = client.purge_dead_letters(&which.into()).await?;
-            output.said(&format!("dead letters that are purged: {}", done.count), &done)?;
+            output.said(&format!("dead letters purged: {}", done.count), &done)?;
             expect_all(named, done.count, "purged")
         }
     }

@@ -1,4 +1,4 @@
-//! `quorate hub`: messages, and the mailboxes that they wait in.
+//! The `quorate hub` commands, which send and read messages and manage mailboxes, inboxes and dead letters.
 
 mod dead;
 mod send;
@@ -28,44 +28,44 @@ use crate::{
 /// What can be done with messages.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Sends a message to an agent, a replica, a topic, a container, an inbox or all
+    /// Send a message to an agent, a replica, a topic, a container, an inbox or all agents
     Send(Box<send::Send>),
-    /// Sends a request, and prints its reply
+    /// Send a request and print the reply
     Request(Box<send::Request>),
-    /// Prints the messages on some topics as they are sent, or those of an inbox
+    /// Print messages as they are sent to matching topics, or read them from an inbox
     Subscribe(subscribe::Asked),
-    /// Lists mailboxes and what waits in them, or purges one
+    /// List mailboxes and their message counts, or purge a mailbox
     #[command(
         visible_alias = "mailboxes",
         args_conflicts_with_subcommands = true,
         disable_help_subcommand = true
     )]
     Mailbox {
-        /// Only those of the agent or the inbox with this name
+        /// Show only the mailboxes of this agent or inbox
         name: Option<Name>,
         #[command(flatten)]
         listing: Listing,
         #[command(subcommand)]
         verb: Option<MailboxVerb>,
     },
-    /// Messages that were not delivered
+    /// Manage dead letters, the messages that could not be delivered
     #[command(subcommand, visible_alias = "dead-letter")]
     DeadLetters(dead::Verb),
-    /// Inboxes: mailboxes for programs that are no agents
+    /// Manage inboxes, the mailboxes for programs other than agents
     #[command(subcommand, visible_alias = "inboxes")]
     Inbox(InboxVerb),
-    /// Lists what is subscribed to, and by whom
+    /// List topic subscriptions and their subscribers
     Topics(Listing),
-    /// Shows what the hub holds, and what has become of its messages
+    /// Show the hub's message counts and storage use
     Stats,
 }
 
 /// Changes to mailboxes.
 #[derive(Debug, Subcommand)]
 pub enum MailboxVerb {
-    /// Drops all messages of a mailbox; its dead letters and subscriptions stay
+    /// Delete all messages in a mailbox; its dead letters and subscriptions are retained
     Purge {
-        /// AGENT for an agent and all its replicas, AGENT/2 for one replica, or inbox:NAME
+        /// Mailbox to purge: AGENT for an agent and all its replicas, AGENT/2 for one replica, or inbox:NAME
         #[arg(value_name = "ADDRESS")]
         name: Address,
         #[command(flatten)]
@@ -76,12 +76,12 @@ pub enum MailboxVerb {
 /// What can be done with inboxes.
 #[derive(Debug, Subcommand)]
 pub enum InboxVerb {
-    /// Makes an inbox, or changes some fields of it and keeps the others
+    /// Create an inbox, or change the given settings of an existing one
     Put(InboxFields),
-    /// Deletes an inbox; what waits in it becomes dead letters
+    /// Delete an inbox; its pending messages become dead letters
     #[command(visible_aliases = ["remove", "delete"])]
     Rm {
-        /// Its name
+        /// Inbox name
         name: Name,
         #[command(flatten)]
         sure: Sure,
@@ -91,24 +91,24 @@ pub enum InboxVerb {
 /// The fields of an inbox.
 #[derive(Debug, Args)]
 pub struct InboxFields {
-    /// Its name
+    /// Inbox name
     name: Name,
-    /// Topics whose messages it gets, such as `shop.>`; repeat it for all that it is to have
+    /// Subscribe to topics, such as `shop.>` (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
     subscribe: Vec<TopicPattern>,
-    /// Ends all of its subscriptions
+    /// Remove all subscriptions of the inbox
     #[arg(long, conflicts_with = "subscribe")]
     unsubscribe: bool,
-    /// How long its reader has to acknowledge a message [default: 30s]
+    /// Time that a reader has to acknowledge a message before it is redelivered [default: 30s]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     ack: Option<u64>,
-    /// After so many failed attempts a message becomes a dead letter [default: 5]
+    /// Number of failed delivery attempts after which a message becomes a dead letter [default: 5]
     #[arg(long, value_name = "COUNT")]
     max_attempts: Option<u32>,
-    /// How many messages it holds, with its dead letters [default: 100000]
+    /// Maximum number of messages in the inbox, including its dead letters [default: 100000]
     #[arg(long, value_name = "COUNT")]
     max_messages: Option<u32>,
-    /// What they may take [default: 64MiB]
+    /// Maximum total size of the messages in the inbox, including its dead letters [default: 64MiB]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     max_bytes: Option<u64>,
 }
@@ -284,19 +284,19 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         Verb::Inbox(InboxVerb::Put(fields)) => {
             let name = fields.name.clone();
             let known = known_inbox(client, &name).await?;
-            let done = if known.is_some() { "updated" } else { "made" };
+            let done = if known.is_some() { "updated" } else { "created" };
             let changed = client
                 .put_inbox(&name, &fields.over(known.unwrap_or_default()))
                 .await?;
-            output.changed(&format!("inbox {name} is {done}"), &changed)
+            output.changed(&format!("inbox {name} {done}"), &changed)
         }
         Verb::Inbox(InboxVerb::Rm { name, sure }) => {
             sure.warn(&format!(
-                "Inbox {name} will be deleted. What waits in it will become dead letters."
+                "Inbox {name} will be deleted. Its pending messages will become dead letters."
             ))
             .await?;
             output.changed(
-                &format!("inbox {name} is deleted"),
+                &format!("inbox {name} deleted"),
                 &client.delete_inbox(&name).await?,
             )
         }

@@ -40,39 +40,40 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// A message.
 #[derive(Debug, Args)]
 struct Message {
-    /// Where it goes: AGENT, AGENT/2, topic:TOPIC, container:NAME, inbox:NAME, all, or reply:NUMBER
+    /// Destination: AGENT, AGENT/2 (one replica), topic:TOPIC, container:NAME, inbox:NAME, all (every agent), or
+    /// reply:NUMBER (a reply to that request)
     to: Address,
-    /// Its payload, as text; without it and --file the message is empty
+    /// Payload text; without a payload or --file, the message is empty
     #[arg(allow_negative_numbers = true)]
     payload: Option<String>,
-    /// A file with its payload; `-` is standard input. What is no text is sent as bytes
+    /// Read the payload from a file; `-` reads standard input. Data that is not text is sent as binary
     #[arg(short, long, conflicts_with = "payload")]
     file: Option<PathBuf>,
-    /// The payload is JSON
+    /// Validate the payload and send it as JSON
     #[arg(long)]
     json: bool,
-    /// Another message with this id is a repeat, and is not delivered; one is made up when it is left out
+    /// Message ID for deduplication: a later message with the same ID is not delivered [default: a random ID]
     #[arg(long)]
     id: Option<String>,
-    /// What is told beside the payload; repeat it for more
+    /// Add a header to the message (repeatable)
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     header: Vec<(String, String)>,
-    /// Higher ones overtake lower ones
+    /// Delivery priority; messages with a higher priority are delivered first
     #[arg(long, default_value = "normal", value_parser = priority())]
     priority: MessagePriority,
-    /// Messages with different keys need not stay in order, so several replicas work on them at once
+    /// Ordering key; messages with different keys may be delivered out of order, so several replicas can process them at once
     #[arg(long)]
     key: Option<String>,
-    /// How long it may wait once it is due [default: 7d; for a request, as long as --wait]
+    /// Time after which the message expires, counted from the end of --delay [default: 7d; for a request, the --wait time]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     ttl: Option<u64>,
-    /// How long it takes until it is due
+    /// Delay delivery by this long, such as 30s
     #[arg(long, value_name = "TIME", value_parser = seconds, conflicts_with = "transient")]
     delay: Option<u64>,
-    /// It goes straight to agents that run, at most once, and is not kept
+    /// Deliver directly to running agents, at most once, without storing the message
     #[arg(long)]
     transient: bool,
-    /// The trace that it belongs to, as W3C Trace Context writes it
+    /// W3C Trace Context `traceparent` value of the trace that the message belongs to
     #[arg(long, value_name = "TRACE")]
     traceparent: Option<String>,
 }
@@ -82,10 +83,10 @@ struct Message {
 pub struct Send {
     #[command(flatten)]
     message: Message,
-    /// The inbox that gets the receipts, or that got the request which is answered
+    /// Inbox that receives the receipts or, for a reply, the inbox that received the request
     #[arg(long, value_name = "NAME")]
     inbox: Option<Name>,
-    /// Tells the inbox when the message is delivered, is acknowledged or has failed
+    /// Send a receipt to --inbox when the message is delivered, is acknowledged or fails
     #[arg(long, requires = "inbox")]
     receipts: bool,
 }
@@ -95,7 +96,7 @@ pub struct Send {
 pub struct Request {
     #[command(flatten)]
     message: Message,
-    /// How long to wait for the reply: an hour at most, and a minute for a transient request
+    /// Time to wait for the reply: at most 1h, or 1m for a transient request
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = lifetime)]
     wait: u64,
 }
@@ -138,16 +139,16 @@ impl Message {
 fn carry(message: &mut NewMessage, payload: Vec<u8>, is_json: bool) -> Result<(), Failure> {
     if payload.len() > MAX_PAYLOAD_BYTES {
         return Err(Failure::usage(
-            "the payload has more than 8 MiB, and will never be accepted",
-            "keep the bytes elsewhere, and send their name",
+            "the payload exceeds the limit of 8 MiB",
+            "store the data elsewhere and send a reference to it",
         ));
     }
     if is_json {
         let json = serde_json::from_slice::<Box<RawValue>>(&payload);
         let wrong = |why| {
             Failure::usage(
-                format!("the payload is no JSON: {why}"),
-                "correct it, or leave --json out",
+                format!("the payload is not valid JSON: {why}"),
+                "fix the payload, or omit --json",
             )
         };
         message.json = Some(json.map_err(wrong)?);
@@ -166,15 +167,16 @@ fn carry(message: &mut NewMessage, payload: Vec<u8>, is_json: bool) -> Result<()
 fn failure(error: ClientError, message: &NewMessage) -> Failure {
     let next = match (&message.id, error.code()) {
         (_, Some("forbidden")) if matches!(message.to, Address::Topic(_)) => Some(
-            "use a token with the role operator, and a topic that does not begin with `cluster`".to_owned(),
+            "use a token with the operator role, and a topic that does not start with `cluster`".to_owned(),
         ),
         _ if error.had_no_effect() => None,
         (Some(id), Some("no_reply")) if !message.transient => Some(format!(
-            "if a receiver has taken it, or its --ttl is longer than --wait, repeat it with `--id {id}` to keep waiting; otherwise it has expired, and `quorate hub dead-letters ls` has it"
+            "if a receiver has taken the request, or --ttl is longer than --wait, retry with `--id {id}` to keep waiting; \
+             otherwise the request has expired and is listed by `quorate hub dead-letters ls`"
         )),
-        (Some(id), _) if !message.transient => {
-            Some(format!("repeat it with `--id {id}`: it then has one effect"))
-        }
+        (Some(id), _) if !message.transient => Some(format!(
+            "retry with `--id {id}`, so that the message is not duplicated"
+        )),
         _ => Some("a transient message that is sent again may arrive twice".to_owned()),
     };
     Failure::from(error).advised(next)
@@ -188,12 +190,12 @@ fn sentence(accepted: &Accepted) -> String {
         ..
     } = accepted;
     let when = if accepted.repeated {
-        "was accepted before"
+        "was already accepted"
     } else {
-        "is accepted"
+        "accepted"
     };
     let whom = match recipients {
-        0 => ", and nobody gets it".to_owned(),
+        0 => ", but it has no recipients".to_owned(),
         1 => " for 1 mailbox".to_owned(),
         _ => format!(" for {recipients} mailboxes"),
     };
@@ -243,8 +245,8 @@ async fn reply_to(context: &Context, message: &NewMessage, wait: u64) -> Result<
 pub(super) async fn request(context: &Context, asked: Request) -> Result<(), Failure> {
     if asked.wait > LONGEST_WAIT {
         return Err(Failure::usage(
-            "a request can wait for an hour at most, which is how long its id is kept",
-            "give a shorter --wait, or use `quorate hub send` and have the receiver answer to an inbox",
+            "a request can wait for an hour at most, because its ID is only retained that long",
+            "use a shorter --wait, or use `quorate hub send` and have the receiver respond to an inbox",
         ));
     }
     let mut message = asked.message.read()?;

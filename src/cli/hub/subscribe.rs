@@ -33,13 +33,14 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Which messages.
 #[derive(Debug, Args)]
 pub struct Asked {
-    /// Which topics: `*` stands for one token, and `>` at the end for the rest
+    /// Topic pattern: `*` matches one dot-separated segment, and a trailing `>` matches the rest
     #[arg(required_unless_present = "inbox")]
     pattern: Option<TopicPattern>,
-    /// Read this inbox, which keeps messages while nobody reads it. It is made if there is none, and subscribes to PATTERN
+    /// Read from this inbox, which stores messages while no reader is connected. The inbox is created if needed, and is
+    /// subscribed to PATTERN
     #[arg(long, value_name = "NAME")]
     inbox: Option<Name>,
-    /// End after so many messages
+    /// Exit after this many messages
     #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
 }
@@ -60,8 +61,8 @@ pub(super) async fn run(context: &Context, asked: Asked) -> Result<(), Failure> 
         }
         (None, Some(pattern)) => watch(context, &pattern, count).await,
         (None, None) => Err(Failure::usage(
-            "there is nothing to read",
-            "give a pattern, or --inbox",
+            "no topic or inbox was specified",
+            "pass a topic pattern or --inbox",
         )),
     }
 }
@@ -75,7 +76,7 @@ async fn watch(context: &Context, pattern: &TopicPattern, mut left: u64) -> Resu
             Watched::Message(_) => break,
             Watched::Dropped(why) => eprintln!("-- dropped: {}", escaped(&why)),
             Watched::Resumed => eprintln!(
-                "-- watching again; what was sent meanwhile is missing, which it is not with --inbox"
+                "-- reconnected; messages sent in the meantime were missed (use --inbox to avoid this)"
             ),
         }
     }
