@@ -1,15 +1,14 @@
-//! A typed client of the HTTP API: for the command line, tests, benches and fault injection.
+//! A typed client for the HTTP API, used by the command line, tests, benchmarks and fault injection.
 //!
-//! It knows several managers and passes over one that does not answer. Every write carries an
-//! `Idempotency-Key` (a random one, unless the caller gives its own), so that it may be repeated at
-//! another manager even when what became of it is not known: it has one effect all the same. Only
-//! changes of the managers themselves have no such key, and are repeated only when it is certain
-//! that nobody took them.
+//! The client takes several manager endpoints and skips those that do not respond. Every write carries an
+//! `Idempotency-Key` (random, unless the caller provides one), so it can be retried on another manager even when its
+//! outcome is unknown, and still takes effect only once. Requests that have no such key, such as changes to the managers
+//! themselves, are retried only when it is certain that no manager accepted them.
 //!
-//! It accepts answers of newer managers: unknown fields are skipped, and an unknown state or other enum value is read
-//! as a neutral one, such as `pending`. [`Client::get`] returns an answer as it was sent. Updates keep what was skipped.
+//! The client accepts responses from newer managers: it skips unknown fields, and reads an unknown state or other enum value
+//! as a neutral one, such as `pending`. [`Client::get`] returns a response unmodified. Updates preserve the skipped fields.
 //!
-//! It trusts the CA it is given and nothing else; plain `http://` is for loopback only.
+//! The client trusts only the CA that it is given. Plain `http://` is allowed only for loopback addresses.
 
 mod agents;
 mod attempts;

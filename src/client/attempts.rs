@@ -110,13 +110,13 @@ impl Attempts {
         match (self.unsure.filter(|_| changes), self.refusal) {
             (Some(why), None) => ClientError::Unknown(why),
             (Some(why), Some(problem)) => {
-                ClientError::Unknown(format!("{why}; another attempt ended with `{}`", problem.code))
+                ClientError::Unknown(format!("{why}; another attempt failed with `{}`", problem.code))
             }
             (None, Some(problem)) => ClientError::Refused(problem),
             (None, None) if !silent.is_empty() => ClientError::Unavailable(silent),
-            (None, None) => self
-                .strange
-                .unwrap_or_else(|| ClientError::Unavailable("there was no time to ask one".into())),
+            (None, None) => self.strange.unwrap_or_else(|| {
+                ClientError::Unavailable("the timeout was too short to contact a manager".into())
+            }),
         }
     }
 }

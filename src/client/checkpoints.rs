@@ -35,7 +35,7 @@ impl Download {
     /// When it breaks off.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let next = timeout(COPIED, self.0.chunk()).await;
-        let next = next.map_err(|_| ClientError::Unavailable("the answer stopped arriving".into()))?;
+        let next = next.map_err(|_| ClientError::Unavailable("the download stalled".into()))?;
         next.map_err(|error| ClientError::Unavailable(chain(&error)))
     }
 }
@@ -92,7 +92,7 @@ impl Client {
         }
         if blob_of(&bytes).id.to_string() != which.sha256 {
             return Err(ClientError::Answer(
-                "the checkpoint came damaged, or not whole".into(),
+                "the downloaded checkpoint is corrupt or incomplete".into(),
             ));
         }
         Ok(bytes.into())
@@ -123,9 +123,8 @@ impl Client {
                 .query("sha256", Some(blob.id))
                 .query("size", Some(blob.bytes));
             let answer = self.call(condition.on(request)).await?;
-            let unread = |error: serde_json::Error| {
-                ClientError::Unknown(format!("the answer was not understood: {error}"))
-            };
+            let unread =
+                |error: serde_json::Error| ClientError::Unknown(format!("invalid response: {error}"));
             if answer.status != 202 {
                 return decode(&answer.body).map_err(unread);
             }
@@ -136,7 +135,7 @@ impl Client {
             progress(received);
         }
         Err(ClientError::Unavailable(
-            "no manager stays long enough to take all of it".into(),
+            "no manager stayed available long enough to receive the whole checkpoint".into(),
         ))
     }
 

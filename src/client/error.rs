@@ -27,13 +27,13 @@ pub enum ClientError {
     #[error("{} ({})", .0.detail, .0.code)]
     Refused(Box<Problem>),
     /// No manager took the request: it had no effect.
-    #[error("no manager could take the request: {0}")]
+    #[error("no manager could accept the request: {0}")]
     Unavailable(String),
     /// What became of the request is not known: it may take effect, now or later.
     #[error("the outcome of the request is unknown: {0}")]
     Unknown(String),
     /// An answer came, and is not what this call answers.
-    #[error("the answer was not understood: {0}")]
+    #[error("invalid response: {0}")]
     Answer(String),
 }
 

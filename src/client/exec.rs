@@ -125,5 +125,5 @@ impl ExecReceiver {
 }
 
 fn broke() -> ClientError {
-    ClientError::Unknown("the connection to the manager broke before the command ended".into())
+    ClientError::Unknown("the connection to the manager was lost before the command exited".into())
 }

@@ -259,8 +259,11 @@ impl Client {
         condition: Condition,
         key: Option<&str>,
     ) -> Result<ConfigPut, ClientError> {
-        let unusable =
-            |what: &str| ClientError::Setup(format!("{what} holds characters that no header may have"));
+        let unusable = |what: &str| {
+            ClientError::Setup(format!(
+                "{what} contains characters that are not allowed in an HTTP header"
+            ))
+        };
         let kind = HeaderValue::from_str(content_type).map_err(|_| unusable("the content type"))?;
         let mut request = condition.on(Outgoing::write(Method::PUT, at("configs", name)));
         request.body = value.into();
@@ -278,7 +281,7 @@ impl Client {
     /// [`ClientError`]; `not_found` when there is none.
     pub async fn get_config(&self, name: &str, fresh: &Page) -> Result<ConfigRead, ClientError> {
         let answer = self.call(fresh.on(Outgoing::read(at("configs", name)))).await?;
-        let told = |what: &str| ClientError::Answer(format!("a config without its {what}"));
+        let told = |what: &str| ClientError::Answer(format!("the config has no {what}"));
         let kind = answer
             .headers
             .get(CONTENT_TYPE)

@@ -218,7 +218,7 @@ impl Client {
         }
         let sent = timeout(within, outgoing.send()).await;
         let response = match sent {
-            Err(_) => return Attempt::Unsure(format!("{endpoint} did not answer in time")),
+            Err(_) => return Attempt::Unsure(format!("{endpoint} did not respond in time")),
             Ok(Err(error)) if error.is_connect() || error.is_builder() => {
                 let why = format!("{endpoint}: {}", chain(&error));
                 return Attempt::NotTaken(ClientError::Unavailable(why));
@@ -260,13 +260,15 @@ impl Client {
         let read = timeout(self.inner.limits.attempt, response.bytes()).await;
         let broke = |why: String| {
             if request.changes() {
-                ClientError::Unknown(format!("the change was taken, but its answer broke off: {why}"))
+                ClientError::Unknown(format!(
+                    "the change was accepted, but the response was interrupted: {why}"
+                ))
             } else {
                 ClientError::Unavailable(why)
             }
         };
         let body = read
-            .map_err(|_| broke("it took too long".into()))?
+            .map_err(|_| broke("timed out reading the response".into()))?
             .map_err(|error| broke(chain(&error)))?;
         Ok(Answer {
             status,
@@ -281,7 +283,7 @@ impl Client {
         let answer = self.call(request).await?;
         decode(&answer.body).map_err(|error| {
             if changes {
-                ClientError::Unknown(format!("the answer was not understood: {error}"))
+                ClientError::Unknown(format!("invalid response: {error}"))
             } else {
                 ClientError::Answer(error.to_string())
             }
@@ -305,7 +307,7 @@ pub(super) async fn refused(mut response: Response) -> ClientError {
     let _ = whole.await;
     match serde_json::from_slice::<Problem>(&body) {
         Ok(problem) => ClientError::Refused(Box::new(problem)),
-        Err(_) => ClientError::Answer(format!("status {status} without a problem in it")),
+        Err(_) => ClientError::Answer(format!("status {status} without a Quorate error in the body")),
     }
 }
 
@@ -320,8 +322,7 @@ pub(super) fn chain(error: &reqwest::Error) -> String {
 }
 
 /// Said where `http://` meets a port of managers or runners.
-const NO_HTTP: &str =
-    "this port does not speak plain HTTP: is it `https://`, or another port than the API's?";
+const NO_HTTP: &str = "this port does not serve plain HTTP: use `https://`, or check that it is the API port";
 
 /// Whether what was answered is not HTTP.
 fn is_no_http(error: &(dyn Error + 'static)) -> bool {
@@ -339,14 +340,14 @@ fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> 
 /// What somebody has mixed up whose connection fails like this.
 fn meaning(error: &rustls::Error) -> Option<&'static str> {
     match error {
-        rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol) => Some(
-            "this port is for managers or runners, the API has another one (`api.listen`, 7400 by default)",
-        ),
+        rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol) => {
+            Some("this port is for managers or runners; use the API port (`api.listen`, 7400 by default)")
+        }
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            Some("it is not of the cluster whose CA certificate was given")
+            Some("the server's certificate was not issued by the given cluster CA")
         }
         rustls::Error::InvalidMessage(_) => {
-            Some("this port does not speak TLS: is it `http://`, or another port?")
+            Some("this port does not use TLS: use `http://`, or check the port number")
         }
         _ => None,
     }

@@ -156,18 +156,18 @@ impl ClientBuilder {
             .map(|text| endpoint(text))
             .collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
-            return Err(ClientError::Setup("no manager's address is known".into()));
+            return Err(ClientError::Setup("no manager address is configured".into()));
         }
         let secure = endpoints.iter().any(|e| e.starts_with("https:"));
         if secure && self.ca.is_none() {
             return Err(ClientError::Setup(
-                "the cluster's CA certificate is needed to trust a manager: it is `ca.pem` of its bundle or data directory".into(),
+                "the cluster's CA certificate is required for TLS: use `ca.pem` from its bundle or data directory".into(),
             ));
         }
         let mut headers = HeaderMap::new();
         if let Some(token) = &self.token {
             let mut value = HeaderValue::try_from(format!("Bearer {}", token.trim()))
-                .map_err(|_| ClientError::Setup("the token holds characters that no token has".into()))?;
+                .map_err(|_| ClientError::Setup("the token contains invalid characters".into()))?;
             value.set_sensitive(true);
             headers.insert(AUTHORIZATION, value);
         }
@@ -181,7 +181,7 @@ impl ClientBuilder {
             .pool_idle_timeout(IDLE)
             .tcp_nodelay(true)
             .build()
-            .map_err(|error| ClientError::Setup(format!("the HTTP client could not be made: {error}")))?;
+            .map_err(|error| ClientError::Setup(format!("cannot create the HTTP client: {error}")))?;
         Ok(Client {
             inner: Arc::new(Inner {
                 http,
@@ -210,7 +210,7 @@ impl Resolve for Resolver {
 fn endpoint(text: &str) -> Result<String, ClientError> {
     let refused = |why: &str| {
         let shown: String = text.chars().take(120).collect();
-        ClientError::Setup(format!("`{shown}` is not a manager's address: {why}"))
+        ClientError::Setup(format!("`{shown}` is not a valid manager address: {why}"))
     };
     let whole = if text.contains("://") {
         text.trim().to_owned()
@@ -220,9 +220,11 @@ fn endpoint(text: &str) -> Result<String, ClientError> {
     let url = Url::parse(&whole).map_err(|error| refused(&error.to_string()))?;
     let bare = url.path() == "/" && url.query().is_none() && url.fragment().is_none();
     if !bare || !url.username().is_empty() || url.password().is_some() {
-        return Err(refused("write `https://host:port`, and nothing else"));
+        return Err(refused(
+            "use `https://host:port`, without a path, query or credentials",
+        ));
     }
-    let host = url.host_str().ok_or_else(|| refused("there is no host"))?;
+    let host = url.host_str().ok_or_else(|| refused("the host is missing"))?;
     match url.scheme() {
         "https" => {}
         "http" if is_loopback(host) => {}
@@ -231,7 +233,7 @@ fn endpoint(text: &str) -> Result<String, ClientError> {
                 "plain HTTP is for loopback addresses only, use `https://`",
             ));
         }
-        _ => return Err(refused("write `https://host:port`")),
+        _ => return Err(refused("use `https://host:port`")),
     }
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
@@ -256,7 +258,7 @@ fn trust(ca: Option<&str>) -> Result<ClientConfig, ClientError> {
                 .map_err(|error| unusable(error.to_string()))?;
         }
         if roots.is_empty() {
-            return Err(unusable("there is no certificate in it".into()));
+            return Err(unusable("the PEM data contains no certificate".into()));
         }
     }
     let provider = Arc::new(ring::default_provider());

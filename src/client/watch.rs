@@ -241,7 +241,7 @@ impl Feed {
             }
             match self.more().await {
                 Some(bytes) if self.read.len() + bytes.len() > MAX_EVENT_BYTES => {
-                    return Err(ClientError::Answer("an event is larger than any can be".into()));
+                    return Err(ClientError::Answer("an event exceeds the size limit".into()));
                 }
                 Some(bytes) => self.read.extend_from_slice(&bytes),
                 None => {
@@ -274,7 +274,7 @@ impl Feed {
         while let Some(end) = self.read.windows(2).position(|two| two == b"\n\n") {
             let block: Vec<u8> = self.read.drain(..end + 2).collect();
             let block = String::from_utf8(block)
-                .map_err(|_| ClientError::Answer("an event that is not UTF-8".into()))?;
+                .map_err(|_| ClientError::Answer("an event is not valid UTF-8".into()))?;
             let field = |name: &str| block.lines().find_map(|line| line.strip_prefix(name));
             let Some(data) = field("data: ") else { continue };
             let message = Message {

@@ -129,7 +129,7 @@ class Client(Sender):
         deployment = Deployment(change, answer.get("id", agent["id"]), wanted, self._pool_grows)
         while wait and not deployment.is_done(agent, time.monotonic()):
             if time.monotonic() >= deadline:
-                raise TimeoutError(f"agent {name} does not run after {wait} s, and the change goes on: {agent['reason']}")
+                raise TimeoutError(f"agent {name} is not running after {wait} s; the change continues: {agent['reason']}")
             pause(0.1)
             agent = self._deployed(name, deadline)
         return agent
@@ -159,7 +159,7 @@ class Client(Sender):
             try:
                 return self.agent(name)
             except NotFound as error:
-                raise RolloutFailed("rollout_failed", f"agent {name} was removed before this change was done") from error
+                raise RolloutFailed("rollout_failed", f"agent {name} was removed before this change completed") from error
             except (Unavailable, OutcomeUnknown) as error:
                 if time.monotonic() >= deadline:
                     detail = f"the spec of agent {name} was accepted, but its state cannot be read: {error.detail}"

@@ -177,7 +177,7 @@ class Transport:
             except BROKEN as error:
                 # The others have most likely ended, too.
                 self.close()
-                raise OutcomeUnknown("outcome_unknown", f"{endpoint} did not answer: {error}") from error
+                raise OutcomeUnknown("outcome_unknown", f"{endpoint} did not respond: {error}") from error
             if connection.sock and response.status < 400 and len(self._idle[endpoint]) < IDLE_CONNECTIONS:
                 cleanup.pop_all()
                 self._idle[endpoint].append(connection)
@@ -216,5 +216,5 @@ def _checked(response: Response) -> Response:
         if problem["type"].startswith("urn:quorate:problem:"):
             raise error_of(problem)
     # A balancer in between may have answered. Its redirect is not followed, so it is an error too.
-    detail = f"the answer has the status {response.status}, and is not Quorate's"
+    detail = f"the response has status {response.status} and did not come from Quorate"
     raise error_of({"code": "foreign_answer", "detail": detail, "status": 504 if response.status == 502 else response.status})

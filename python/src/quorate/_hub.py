@@ -63,7 +63,7 @@ class Sender:
         A durable one may wait for an hour, which is how long its id is kept, and a transient one for a minute.
         """
         if not 0 < timeout <= (60 if options.get("transient") else 3600):
-            raise ValueError("`timeout` is above 0, and 3600 seconds at most, or 60 for a transient request")
+            raise ValueError("`timeout` must be greater than 0 and at most 3600 seconds, or 60 for a transient request")
         options.setdefault("ttl_seconds", math.ceil(timeout))
         message, deadline = Outgoing(to, payload, **options), time.monotonic() + timeout
         is_accepted = False
@@ -78,7 +78,7 @@ class Sender:
                 is_accepted = True
             except Unavailable as error:
                 if is_accepted:
-                    raise OutcomeUnknown("outcome_unknown", f"the request was accepted before: {error.detail}") from error
+                    raise OutcomeUnknown("outcome_unknown", f"the request was already accepted: {error.detail}") from error
                 raise
 
     def _post(self, verb: str, body: bytes, transient: bool, timeout: int | None = None) -> Any:

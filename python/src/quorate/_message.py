@@ -82,7 +82,7 @@ def payload_field(payload: object) -> dict[str, Any]:
     else:
         size, field = len(encode(payload)), {"json": payload}
     if size > MAX_PAYLOAD_BYTES:
-        raise TooLarge("too_large", f"a payload has {MAX_PAYLOAD_BYTES} bytes at most, and this one {size}: send it in parts")
+        raise TooLarge("too_large", f"the payload is {size} bytes, but the limit is {MAX_PAYLOAD_BYTES}: send it in parts")
     return field
 
 

@@ -43,11 +43,11 @@ class Deployment:
         if rollout["state"] == "paused" or (rollout["state"] in ("reverting", "reverted") and rollout["began"] > self._change):
             raise _failed(f"the update of agent {name} has failed: {rollout['reason']}")
         if agent["desired"] != "running":
-            raise _failed(f"agent {name} is {agent['desired']}, so it does not run")
+            raise _failed(f"agent {name} is {agent['desired']}, so it will not run")
         if agent["id"] != self._id or _process(agent["spec"]) != self._spec:
-            raise _failed(f"agent {name} was given another spec before this change was done")
+            raise _failed(f"agent {name} was updated again before this change completed")
         if self._stays_blocked(agent, rollout, now):
-            raise _failed(f"the update of agent {name} cannot go on: {rollout['obstacle']}")
+            raise _failed(f"the update of agent {name} is blocked: {rollout['obstacle']}")
         if rollout["state"] in ("rolling", "reverting"):
             return False
         if agent["state"] in ("failed", "crash_loop"):

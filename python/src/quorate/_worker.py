@@ -112,7 +112,7 @@ class Worker:
     def on_checkpoint(self, function: F) -> F:
         """Decorates what gives the `bytes` of a checkpoint, for an agent without `state`. It runs when one is asked for."""
         if self._has_state:
-            raise ValueError("the checkpoint of this agent is its `state`: leave `state` or `on_checkpoint` out")
+            raise ValueError("this agent's `state` is already its checkpoint: use either `state` or `on_checkpoint`")
         self._snapshot = function
         return function
 
@@ -183,7 +183,7 @@ class Worker:
         if self._snapshot:
             data = self._invoke(self._snapshot)
             if not isinstance(data, bytes):
-                raise TypeError("the function of `on_checkpoint` has to return bytes")
+                raise TypeError("the `on_checkpoint` function must return bytes")
             self._api.save_checkpoint(data)
         elif self._has_state:
             self._ledger.advance(self.state)
@@ -318,9 +318,9 @@ class Worker:
                 if self._ledger.owes_reply(message):
                     self._mailbox.reply(message, self._ledger.reply_to(message))
                 elif message.kind == "request":
-                    log.warning("request %d was handled before, and its reply is no longer kept", message.number)
+                    log.warning("request %d was already handled, and its reply is no longer stored", message.number)
             except NotFound:
-                log.warning("nobody waits for the reply to request %d any more", message.number)
+                log.warning("the sender of request %d is no longer waiting for the reply", message.number)
             except Fenced:
                 raise
             except QuorateError as error:
