@@ -34,18 +34,18 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Runs a whole cluster on this machine: managers and runners
+    /// Run a complete development cluster of managers and runners on this machine
     #[command(after_help = end::EXIT_CODES)]
     Dev(DevArgs),
-    /// Shows a cluster outlive its leader and a container of its own
+    /// Run a demo in which a temporary cluster survives the loss of its leader and of a container
     Demo(DemoArgs),
-    /// Runs a manager: one replica of the control plane
+    /// Run a manager, one member of the replicated control plane
     #[command(after_help = end::EXIT_CODES)]
     Manager(Box<ManagerArgs>),
-    /// Runs a runner: the process inside a container that starts and stops agents
+    /// Run a runner, the process inside a container that starts and stops agents
     #[command(after_help = end::EXIT_CODES)]
     Runner(Box<RunnerArgs>),
-    /// A tiny agent for demonstrations and tests
+    /// Run a minimal agent for demos and tests
     #[command(hide = true)]
     ExampleAgent(ExampleAgentArgs),
     #[command(flatten)]
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
         exec::run(args)
     }
     if let Err(error) = machine::forbid_core_dumps() {
-        eprintln!("quorate: a crash may leave a core dump with keys in it: {error}");
+        eprintln!("quorate: cannot disable core dumps, so a crash may write keys to disk: {error}");
     }
     let _armed = match faults_of_tests() {
         Ok(armed) => armed,

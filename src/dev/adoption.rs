@@ -36,15 +36,15 @@ pub(super) struct Adoption {
 pub(super) enum NoAdoption {
     #[error("--no-adopt was given")]
     Unwanted,
-    #[error("no Docker Engine answers at {DOCKER} for this user")]
+    #[error("no Docker Engine is reachable at {DOCKER} for this user")]
     NoEngine,
     #[error(
-        "this machine has no address on `{BRIDGE}` for them to call; start a container with `--network host` and a \
-         `quorate runner` in it"
+        "this machine has no address on `{BRIDGE}` for containers to connect to; start a container with `--network host` \
+         and run `quorate runner` in it"
     )]
     NoBridge,
     #[error(
-        "this program is not static, so it cannot be copied into containers; use the binary of a release, or run \
+        "this binary is not statically linked, so it cannot be copied into containers; use a release binary, or run \
          `make install PROFILE=quick` in a clone of the repository"
     )]
     NotStatic,
@@ -72,7 +72,7 @@ impl Adoption {
             format!(", with labels that match `{}`", self.selector)
         };
         format!(
-            "to give it a container: `docker run -d --label quorate.enable=true IMAGE sleep infinity`{more}"
+            "to add a container to the cluster: `docker run -d --label quorate.enable=true IMAGE sleep infinity`{more}"
         )
     }
 }

@@ -116,7 +116,7 @@ impl Child {
                 return;
             }
             let (log, pause) = (self.files.log.display(), backoff.whole());
-            say!("{name} {how} (see {log}); it starts again in {pause:?}");
+            say!("{name} {how} (see {log}); restarting in {pause:?}");
             tokio::select! {
                 () = sleep(pause) => {}
                 () = self.end.cancelled() => {}
@@ -200,9 +200,9 @@ impl Child {
         }
         if timeout(GRACE, process.wait()).await.is_err() {
             let name = self.kind.name(self.number);
-            say!("{name} did not stop within {GRACE:?}; it is killed");
+            say!("{name} did not stop within {GRACE:?}; killing it");
             if let Err(error) = process.kill().await {
-                say!("{name} can't be killed: {error}");
+                say!("cannot kill {name}: {error}");
             }
         }
     }
@@ -210,8 +210,8 @@ impl Child {
 
 fn ending(status: ExitStatus) -> String {
     match status.code().and_then(|code| u8::try_from(code).ok()) {
-        Some(end::CONSENSUS) => format!("stopped for safety: consensus can't go on as it is ({status})"),
+        Some(end::CONSENSUS) => format!("stopped for safety: consensus cannot continue ({status})"),
         Some(end::STORAGE) => format!("stopped for safety: its storage failed ({status})"),
-        _ => format!("ended ({status})"),
+        _ => format!("exited ({status})"),
     }
 }

@@ -54,24 +54,26 @@ const LEFTOVERS: Duration = Duration::from_secs(15);
 /// Why the directory can't be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DataDirError {
-    #[error("{path} can't be used", path = .path.display())]
+    #[error("cannot use {path}", path = .path.display())]
     File {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("another `quorate dev` runs on {}: stop it, or choose another directory with --data", .0.display())]
+    #[error("another `quorate dev` is using {}: stop it, or choose another directory with --data", .0.display())]
     Taken(PathBuf),
     #[error(
-        "{} was made with --managers {} --port {}: leave these out, or choose another directory with --data",
+        "{} was created with --managers {} --port {}: omit these flags, or choose another directory with --data",
         .dir.display(), .made.managers, .made.port
     )]
     Otherwise { dir: PathBuf, made: Made },
-    #[error("port {port}, for {what}, is taken: stop what uses it, or choose other ports with --port")]
+    #[error(
+        "port {port} ({what}) is in use: stop the process that uses it, or choose other ports with --port"
+    )]
     Port { port: u16, what: String },
-    #[error("another runner uses {}: stop it", .0.display())]
+    #[error("another runner is using {}: stop that runner", .0.display())]
     Runner(PathBuf),
-    #[error("--port {0} leaves no room for the ports of all managers below 65536")]
+    #[error("--port {0} is too high: the ports of all managers must be below 65536")]
     NoRoom(u16),
     #[error(transparent)]
     Security(#[from] SecurityError),
@@ -234,7 +236,7 @@ impl DataDir {
             match self.check_ports().and_then(|()| self.check_runners()) {
                 Err(error) if left_over && Instant::now() < end => {
                     if !said {
-                        say!("{error}; waiting, as processes of an earlier start may still be ending");
+                        say!("{error}; waiting, because processes from an earlier run may still be exiting");
                         said = true;
                     }
                     sleep(Duration::from_millis(100)).await;
@@ -246,7 +248,7 @@ impl DataDir {
 
     fn check_ports(&self) -> Result<(), DataDirError> {
         for manager in self.members() {
-            for (above, what) in (0..).zip(["the API", "the other managers", "the runners"]) {
+            for (above, what) in (0..).zip(["API port", "peer port", "session port"]) {
                 let port = self.port(manager) + above;
                 if TcpListener::bind((HOST, port)).is_err() {
                     let what = format!("{what} of manager {manager}");
@@ -257,7 +259,7 @@ impl DataDir {
             if let Ok(Adoption { bridge, .. }) = self.adoption()
                 && TcpListener::bind((*bridge, port)).is_err()
             {
-                let what = format!("the containers of manager {manager} at {bridge}");
+                let what = format!("session port of manager {manager} on the Docker bridge {bridge}");
                 return Err(DataDirError::Port { port, what });
             }
         }

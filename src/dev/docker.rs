@@ -54,7 +54,7 @@ pub fn docker_with(variable: (&str, &str), args: &[&str]) -> io::Result<String> 
 
 fn printed(output: io::Result<Output>, args: &[&str]) -> io::Result<String> {
     let what = args.first().copied().unwrap_or_default();
-    let output = output.map_err(while_doing("the `docker` command can't be run"))?;
+    let output = output.map_err(while_doing("cannot run the `docker` command"))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
@@ -102,7 +102,7 @@ fn import(root: &Path, tag: &str) -> io::Result<()> {
         .args([root, Path::new(".")])
         .stdout(Stdio::piped())
         .spawn()
-        .map_err(while_doing("`tar` can't be run"))?;
+        .map_err(while_doing("cannot run `tar`"))?;
     let entrypoint = format!("ENTRYPOINT [\"{PROGRAM}\"]");
     let arguments = ["import", "--change", &entrypoint, "-", tag];
     let mut command = Command::new("docker");
@@ -120,7 +120,7 @@ fn import(root: &Path, tag: &str) -> io::Result<()> {
 /// The libraries that the loader would take; none for a static binary.
 fn libraries(program: &Path) -> io::Result<Vec<PathBuf>> {
     let output = Command::new("ldd").arg(program).output();
-    let output = output.map_err(while_doing("`ldd` can't be run"))?;
+    let output = output.map_err(while_doing("cannot run `ldd`"))?;
     // `name => /path (0x…)`, or `/path (0x…)` for the loader itself.
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if let Some(missing) = text.lines().find(|line| line.contains("not found")) {

@@ -1,9 +1,8 @@
-//! `quorate dev`: a whole cluster on this machine, managers and runners as processes of this binary.
+//! `quorate dev` runs a complete cluster on this machine, with managers and runners as child processes of this binary.
 //!
-//! What others rely on: the files of the directory (see [`data_dir`]), one line `ready URL…` on standard
-//! output once every manager serves, and that all processes end with this one. Everything it says
-//! besides goes to standard error. Nothing it starts is special: the same processes with the same
-//! configuration files could be started by hand.
+//! Callers can rely on the files in the data directory, on one line `ready URL…` on standard output once every manager is
+//! ready, and on all child processes exiting with this one. All other output goes to standard error. The children are
+//! ordinary managers and runners, which could be started by hand with the same configuration files.
 
 /// Says something on standard error. That its terminal was closed is no reason to end out of order.
 macro_rules! say {
@@ -49,35 +48,35 @@ use crate::{
 /// `quorate dev`.
 #[derive(Debug, Clone, Args)]
 pub struct DevArgs {
-    /// How many managers [default: 3, or as the directory was made]
+    /// Number of managers, from 1 to 9 [default: 3, or the number that the data directory was created with]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
     managers: Option<u16>,
-    /// How many runners
+    /// Number of runners, from 0 to 64
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(0..=64))]
     runners: u16,
-    /// Where everything is kept; starting again on the same directory goes on with what is there
+    /// Data directory; starting again with the same directory resumes the same cluster
     #[arg(long, value_name = "DIR", default_value = HERE, value_parser = directory())]
     data: PathBuf,
-    /// The API port of the first manager; manager N has this + 10 (N - 1), and the two above it
-    /// [default: 7400, or as the directory was made]
+    /// API port of the first manager; manager N uses PORT + 10 * (N - 1) and the next two ports
+    /// [default: 7400, or the port that the data directory was created with]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: Option<u16>,
-    /// Leaves children that die as they are
+    /// Do not restart managers and runners that exit
     #[arg(long)]
     no_restart: bool,
-    /// Plain HTTP instead of TLS on the API
+    /// Serve the API over plain HTTP instead of TLS
     #[arg(long)]
     plain: bool,
-    /// Adopts only those Docker containers with the label `quorate.enable=true` that match this too, such as `team=a`
+    /// Of the Docker containers labelled `quorate.enable=true`, adopt only those that match this selector, such as `team=a`
     #[arg(long, value_name = "SELECTOR")]
     adopt: Option<Selector>,
-    /// Brings no runners into Docker containers, and listens on loopback only
+    /// Do not install runners in Docker containers, and listen on loopback only
     #[arg(long, conflicts_with = "adopt")]
     no_adopt: bool,
-    /// Creates a pool on the Docker Engine, of an image that is made here of this program
+    /// Create a pool named `dev` on the local Docker Engine, with an image built from this binary
     #[arg(long, conflicts_with_all = ["adopt", "no_adopt"])]
     pool: bool,
-    /// Ends when the process with this id does
+    /// Exit when the parent process, which must have this PID, exits
     #[arg(long, value_name = "PID", hide = true)]
     die_with: Option<u32>,
 }
@@ -137,13 +136,13 @@ async fn cluster(dir: &Arc<DataDir>, args: &DevArgs, shutdown: &CancellationToke
         // They only end before they are told to if they are not started again.
         Some(_) = managers.join_next() => {
             let logs = dir.root().display();
-            Err(io::Error::other(format!("a manager ended before the cluster served; see its log in {logs}")))
+            Err(io::Error::other(format!("a manager exited before the cluster was ready; see its log in {logs}")))
         }
         () = shutdown.cancelled() => Ok(()),
     };
     if served.is_ok() {
         shutdown.cancelled().await;
-        say!("stopping: the runners and their agents, then the managers");
+        say!("stopping the runners and their agents, then the managers");
     }
     // Runners say goodbye to managers that are still there to hear it.
     runners_end.cancel();
@@ -163,12 +162,12 @@ async fn serve(dir: &DataDir, with_pool: bool) -> io::Result<()> {
     // Who started this may not want to hear it; the cluster runs all the same.
     let _ = writeln!(io::stdout(), "ready {}", urls.join(" ")).and_then(|()| io::stdout().flush());
     say!(
-        "try `quorate --dir {} cluster status`; Ctrl-C ends everything",
+        "try `quorate --dir {} cluster status`; press Ctrl-C to stop the cluster",
         dir.root().display()
     );
     match dir.adoption() {
         Ok(adoption) => say!("{}", adoption.hint()),
-        Err(why) => say!("Docker containers are not adopted: {why}"),
+        Err(why) => say!("Docker containers will not be adopted: {why}"),
     }
     Ok(())
 }

@@ -36,13 +36,13 @@ pub(super) async fn create(dir: &DataDir) -> io::Result<()> {
             "resources": {"cpu_millis": 1000},
             "idle_seconds": 30,
         }))?;
-        let failed = |error: ClientError| {
-            io::Error::other(format!("the pool can't be created: {}", with_causes(&error)))
-        };
+        let failed =
+            |error: ClientError| io::Error::other(format!("cannot create the pool: {}", with_causes(&error)));
         client.create_pool(&spec).await.map_err(failed)?;
     }
     say!(
-        "pool `dev` grows for `quorate agent deploy --name count --replicas 6 --cpu 500m --constraints pool=dev -- {} example-agent --count`; `quorate pool rm dev` removes its containers, which outlive this cluster",
+        "to see pool `dev` grow, run `quorate agent deploy --name count --replicas 6 --cpu 500m --constraints pool=dev \
+         -- {} example-agent --count`; the pool's containers outlive this cluster, so remove them with `quorate pool rm dev`",
         docker::PROGRAM
     );
     Ok(())

@@ -44,7 +44,7 @@ pub(super) async fn wait(dir: &DataDir) -> io::Result<()> {
             sleep(LOOK).await;
         }
     }
-    say!("all managers serve, {:.1?} after the start", begin.elapsed());
+    say!("all managers are ready after {:.1?}", begin.elapsed());
     Ok(())
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn was_removed(dir: &DataDir, manager: u16) -> bool {
         let mut known = status.managers.iter().map(|known| known.id);
         if !status.managers.is_empty() && !known.any(|id| id == u64::from(manager)) {
             if let Err(error) = dir.note_removed(manager) {
-                say!("it can't be noted that manager {manager} was removed: {error}");
+                say!("cannot record that manager {manager} was removed: {error}");
             }
             return true;
         }
@@ -92,9 +92,9 @@ pub(super) async fn add_local_engine(dir: &DataDir) -> io::Result<()> {
     let request = serde_json::json!({ "name": ENGINE, "url": format!("unix://{DOCKER}") });
     let request: EngineRequest = serde_json::from_value(request)?;
     match client.add_engine(&request).await {
-        Ok(_) => say!("the Docker Engine of this machine is watched, as engine `{ENGINE}`"),
+        Ok(_) => say!("added this machine's Docker Engine as engine `{ENGINE}`"),
         Err(ClientError::Refused(problem)) if problem.code == "already_exists" => {}
-        Err(error) => say!("the Docker Engine of this machine could not be added: {error}"),
+        Err(error) => say!("cannot add this machine's Docker Engine: {error}"),
     }
     Ok(())
 }

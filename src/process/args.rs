@@ -11,25 +11,25 @@ use crate::config::Sources;
 /// What both processes take.
 #[derive(Debug, Clone, Args)]
 pub struct Settings {
-    /// The configuration file, TOML
+    /// Configuration file, in TOML
     #[arg(short, long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     config: Option<OsString>,
-    /// Sets any key of the configuration; repeat it for more
+    /// Set any configuration key, overriding the file and the environment (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Prints the configuration in effect, as TOML, and ends
+    /// Print the effective configuration as TOML and exit
     #[arg(long)]
     pub(super) print_config: bool,
-    /// Where everything is kept
+    /// Directory in which this process stores its data
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     data_dir: Option<OsString>,
-    /// What people call it
+    /// Name of this manager, or of this runner's container
     #[arg(long)]
     name: Option<String>,
-    /// A file with a join token
+    /// File that contains the token for joining the cluster
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     join_token_file: Option<OsString>,
-    /// Ends when the process with this id does
+    /// Exit when the parent process, which must have this PID, exits
     #[arg(long, value_name = "PID", hide = true)]
     pub(super) die_with: Option<u32>,
 }
@@ -58,19 +58,19 @@ impl Settings {
 pub struct ManagerArgs {
     #[command(flatten)]
     pub(super) settings: Settings,
-    /// Where clients connect
+    /// Address to listen on for API clients
     #[arg(long, value_name = "HOST:PORT")]
     api_listen: Option<String>,
-    /// Where other managers connect
+    /// Address to listen on for other managers
     #[arg(long, value_name = "HOST:PORT")]
     peers_listen: Option<String>,
-    /// Where runners connect
+    /// Address to listen on for runners (the session address)
     #[arg(long, value_name = "HOST:PORT")]
     sessions_listen: Option<String>,
-    /// Begins a cluster from this bundle, made by `quorate cluster init`
+    /// Bootstrap a new cluster from this bundle, created by `quorate cluster init`
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     bundle: Option<OsString>,
-    /// Joins the cluster of this manager, by its session address; several, joined by commas, are tried in turn
+    /// Join an existing cluster through a manager's session address; several comma-separated addresses are tried in turn
     #[arg(long, value_name = "HOST:PORT")]
     join: Option<String>,
 }
@@ -98,7 +98,7 @@ impl ManagerArgs {
 pub struct RunnerArgs {
     #[command(flatten)]
     pub(super) settings: Settings,
-    /// Session addresses of managers, joined by commas
+    /// Comma-separated session addresses of the managers (their --sessions-listen ports)
     #[arg(long, value_name = "HOST:PORT", alias = "join")]
     managers: Option<String>,
 }

@@ -51,7 +51,8 @@ impl Evidence {
 }
 
 pub(super) fn variable(name: &str) -> io::Result<String> {
-    env::var(name).map_err(|_| io::Error::other(format!("{name} is not set: this is to be run as an agent")))
+    env::var(name)
+        .map_err(|_| io::Error::other(format!("{name} is not set: this command must run as an agent")))
 }
 
 /// Waits until this process is the replica, and gives its epoch.

@@ -33,12 +33,12 @@ pub const VERSION: u8 = 76;
 /// For `--help`.
 pub const EXIT_CODES: &str = "\
 Exit codes:
-   0  it was told to stop, and did
-   1  it could not start, or failed
-   2  the command line or the configuration is wrong
-  70  consensus must not go on, or not as this manager; the log says why
-  74  storage failed or is damaged; the log says why
-  76  the cluster is finalized at a newer version: start the manager with that";
+   0  stopped on request
+   1  failed to start, or failed while running
+   2  invalid command line or configuration
+  70  consensus cannot continue safely, or this manager can no longer take part; see the log
+  74  storage failed or is corrupt; see the log
+  76  the cluster is finalized at a newer version: start the manager with that version";
 
 /// How long an orderly exit may take before the process is aborted.
 const EXIT_WITHIN: Duration = Duration::from_secs(2);
@@ -58,7 +58,7 @@ pub fn halt(why: Halt) {
         Halt::Storage(_) => STORAGE,
         Halt::Version(_) => VERSION,
     };
-    tracing::error!(%why, code, "this manager must not go on");
+    tracing::error!(%why, code, "this manager cannot continue safely and is exiting");
     say(&format!("fatal: {why}"));
     // Whatever holds up the exit, a lock for one, must not keep a broken manager alive.
     let watchdog = thread::Builder::new().name("watchdog".into()).spawn(|| {

@@ -23,31 +23,31 @@ use crate::model::hub::Address;
 /// `quorate example-agent`.
 #[derive(Debug, Clone, Args)]
 pub struct ExampleAgentArgs {
-    /// Ends with 0 after so many seconds
+    /// Exit with code 0 after this many seconds
     #[arg(long, value_name = "SECONDS")]
     exit_after: Option<u64>,
-    /// Ends with 1 after so many seconds
+    /// Exit with code 1 after this many seconds
     #[arg(long, value_name = "SECONDS")]
     fail_after: Option<u64>,
-    /// Milliseconds between two lines
+    /// Interval in milliseconds between output lines, counts or batches of messages
     #[arg(long, value_name = "MILLIS", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
-    /// Ends each line with these words
+    /// Append this text to each line
     #[arg(long, value_name = "WORDS")]
     say: Option<String>,
-    /// Counts, and keeps its count as its checkpoint
+    /// Increment a counter and save it as the checkpoint
     #[arg(long, group = "work", conflicts_with_all = ["exit_after", "fail_after", "say"])]
     count: bool,
-    /// Sends numbered messages to this address, a hundred at a time
+    /// Send numbered messages to this address, in batches of 100
     #[arg(long, value_name = "ADDRESS", group = "work", conflicts_with_all = ["exit_after", "fail_after", "say"])]
     send: Option<Address>,
-    /// Receives such messages, and refuses each thousandth one
+    /// Receive numbered messages, and reject every thousandth one
     #[arg(long, group = "work", conflicts_with_all = ["exit_after", "fail_after", "say"])]
     receive: bool,
-    /// Fills each checkpoint up to so many bytes
+    /// Pad each checkpoint to this size
     #[arg(long, value_name = "BYTES", default_value_t = 0, requires = "count")]
     fill: usize,
-    /// Adds its lines to this file, too
+    /// Also append the output lines to this existing file
     #[arg(long, value_name = "FILE", requires = "work")]
     evidence: Option<PathBuf>,
 }
@@ -86,7 +86,7 @@ async fn print_lines(args: ExampleAgentArgs, shutdown: CancellationToken) -> io:
             }
             () = after(begin, args.exit_after) => return Ok(end::OK),
             () = after(begin, args.fail_after) => {
-                let _ = writeln!(io::stderr(), "failing, as asked");
+                let _ = writeln!(io::stderr(), "failing, as requested by --fail-after");
                 return Ok(end::FAILED);
             }
             () = shutdown.cancelled() => return Ok(end::OK),

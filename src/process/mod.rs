@@ -1,9 +1,8 @@
-//! The long-running processes, `quorate manager` and `quorate runner`, from arguments to exit code.
+//! Runs the long-lived processes, `quorate manager` and `quorate runner`, from their arguments to their exit codes.
 //!
-//! What they share is here: configuration from its layers, logs and metrics, the first signal ends
-//! a process in order and the second at once, and a manager that must not go on ends by [`end`]
-//! whatever else hangs. What a process does is the business of [`node`](crate::node) and
-//! [`runner`](crate::runner).
+//! This module holds what both share: layered configuration, logs, metrics and signal handling. The first signal starts a
+//! graceful shutdown, and the second exits immediately. A manager that cannot continue safely exits even if other threads
+//! hang. The work of each process is in [`node`](crate::node) and [`runner`](crate::runner).
 
 mod args;
 mod as_agent;

@@ -47,12 +47,12 @@ async fn ask_and_recover(
         "Manager {id} will be the only manager of a new cluster. Changes after revision {revision} will be lost. \
          These managers will be removed, and must never be started again: {others}."
     )) {
-        end::say("it was not done: answer `y`, or give --yes");
+        end::say("cancelled: answer `y` or pass --yes to confirm");
         return Ok(end::FAILED);
     }
     let wait = wait.max(recovery.fence());
     end::say(&format!(
-        "waiting {wait:?}, until the leases of the lost cluster have ended"
+        "waiting {wait:?} for the leases of the lost cluster to expire"
     ));
     let cluster = recovery.keep_running(keep_running).carry_out(wait).await?;
     println!(
@@ -110,22 +110,22 @@ async fn ask_and_restore(
     }
     let (old, revision) = (&restore.manifest.cluster_id, restore.manifest.revision);
     if !agrees(&format!(
-        "{} will be the only manager of a new cluster. Changes of cluster {old} after revision {revision} will be lost. \
-         Its managers must never be started again.",
+        "The manager in {} will be the only manager of a new cluster. Changes to cluster {old} after revision {revision} \
+         will be lost. The old cluster's managers must never be started again.",
         config.data_dir.display()
     )) {
-        end::say("it was not done: answer `y`, or give --yes");
+        end::say("cancelled: answer `y` or pass --yes to confirm");
         return Ok(end::FAILED);
     }
     let wait = asked.wait.max(restore.fence());
     end::say(&format!(
-        "waiting {wait:?}, until the leases of the old cluster have ended"
+        "waiting {wait:?} for the leases of the old cluster to expire"
     ));
     let restore = restore.keep_running(asked.keep_running);
     let (cluster, id) = restore.carry_out(wait, Arc::new(end::halt)).await?;
     println!(
         "manager {id} is the only manager of cluster {cluster}, with all changes up to revision {revision}"
     );
-    println!("next: start it with the same configuration, and join new ones");
+    println!("next: start this manager with the same configuration, and join new managers");
     Ok(end::OK)
 }

@@ -38,7 +38,7 @@ pub fn shutdown() -> io::Result<CancellationToken> {
                 }
             };
             if told.is_cancelled() {
-                say("told to stop again: ending at once");
+                say("received a second stop signal: exiting immediately");
                 process::exit(BY_SIGNAL + kind.as_raw_value());
             }
             told.cancel();
@@ -65,10 +65,10 @@ pub(super) fn upgrade_on_request() -> io::Result<()> {
                 Ok(told) if told.status.success() => process::Command::new(&program)
                     .args(env::args_os().skip(1))
                     .exec(),
-                Ok(told) => io::Error::other(format!("`--version` ended with {}", told.status)),
+                Ok(told) => io::Error::other(format!("`--version` failed with {}", told.status)),
                 Err(error) => error,
             };
-            tracing::error!(program = %program.display(), %error, "the runner is not upgraded, and goes on as it is");
+            tracing::error!(program = %program.display(), %error, "cannot upgrade the runner; the current version keeps running");
         }
     });
     Ok(())

@@ -75,7 +75,7 @@ pub(super) async fn receive(evidence: Option<&Path>, shutdown: CancellationToken
             if let Some(number) = refused {
                 let _: SettledMessages = hub(
                     "nack",
-                    &json!({"numbers": [number], "reason": "a thousandth one"}),
+                    &json!({"numbers": [number], "reason": "every thousandth message is rejected"}),
                 )
                 .await?;
             }

@@ -81,7 +81,7 @@ impl Hosts {
                     "/data",
                 ],
             )?;
-            println!("      container {name} is started");
+            println!("      started container {name}");
         }
         Ok(containers.clone())
     }

@@ -1,10 +1,9 @@
-//! `quorate demo`: a cluster updates an agent, and outlives its leader and the container of another agent.
+//! `quorate demo` shows a cluster updating an agent, then surviving the loss of its leader and of another agent's container.
 //!
-//! It starts a `quorate dev` and does with it what anybody could: it deploys through a follower,
-//! kills processes by their pid files and containers by `docker kill`, and judges each step by what
-//! the API says. A step that is not seen to work within its time ends the demonstration with 1.
-//! Whatever it made, processes, containers, image and directory, it removes; after a failure the
-//! directory with the logs stays.
+//! The demo starts `quorate dev` and uses only what any user could: it deploys through a follower, kills processes by their
+//! PID files and containers with `docker kill`, and verifies each step through the API. If a step does not succeed in time,
+//! the demo exits with code 1. It removes the processes, containers, image and directory that it created, except that the
+//! directory with the logs is retained after a failure.
 
 mod hosts;
 mod replicas;
@@ -26,13 +25,13 @@ use crate::{
 /// `quorate demo`.
 #[derive(Debug, Clone, Args)]
 pub struct DemoArgs {
-    /// Ends after the last step instead of staying up; with 0 only if every step was seen to work
+    /// Exit after the last step instead of leaving the cluster running; the exit code is 0 only if every step succeeded
     #[arg(long)]
     once: bool,
-    /// Uses processes even where a Docker Engine answers
+    /// Run the runners as local processes even if a Docker Engine is available
     #[arg(long)]
     no_docker: bool,
-    /// The API port of the first manager [default: the first free one of 7400, 7500 …]
+    /// API port of the first manager [default: the first free one of 7400, 7500 …]
     #[arg(long)]
     port: Option<u16>,
 }
@@ -47,7 +46,7 @@ pub fn run(args: &DemoArgs) -> u8 {
         let mut scene = Scene::new(dir);
         let shown = tokio::select! {
             shown = scene.show(args) => shown,
-            () = shutdown.cancelled() => Err(io::Error::other("it was told to stop")),
+            () = shutdown.cancelled() => Err(io::Error::other("the demo was interrupted")),
         };
         if shown.is_ok() && !args.once {
             scene.stay();
@@ -82,13 +81,13 @@ impl Scene {
 
     async fn show(&mut self, args: &DemoArgs) -> io::Result<()> {
         let missing = if args.no_docker {
-            Some("as asked".to_owned())
+            Some("--no-docker was given".to_owned())
         } else {
             docker::missing()
         };
         match &missing {
-            None => println!("A Docker Engine answers: the agent will run in Docker containers."),
-            Some(why) => println!("No Docker Engine is used ({why}): runners are processes."),
+            None => println!("Found a Docker Engine: agents will run in Docker containers."),
+            Some(why) => println!("Not using Docker ({why}): runners will be local processes."),
         }
         let with_docker = missing.is_none();
         println!("\n[1/6] Start three managers");
@@ -105,11 +104,11 @@ impl Scene {
 
     fn stay(&self) {
         let dir = self.dir.join("cluster");
-        println!("\nThe cluster stays up. Look at it with");
+        println!("\nThe cluster is still running. Inspect it with");
         for what in ["cluster status", "container ls", "agent get demo"] {
             println!("    quorate --dir {} {what}", dir.display());
         }
-        println!("Ctrl-C ends it and removes everything.");
+        println!("Press Ctrl-C to stop the cluster and remove everything.");
     }
 
     /// Removes what was made; each part says by itself what it could not do.

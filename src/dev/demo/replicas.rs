@@ -26,7 +26,7 @@ pub(super) async fn show(client: &Client, program: &str) -> io::Result<()> {
     client.deploy_agent(&old).await.map_err(io::Error::other)?;
     let replicas = all_say(client, "deployed", OLD).await?;
     let apart = matches!(&replicas[..], [one, two] if one.container != two.container);
-    check(apart, "there is not one replica in each container")?;
+    check(apart, "expected one replica in each container")?;
     change(AgentAction::Update(&new)).await?;
     all_say(client, "updated, one replica at a time,", NEW).await?;
     change(AgentAction::Rollback(None)).await?;
@@ -57,7 +57,7 @@ async fn all_say(client: &Client, done: &str, word: &str) -> io::Result<Vec<Repl
     })
     .await?;
     println!(
-        "      generation {} is {done} after {:.2?}",
+        "      generation {} {done} after {:.2?}",
         agent.generation,
         begin.elapsed()
     );

@@ -67,12 +67,13 @@ impl Stage {
             .spawn()?;
         let mut lines = BufReader::new(dev.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?).lines();
         let line = timeout(SERVES_WITHIN, lines.next_line()).await;
-        let line = line.map_err(|_| io::Error::other("the cluster did not serve in time"))??;
-        let line =
-            line.ok_or_else(|| io::Error::other("`quorate dev` ended before it served; dev.log says why"))?;
+        let line = line.map_err(|_| io::Error::other("the cluster did not become ready in time"))??;
+        let line = line.ok_or_else(|| {
+            io::Error::other("`quorate dev` exited before the cluster was ready; see dev.log")
+        })?;
         let endpoints: Vec<_> = line.split_whitespace().skip(1).map(str::to_owned).collect();
         println!(
-            "      they serve, {:.1?} after the start: {}",
+            "      the managers are ready after {:.1?}: {}",
             begin.elapsed(),
             endpoints.join(" ")
         );
@@ -124,7 +125,7 @@ impl Stage {
             let _ = kill(Pid::from_raw(id), Signal::SIGTERM);
         }
         if timeout(STOPS_WITHIN, self.dev.wait()).await.is_err() {
-            println!("the cluster did not stop in time; it is killed");
+            println!("the cluster did not stop in time; killing it");
         }
     }
 }

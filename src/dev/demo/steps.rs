@@ -40,7 +40,7 @@ pub(super) async fn show(stage: &Stage, hosts: &mut Hosts) -> io::Result<()> {
     let follower = others(stage, leader)
         .next()
         .ok_or_else(|| wrong("there is no follower"))?;
-    println!("      manager {leader} leads; manager {follower} is asked");
+    println!("      manager {leader} is the leader; sending the request to manager {follower}");
     let before = deploy(&stage.client([follower], STEP)?, hosts).await?;
 
     println!("\n[5/6] Kill the leader, manager {leader} (kill -9)");
@@ -55,15 +55,15 @@ pub(super) async fn show(stage: &Stage, hosts: &mut Hosts) -> io::Result<()> {
     let after = elsewhere(&all, &before).await?;
     let took = begin.elapsed();
     println!(
-        "      it runs in {}, under epoch {}: {took:.2?} after the kill",
+        "      the agent is running in {} with epoch {}, {took:.2?} after the kill",
         container(&after)?,
         after.epoch
     );
     check(
         read(&all).await? == "after",
-        "the config is not what was written last",
+        "the config does not have the last value written",
     )?;
-    println!("      the config is still there\n\nAll steps were seen to work.");
+    println!("      the config is still there\n\nAll steps succeeded.");
     Ok(())
 }
 
@@ -81,7 +81,7 @@ async fn ready(client: &Client, names: &[String]) -> io::Result<()> {
         .await?;
     }
     println!(
-        "      {} are ready, after {:.1?}",
+        "      {} are ready after {:.1?}",
         names.join(" and "),
         begin.elapsed()
     );
@@ -104,7 +104,7 @@ async fn deploy(follower: &Client, hosts: &Hosts) -> io::Result<AgentView> {
     })
     .await?;
     let (home, epoch, took) = (container(&agent)?, agent.epoch, begin.elapsed());
-    println!("      the agent runs in {home}, under epoch {epoch}, {took:.2?} after the request");
+    println!("      the agent is running in {home} with epoch {epoch}, {took:.2?} after the request");
     Ok(agent)
 }
 
@@ -121,18 +121,18 @@ async fn kill_leader(stage: &Stage, old: u64, before: &AgentView) -> io::Result<
         begin.elapsed()
     );
     let new = leader(&client).await?;
-    check(new != old, "the killed manager still leads")?;
-    println!("      manager {new} leads");
+    check(new != old, "the killed manager is still the leader")?;
+    println!("      manager {new} is the new leader");
     for id in others(stage, old) {
         check(
             read(&stage.client([id], STEP)?).await? == "after",
-            "a read shows an old value",
+            "a read returned a stale value",
         )?;
         println!("      a linearizable read through manager {id} shows the write");
     }
     let end = Instant::now() + UNMOVED;
     while Instant::now() < end {
-        let now = until("the agent to be shown", async || {
+        let now = until("the agent's status", async || {
             Ok(Some(client.agent(AGENT).await?))
         })
         .await?;
@@ -140,14 +140,14 @@ async fn kill_leader(stage: &Stage, old: u64, before: &AgentView) -> io::Result<
         check(
             same,
             &format!(
-                "the agent did not go on: it is {:?} under epoch {}: {}",
+                "the agent did not keep running: it is {:?} with epoch {}: {}",
                 now.state, now.epoch, now.reason
             ),
         )?;
         sleep(LOOK * 10).await;
     }
     println!(
-        "      the agent goes on under epoch {}, with no restart",
+        "      the agent is still running with epoch {}, with no restart",
         before.epoch
     );
     Ok(())
@@ -169,7 +169,7 @@ fn runs(agent: &AgentView) -> bool {
 
 fn container(agent: &AgentView) -> io::Result<String> {
     let name = agent.container_name.as_ref().map(ToString::to_string);
-    name.ok_or_else(|| wrong("the agent is in no container"))
+    name.ok_or_else(|| wrong("the agent is not placed in a container"))
 }
 
 async fn write(client: &Client, value: &'static str) -> Result<(), ClientError> {
@@ -206,7 +206,7 @@ where
             }
             Err(error) if Instant::now() > end => {
                 return Err(wrong(&format!(
-                    "waited {STEP:?} for {what}; the last look failed: {error}"
+                    "waited {STEP:?} for {what}; the last check failed: {error}"
                 )));
             }
             _ => sleep(LOOK).await,
