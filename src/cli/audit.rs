@@ -11,16 +11,17 @@ use crate::client::{AuditFilter, Page, types::AuditView};
 /// Which changes.
 #[derive(Debug, Args)]
 pub struct Asked {
-    /// How many of the newest are shown
+    /// Number of most recent entries to show
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000))]
     newest: u16,
-    /// Only what was done with the API token of this name or id, or was refused to the runner of this container
+    /// Show only changes made with this API token (name or id), or denied calls from the runner of this container
     #[arg(long = "by", value_name = "TOKEN")]
     by: Option<String>,
-    /// Only what was done to the object of this name or id
+    /// Show only changes to the object with this name or id
     #[arg(long, value_name = "NAME")]
     object: Option<String>,
-    /// Only this operation, such as tokens.revoke, or all of a noun, such as tokens; hub.refused is what runners were refused
+    /// Show only this operation (such as tokens.revoke) or group of operations (such as tokens); hub.refused
+    /// selects denied calls from runners
     #[arg(long, value_name = "OPERATION")]
     operation: Option<String>,
 }

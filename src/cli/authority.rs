@@ -14,11 +14,11 @@ use crate::{client::types::CaView, security::files::Access};
 /// What can be done with the CA.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Has another CA take the place of this one, without a connection lost
+    /// Replace the CA with a new one, without dropping connections
     Rotate,
-    /// Writes the CA's certificate to a file, for clients that check managers by it
+    /// Write the CA certificate to a file, for clients to verify the managers with
     Save {
-        /// The file; `-` is standard output
+        /// Output file, or `-` for standard output
         file: PathBuf,
     },
 }
@@ -51,7 +51,7 @@ pub(super) async fn run(context: &Context, verb: Option<Verb>) -> Result<(), Fai
                 return Ok(());
             }
             let sentence = format!(
-                "the certificate of CA {} is in {}",
+                "saved the certificate of CA {} to {}",
                 shown.ca.fingerprint,
                 file.display()
             );
@@ -60,7 +60,7 @@ pub(super) async fn run(context: &Context, verb: Option<Verb>) -> Result<(), Fai
         Some(Verb::Rotate) => {
             let changed = client.rotate_ca().await?;
             output.changed(
-                "another CA is about to take over; `quorate cluster status` shows when it has",
+                "CA rotation requested; `quorate cluster status` shows its progress",
                 &changed,
             )
         }
@@ -70,10 +70,10 @@ pub(super) async fn run(context: &Context, verb: Option<Verb>) -> Result<(), Fai
 /// Tells of a CA that is being replaced, above the managers.
 pub(super) fn tell(ca: &CaView) -> Result<(), Failure> {
     let line = match (&ca.replacing, ca.earlier) {
-        (Some(why), _) => format!("another CA is about to take over, because {why}\n\n"),
+        (Some(why), _) => format!("a CA rotation is pending: {why}\n\n"),
         (None, 0) => return Ok(()),
         (None, _) => format!(
-            "another CA has taken over; runners that have no certificate of it yet: {}\n\n",
+            "the CA was rotated; runners without a certificate from the new CA yet: {}\n\n",
             ca.runners_to_renew
         ),
     };

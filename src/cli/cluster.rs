@@ -30,26 +30,26 @@ use crate::{
 /// What can be done with the cluster.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// The cluster as one manager sees it; works without a quorum
+    /// Show the cluster status as one manager sees it; works without a quorum
     Status,
-    /// Whether all is well, check by check; exits with 1 if not
+    /// Run the cluster health checks; exits with 1 if any check fails
     Health,
-    /// The managers
+    /// List managers
     #[command(visible_alias = "members")]
     Managers(Listing),
-    /// Draws what there is and who reaches whom, with measured round trips
+    /// Show managers, engines, containers and agents as a tree, with measured round-trip times
     Topology,
-    /// Hands leadership to another manager
+    /// Transfer leadership to another manager
     Transfer {
-        /// Its id; the one furthest ahead when left out
+        /// Id of the new leader [default: the most up-to-date manager]
         #[arg(long)]
         to: Option<ManagerId>,
     },
-    /// Finalizes an upgrade, once all managers run the new version; an older one can't come back afterwards
+    /// Finalize an upgrade once all managers run the new version; older versions cannot rejoin afterwards
     Finalize(Sure),
-    /// Removes a manager for ever; refused when that would cost the quorum, or the only copy of a checkpoint or message
+    /// Remove a manager permanently; rejected if that would lose the quorum or the only copy of a checkpoint or message
     RemoveManager {
-        /// Its id
+        /// Manager id
         id: ManagerId,
         /// Do not verify that the remaining managers have every checkpoint and message
         #[arg(long)]
@@ -57,48 +57,51 @@ pub enum Verb {
         #[command(flatten)]
         sure: Sure,
     },
-    /// Makes a new cluster of one manager, when the quorum is lost for good; run it beside that manager, which is stopped
+    /// Rebuild the cluster from one surviving manager after the quorum is permanently lost. Stop that manager, and
+    /// run this on its machine
     Recover(Recover),
-    /// Saves the cluster in one file, and makes a cluster of such a file
+    /// Save, inspect and restore cluster backups
     #[command(subcommand)]
     Snapshot(snapshot::Verb),
-    /// Moves replicas from full containers to empty ones, and shows the score before and after
+    /// Move replicas from busy containers to less loaded ones, and show the imbalance score before and after
     Rebalance(drain::Rebalance),
-    /// Whether silence means anything just now, or too many containers are silent at once
+    /// Show the circuit breaker. It opens when too many containers miss heartbeats at once; while it is open, missed
+    /// heartbeats do not mark a container as lost
     Breaker {
         /// Only with it the breaker is changed
         #[command(subcommand)]
         verb: Option<BreakerVerb>,
     },
-    /// How long runners may be silent, and what the cluster does then
+    /// Show the liveness timeouts, which control what happens when a runner misses heartbeats
     Liveness {
         /// Only with it anything is changed
         #[command(subcommand)]
         verb: Option<liveness::Verb>,
     },
-    /// Who has changed what, the newest first; for admins
+    /// Show the audit log, newest first (requires the admin role)
     Audit(audit::Asked),
-    /// The CA that managers and runners have their certificates from
+    /// Show the certificate authority (CA) that issues the certificates of managers and runners
     Ca {
         /// Only with it anything is done
         #[command(subcommand)]
         verb: Option<authority::Verb>,
     },
-    /// Makes the bundle that a new cluster starts from: its CA and first tokens
+    /// Create the bootstrap bundle for a new cluster: its CA and initial tokens
     Init(Init),
-    /// Join tokens, which let runners and managers in
+    /// Manage join tokens, which runners and managers use to join the cluster
     #[command(subcommand, visible_alias = "join-tokens")]
     JoinToken(join_token::Verb),
-    /// Converts the data directories of stopped managers of release 0d13ebb, and keeps the originals
+    /// Convert the data directories of stopped managers from release 0d13ebb; the originals are not changed
     UpgradeData(UpgradeData),
 }
 
 /// What can be done with the breaker.
 #[derive(Debug, Clone, Copy, Subcommand)]
 pub enum BreakerVerb {
-    /// Says that those who are silent are gone: they are judged as usual, and their agents move
+    /// Confirm that the unresponsive containers are down. Normal failure detection resumes for them, and their agents
+    /// are rescheduled
     Lift {
-        /// Only if the breaker is at this version
+        /// Fail unless the circuit breaker is at this version
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
         #[command(flatten)]
@@ -109,16 +112,17 @@ pub enum BreakerVerb {
 /// The manager that goes on alone.
 #[derive(Debug, Args)]
 pub struct Recover {
-    /// Its data directory; of several, take the manager that has applied the most
+    /// Data directory of the surviving manager; if several survive, use the one with the highest applied revision
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
-    /// Goes on although something listens where another manager was
+    /// Continue even if something is listening at another manager's address
     #[arg(long)]
     pub force: bool,
-    /// Does not restart `at_least_once` agents that have a mailbox; they keep their newer state, and may get messages again
+    /// Do not restart `at_least_once` agents that have a mailbox; they keep their newer state, and may receive messages again
     #[arg(long)]
     pub keep_running: bool,
-    /// Waits so long for leases to end, such as `2m`; needed where this manager may have missed a longer fence
+    /// Minimum time to wait for leases to expire, such as `2m`; needed if this manager may have missed an increase of
+    /// the fence timeout
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     wait: Option<u64>,
     /// Whether to ask first.
@@ -136,13 +140,13 @@ impl Recover {
 /// The data directories to convert.
 #[derive(Debug, Args)]
 pub struct UpgradeData {
-    /// An old data directory, or a copy of it; give one for each manager
+    /// Old data directory, or a copy of it; repeat for each manager
     #[arg(long, value_name = "DIR", required = true)]
     pub data_dir: Vec<PathBuf>,
-    /// Where to write the new directories, as DIR/manager-ID; must not exist yet
+    /// Output directory, which must not exist yet; each new data directory is written to DIR/manager-ID
     #[arg(long, value_name = "DIR")]
     pub to: PathBuf,
-    /// A manager whose directory is lost or damaged; the others must be a majority
+    /// Id of a manager whose directory is lost or damaged; the remaining managers must be a majority
     #[arg(long, value_name = "ID")]
     pub without: Vec<ManagerId>,
 }
@@ -150,13 +154,14 @@ pub struct UpgradeData {
 /// The bundle to make.
 #[derive(Debug, Args)]
 pub struct Init {
-    /// Where to; must not hold a bundle yet
+    /// Output directory; must not already contain a bundle, unless --keep is set
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Leaves a bundle that is there already as it is
+    /// Reuse an existing bundle instead of failing
     #[arg(long)]
     keep: bool,
-    /// Also writes the runners' join token to this file, for machines that must not have the rest; `-` is standard output
+    /// Also write the runner join token to this file (`-` for standard output), for machines that must not have the
+    /// rest of the bundle
     #[arg(long, value_name = "FILE")]
     join_token_to: Option<PathBuf>,
 }
@@ -216,7 +221,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             }
             Err(Failure::local(
                 "the cluster is not healthy",
-                "do what the lines with `no` say",
+                "see the details of the failed checks",
             ))
         }
         Verb::Managers(listing) => {
@@ -229,10 +234,14 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         Verb::Topology => topology::show(&client.topology().await?, output),
         Verb::Transfer { to } => {
             let changed = client.transfer_leadership(to).await?;
-            output.changed("leadership was handed over", &changed)
+            output.changed("leadership was transferred", &changed)
         }
         Verb::Finalize(sure) => {
-            sure.warn("The cluster will go to the last version that all managers speak. No older program can come back then.").await?;
+            sure.warn(
+                "The cluster will move to the newest version that all managers support. \
+                 Older versions cannot rejoin afterwards.",
+            )
+            .await?;
             let finalized = client.finalize().await?;
             output.said(&finalized_as(&finalized), &finalized)
         }
@@ -240,8 +249,8 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             sure.ask(async || removal::of_manager(client, id).await).await?;
             let changed = managers::remove(client, id, force).await?;
             let said = format!(
-                "manager {id} was removed for ever, and join tokens have ended; revoke API tokens that it may have seen \
-                 (`quorate token ls`)"
+                "manager {id} was removed permanently, and join tokens were revoked; \
+                 revoke any API tokens that it may have seen (`quorate token ls`)"
             );
             output.changed(&said, &changed)
         }
@@ -249,9 +258,12 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         Verb::Breaker {
             verb: Some(BreakerVerb::Lift { if_version, sure }),
         } => {
-            sure.warn("Containers that stay silent will be taken for gone, and their agents will be started elsewhere.").await?;
+            sure.warn("Containers that stay unresponsive will be treated as down, and their agents will be started elsewhere.").await?;
             let changed = client.lift_breaker(condition(if_version)).await?;
-            output.changed("the breaker is lifted: those who are silent are judged", &changed)
+            output.changed(
+                "the circuit breaker was lifted; failure detection resumes for unresponsive containers",
+                &changed,
+            )
         }
         Verb::Liveness { verb } => liveness::run(context, verb).await,
         Verb::JoinToken(verb) => join_token::run(context, verb).await,
@@ -266,9 +278,9 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
 fn finalized_as(finalized: &Finalized) -> String {
     let Finalized { version, before, .. } = finalized;
     if version == before {
-        format!("the cluster is already at version {version}, the last one that all managers speak")
+        format!("the cluster is already at version {version}, the newest that all managers support")
     } else {
-        format!("the cluster is finalized: it was at version {before} and is at version {version} now")
+        format!("the cluster is finalized: upgraded from version {before} to version {version}")
     }
 }
 
@@ -287,7 +299,7 @@ fn status(status: &ClusterStatus, output: &Output) -> Result<(), Failure> {
         super::output::print_lines(&managers::remarks(status))?;
         if let Some(open) = &status.breaker {
             let line = format!(
-                "the breaker is open for {}: {}; see `quorate cluster breaker`\n\n",
+                "the circuit breaker has been open for {}: {}; see `quorate cluster breaker`\n\n",
                 age(open.opened_at),
                 open.reason
             );
@@ -306,13 +318,13 @@ fn status(status: &ClusterStatus, output: &Output) -> Result<(), Failure> {
 /// Redis in a sentence.
 fn cache_line(cache: &CacheView) -> String {
     let reads = if cache.connected {
-        "answers"
+        "is reachable"
     } else {
-        "does not answer"
+        "is unreachable"
     };
     let shows = cache
         .revision
-        .map_or(String::new(), |revision| format!(", shows revision {revision}"));
+        .map_or(String::new(), |revision| format!(", at revision {revision}"));
     let why = if cache.detail.is_empty() {
         String::new()
     } else {
@@ -330,12 +342,8 @@ struct Made<'a> {
 /// Makes a bundle. Needs no cluster.
 pub(super) fn init(asked: &Init, output: &Output) -> Result<(), Failure> {
     let out = &asked.out;
-    let failed = |error: SecurityError| {
-        Failure::local(
-            with_causes(&error),
-            "give other paths, or look at their permissions",
-        )
-    };
+    let failed =
+        |error: SecurityError| Failure::local(with_causes(&error), "check the paths and their permissions");
     // The certificate is written last: with it, a bundle is whole.
     let bundle = if asked.keep && out.join(CA_CERT_FILE).exists() {
         Bundle::load(out)
@@ -353,11 +361,12 @@ pub(super) fn init(asked: &Init, output: &Output) -> Result<(), Failure> {
     }
     let dir = out.display();
     let sentence = format!(
-        "A new cluster's bundle is in {dir}.\n\
+        "The bootstrap bundle for the new cluster is in {dir}.\n\
          \n\
-         1. Copy `ca.pem`, `ca.key` and `tokens.json` to a directory on each first manager, and name that in `[bootstrap] dir` of its configuration.\n\
-         2. Start them: `quorate manager --config manager.toml`.\n\
-         3. Give runners `join.token`, and keep `admin.token` and `ca.key` to yourself. Managers need neither token.\n\
+         1. Copy `ca.pem`, `ca.key` and `tokens.json` to a directory on each initial manager, \
+         and set `[bootstrap] dir` to that directory.\n\
+         2. Start the managers: `quorate manager --config manager.toml`.\n\
+         3. Give `join.token` to the runners, and keep `admin.token` and `ca.key` secret. Managers need neither token.\n\
          \n\
          CA fingerprint (SHA-256): {}",
         bundle.ca.fingerprint()

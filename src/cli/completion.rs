@@ -43,9 +43,9 @@ complete -c quorate -n __fish_quorate_has_names -l secret -l config -x -a '$__fi
 /// `quorate completion`.
 #[derive(Debug, Args)]
 pub struct Asked {
-    /// Which shell
+    /// Shell to generate the script for
     shell: Shell,
-    /// Prints the names that may end the command line on standard input
+    /// Read a partial command line from standard input, and print the object names that complete it
     #[arg(long, hide = true)]
     names: bool,
 }

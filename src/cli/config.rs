@@ -25,26 +25,26 @@ use crate::{
 /// What can be done with configs.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Writes a config
+    /// Create or update a config
     Put(Put),
-    /// Prints a config's value, byte for byte; on a terminal, what that would act on is written out
+    /// Print a config's value byte for byte; on a terminal, control characters are escaped
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get {
-        /// Its name
+        /// Config name
         name: Name,
-        /// What one manager has, without asking a quorum
+        /// Read from one manager without a quorum; the result may be out of date
         #[arg(long)]
         stale: bool,
     },
-    /// Lists configs
+    /// List configs
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Deletes a config
+    /// Delete configs
     #[command(visible_aliases = ["remove", "delete"])]
     Rm(Removal),
-    /// Prints a config's latest value, now and whenever there is a later one, until interrupted
+    /// Print a config's latest value now and whenever it changes, until interrupted
     Watch {
-        /// Its name
+        /// Config name
         name: Name,
     },
 }
@@ -52,24 +52,24 @@ pub enum Verb {
 /// What to write, and when.
 #[derive(Debug, Args)]
 pub struct Put {
-    /// The config's name
+    /// Config name
     name: Name,
-    /// The file with the value; `-` or nothing reads standard input
+    /// File to read the value from; standard input if `-` or omitted
     #[arg(conflicts_with = "value")]
     file: Option<PathBuf>,
-    /// The value itself
+    /// Value to store, instead of reading a file
     #[arg(long, allow_hyphen_values = true)]
     value: Option<String>,
-    /// What the value is, such as application/json
+    /// Media type of the value, such as application/json
     #[arg(long, default_value = "text/plain; charset=utf-8")]
     content_type: String,
-    /// Only if it is at this version
+    /// Fail unless the config is at this version
     #[arg(long, value_name = "VERSION", conflicts_with = "create")]
     if_version: Option<Revision>,
-    /// Only if it does not exist
+    /// Fail if the config already exists
     #[arg(long)]
     create: bool,
-    /// A repeat with the same key has one effect and one answer
+    /// Key that makes retries safe: repeated requests with the same key are applied once and get the same response
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
 }
@@ -120,7 +120,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         Verb::Rm(asked) => {
             let warning = async |name: &str| {
                 let version = client.get_config(name, &Page::default()).await?.version;
-                let goes = "It will be deleted, and its value can't be brought back.";
+                let goes = "It will be deleted, and its value cannot be recovered.";
                 Ok(format!("Config {name} is at version {version}. {goes}"))
             };
             let remove = async |name: &str, expected| client.delete_config(name, expected).await;

@@ -12,7 +12,7 @@ use crate::model::text::escaped;
 /// The option of every verb that asks.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct Sure {
-    /// Do not ask first; without a terminal nothing is asked anyway
+    /// Skip the confirmation prompt (which is only shown on a terminal)
     #[arg(short, long)]
     pub yes: bool,
 }
@@ -23,7 +23,10 @@ impl Sure {
         if self.goes_on() || self.agrees_to(&what().await?) {
             return Ok(());
         }
-        Err(Failure::local("it was not done", "answer `y`, or give --yes"))
+        Err(Failure::local(
+            "the operation was not confirmed",
+            "answer `y`, or pass --yes",
+        ))
     }
 
     /// Says what will happen where somebody is asked; whether to go on.
@@ -32,7 +35,7 @@ impl Sure {
             return true;
         }
         eprintln!("{}", escaped(what));
-        agreed("Go on?")
+        agreed("Continue?")
     }
 
     /// Whether nobody is asked.

@@ -36,24 +36,24 @@ const TOKEN: &str = "admin.token";
 #[derive(Clone, Default, Args)]
 #[command(next_help_heading = "Cluster")]
 pub struct Connect {
-    /// A manager's API, `https://host:port`; repeat it or join several by commas, a dead one is passed over
+    /// Manager API address, `https://host:port`; repeatable or comma-separated, and unreachable managers are skipped
     /// [env: QUORATE_ENDPOINT]
     #[arg(long, global = true, value_delimiter = ',', value_name = "URL")]
     endpoint: Vec<String>,
-    /// The API token (others on this machine can see arguments: prefer --token-file) [env: QUORATE_TOKEN]
+    /// API token; prefer --token-file, because other users of this machine can see arguments [env: QUORATE_TOKEN]
     #[arg(long, global = true)]
     token: Option<String>,
-    /// A file that holds the API token; `-` is standard input [env: QUORATE_TOKEN_FILE]
+    /// File that contains the API token, or `-` for standard input [env: QUORATE_TOKEN_FILE]
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     token_file: Option<OsString>,
-    /// The cluster's CA certificate, PEM [env: QUORATE_CA]
+    /// PEM file with the cluster's CA certificate [env: QUORATE_CA]
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     ca: Option<OsString>,
-    /// A cluster that you have logged in to; see `quorate context ls` [env: QUORATE_CONTEXT] [default: the one of `quorate
-    /// context use`]
+    /// Context (saved login) to use; see `quorate context ls` [env: QUORATE_CONTEXT] [default: the current context]
     #[arg(long, global = true, value_name = "NAME")]
     context: Option<OsString>,
-    /// The directory of a `quorate dev` [env: QUORATE_DIR] [default: ./quorate-dev, if it exists and there is no context]
+    /// Data directory of a `quorate dev` cluster [env: QUORATE_DIR] [default: ./quorate-dev, if it exists and no
+    /// context is set]
     #[arg(long, global = true, value_hint = ValueHint::DirPath)]
     dir: Option<OsString>,
 }
@@ -120,8 +120,8 @@ impl Target {
             None if self.endpoints.iter().all(is_plain) => {}
             None => {
                 return Err(Failure::usage(
-                    "the cluster's CA certificate is not known, and TLS needs it",
-                    "give it with --ca FILE or QUORATE_CA; it is `ca.pem` in the cluster's bundle",
+                    "TLS requires the cluster's CA certificate, but none was given",
+                    "set --ca FILE or QUORATE_CA to `ca.pem` from the cluster's bootstrap bundle",
                 ));
             }
         }
@@ -166,7 +166,9 @@ impl Connect {
         if let Some(found) = &target.found
             && given.token_variable().is_some()
         {
-            eprintln!("note: the API token in the environment is not used: this is {found}");
+            eprintln!(
+                "note: the API token in the environment is not used, because the cluster comes from {found}"
+            );
         }
         Ok(target)
     }
@@ -222,8 +224,8 @@ impl Given<'_> {
             self.found_here()?
         } else {
             return Err(Failure::usage(
-                "a token or a CA certificate was given, and no cluster that it is for",
-                "name the cluster with --endpoint, --context or --dir",
+                "a token or CA certificate was given without a cluster",
+                "specify the cluster with --endpoint, --context or --dir",
             ));
         };
         Ok(Target {
@@ -250,8 +252,8 @@ impl Given<'_> {
         let token = self.options.token.as_ref().map(OsString::from).and_then(given);
         match (token, self.option(&self.options.token_file)) {
             (Some(_), Some(_)) => Err(Failure::usage(
-                "--token and --token-file are both given",
-                "leave one of them out",
+                "--token and --token-file cannot be used together",
+                "use only one of them",
             )),
             (Some(token), None) => Ok(Some(Text::of(&token))),
             (None, file) => Ok(file.map(Text::in_file)),
@@ -298,8 +300,8 @@ impl Given<'_> {
         let cluster: Cluster = match (context, dir) {
             (Some(_), Some(_)) => {
                 return Err(Failure::usage(
-                    "a context and a directory both name a cluster",
-                    "leave one of them out",
+                    "a context (--context, QUORATE_CONTEXT) and a directory (--dir, QUORATE_DIR) cannot be used together",
+                    "use only one of them",
                 ));
             }
             (Some(name), None) => Cluster::in_context(&self.contexts()?, &name.to_string_lossy())?,
@@ -334,9 +336,9 @@ impl Given<'_> {
     fn found_here(&self) -> Result<Cluster, Failure> {
         if !self.here.is_dir() {
             return Err(Failure::usage(
-                "no manager's address is known",
-                "log in with `quorate login`, give an address with --endpoint https://host:port or QUORATE_ENDPOINT, name \
-                 the directory of a `quorate dev` with --dir, or start a cluster here with `quorate dev`",
+                "no manager address is configured",
+                "log in with `quorate login`, set --endpoint https://host:port or QUORATE_ENDPOINT, set --dir to \
+                 the directory of a `quorate dev` cluster, or start a cluster here with `quorate dev`",
             ));
         }
         let mut files = [ENDPOINTS, CA, TOKEN]
@@ -345,14 +347,14 @@ impl Given<'_> {
         if let Some(link) = files.find(|file| file.is_symlink()) {
             return Err(Failure::usage(
                 format!(
-                    "{} is a symbolic link: whoever put it here may want a token of another cluster to be sent",
+                    "{} is a symbolic link, which could be used to steal the token of another cluster",
                     link.display()
                 ),
-                "name the cluster with --endpoint, --context or --dir",
+                "specify the cluster with --endpoint, --context or --dir",
             ));
         }
         Ok(Cluster {
-            found: Some(format!("{}, which was found here", self.here.display())),
+            found: Some(format!("{}, found in the working directory", self.here.display())),
             ..Cluster::in_dir(self.here, true)?
         })
     }

@@ -29,52 +29,52 @@ use crate::{
 /// What can be done with containers.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Lists containers
+    /// List containers
     #[command(visible_aliases = ["list", "ps"])]
     Ls(Listing),
-    /// Shows containers, with their labels and what their runners found
+    /// Show containers, with their labels and the host information that their runners detected
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get(Names),
-    /// Shows what was in use in a container
+    /// Show a container's recent CPU, memory, disk and network usage
     Stats {
-        /// Its name or id
+        /// Container name or id
         name: String,
-        /// How far to look back, an hour at most
+        /// Time range to summarize, up to 1h
         #[arg(long, value_name = "TIME", default_value = "10m", value_parser = lifetime)]
         last: u64,
     },
-    /// Runs a command in a container, as the user of its runner; for admins
+    /// Run a command in a container as the runner's user (requires the admin role)
     Exec(super::exec::ExecArgs),
-    /// Measures the way to a container: bytes go there and come back
+    /// Measure latency and throughput to a container by sending data there and back
     Echo {
-        /// Its name or id
+        /// Container name or id
         name: String,
-        /// How many bytes, such as `64MiB`; 1 GiB at most
+        /// Amount of data to send, such as `64MiB`; at most 1 GiB
         #[arg(long, value_name = "SIZE", default_value = "1MiB", value_parser = size)]
         bytes: u64,
     },
-    /// Registers a container before its runner comes
+    /// Register a container before its runner joins
     Register {
-        /// Its name; the runner joins under the same, with a token of `cluster join-token create --name`
+        /// Container name; the runner must join under this name, with a token from `cluster join-token create --name`
         name: Name,
-        /// A label, `key=value`; repeat it for more
+        /// Label to set, as `key=value` (repeatable)
         #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
         label: Vec<(String, String)>,
     },
-    /// Lets a candidate in that a scan found, by its key: its name is its own choice
+    /// Approve a candidate that a scan found. Verify its key fingerprint, because a candidate chooses its own name
     Approve {
-        /// Its name or id
+        /// Container name or id
         name: String,
-        /// The key that it must have, as its runner's log shows it; on a terminal it is shown and asked for
-        /// when left out
+        /// Expected key fingerprint, as shown in the runner's log; if omitted on a terminal, you are prompted to confirm
+        /// the candidate's fingerprint
         #[arg(long, value_name = "HEX")]
         fingerprint: Option<String>,
     },
-    /// Keeps new agents out of a container; those that are there stay
+    /// Stop placing new agents in containers; agents that are already there keep running
     Cordon {
         #[command(flatten)]
         names: Names,
-        /// Why, for whoever asks why nothing is placed there
+        /// Reason for the cordon, shown to other operators
         #[arg(
             long,
             default_value = "",
@@ -82,48 +82,49 @@ pub enum Verb {
             allow_hyphen_values = true
         )]
         reason: String,
-        /// Only if it is at this version
+        /// Fail unless the container is at this version
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
     },
-    /// Lets new agents into a container again
+    /// Allow new agents in cordoned containers again
     Uncordon {
         #[command(flatten)]
         names: Names,
-        /// Only if it is at this version
+        /// Fail unless the container is at this version
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
     },
-    /// Moves all replicas out of containers, within their budgets, and keeps new ones out
+    /// Move all replicas out of containers, respecting disruption budgets, and stop placing new ones there
     Drain(drain::Drain),
-    /// Ends a drain, and lets new agents in again; nothing moves back by that
+    /// Cancel a drain and allow new agents again; replicas are not moved back
     Undrain(drain::Which),
-    /// Gives a container labels, in place of all that operators gave it before; without any it has none of theirs
+    /// Replace all operator-set labels of a container; without --label, remove them
     Label {
-        /// Its name or id
+        /// Container name or id
         name: String,
-        /// A label, `key=value`; repeat it for more
+        /// Label to set, as `key=value` (repeatable)
         #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
         label: Vec<(String, String)>,
-        /// Only if it is at this version
+        /// Fail unless the container is at this version
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
     },
-    /// Says what a container hosts at most, whatever its runner says; without a figure there is no bound
+    /// Cap the CPU and memory available to agents in a container, even if its runner reports more. An omitted value
+    /// means no limit
     Limit {
-        /// Its name or id
+        /// Container name or id
         name: String,
-        /// CPU, such as `500m` or `2cores`; a bare number is thousandths of a core
+        /// CPU limit, such as `500m` or `2cores`; a whole number without a unit is in thousandths of a core
         #[arg(long, value_name = "CPU", default_value = "0", hide_default_value = true, value_parser = cpu)]
         cpu: u64,
-        /// Memory, such as `4GiB`
+        /// Memory limit, such as `4GiB`
         #[arg(long, value_name = "SIZE", default_value = "0", hide_default_value = true, value_parser = size)]
         memory: u64,
-        /// Only if it is at this version
+        /// Fail unless the container is at this version
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
     },
-    /// Forgets a container that has no agents
+    /// Unregister containers that have no agents
     #[command(visible_aliases = ["remove", "delete"])]
     Rm(Removal),
 }
@@ -231,18 +232,20 @@ fn standing(container: &ContainerView) -> String {
 
 /// The key that a person has looked at.
 async fn looked_at(context: &Context, name: &str) -> Result<String, Failure> {
-    const COMPARE: &str = "compare the key in its runner's log with `quorate discovery candidates`, and give it as \
+    const COMPARE: &str = "compare the key in the runner's log with `quorate discovery candidates`, and pass it as \
         --fingerprint KEY";
     if !can_ask() {
         return Err(Failure::usage(
-            format!("which key {name} must have is not said, and nobody can be asked"),
+            format!(
+                "cannot approve {name}: --fingerprint is required when there is no terminal to prompt on"
+            ),
             COMPARE,
         ));
     }
     let known = context.client.container(name).await?;
     let Some(key) = known.fingerprint else {
         return Err(Failure::local(
-            format!("container {name} is no candidate of a scan: there is nothing to approve"),
+            format!("container {name} is not a candidate found by a scan, so there is nothing to approve"),
             "see `quorate discovery candidates`",
         ));
     };
@@ -251,7 +254,7 @@ async fn looked_at(context: &Context, name: &str) -> Result<String, Failure> {
         known.name,
         or_dash(known.address.as_ref())
     );
-    if agreed("Does its runner's log show the same key?") {
+    if agreed("Does the runner's log show the same key?") {
         return Ok(key);
     }
     Err(Failure::local(
@@ -272,12 +275,14 @@ async fn approve(context: &Context, name: &str, given: Option<String>) -> Result
         .await?;
     if let Some(trouble) = &approved.trouble {
         return Err(Failure::local(
-            format!("container {name} is approved and was not told where to join: {trouble}"),
-            "approve it again",
+            format!(
+                "container {name} was approved, but its runner did not receive the join instructions: {trouble}"
+            ),
+            "approve the container again",
         ));
     }
     let sentence = format!(
-        "container {} is approved by its key {} and was told where to join (revision {})",
+        "container {} is approved with key {}, and its runner received the join instructions (revision {})",
         approved.name, approved.fingerprint, approved.revision
     );
     context.output.said(&sentence, &approved)
@@ -296,7 +301,7 @@ async fn relabel(
         .client
         .label_container(name, &asked, condition(if_version))
         .await?;
-    let sentence = format!("container {name} has these labels of operators");
+    let sentence = format!("the operator-set labels of container {name} were replaced");
     context.output.changed(&sentence, &changed)
 }
 
@@ -362,7 +367,7 @@ pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure
                     .cordon_container(name, &asked, condition(if_version))
                     .await?;
                 output.changed(
-                    &format!("container {name} is cordoned: no new agents go there"),
+                    &format!("container {name} is cordoned: no new agents will be placed there"),
                     &changed,
                 )
             };
@@ -373,7 +378,7 @@ pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure
         Verb::Uncordon { names, if_version } => {
             let act = async |name: &str| {
                 let changed = client.uncordon_container(name, condition(if_version)).await?;
-                output.changed(&format!("container {name} takes agents again"), &changed)
+                output.changed(&format!("container {name} was uncordoned"), &changed)
             };
             NamedKind::Container
                 .each(client, &names.all, Begun::Ask, act)
@@ -399,7 +404,7 @@ pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure
             };
             let changed = client.limit_container(&name, most, condition(if_version)).await?;
             output.changed(
-                &format!("container {name} has these bounds of operators"),
+                &format!("the resource limits of container {name} were updated"),
                 &changed,
             )
         }

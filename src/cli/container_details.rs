@@ -26,8 +26,8 @@ fn labels(container: &ContainerView) -> Vec<Label> {
     });
     let more = container.labels_left_out;
     let left_out = (more > 0).then(|| {
-        let why = "too large, too many or against the rule for labels".to_owned();
-        Label([format!("({more} left out)"), why, "engine".to_owned()])
+        let why = "too large, too many or invalid".to_owned();
+        Label([format!("({more} omitted)"), why, "engine".to_owned()])
     });
     kept.chain(left_out).collect()
 }
@@ -66,7 +66,7 @@ fn facts(found: &Assessment) -> [Fact; 8] {
     let (free, disk) = (bytes(found.disk_free_bytes), bytes(found.disk_bytes));
     [
         Fact("kernel", found.kernel.clone()),
-        Fact("processors", limited(found.cpus.to_string(), cpu_limit)),
+        Fact("CPUs", limited(found.cpus.to_string(), cpu_limit)),
         Fact(
             "memory",
             limited(bytes(found.memory_bytes), found.memory_limit_bytes.map(bytes)),
@@ -75,7 +75,7 @@ fn facts(found: &Assessment) -> [Fact; 8] {
         Fact("GPUs", listed(found.gpus.clone())),
         Fact("interpreters", listed(interpreters.collect())),
         Fact("declared", listed(found.declared.clone())),
-        Fact("agents apart by", apart),
+        Fact("isolation", apart),
     ]
 }
 
@@ -90,7 +90,7 @@ pub(super) fn show(output: &Output, container: &ContainerView) -> Result<(), Fai
         output.rows(&labels, container)?;
     }
     if let Some(claim) = &container.engine_claim {
-        output.rows(&[Fact("place", claim.clone())], container)?;
+        output.rows(&[Fact("unverified location", claim.clone())], container)?;
     }
     match &container.assessment {
         Some(found) => output.rows(&facts(found), container),

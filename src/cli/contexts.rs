@@ -72,8 +72,8 @@ impl Contexts {
     pub fn read(path: &Path) -> Result<Self, Failure> {
         let refused = |why: String| {
             Failure::local(
-                format!("{} can't be used: {why}", path.display()),
-                "mend it, or remove it and use `quorate login` again",
+                format!("cannot load {}: {why}", path.display()),
+                "fix the file, or delete it and run `quorate login` again",
             )
         };
         let text = match fs::File::open(path).and_then(read_text) {
@@ -92,7 +92,7 @@ impl Contexts {
     pub fn write(&self, path: &Path) -> Result<(), Failure> {
         let refused = |why: String| {
             Failure::local(
-                format!("{} can't be written: {why}", path.display()),
+                format!("cannot write {}: {why}", path.display()),
                 "nothing was changed",
             )
         };
@@ -111,9 +111,9 @@ impl Contexts {
         self.contexts.get(name).ok_or_else(|| {
             let known: Vec<_> = self.contexts.keys().map(Name::as_str).collect();
             let next = if known.is_empty() {
-                "there is none yet: `quorate login` makes one".to_owned()
+                "no contexts exist yet; run `quorate login` to create one".to_owned()
             } else {
-                format!("there are: {}", known.join(", "))
+                format!("available contexts: {}", known.join(", "))
             };
             Failure::usage(format!("there is no context `{name}`"), next)
         })

@@ -25,29 +25,29 @@ const LOOK: Duration = Duration::from_millis(500);
 /// What can be done about containers that are not known yet.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Looks for runners on networks, and waits until it has looked everywhere
+    /// Scan networks for runners, and wait for the scan to finish
     Scan(Scan),
-    /// The scans that wait and run and the latest that are over, and what they met
+    /// Show queued, running and recently finished scans, and their findings
     Status,
-    /// Ends a scan at once; what it has met stays
+    /// Cancel a scan immediately; its results so far are retained
     Cancel {
-        /// Its id, `s-…`
+        /// Scan id, `s-…`
         id: ScanId,
     },
-    /// The containers that were found and wait for `quorate container approve`
+    /// List discovered containers that are waiting for `quorate container approve`
     Candidates(Listing),
 }
 
 /// What to look at.
 #[derive(Debug, Args)]
 pub struct Scan {
-    /// Networks, such as 10.1.0.0/24 or fd00::/120; at most 65536 addresses together
+    /// Networks to scan, such as 10.1.0.0/24 or fd00::/120; at most 65536 addresses in total
     #[arg(required = true, value_name = "CIDR")]
     cidrs: Vec<Cidr>,
-    /// A port of each address; repeat it, or join them by commas; 7997 and 2375 when left out
+    /// Port to probe on each address; repeatable or comma-separated [default: 7997,2375]
     #[arg(long = "port", value_name = "PORT", value_delimiter = ',')]
     ports: Vec<u16>,
-    /// Only asks for the scan, and prints its id
+    /// Print the scan id and exit without waiting
     #[arg(long)]
     no_wait: bool,
 }
@@ -189,7 +189,7 @@ async fn scan(context: &Context, asked: Scan) -> Result<(), Failure> {
     };
     let begun = client.scan(&request).await?;
     if asked.no_wait {
-        let sentence = format!("scan {} of {} places was asked for", begun.id, begun.total);
+        let sentence = format!("scan {} of {} targets was requested", begun.id, begun.total);
         return output.said(&sentence, &begun);
     }
     let bar = bar(begun.total);
@@ -200,14 +200,14 @@ async fn scan(context: &Context, asked: Scan) -> Result<(), Failure> {
     findings(context, &view)?;
     if output.is_table() && scan.candidates > 0 {
         eprintln!(
-            "`quorate discovery candidates` shows who waits for `quorate container approve`, and their keys"
+            "`quorate discovery candidates` lists the containers waiting for `quorate container approve`, and their keys"
         );
     }
     match scan.state {
         crate::model::ScanState::Done => Ok(()),
         _ => Err(Failure::local(
-            format!("scan {} did not look everywhere: {}", scan.id, scan.reason),
-            "what it found stays; scan again for the rest",
+            format!("scan {} did not finish: {}", scan.id, scan.reason),
+            "its results so far are retained; scan again to cover the remaining addresses",
         )),
     }
 }
@@ -218,7 +218,7 @@ fn bar(total: u64) -> ProgressBar {
         return ProgressBar::hidden();
     }
     // The template is a constant, which every use of this verb checks.
-    let style = ProgressStyle::with_template("{bar:30} {pos}/{len} places, {msg}, {eta} left")
+    let style = ProgressStyle::with_template("{bar:30} {pos}/{len} targets, {msg}, {eta} left")
         .unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::new(total).with_style(style)
 }
@@ -232,13 +232,13 @@ async fn follow(
         let view = patiently(async || client.discovery().await).await?;
         let Some(scan) = view.scans.iter().find(|scan| scan.id == id).cloned() else {
             return Err(Failure::local(
-                format!("scan {id} is no longer shown: others came after it"),
+                format!("scan {id} is no longer listed: newer scans replaced it in the history"),
                 "see `quorate discovery status`",
             ));
         };
         bar.set_position(scan.done);
         bar.set_message(format!(
-            "{} proven, {} candidates, {} findings",
+            "{} with a join token, {} candidates, {} findings",
             scan.proven, scan.candidates, scan.findings
         ));
         if scan.state.is_over() {

@@ -27,13 +27,13 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("containers").required(true).multiple(true).args(["name", "engine", "selector"])))]
 pub struct Which {
-    /// A container's name or id
+    /// Container name or id
     #[arg(conflicts_with_all = ["engine", "selector"])]
     name: Option<String>,
-    /// All containers of this engine
+    /// Select all containers of this engine
     #[arg(long)]
     engine: Option<Name>,
-    /// All containers with these labels, such as `zone=a`
+    /// Select all containers with these labels, such as `zone=a`
     #[arg(short = 'l', long)]
     selector: Option<Constraints>,
 }
@@ -43,24 +43,24 @@ pub struct Which {
 pub struct Drain {
     #[command(flatten)]
     which: Which,
-    /// How long it may take, such as `10m`; as long as it takes when left out
+    /// Time limit for the drain, such as `10m` [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     deadline: Option<u64>,
-    /// What happens then
+    /// Action to take when the deadline passes
     #[arg(long, default_value = "pause", requires = "deadline")]
     on_deadline: Late,
-    /// End once it has begun; `quorate container ls` shows how far it is
+    /// Exit once the drain has started; `quorate container ls` shows its progress
     #[arg(long)]
     no_wait: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Late {
-    /// No more replicas are moved, and the container stays closed
+    /// Stop moving replicas; the container still accepts no new agents
     Pause,
-    /// The replicas that are left are stopped, whatever their budgets say
+    /// Stop the remaining replicas, ignoring their disruption budgets
     Force,
-    /// The container takes agents again
+    /// Cancel the drain; the container accepts agents again
     Abort,
 }
 
@@ -149,7 +149,7 @@ async fn until_arrived(
         if moves.iter().all(|one| one.step.is_over()) {
             // One that was undone has been tried again.
             let failed = moves.iter().find(|one| one.step == MigrationStep::Failed);
-            return failed.map_or(Ok(()), |one| Err(failed_move("the drain is over", one)));
+            return failed.map_or(Ok(()), |one| Err(failed_move("the drain finished", one)));
         }
         show_migrations(client, (MigrationCause::Drain, began), lines).await?;
         sleep(LOOK).await;
@@ -202,10 +202,11 @@ async fn is_drained(
     let (name, left) = (container.name, container.agents);
     names.insert(name.to_string());
     let Some(drain) = container.drain else {
-        let what = format!("the drain of container {name} was aborted or ended, with {left} left");
+        let what =
+            format!("the drain of container {name} was aborted or cancelled, with {left} replica(s) left");
         return Err(Failure::local(
             what,
-            "it takes agents again; `quorate migration ls` shows what was tried",
+            "the container accepts agents again; `quorate migration ls` shows what was tried",
         ));
     };
     let obstacle = drain
@@ -215,11 +216,11 @@ async fn is_drained(
         .unwrap_or_default();
     match drain.state {
         DrainState::Paused => Err(Failure::local(
-            format!("container {name} has {left} left at the deadline{obstacle}"),
-            format!("drain it again to go on, or run `quorate container undrain {name}`"),
+            format!("container {name} has {left} replica(s) left at the deadline{obstacle}"),
+            format!("drain the container again to continue, or run `quorate container undrain {name}`"),
         )),
         DrainState::Draining => {
-            lines.show(&name, format!("has {left} left{obstacle}"));
+            lines.show(&name, format!("has {left} replica(s) left{obstacle}"));
             Ok(false)
         }
         DrainState::Drained => Ok(true),
@@ -255,22 +256,22 @@ pub(super) async fn undrain(Context { client, output }: &Context, which: Which) 
         None => some(client.undrain_containers(&which.selection()).await?)?,
     };
     let said = json!({"containers": containers, "revision": revision});
-    output.said(&format!("{} not drained any more", counted(&containers)), &said)
+    output.said(&format!("{} no longer drained", counted(&containers)), &said)
 }
 
 /// `quorate cluster rebalance`.
 #[derive(Debug, Args)]
 pub struct Rebalance {
-    /// Show the moves and the score that they would lead to, and change nothing
+    /// Show the planned moves and the resulting score without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// How many replicas to move at most
+    /// Maximum number of replicas to move
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
     max_moves: u32,
-    /// End once it has begun; `quorate migration ls` shows how far it is
+    /// Exit once the rebalance has started; `quorate migration ls` shows its progress
     #[arg(long, conflicts_with = "dry_run")]
     no_wait: bool,
-    /// End the rebalance that is under way; migrations that have begun go on
+    /// Stop the rebalance in progress; migrations that have already started continue
     #[arg(long, conflicts_with_all = ["dry_run", "max_moves", "no_wait"])]
     stop: bool,
 }
@@ -291,7 +292,10 @@ impl Row for PlannedMove {
 
 pub(super) async fn rebalance(Context { client, output }: &Context, asked: Rebalance) -> Result<(), Failure> {
     if asked.stop {
-        return output.changed("no more replicas are moved", &client.rebalance(0).await?);
+        return output.changed(
+            "the rebalance was stopped; no new moves will start",
+            &client.rebalance(0).await?,
+        );
     }
     let mut plan = client.weigh(asked.max_moves).await?;
     if plan.moves.is_empty() {
@@ -299,7 +303,7 @@ pub(super) async fn rebalance(Context { client, output }: &Context, asked: Rebal
             "exclusive agents move only with `rebalance = true`, and no replica moves twice in 10 minutes";
         return output.said(
             &format!(
-                "the score is {:.2}, and no move would lower it; {why}",
+                "the imbalance score is {:.2}, and no move would lower it; {why}",
                 plan.score
             ),
             &plan,
@@ -330,7 +334,7 @@ pub(super) async fn rebalance(Context { client, output }: &Context, asked: Rebal
     }
     let (before, after) = (plan.score, plan.score_after);
     output.said(
-        &format!("the score {goes} from {before:.2} to {after:.2}; the smaller, the more even the load"),
+        &format!("the imbalance score {goes} from {before:.2} to {after:.2}; lower means a more even load"),
         &plan,
     )
 }
@@ -342,15 +346,15 @@ async fn check_rebalance(client: &Client, began: Revision, needed: usize) -> Res
         .iter()
         .find(|one| matches!(one.step, MigrationStep::Undone | MigrationStep::Failed))
     {
-        return Err(failed_move("the rebalance is over", failed));
+        return Err(failed_move("the rebalance finished", failed));
     }
     if moves.len() < needed {
         return Err(Failure::local(
             format!(
-                "the rebalance ended after {} of {needed} moves: it was stopped, or budgets allowed no more",
+                "the rebalance ended after {} of {needed} moves: it was stopped, or disruption budgets allowed no more",
                 moves.len()
             ),
-            "`quorate cluster rebalance --dry-run` shows what is left",
+            "`quorate cluster rebalance --dry-run` shows the remaining moves",
         ));
     }
     Ok(())

@@ -11,7 +11,7 @@ pub(super) fn echoed(view: &EchoView) -> String {
     // A time below a microsecond is none.
     let rate = (u128::from(view.bytes) * 1_000_000 / u128::from(view.took_micros.max(1))) as u64;
     format!(
-        "{} went to container {} and back in {took:.1?} ({}/s each way); opening the stream took {opened:.1?}",
+        "sent {} to container {} and back in {took:.1?} ({}/s each way); opening the stream took {opened:.1?}",
         bytes(view.bytes),
         view.name,
         bytes(rate)
@@ -33,7 +33,7 @@ mod tests {
         };
         assert_eq!(
             echoed(&view),
-            "1.0 MiB went to container box-1 and back in 500.0ms (2.0 MiB/s each way); opening the stream took 2.5ms"
+            "sent 1.0 MiB to container box-1 and back in 500.0ms (2.0 MiB/s each way); opening the stream took 2.5ms"
         );
     }
 }

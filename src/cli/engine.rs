@@ -21,26 +21,26 @@ use crate::{
 /// What can be done with engines.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Watches an engine: its containers with the label `quorate.enable=true` are found from now on (for admins)
+    /// Watch a Docker Engine, and discover its containers that have the label `quorate.enable=true` (requires the
+    /// admin role)
     Add {
-        /// Its name
+        /// Name for the engine
         name: Name,
-        /// Where the managers reach it: `unix:///path/to/docker.sock` on the machine of the manager that is asked,
-        /// `tls://host:port` or `tcp://host:port`;
-        /// for TLS every manager needs ca.pem, cert.pem and key.pem in a directory of the engine's name, below
-        /// its setting engines.certificates
+        /// Address at which the managers reach the engine: `unix:///path/to/docker.sock` (on the machine of the manager
+        /// that receives this request), `tls://host:port` or `tcp://host:port`. For TLS, every manager needs ca.pem,
+        /// cert.pem and key.pem in a subdirectory of its `engines.certificates` directory, named after the engine
         url: EngineUrl,
     },
-    /// Lists engines
+    /// List engines
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Shows engines
+    /// Show engines
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get(Names),
-    /// An engine's networks: list, create, remove, connect and disconnect containers
+    /// Manage an engine's networks, and connect or disconnect containers
     #[command(subcommand, visible_alias = "networks")]
     Network(network::Verb),
-    /// Stops watching an engine; its containers stay registered (for admins)
+    /// Stop watching engines; their containers stay registered (requires the admin role)
     #[command(visible_aliases = ["remove", "delete"])]
     Rm(Removal),
 }

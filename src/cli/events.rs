@@ -18,19 +18,19 @@ use crate::{
 /// Which events, and whether to stay.
 #[derive(Debug, Args)]
 pub struct Asked {
-    /// Go on with each event as it happens
+    /// Keep running, and print new events as they happen
     #[arg(short, long, visible_alias = "watch", short_alias = 'w')]
     follow: bool,
-    /// How many of the newest are shown; all of them with --after
+    /// Number of most recent events to show; --after shows all later events instead
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u16).range(0..=1000), conflicts_with = "after")]
     newest: u16,
-    /// Only those behind this one: the ID of an event, or a revision
+    /// Show only events after this event id or revision
     #[arg(long, value_name = "ID")]
     after: Option<EventId>,
-    /// Only those of this kind of object
+    /// Show only events for this kind of object
     #[arg(long, value_parser = kind())]
     kind: Option<ObjectKind>,
-    /// Only those of the objects with this name or id
+    /// Show only events for objects with this name or id
     #[arg(long, value_name = "NAME")]
     object: Option<String>,
 }
@@ -43,7 +43,7 @@ const KINDS: [(ObjectKind, &str); 6] = [
     ),
     (ObjectKind::Agent, "Agents: placed, started, stopped, moved, …"),
     (ObjectKind::Engine, "Engines: connected, unreachable, …"),
-    (ObjectKind::Breaker, "The breaker: opened, closed, lifted"),
+    (ObjectKind::Breaker, "Circuit breaker: opened, closed, lifted"),
     (ObjectKind::Pool, "Pools: grown, shrunk, failing, …"),
     (ObjectKind::Mailbox, "Mailboxes: the first dead letter"),
 ];

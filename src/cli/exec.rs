@@ -27,15 +27,15 @@ use crate::{
 /// What to run.
 #[derive(Debug, Args)]
 pub struct ExecArgs {
-    /// Its name or id
+    /// Name or id of the agent or container to run the command in
     pub name: String,
-    /// Pass standard input on
+    /// Forward standard input to the command
     #[arg(short, long)]
     interactive: bool,
-    /// Give the command a terminal
+    /// Allocate a pseudo-terminal for the command
     #[arg(short, long)]
     tty: bool,
-    /// The program and its arguments, after `--`
+    /// Command and its arguments, after `--`
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -68,7 +68,7 @@ impl ExecArgs {
             ended = self.show(receiver) => ended,
             ended = sent => ended,
             Ok(error) = unreadable => Err(Failure::local(
-                format!("standard input can't be read: {error}"),
+                format!("cannot read standard input: {error}"),
                 "the command has not received all of its input; check what it has done",
             )),
             Ok(code) = pass_signals(&inputs) => Failure::exit(code),

@@ -60,8 +60,8 @@ impl Failure {
         Self {
             code: CONFLICT,
             ..Self::usage(
-                format!("{object} exists already, and was left as it is"),
-                "leave --create out to replace its value",
+                format!("{object} already exists, and was not changed"),
+                "omit --create to replace its value",
             )
         }
     }
@@ -96,7 +96,7 @@ impl Failure {
     /// Says which command lists what there is, where an object was not found.
     pub fn listed_by(mut self, list: Option<&str>) -> Self {
         if self.code == NOT_FOUND && self.next.is_none() {
-            self.next = list.map(|list| format!("`quorate {list}` shows what there is"));
+            self.next = list.map(|list| format!("run `quorate {list}` to list the existing ones"));
         }
         self
     }
@@ -129,7 +129,7 @@ impl Failure {
             eprintln!("  next: {next}");
         }
         if let Some(cluster) = &self.cluster {
-            eprintln!("  asked: {}", escaped(cluster));
+            eprintln!("  cluster: {}", escaped(cluster));
         }
     }
 }
@@ -144,16 +144,16 @@ impl From<ClientError> for Failure {
             ClientError::Unavailable(_) => (
                 UNAVAILABLE,
                 Some(
-                    "check that the managers run and that --endpoint names them; this request changed nothing",
+                    "check that the managers are running and that --endpoint points to them; this request changed nothing",
                 ),
             ),
             ClientError::Unknown(_) => (
                 UNKNOWN,
-                Some("look whether the change was made before you try again"),
+                Some("check whether the change was applied before you try again"),
             ),
             ClientError::Answer(_) => (
                 FAILED,
-                Some("check that --endpoint is a Quorate manager's API of the same version"),
+                Some("check that --endpoint points to the API of a Quorate manager of the same version"),
             ),
             ClientError::Refused(problem) => refused(problem.status, &problem.code),
         };
@@ -172,44 +172,44 @@ fn refused(status: u16, code: &str) -> (u8, Option<&'static str>) {
     match (status, code) {
         (401, _) => (
             UNAUTHORIZED,
-            Some("give a valid token with --token-file or QUORATE_TOKEN, or use `quorate login`"),
+            Some("pass a valid token with --token-file or QUORATE_TOKEN, or run `quorate login`"),
         ),
-        (403, _) => (UNAUTHORIZED, Some("use a token with a wider role")),
+        (403, _) => (UNAUTHORIZED, Some("use a token with a more privileged role")),
         (404, _) => (NOT_FOUND, None),
         (409, "already_exists") => (CONFLICT, Some("choose another name, or remove the old one first")),
         (409, "only_copy") => (
             CONFLICT,
-            Some("start all managers and try again, or give --force to accept the loss"),
+            Some("start all managers and try again, or pass --force to accept the loss"),
         ),
         (410, _) => (
             FAILED,
-            Some("give the revision that it names to --after, or leave --after out"),
+            Some("pass the revision from this error to --after, or omit --after"),
         ),
         (412, _) => (
             CONFLICT,
-            Some("read it again, and repeat the change with its version now"),
+            Some("read the object again, and retry with its current version"),
         ),
         (409, _) => (CONFLICT, None),
         (429 | 503, "no_quorum") => (
             UNAVAILABLE,
             Some(
-                "start the managers that are missing: `quorate cluster status` shows them, or the log of a manager whose cluster \
-                 has not formed yet; see \"When the quorum is lost\" in docs/command-line.md",
+                "start the missing managers, which are listed by `quorate cluster status` (or in a manager's log, if the cluster \
+                 has not formed yet); see \"When the quorum is lost\" in docs/command-line.md",
             ),
         ),
         (502, "engine_unreachable") => (
             FAILED,
-            Some("`quorate engine ls` shows what the managers see of it"),
+            Some("`quorate engine ls` shows the engine's connection state"),
         ),
         (502, _) => (FAILED, None),
         (503, "no_room") => (UNAVAILABLE, None),
         (429 | 503, _) => (UNAVAILABLE, Some("try again in a moment")),
         (504, _) => (
             UNKNOWN,
-            Some("look whether the change was made before you try again"),
+            Some("check whether the change was applied before you try again"),
         ),
         (400..=499, _) => (USAGE, None),
-        _ => (FAILED, Some("the manager's log says more")),
+        _ => (FAILED, Some("see the manager's log for details")),
     }
 }
 

@@ -37,7 +37,7 @@ impl FromStr for Format {
             "name" => Self::Name,
             _ => match text.strip_prefix("jsonpath=") {
                 Some(template) => Self::JsonPath(template.parse()?),
-                None => return Err("write table, wide, json, jsonl, yaml, name or jsonpath=PATH".into()),
+                None => return Err("expected table, wide, json, jsonl, yaml, name or jsonpath=PATH".into()),
             },
         })
     }
@@ -50,8 +50,9 @@ pub struct Template(Vec<(String, Option<JsonPath>)>);
 /// A path of RFC 9535. Its `$` may be left out.
 pub(super) fn path(text: &str) -> Result<JsonPath, String> {
     let whole = format!("${}", text.trim().trim_start_matches('$'));
-    JsonPath::parse(&whole)
-        .map_err(|why| format!("`{text}` is no JSONPath ({why}): write it like `.items[*].name`"))
+    JsonPath::parse(&whole).map_err(|why| {
+        format!("`{text}` is not a valid JSONPath ({why}); expected a path such as `.items[*].name`")
+    })
 }
 
 impl FromStr for Template {
@@ -63,7 +64,9 @@ impl FromStr for Template {
         }
         let (mut parts, mut rest) = (Vec::new(), text);
         while let Some((before, open)) = rest.split_once('{') {
-            let (inner, after) = open.split_once('}').ok_or("a `{` has no `}`")?;
+            let (inner, after) = open
+                .split_once('}')
+                .ok_or("the template has a `{` without a matching `}`")?;
             parts.push(match serde_json::from_str::<String>(inner) {
                 Ok(quoted) => (format!("{before}{quoted}"), None),
                 Err(_) => (before.to_owned(), Some(path(inner)?)),

@@ -68,7 +68,7 @@ fn examples_below(command: Command, above: &str, lines: &[&str]) -> Command {
 /// `quorate man`.
 #[derive(Debug, Args)]
 pub struct Manual {
-    /// The directory that gets the pages; it is made if there is none
+    /// Output directory; created if it does not exist
     #[arg(value_name = "DIR")]
     to: PathBuf,
 }
@@ -81,11 +81,11 @@ pub(super) fn manual(asked: &Manual, command: &mut Command, output: &Output) -> 
         .and_then(|()| pages(command, dir))
         .map_err(|error| {
             Failure::local(
-                format!("the pages can't be written to {}: {error}", dir.display()),
-                "give another directory, or look at its permissions",
+                format!("cannot write the man pages to {}: {error}", dir.display()),
+                "check the directory's permissions, or use another directory",
             )
         })?;
-    let sentence = format!("{count} manual pages are in {}", dir.display());
+    let sentence = format!("wrote {count} manual pages to {}", dir.display());
     output.said(&sentence, &json!({"dir": dir.to_string_lossy(), "pages": count}))
 }
 

@@ -29,7 +29,7 @@ pub(super) fn bytes(path: &Path, most: u64) -> Result<Vec<u8>, Failure> {
 /// What a person wrote into a file. `what` says what it is for.
 pub(super) fn text(path: &Path, what: &str) -> Result<String, Failure> {
     let text = open(path).and_then(read_text);
-    text.map_err(|why| unreadable(path, &format!("{why}; it is to hold {what}")))
+    text.map_err(|why| unreadable(path, &format!("{why}; expected it to contain {what}")))
 }
 
 fn open(path: &Path) -> io::Result<Box<dyn Read>> {
@@ -42,7 +42,7 @@ fn open(path: &Path) -> io::Result<Box<dyn Read>> {
 
 fn unreadable(path: &Path, why: &str) -> Failure {
     Failure::usage(
-        format!("{} can't be read: {why}", called(path)),
-        "check the path and its permissions; `-` is standard input",
+        format!("cannot read {}: {why}", called(path)),
+        "check the path and its permissions; use `-` for standard input",
     )
 }

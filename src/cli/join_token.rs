@@ -23,38 +23,38 @@ use crate::{
 /// What can be done with join tokens.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Makes a join token and prints it, this once
+    /// Create a join token and print it; it cannot be shown again
     Create {
-        /// What may join with it
+        /// Kind of process that may join with the token
         #[arg(long, value_enum, default_value_t)]
         role: Joiner,
-        /// When it ends, such as 30m, 12h or 7d, or `never`
+        /// Time until the token expires, such as 30m, 12h or 7d, or `never`
         #[arg(long, value_name = "TIME", default_value = "24h", value_parser = life)]
         expires: Bound<u64>,
-        /// How many may join with it, or `unlimited`
+        /// Number of times that the token can be used, or `unlimited`
         #[arg(long, value_name = "COUNT", default_value = "1", value_parser = uses)]
         uses: Bound<u32>,
-        /// A label of the containers that join with it, `key=value`; repeat it for more
+        /// Label for the containers that join with the token, as `key=value` (repeatable)
         #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
         label: Vec<(String, String)>,
-        /// The names that runners may join under, such as `web-*`. Only such a token gives a name that was registered, or
-        /// left by another runner
+        /// Names that runners may join under, such as `web-*`. Required to claim a name that was registered in advance
+        /// or used by an earlier runner
         #[arg(long, value_name = "PATTERN")]
         name: Option<NamePattern>,
-        /// What each of those containers hosts at most, such as `500m` or `4cores`; 0 is no bound
+        /// CPU limit for agents in each container that joins, such as `500m` or `4cores`; 0 means no limit
         #[arg(long, value_name = "CPU", default_value = "0", value_parser = cpu)]
         cpu: u64,
-        /// And of memory, such as `4GiB`
+        /// Memory limit for agents in each container that joins, such as `4GiB`; 0 means no limit
         #[arg(long, value_name = "SIZE", default_value = "0", value_parser = size)]
         memory: u64,
     },
-    /// Lists join tokens, without their secrets
+    /// List join tokens, without their secrets
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Revokes join tokens; what has joined with them stays
+    /// Revoke join tokens; runners and managers that have already joined are not affected
     #[command(visible_aliases = ["rm", "remove", "delete"])]
     Revoke {
-        /// Their ids, `j-…`
+        /// Join token ids, `j-…`
         #[arg(value_name = "ID", required = true)]
         ids: Vec<String>,
         #[command(flatten)]
@@ -75,7 +75,7 @@ fn uses(text: &str) -> Result<Bound<u32>, String> {
     match text.parse() {
         Ok(count @ 1..) => Ok(Bound(Some(count))),
         _ if text == "unlimited" => Ok(Bound(None)),
-        _ => Err("write a number from 1 on, or `unlimited`".into()),
+        _ => Err("expected a positive number, or `unlimited`".into()),
     }
 }
 
@@ -85,7 +85,7 @@ pub enum Joiner {
     /// A container's runner
     #[default]
     Runner,
-    /// A further manager
+    /// An additional manager
     Manager,
 }
 
@@ -134,7 +134,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             };
             let token = client.create_join_token(&asked).await?;
             if output.is_table() && asked.uses == Some(1) {
-                eprintln!("it can be used once: --uses makes a token for more");
+                eprintln!("this token can be used once; pass --uses to create one for more joins");
             }
             output.new_token(&token)
         }
@@ -147,7 +147,10 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Revoke { ids, sure } => {
             let act = async |id: &str| {
-                sure.warn(&format!("Join token {id} will be revoked. Nobody can join with it any more, and what has joined will stay.")).await?;
+                sure.warn(&format!(
+                    "Join token {id} will be revoked. Runners and managers that already joined stay."
+                ))
+                .await?;
                 let changed = client.revoke_join_token(id).await?;
                 output.changed(&format!("join token {id} was revoked"), &changed)
             };

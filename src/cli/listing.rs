@@ -27,22 +27,22 @@ const BY_TIME: [&str; 4] = ["AGE", "EXPIRES", "CLOCK", "CERT ENDS"];
 /// Which objects of a list, and how.
 #[derive(Debug, Args)]
 pub struct Listing {
-    /// Only those with these labels, such as `tier=web,!canary`
+    /// Filter by labels, such as `tier=web,!canary`
     #[arg(short = 'l', long)]
     selector: Option<Selector>,
-    /// Only those with these values in their columns, such as `state!=running` or `restarts>3`
+    /// Filter by column values, such as `state!=running` or `restarts>3`
     #[arg(long, visible_alias = "field-selector", value_name = "SELECTOR")]
     filter: Option<Selector>,
-    /// Sort by a column, such as `age`, or by a field of the JSON, such as `.spec.replicas`
+    /// Sort by a column, such as `age`, or by a JSON field, such as `.spec.replicas`
     #[arg(long, value_name = "COLUMN")]
     sort_by: Option<String>,
-    /// At most so many
+    /// Maximum number of objects to show
     #[arg(long, value_name = "COUNT", conflicts_with = "watch", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
-    /// Go on, and show each object again when it has changed
+    /// Keep running, and print each object again when it changes
     #[arg(short, long)]
     watch: bool,
-    /// What one manager has, without asking a quorum
+    /// Read from one manager without a quorum; the result may be out of date
     #[arg(long)]
     stale: bool,
 }
@@ -89,7 +89,10 @@ impl Listing {
         if selector.is_some() && labelled == Labelled::Not {
             return Err(Failure::usage(
                 "these objects have no labels",
-                format!("choose by a column with --filter: {}", columns::<R>().join(", ")),
+                format!(
+                    "use --filter with one of these columns: {}",
+                    columns::<R>().join(", ")
+                ),
             ));
         }
         let by_api = labelled == Labelled::ByApi;
@@ -155,13 +158,13 @@ fn column<R: Row>(name: &str) -> Result<usize, Failure> {
 
 fn sort<R: Row + Serialize>(items: &mut [R], by: &str) -> Result<(), Failure> {
     if by.starts_with(['.', '$', '{']) {
-        let path =
-            path(by.trim_matches(['{', '}'])).map_err(|why| Failure::usage(why, "or name a column"))?;
+        let path = path(by.trim_matches(['{', '}']))
+            .map_err(|why| Failure::usage(why, "pass a JSONPath or a column name to --sort-by"))?;
         let field = |item: &R| path.query(&as_sent::json(item)).first().map(bare);
         if !items.is_empty() && items.iter().all(|item| field(item).is_none()) {
             return Err(Failure::usage(
-                format!("no object has `{by}`"),
-                "`-o json` shows their fields",
+                format!("no object has the field `{by}`"),
+                "`-o json` shows the available fields",
             ));
         }
         items.sort_by_cached_key(|item| field(item).map(rank));

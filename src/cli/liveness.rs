@@ -20,7 +20,7 @@ use crate::{
 /// What can be done with it.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Verb {
-    /// Changes some of the windows, for all managers and runners at once; the others stay as they are
+    /// Change liveness timeouts for all managers and runners at once; omitted settings are not changed
     Set(Set),
 }
 
@@ -28,25 +28,27 @@ pub enum Verb {
 #[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = true)]
 pub struct Set {
-    /// After this silence a container gets no new agents
+    /// Time without heartbeats after which a container gets no new agents
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     suspect: Option<u64>,
-    /// After this silence `at_least_once` agents run elsewhere
+    /// Time without heartbeats after which a container's `at_least_once` agents are rescheduled
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     lost: Option<u64>,
-    /// After this silence a runner stops its `exclusive` agents by its own clock
+    /// Time without an acknowledged heartbeat after which a runner stops its own `exclusive` agents, measured on its
+    /// own clock
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     self_stop: Option<u64>,
-    /// After this silence `exclusive` agents run elsewhere; a quarter more than --self-stop at least
+    /// Time without heartbeats after which a container's `exclusive` agents are rescheduled; at least 1.25 times
+    /// --self-stop
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     fence: Option<u64>,
-    /// The breaker opens when this share of the containers falls silent together
+    /// Open the circuit breaker when this percentage of containers becomes unresponsive together
     #[arg(long, value_name = "PERCENT")]
     breaker_share: Option<u32>,
-    /// At least so many, whatever the share
+    /// Minimum number of unresponsive containers that opens the circuit breaker, regardless of the percentage
     #[arg(long, value_name = "COUNT")]
     breaker_least: Option<u32>,
-    /// What is together
+    /// Count containers toward the circuit breaker threshold if they become unresponsive within TIME of each other
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     breaker_within: Option<u64>,
 }
@@ -125,10 +127,10 @@ pub(super) async fn run(context: &Context, verb: Option<Verb>) -> Result<(), Fai
         .windows
         .fence_millis
         .max(known.earlier_fence_millis.unwrap_or_default());
-    let mut sentence = "the windows are changed, for all managers and runners".to_owned();
+    let mut sentence = "the liveness timeouts were changed for all managers and runners".to_owned();
     if before > windows.fence_millis {
         sentence += &format!(
-            "; for the next {0} exclusive agents are still replaced after {0} only, as leases of before may run",
+            "; the previous fence timeout of {0} still applies to exclusive agents for the next {0}, until older leases expire",
             shown(before)
         );
     }

@@ -22,11 +22,11 @@ use crate::{
 /// What to log in to.
 #[derive(Debug, Args)]
 pub struct Asked {
-    /// What to call the cluster here [default: the context that is asked, or `default`]
+    /// Name to save the context under [default: the name of the context in use, or `default`]
     #[arg(long)]
     name: Option<Name>,
-    /// The fingerprint of the cluster's CA certificate, in place of --ca: `quorate cluster init` shows it, and every join
-    /// token ends with it
+    /// Fingerprint of the cluster's CA certificate, as an alternative to --ca; `quorate cluster init` prints it, and
+    /// every join token ends with it
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<Fingerprint>,
 }
@@ -34,26 +34,26 @@ pub struct Asked {
 /// What can be done with contexts.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Lists the clusters that you have logged in to
+    /// List contexts: the clusters that you have logged in to
     #[command(visible_alias = "list")]
     Ls,
-    /// Chooses the one that counts where nothing else is said
+    /// Set the current context, which commands use by default
     Use {
-        /// Its name
+        /// Context name
         name: Name,
     },
-    /// Forgets one, and its token, here; the token stays valid
+    /// Delete a context and the local copy of its token; the token stays valid
     #[command(visible_aliases = ["remove", "delete"])]
     Rm {
-        /// Its name
+        /// Context name
         name: Name,
         #[command(flatten)]
         sure: Sure,
     },
-    /// Shows one, without its token
+    /// Show a context, without its token
     #[command(visible_aliases = ["get", "inspect", "describe"])]
     Show {
-        /// Its name; the current one when left out
+        /// Context name [default: the current context]
         name: Option<Name>,
     },
 }
@@ -121,8 +121,8 @@ fn variable(name: &str) -> Option<OsString> {
 fn path() -> Result<PathBuf, Failure> {
     contexts::path(&variable).ok_or_else(|| {
         Failure::usage(
-            "there is no place for contexts",
-            "set HOME or XDG_CONFIG_HOME to a directory of yours",
+            "cannot determine where to store contexts",
+            "set HOME or XDG_CONFIG_HOME to the absolute path of a directory that you own",
         )
     })
 }
@@ -139,7 +139,7 @@ pub(super) async fn login(global: &Global, asked: Asked, output: &Output) -> Res
     let Some(token) = target.token.clone() else {
         return Err(Failure::usage(
             "there is no API token to log in with",
-            "give one with --token-file FILE; `-` is standard input",
+            "pass one with --token-file FILE, or use `--token-file -` for standard input",
         ));
     };
     let client = global.client(&target)?;
@@ -159,7 +159,7 @@ pub(super) async fn login(global: &Global, asked: Asked, output: &Output) -> Res
     let known = known.and_then(|login| login.cluster.as_ref());
     if known.is_some() && known != cluster.as_ref() {
         return Err(Failure::usage(
-            format!("context `{name}` is for another cluster, and the token for that would be lost"),
+            format!("context `{name}` belongs to another cluster, and logging in would overwrite its token"),
             format!("choose another name with --name, or run `quorate context rm {name}` first"),
         ));
     }
@@ -174,7 +174,7 @@ pub(super) async fn login(global: &Global, asked: Asked, output: &Output) -> Res
     contexts.write(&path)?;
     let shown = or_dash(cluster.as_ref());
     output.said(
-        &format!("logged in to cluster {shown} as `{name}`, which is the current context now"),
+        &format!("logged in to cluster {shown} as `{name}`, which is now the current context"),
         &json!({ "name": name, "cluster_id": cluster }),
     )
 }
@@ -185,17 +185,17 @@ async fn shown_ca(
     fingerprint: Fingerprint,
     patience: Duration,
 ) -> Result<String, Failure> {
-    let mut why = "there is no manager with TLS among them".to_owned();
+    let mut why = "none of the endpoints uses TLS".to_owned();
     for address in endpoints.iter().filter_map(|endpoint| address(endpoint)) {
         match timeout(patience, ask_for_ca(&address, fingerprint)).await {
             Ok(Ok(pem)) => return Ok(pem),
             Ok(Err(error)) => why = format!("{address}: {error}"),
-            Err(_) => why = format!("{address} did not answer in time"),
+            Err(_) => why = format!("{address} did not respond in time"),
         }
     }
     Err(Failure::local(
-        format!("no manager has shown a CA certificate with this fingerprint: {why}"),
-        "compare it with what `quorate cluster init` showed, or give the certificate with --ca FILE",
+        format!("no manager presented a CA certificate with this fingerprint: {why}"),
+        "compare the fingerprint with the output of `quorate cluster init`, or pass the certificate with --ca FILE",
     ))
 }
 
@@ -236,7 +236,7 @@ pub(super) async fn run(verb: Verb, output: &Output) -> Result<(), Failure> {
             let Some(name) = name.or_else(|| contexts.current.clone()) else {
                 return Err(Failure::usage(
                     "there is no current context",
-                    "name one, or choose it with `quorate context use NAME`",
+                    "pass a context name, or set the current one with `quorate context use NAME`",
                 ));
             };
             output.one(&Shown::of(&contexts, &name, contexts.get(name.as_str())?))
@@ -246,14 +246,14 @@ pub(super) async fn run(verb: Verb, output: &Output) -> Result<(), Failure> {
             contexts.current = Some(name.clone());
             contexts.write(&path)?;
             output.said(
-                &format!("`{name}` is the current context now"),
+                &format!("`{name}` is now the current context"),
                 &json!({ "name": name }),
             )
         }
         Verb::Rm { name, sure } => {
             contexts.get(name.as_str())?;
             sure.warn(&format!(
-                "Context {name} will be forgotten here, and this copy of its token with it."
+                "Context {name} and the local copy of its token will be deleted."
             ))
             .await?;
             // The answer may have taken long.
@@ -262,7 +262,9 @@ pub(super) async fn run(verb: Verb, output: &Output) -> Result<(), Failure> {
             contexts.current = contexts.current.filter(|current| *current != name);
             contexts.write(&path)?;
             output.said(
-                &format!("context `{name}` is forgotten; its token stays valid until `quorate token revoke`"),
+                &format!(
+                    "context `{name}` was deleted; its token stays valid until you run `quorate token revoke`"
+                ),
                 &json!({ "name": name }),
             )
         }

@@ -79,11 +79,11 @@ fn seconds(ahead: i64) -> String {
 /// What checkpoints take, and which manager lacks some. Nothing where there are none.
 fn of_blobs(status: &ClusterStatus) -> String {
     let (taken, quota) = (bytes(status.blobs.bytes), bytes(status.blobs.quota));
-    let all = (status.blobs.bytes > 0).then(|| format!("checkpoints take {taken} of {quota}\n"));
+    let all = (status.blobs.bytes > 0).then(|| format!("checkpoints use {taken} of {quota}\n"));
     let each = status.managers.iter().filter_map(|manager| {
         let (id, has) = (manager.id, manager.blobs.filter(|has| has.missing + has.damaged > 0)?);
         let (missing, damaged) = (has.missing, has.damaged);
-        Some(format!("manager {id} has {} of them, is missing {missing}, and has found {damaged} damaged since it started\n", bytes(has.bytes)))
+        Some(format!("manager {id} stores {} of blobs, is missing {missing}, and has found {damaged} damaged since it started\n", bytes(has.bytes)))
     });
     all.into_iter().chain(each).collect()
 }
@@ -95,7 +95,7 @@ pub(super) fn remarks(status: &ClusterStatus) -> String {
     let mut lines = String::new();
     if all > 0 && 2 * healthy <= all {
         lines += &format!(
-            "healthy voters: {healthy} of {all}, which is no quorum; `quorate cluster health` says what to do\n"
+            "healthy voters: {healthy} of {all}, which is not a quorum; run `quorate cluster health` for advice\n"
         );
     }
     // An older manager asks nobody, and says so of none.
@@ -106,12 +106,10 @@ pub(super) fn remarks(status: &ClusterStatus) -> String {
         };
         let behind = status.revision.saturating_sub(applied);
         if !manager.answered {
-            lines += &format!(
-                "manager {id} has not answered: {applied} is the last revision that it was known to hold\n"
-            );
+            lines += &format!("manager {id} did not respond; its last known revision is {applied}\n");
         } else if behind > 0 && id != status.answered_by {
             lines += &format!(
-                "manager {id} was {behind} behind when it answered; a little is usual while there are writes\n"
+                "manager {id} was {behind} revision(s) behind when it responded; a small lag is normal during writes\n"
             );
         }
     }

@@ -26,18 +26,18 @@ pub(super) const LOOK: Duration = Duration::from_millis(100);
 /// What can be done with migrations.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Lists migrations, the latest first
+    /// List migrations, newest first
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Shows a migration
+    /// Show a migration
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get {
-        /// Its id
+        /// Migration id
         id: String,
     },
-    /// Gives a migration up, before its cutover; the replica stays where it was
+    /// Cancel a migration before its cutover; the replica stays in its original container
     Cancel {
-        /// Its id
+        /// Migration id
         id: String,
     },
 }
@@ -45,15 +45,15 @@ pub enum Verb {
 /// `quorate agent migrate`.
 #[derive(Debug, Args)]
 pub struct Migrate {
-    /// The agent's name or id
+    /// Agent name or id
     pub name: String,
-    /// Which replica
+    /// Number of the replica to move
     #[arg(long, default_value_t = 1)]
     replica: u32,
-    /// The container to move it to; the best other one when left out
+    /// Destination container [default: chosen by the scheduler]
     #[arg(long, value_name = "CONTAINER")]
     to: Option<Name>,
-    /// End once it has begun; `quorate migration get` shows how far it is
+    /// Exit once the migration has started; `quorate migration get` shows its progress
     #[arg(long)]
     no_wait: bool,
 }
@@ -89,7 +89,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Get { id } => output.one(&client.migration(&id).await?),
         Verb::Cancel { id } => output.changed(
-            &format!("migration {id} is given up"),
+            &format!("migration {id} was cancelled"),
             &client.cancel_migration(&id).await?,
         ),
     }
@@ -114,7 +114,7 @@ pub(super) async fn migrate(Context { client, output }: &Context, asked: Migrate
         .await?;
     let (id, mut lines) = (begun.id.to_string(), Lines::default());
     if no_wait {
-        return output.said(&format!("migration {id} has begun"), &begun);
+        return output.said(&format!("migration {id} has started"), &begun);
     }
     loop {
         let now = patiently(async || client.migration(&id).await).await?;
@@ -122,14 +122,14 @@ pub(super) async fn migrate(Context { client, output }: &Context, asked: Migrate
             MigrationStep::Done => {
                 let downtime = now
                     .downtime_millis
-                    .map(|millis| format!("; it did not run for {millis} ms"));
+                    .map(|millis| format!("; downtime was {millis} ms"));
                 return output.said(
                     &format!("{name}/{replica} {}{}", now.reason, downtime.unwrap_or_default()),
                     &now,
                 );
             }
             MigrationStep::Undone | MigrationStep::Failed => {
-                let next = format!("`quorate agent get {name}` shows how it is now");
+                let next = format!("`quorate agent get {name}` shows the agent's current state");
                 return Err(Failure::local(
                     format!("{name}/{replica} was {}", now.reason),
                     next,

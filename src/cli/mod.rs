@@ -1,8 +1,8 @@
-//! The nouns of the command line: `quorate <noun> <verb>` mirrors the API.
+//! The client commands of the CLI: `quorate <noun> <verb>` mirrors the HTTP API.
 //!
-//! Everything here speaks through [`client`](crate::client), with one exception: `cluster init`
-//! makes a bundle before there is a cluster to speak to, through `security`. Processes (`manager`,
-//! `runner`, `dev`) are none of its business; `main` puts them beside these nouns.
+//! Commands reach the cluster only through [`client`](crate::client). The exception is `cluster init`, which
+//! uses `security` to create a bootstrap bundle before a cluster exists. The long-running processes
+//! (`manager`, `runner`, `dev`) are not defined here; `main` adds them alongside these commands.
 
 mod agent;
 mod audit;
@@ -63,15 +63,15 @@ use crate::{client::Client, model::text::escaped};
 /// What scripts may rely on, for `--help`.
 pub const EXIT_CODES: &str = "\
 Exit codes:
-  0  it worked
-  1  it failed
-  2  the command or the request is not valid
-  3  there is no such object
-  4  conflict: the object exists already, is busy, or is not at the expected version
-  5  no manager answers, or there is no quorum; nothing was changed
-  6  the outcome is unknown: look before you try again
-  7  the token is missing, not valid, or does not allow this
-`agent run`, `agent exec` and `container exec` end with the exit code of their command.";
+  0  success
+  1  failure
+  2  invalid command or request
+  3  object not found
+  4  conflict: the object already exists, is busy, or is not at the expected version
+  5  no manager responds, or there is no quorum; nothing was changed
+  6  unknown outcome: check whether the change was applied before you try again
+  7  the token is missing or invalid, or does not permit the operation
+`agent run`, `agent exec` and `container exec` exit with the exit code of the command that they run.";
 
 /// Options of every noun.
 #[derive(Debug, Clone, Args)]
@@ -79,13 +79,13 @@ pub struct Global {
     /// Which cluster, and as whom.
     #[command(flatten)]
     pub connect: Connect,
-    /// How long the managers are asked for one answer; verbs that wait or follow go on for longer
+    /// Timeout for each request to the managers; commands that wait or follow can run for longer
     #[arg(id = "request_timeout", long = "timeout", alias = "request-timeout", global = true, value_name = "TIME", default_value = "5s", value_parser = patience::timeout, help_heading = "Cluster")]
     timeout: Duration,
-    /// Tell each request on standard error: to whom it went, how long it took, and what came of it
+    /// Log each request to standard error, with its manager, duration and result
     #[arg(short, long, global = true, help_heading = "Output")]
     verbose: bool,
-    /// How answers are shown: table, wide, json, jsonl (a line for each object), yaml, name, or jsonpath=PATH
+    /// Output format: table, wide, json, jsonl (one object per line), yaml, name, or jsonpath=PATH
     #[arg(
         short,
         long,
@@ -95,10 +95,10 @@ pub struct Global {
         help_heading = "Output"
     )]
     pub output: Format,
-    /// Show only names, as `-o name` does
+    /// Print only names (same as `-o name`)
     #[arg(short, long, global = true, help_heading = "Output")]
     quiet: bool,
-    /// Leave the first line of tables out
+    /// Omit the header row of tables
     #[arg(long, global = true, help_heading = "Output")]
     no_headers: bool,
 }
@@ -117,58 +117,58 @@ impl Global {
 /// The nouns.
 #[derive(Debug, Subcommand)]
 pub enum Noun {
-    /// The cluster itself: status, health, managers, the breaker, join tokens, and a new cluster's bundle
+    /// Manage the cluster: status, health, managers, backups, join tokens and bootstrap
     #[command(subcommand, visible_alias = "clusters")]
     Cluster(cluster::Verb),
-    /// Configs: named, versioned values that agents read and watch
+    /// Manage configs: named, versioned values that agents read and watch
     #[command(subcommand, visible_alias = "configs")]
     Config(config::Verb),
-    /// Containers that can host agents
+    /// Manage the containers that host agents
     #[command(subcommand, visible_alias = "containers")]
     Container(container::Verb),
-    /// Containers that are not known yet: scans of networks, candidates
+    /// Scan networks for unregistered containers, and list those awaiting approval
     #[command(subcommand)]
     Discovery(discovery::Verb),
-    /// Agents: deploy, run, update, scale, read their output
+    /// Manage agents: deploy, run, update, scale and read logs
     #[command(subcommand, visible_alias = "agents")]
     Agent(agent::Verb),
-    /// Migrations: replicas that are moved to another container, or were
+    /// List, show and cancel migrations (moves of replicas between containers)
     #[command(subcommand, visible_alias = "migrations")]
     Migration(migration::Verb),
-    /// Pools: containers that are made from an image when agents need them
+    /// Manage pools, which create containers from an image when agents need capacity
     #[command(subcommand, visible_alias = "pools")]
     Pool(pool::Verb),
-    /// Messages: send, request, subscribe, mailboxes and dead letters
+    /// Send and receive messages, and manage mailboxes and dead letters
     #[command(subcommand)]
     Hub(hub::Verb),
-    /// Creates or updates the agents and configs of files
+    /// Create or update agents and configs from files
     Apply(agent::apply::Apply),
-    /// Shows what `apply` would change, field by field; exits with 1 if anything differs
+    /// Show what `apply` would change, field by field; exits with 1 if anything differs
     Diff(agent::apply::Files),
-    /// Secrets: values that only the agents get that name them
+    /// Manage secrets: values that are given only to the agents that reference them
     #[command(subcommand, visible_alias = "secrets")]
     Secret(secret::Verb),
-    /// Prints how an agent calls its local API
+    /// Print the reference for the local API that agents call
     AgentApi,
-    /// Docker Engines whose containers are watched
+    /// Manage the Docker Engines whose containers the cluster watches
     #[command(subcommand, visible_alias = "engines")]
     Engine(engine::Verb),
-    /// What happened to containers, agents, engines, pools, mailboxes and the breaker, and what happens
+    /// Show or follow events of containers, agents, engines, pools, mailboxes and the circuit breaker
     #[command(visible_alias = "event")]
     Events(events::Asked),
-    /// API tokens
+    /// Manage API tokens
     #[command(subcommand, visible_alias = "tokens")]
     Token(token::Verb),
-    /// Keeps a cluster's managers, CA and your API token, for all that follows
+    /// Log in to a cluster: save its endpoints, its CA certificate and your API token as the current context
     Login(login::Asked),
-    /// The clusters that you have logged in to
+    /// Manage contexts: the clusters that you have logged in to
     #[command(subcommand, visible_alias = "contexts")]
     Context(login::Verb),
-    /// Prints what a shell needs to complete commands, and names from the cluster
+    /// Print a shell script that completes commands, flags and object names
     Completion(completion::Asked),
-    /// Writes a manual page for each noun and verb
+    /// Write a man page for each command
     Man(help::Manual),
-    /// The version of this program, and of each manager
+    /// Show the version of this program and of each manager
     Version(version::Asked),
 }
 

@@ -20,7 +20,7 @@ const LEAST_OF_ID: usize = 7;
 /// The objects of a verb.
 #[derive(Debug, Args)]
 pub struct Names {
-    /// Names or ids; on a terminal a beginning that only one has will do
+    /// Names or ids; on a terminal, a unique prefix is also accepted
     #[arg(id = "name", value_name = "NAME", required = true)]
     pub all: Vec<String>,
 }
@@ -133,12 +133,12 @@ impl NamedKind {
             [] => Ok(given.to_owned()),
             [one] if sure && one.id.starts_with(given) => Ok(one.id.clone()),
             [one] if begun == Begun::Tell => {
-                eprintln!("note: `{given}` is taken for {kind} {}", one.name);
+                eprintln!("note: `{given}` matches {kind} {}", one.name);
                 Ok(one.name.clone())
             }
             [one]
                 if agreed(&format!(
-                    "There is no {kind} `{given}`. Do you mean {}?",
+                    "There is no {kind} `{given}`. Did you mean {}?",
                     one.name
                 )) =>
             {
@@ -148,11 +148,11 @@ impl NamedKind {
             ref several => {
                 let some: Vec<_> = several.iter().take(5).map(|one| one.name.as_str()).collect();
                 let what = format!(
-                    "{} {kind}s begin with `{given}`, such as {}",
+                    "{} {kind}s start with `{given}`, such as {}",
                     several.len(),
                     some.join(", ")
                 );
-                Err(Failure::usage(what, "give more of the name"))
+                Err(Failure::usage(what, "use a longer prefix or the full name"))
             }
         }
     }

@@ -21,61 +21,61 @@ use crate::{
 /// What can be done with an engine's networks.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Lists an engine's networks, and which containers are on them
+    /// List an engine's networks and their connected containers
     #[command(visible_alias = "list")]
     Ls {
-        /// The engine's name or id
+        /// Engine name or id
         engine: String,
         #[command(flatten)]
         listing: Listing,
     },
-    /// Makes a network
+    /// Create a network
     Create {
-        /// The engine's name or id
+        /// Engine name or id
         engine: String,
-        /// The network's name
+        /// Network name
         network: NetworkName,
-        /// What makes it, such as `bridge` or `overlay`; by default the engine's own choice
+        /// Network driver, such as `bridge` or `overlay` [default: chosen by the engine]
         #[arg(long)]
         driver: Option<String>,
-        /// It leads nowhere outside
+        /// Create an internal network, without external connectivity
         #[arg(long)]
         internal: bool,
-        /// A label, `key=value`; repeat it for more
+        /// Label for the network, as `key=value` (repeatable)
         #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
         label: Vec<(String, String)>,
     },
-    /// Removes a network that no running container is connected to
+    /// Remove a network that no running container is connected to
     #[command(visible_aliases = ["remove", "delete"])]
     Rm {
-        /// The engine's name or id
+        /// Engine name or id
         engine: String,
-        /// The network's name, or the engine's id of it
+        /// Network name or Docker network id
         network: NetworkName,
         #[command(flatten)]
         sure: Sure,
     },
-    /// Connects a container to a network, where others reach it by its name
+    /// Connect a container to a network, where other containers can reach it by name
     Connect {
-        /// The engine's name or id
+        /// Engine name or id
         engine: String,
-        /// The network's name, or the engine's id of it
+        /// Network name or Docker network id
         network: NetworkName,
-        /// The container's name or id
+        /// Container name or id
         container: Name,
-        /// A name besides its own under which others reach it there; repeat it for more
+        /// Additional name for the container on this network (repeatable)
         #[arg(long, value_name = "NAME")]
         alias: Vec<String>,
     },
-    /// Disconnects a container from a network; a runner that has no other way to the managers is cut off
+    /// Disconnect a container from a network; its runner is cut off if it has no other route to the managers
     Disconnect {
-        /// The engine's name or id
+        /// Engine name or id
         engine: String,
-        /// The network's name, or the engine's id of it
+        /// Network name or Docker network id
         network: NetworkName,
-        /// The container's name or id
+        /// Container name or id
         container: Name,
-        /// Even if the engine can't make the container let go
+        /// Force the disconnect, even if the engine cannot detach the container cleanly
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -143,7 +143,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 internal,
                 labels: labels(label)?,
             };
-            said(&client.create_network(&engine, &asked).await?, "was made on")
+            said(&client.create_network(&engine, &asked).await?, "was created on")
         }
         Verb::Rm {
             engine,
@@ -178,7 +178,8 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             sure,
         } => {
             let what = format!(
-                "Container {container} will leave network {network}. Its runner is cut off if it has no other way to the managers."
+                "Container {container} will be disconnected from network {network}. \
+                 Its runner will be cut off if it has no other route to the managers."
             );
             sure.warn(&what).await?;
             let asked = NetworkDisconnect { container, force };

@@ -1,4 +1,4 @@
-//! Answers as a table for people, or as JSON or YAML for programs.
+//! Prints command results as tables for people, or as JSON or YAML for programs.
 
 pub mod as_sent;
 
@@ -48,8 +48,8 @@ pub struct Output {
 
 fn broken(error: io::Error) -> Failure {
     Failure::local(
-        format!("standard output can't be written: {error}"),
-        "the change, if it was one, was made",
+        format!("cannot write to standard output: {error}"),
+        "any change that the command requested was still applied",
     )
 }
 
@@ -157,7 +157,7 @@ impl Output {
 
     fn data<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
         let unwritable =
-            |error: String| Failure::local(format!("the answer can't be shown: {error}"), "try `-o json`");
+            |error: String| Failure::local(format!("cannot format the response: {error}"), "try `-o json`");
         match self.format {
             Format::JsonLines | Format::JsonPath(_) | Format::Name => {
                 return self.line(&json!(value)).map(drop);
@@ -260,7 +260,7 @@ impl Output {
         }
         self.rows(&list.items, list)?;
         if self.is_table() && list.next.is_some() {
-            eprintln!("there are more: leave --limit out to see all");
+            eprintln!("more results exist; omit --limit to see them all");
         }
         Ok(())
     }
@@ -281,7 +281,10 @@ impl Output {
 
     /// A new object.
     pub fn created(&self, kind: &str, created: &Created) -> Result<(), Failure> {
-        self.said(&format!("{kind} {} is {}", created.name, created.id), created)
+        self.said(
+            &format!("{kind} {} was created with id {}", created.name, created.id),
+            created,
+        )
     }
 
     /// A change.
@@ -292,7 +295,7 @@ impl Output {
     /// A new token; for people, its text alone on standard output, so that it can go into a file.
     pub fn new_token(&self, token: &NewToken) -> Result<(), Failure> {
         if self.is_table() {
-            eprintln!("{} is shown this once: keep it in a safe place", token.id);
+            eprintln!("{} is shown only once; store it in a safe place", token.id);
         }
         if self.is_names() {
             // It would be lost otherwise.

@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(super) fn timeout(text: &str) -> Result<Duration, String> {
     match lifetime(text)? {
         seconds @ ..=LONGEST => Ok(Duration::from_secs(seconds)),
-        _ => Err("it is 24h at most".into()),
+        _ => Err("the timeout must be at most 24h".into()),
     }
 }
 

@@ -19,18 +19,18 @@ use crate::{
 /// What can be done with pools.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Creates a pool, which makes containers for agents that fit nowhere, and removes those that are idle
+    /// Create a pool, which adds containers when agents fit nowhere else and removes idle ones
     #[command(mut_arg("engine", |arg| arg.required(true)), mut_arg("image", |arg| arg.required(true)), mut_arg("max", |arg| arg.required(true)))]
     Create(Box<Fields>),
-    /// Changes some fields of a pool, and keeps the others; the containers that it has stay as they are
+    /// Update the given fields of a pool; its existing containers are not changed
     Update(Box<Fields>),
-    /// Lists pools
+    /// List pools
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Shows pools
+    /// Show pools
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get(Names),
-    /// Drains and removes the containers of a pool, and forgets it
+    /// Delete pools, after draining and removing their containers
     #[command(visible_aliases = ["remove", "delete"])]
     Rm(Removal),
 }
@@ -38,42 +38,42 @@ pub enum Verb {
 /// The fields of a pool's spec.
 #[derive(Debug, Args)]
 pub struct Fields {
-    /// Its name
+    /// Pool name
     name: Name,
-    /// An engine to make containers on; repeat it for more
+    /// Engine to create containers on (repeatable)
     #[arg(long)]
     engine: Vec<Name>,
-    /// The image of its containers; a tag is looked up once, and its digest is used from then on
+    /// Container image; a tag is resolved once, and its digest is used from then on
     #[arg(long)]
     image: Option<String>,
-    /// So many containers are kept, also while they are idle [default: 0]
+    /// Minimum number of containers, even if they are idle [default: 0]
     #[arg(long, value_name = "COUNT")]
     min: Option<u32>,
-    /// It grows no further than this
+    /// Maximum number of containers
     #[arg(long, value_name = "COUNT")]
     max: Option<u32>,
-    /// A label of its containers, `key=value`; repeat it for more
+    /// Label for the containers, as `key=value` (repeatable)
     #[arg(long, visible_alias = "labels", value_name = "KEY=VALUE", value_parser = pair, value_delimiter = ',')]
     label: Vec<(String, String)>,
-    /// The CPU of each container, such as `500m` or `2cores`
+    /// CPU per container, such as `500m` or `2cores`
     #[arg(long, value_name = "CPU", value_parser = cpu)]
     cpu: Option<u64>,
-    /// The memory of each container, such as `4GiB`
+    /// Memory per container, such as `4GiB`
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory: Option<u64>,
-    /// How long a container may be without agents [default: 10m]
+    /// Time after which a container without agents is removed [default: 10m]
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     idle: Option<u64>,
-    /// The network of its containers, from which they have to reach the managers
+    /// Docker network for the containers; the managers must be reachable from it
     #[arg(long)]
     network: Option<NetworkName>,
-    /// A variable of its containers, `KEY=VALUE`; repeat it for more
+    /// Environment variable for the containers, as `KEY=VALUE` (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     env: Vec<(String, String)>,
-    /// The secret that holds `USER:PASSWORD` for the image's registry
+    /// Secret that contains `USER:PASSWORD` for the image's registry
     #[arg(long, value_name = "SECRET")]
     registry_secret: Option<Name>,
-    /// What keeps a container running, such as `-- sleep infinity`; the image's own command when left out
+    /// Command that keeps each container running, such as `-- sleep infinity` [default: the image's command]
     #[arg(last = true)]
     command: Vec<String>,
 }
@@ -147,7 +147,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             let changed = client
                 .update_pool(&fields.over((*known.spec).clone())?, Condition::Any)
                 .await?;
-            output.changed(&format!("pool {} is updated", known.name), &changed)
+            output.changed(&format!("pool {} was updated", known.name), &changed)
         }
         Verb::Ls(listing) => {
             listing
@@ -164,7 +164,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             let warning = async |name: &str| {
                 let size = client.pool(name).await?.size;
                 Ok(format!(
-                    "The containers of pool {name} will be drained and removed: {size}. Replicas that fit nowhere else will be stopped."
+                    "The {size} container(s) of pool {name} will be drained and removed. Replicas that fit nowhere else will be stopped."
                 ))
             };
             let remove = async |name: &str, expected| client.delete_pool(name, expected).await;

@@ -22,7 +22,7 @@ use crate::{
 pub struct Removal {
     #[command(flatten)]
     names: Names,
-    /// Only if it is at this version
+    /// Fail unless the object is at this version
     #[arg(long, value_name = "VERSION")]
     if_version: Option<Revision>,
     #[command(flatten)]
@@ -53,14 +53,14 @@ impl Removal {
 
 pub(super) fn of_agent(agent: &AgentView) -> String {
     format!(
-        "Agent {} will be stopped, and its spec, its history and its checkpoints will be forgotten. Replicas that run: {} of {}.",
+        "Agent {} will be stopped, and its spec, history and checkpoints will be deleted. Running replicas: {} of {}.",
         agent.name, agent.counts.running, agent.spec.replicas
     )
 }
 
 pub(super) fn of_container(container: &ContainerView) -> String {
     format!(
-        "Container {} is {}. It will be forgotten with its labels, and its runner will need a join token to come back.",
+        "Container {} is {}. Its record and labels will be deleted, and its runner will need a join token to rejoin.",
         container.name,
         word(&container.state)
     )
@@ -76,13 +76,13 @@ pub(super) async fn of_manager(client: &Client, id: ManagerId) -> Result<String,
     let voters = all.iter().filter(stays).count();
     let healthy = all.iter().filter(stays).filter(|other| other.healthy).count();
     let spare = match healthy.checked_sub(voters / 2 + 1) {
-        None => "They are no quorum, so the removal will be refused.".to_owned(),
+        None => "That is not a quorum, so the removal will be rejected.".to_owned(),
         Some(0) => "The cluster will stop if one more manager fails.".to_owned(),
-        Some(count) => format!("The cluster will go on if {count} more should fail."),
+        Some(count) => format!("The cluster will tolerate {count} more manager failure(s)."),
     };
     Ok(format!(
-        "Manager {id} at {} will be removed for ever. All join tokens will end, and the CA will be replaced. \
-         Voters that are left: {voters}, of which {healthy} healthy. {spare}",
+        "Manager {id} at {} will be removed permanently. All join tokens will be revoked, and the CA will be replaced. \
+         Remaining voters: {voters} ({healthy} healthy). {spare}",
         manager.api
     ))
 }

@@ -21,27 +21,27 @@ use crate::{
 /// What can be done with secrets.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Makes a secret, or gives it another value
+    /// Create a secret, or replace its value
     Put {
-        /// Its name
+        /// Secret name
         name: Name,
-        /// The file with the value, taken byte for byte; `-` is standard input
+        /// File to read the value from, byte for byte, or `-` for standard input
         #[arg(default_value = "-")]
         file: PathBuf,
-        /// Only if it is at this version
+        /// Fail unless the secret is at this version
         #[arg(long, value_name = "VERSION", conflicts_with = "create")]
         if_version: Option<Revision>,
-        /// Only if it does not exist
+        /// Fail if the secret already exists
         #[arg(long)]
         create: bool,
     },
-    /// Lists secrets; no command shows their values
+    /// List secrets; no command shows their values
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Deletes a secret that no agent names
+    /// Delete secrets that no agent references
     #[command(visible_aliases = ["remove", "delete"])]
     Rm(Removal),
-    /// Seals all secrets with a new key; the cluster's CA is replaced with it, and no agent is restarted
+    /// Re-encrypt all secrets with a new key; this also rotates the cluster's CA, and restarts no agents
     RotateKey,
 }
 
@@ -81,7 +81,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             let changed = client.put_secret(&name, value.into(), expected).await;
             let changed =
                 changed.map_err(|error| Failure::of_put(error, create, &format!("secret {name}")))?;
-            output.changed(&format!("secret {name} is put"), &changed)
+            output.changed(&format!("secret {name} was stored"), &changed)
         }
         Verb::Ls(listing) => {
             listing
@@ -93,17 +93,17 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         Verb::Rm(asked) => {
             let warning = async |name: &str| {
                 Ok(format!(
-                    "Secret {name} will be deleted, and its value can't be brought back."
+                    "Secret {name} will be deleted, and its value cannot be recovered."
                 ))
             };
             let remove = async |name: &str, expected| client.delete_secret(name, expected).await;
             asked
-                .run(context, NamedKind::Secret, "is deleted", warning, remove)
+                .run(context, NamedKind::Secret, "was deleted", warning, remove)
                 .await
         }
         Verb::RotateKey => {
             let sentence =
-                "the keys will be replaced; `quorate secret ls` shows which secrets have the latest";
+                "key rotation requested; `quorate secret ls` shows which secrets use the latest key";
             output.changed(sentence, &client.rotate_ca().await?)
         }
     }

@@ -28,11 +28,11 @@ use crate::{
 /// What can be done with such a file.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Saves the cluster's keys, its state and all checkpoints in one sealed file; for admins
+    /// Back up the cluster's keys, state and checkpoints to one encrypted file (requires the admin role)
     Save(Save),
-    /// Reads such a file to its end, and says what it is of; it needs no cluster
+    /// Verify a backup file and summarize its contents; needs no cluster
     Inspect(Sealed),
-    /// Makes the first manager of a new cluster of such a file; run it on that manager's machine
+    /// Restore a backup as the first manager of a new cluster; run this on that manager's machine
     Restore(Restore),
 }
 
@@ -40,12 +40,12 @@ pub enum Verb {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("seal").required(true).args(["passphrase_file", "recipient"])))]
 pub struct Save {
-    /// The file, which is replaced only when the new one is complete; `-` is standard output
+    /// Output file, or `-` for standard output; an existing file is replaced only once the backup is complete
     file: PathBuf,
-    /// A file with the passphrase to seal it with; `-` is standard input
+    /// File that contains the passphrase to encrypt with, or `-` for standard input
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// A public key of age to seal it for, `age1…`; repeat it for more
+    /// Encrypt to this age public key, `age1…` (repeatable)
     #[arg(long, value_name = "KEY")]
     recipient: Vec<String>,
 }
@@ -54,12 +54,12 @@ pub struct Save {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("key").required(true).args(["passphrase_file", "identity"])))]
 pub struct Sealed {
-    /// The file
+    /// Backup file
     pub file: PathBuf,
-    /// A file with its passphrase; `-` is standard input
+    /// File that contains the backup's passphrase, or `-` for standard input
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// A file with a recipient's secret key, as `age-keygen` writes it
+    /// File that contains a recipient's secret key, as written by `age-keygen`
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
 }
@@ -70,25 +70,26 @@ pub struct Restore {
     /// The file.
     #[command(flatten)]
     pub sealed: Sealed,
-    /// The configuration file of the new manager, which says where its data are and how it is reached
+    /// Configuration file of the new manager, which sets its data directory and addresses
     #[arg(short, long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Sets any key of that configuration; repeat it for more
+    /// Override a configuration key (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<String>,
-    /// Its data directory, which has to be empty
+    /// Data directory of the new manager; must be empty
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Only if the file is of the cluster with this id
+    /// Fail unless the backup is from the cluster with this id
     #[arg(long, value_name = "ID")]
     pub cluster: Option<String>,
-    /// Goes on although something listens where an old manager was
+    /// Continue even if something is listening at an old manager's address
     #[arg(long)]
     pub force: bool,
-    /// Does not restart `at_least_once` agents that have a mailbox; they keep their newer state, and may get messages again
+    /// Do not restart `at_least_once` agents that have a mailbox; they keep their newer state, and may receive messages again
     #[arg(long)]
     pub keep_running: bool,
-    /// Waits so long for leases to end, such as `2m`; needed where the fence was made longer after the file was saved
+    /// Minimum time to wait for leases to expire, such as `2m`; needed if the fence timeout was increased after the
+    /// backup was saved
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     wait: Option<u64>,
     /// Whether to ask first.
@@ -110,7 +111,7 @@ fn secret(path: &Path, what: &str) -> Result<Zeroizing<String>, Failure> {
 fn unusable(error: BackupError) -> Failure {
     Failure::usage(
         error.to_string(),
-        "`quorate cluster snapshot save --help` says what seals a file",
+        "see `quorate cluster snapshot save --help` for the encryption options",
     )
 }
 
@@ -141,8 +142,12 @@ pub(super) fn inspect(sealed: &Sealed, output: &Output) -> Result<(), Failure> {
     let read = sealed.key()?.read(&sealed.file, |_| Ok(()));
     let failed = |error| {
         Failure::local(
-            format!("{} can't be used: {}", sealed.file.display(), with_causes(&error)),
-            "check the file, and what opens it",
+            format!(
+                "cannot read backup {}: {}",
+                sealed.file.display(),
+                with_causes(&error)
+            ),
+            "check the file, and the passphrase or identity",
         )
     };
     let manifest = read.map_err(failed)?;
@@ -177,7 +182,7 @@ fn show(manifest: &Manifest, output: &Output) -> Result<(), Failure> {
         ("agents", manifest.agents.to_string()),
         (
             "checkpoints",
-            format!("{}, of {}", manifest.blobs, bytes(manifest.blob_bytes)),
+            format!("{} ({})", manifest.blobs, bytes(manifest.blob_bytes)),
         ),
     ];
     print(aligned(rows.map(|(what, value)| vec![what.to_owned(), value])).as_bytes())
@@ -194,8 +199,8 @@ pub(super) async fn save(context: &Context, asked: &Save) -> Result<(), Failure>
         Destination::File(path) => save_to_file(client, seal, path).await?,
         Destination::Stream(stream) | Destination::Stdout(stream) => {
             if stream.is_terminal() {
-                let next = "name a file, or redirect standard output";
-                return Err(Failure::usage("a backup is not written to a terminal", next));
+                let next = "specify a file, or redirect standard output";
+                return Err(Failure::usage("cannot write a backup to a terminal", next));
             }
             let next = "discard what was written, and try again";
             download(client, seal, stream, |error| not_saved(&asked.file, &error, next)).await?
@@ -217,8 +222,7 @@ fn not_saved(path: &Path, error: &BackupError, next: &str) -> Failure {
 
 /// Downloads to a temporary file beside `path`, and renames that when it is complete and synced.
 async fn save_to_file(client: &Client, seal: Seal, path: &Path) -> Result<Manifest, Failure> {
-    let failed =
-        |error: BackupError| not_saved(path, &error, "a file that was there is as it was; try again");
+    let failed = |error: BackupError| not_saved(path, &error, "any existing file is unchanged; try again");
     let mut partial = path.as_os_str().to_owned();
     partial.push(format!(".{:08x}.partial", rand::random::<u32>()));
     let file = File::create_new(&partial).map_err(|error| failed(error.into()))?;

@@ -82,7 +82,7 @@ fn notes(stats: &ContainerStats) -> Vec<String> {
     let mut notes = Vec::new();
     if stats.samples.is_empty() {
         notes.push(
-            "no samples: its runner has no session, or has just begun; look back further with --last".into(),
+            "no samples: the runner is not connected or has just started; try a longer time range with --last".into(),
         );
     } else {
         let managers = list(&stats.managers);
@@ -94,7 +94,7 @@ fn notes(stats: &ContainerStats) -> Vec<String> {
     if !stats.unanswered.is_empty() {
         let managers = list(&stats.unanswered);
         notes.push(format!(
-            "manager {managers} did not answer: samples it holds are missing here"
+            "manager {managers} did not respond, so its samples are missing"
         ));
     }
     notes
@@ -137,7 +137,7 @@ mod tests {
         let mut told = stats(&[1]);
         assert_eq!(notes(&told), ["1 samples, held by manager 1, 3"]);
         told.unanswered = vec![2];
-        assert!(notes(&told)[1].contains("manager 2 did not answer"));
+        assert!(notes(&told)[1].contains("manager 2 did not respond"));
         told.samples.clear();
         assert!(notes(&told)[0].starts_with("no samples"));
     }

@@ -20,21 +20,21 @@ use crate::{
 /// What can be done with API tokens.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Makes an API token and prints it, this once
+    /// Create an API token and print it; it cannot be shown again
     Create {
-        /// Its name, unique among tokens
+        /// Token name; must be unique
         name: Name,
-        /// What its holder may do
+        /// Role that determines what the token permits
         #[arg(long, value_enum)]
         role: Holder,
-        /// When it ends, such as 30m, 12h or 7d; never when left out
+        /// Time until the token expires, such as 30m, 12h or 7d [default: no expiry]
         #[arg(long, value_name = "TIME", value_parser = lifetime)]
         expires: Option<u64>,
     },
-    /// Lists API tokens, without their secrets
+    /// List API tokens, without their secrets
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Revokes API tokens
+    /// Revoke API tokens
     #[command(visible_aliases = ["rm", "remove", "delete"])]
     Revoke {
         #[command(flatten)]
@@ -47,19 +47,19 @@ pub enum Verb {
 /// What a token's holder may do.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum Holder {
-    /// Everything, managers and tokens included
+    /// Full access, including managers and tokens
     Admin,
-    /// Everything about containers, agents, configs and engines
+    /// Manage containers, agents, configs and engines
     Operator,
-    /// Reads, but nothing that may be a secret
+    /// Read-only access, except to data that may be secret
     Viewer,
-    /// What an agent may do from inside its container
+    /// The permissions of an agent inside its container
     Agent,
 }
 
 /// Seconds out of `90`, `90s`, `30m`, `12h` or `7d`.
 pub(super) fn lifetime(text: &str) -> Result<u64, String> {
-    let refused = || format!("`{text}` is not a time: write it like 90s, 30m, 12h or 7d");
+    let refused = || format!("`{text}` is not a valid duration; use a value such as 90s, 30m, 12h or 7d");
     if let Ok(seconds @ 1..) = text.parse::<u64>() {
         return Ok(seconds);
     }
@@ -123,7 +123,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
         Verb::Revoke { names, sure } => {
             let act = async |id: &str| {
                 sure.warn(&format!(
-                    "API token {id} will be revoked. Whoever uses it will be refused from now on."
+                    "API token {id} will be revoked. Requests that use it will be rejected."
                 ))
                 .await?;
                 let changed = client.revoke_token(id).await?;

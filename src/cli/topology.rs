@@ -18,7 +18,7 @@ pub(super) fn show(topology: &Topology, output: &Output) -> Result<(), Failure> 
     if !topology.unanswered.is_empty() {
         let silent: Vec<_> = topology.unanswered.iter().map(u64::to_string).collect();
         eprintln!(
-            "manager {} did not answer: its round trips are missing",
+            "manager {} did not respond, so its round-trip times are missing",
             silent.join(", ")
         );
     }
@@ -46,7 +46,7 @@ fn drawn(topology: &Topology) -> String {
         .iter()
         .any(|container| container.engine.is_none())
     {
-        lines.push("\ncontainers of no engine".to_owned());
+        lines.push("\ncontainers without an engine".to_owned());
         draw_containers(&mut lines, topology, None);
     }
     lines.push(String::new());
@@ -55,10 +55,10 @@ fn drawn(topology: &Topology) -> String {
 
 fn draw_manager(lines: &mut Vec<String>, branch: &str, manager: &ManagerNode, leads: bool) {
     let what = match (leads, manager.voter, manager.healthy) {
-        (true, _, _) => "leads",
-        (_, _, false) => "silent",
-        (_, true, true) => "follows",
-        (_, false, true) => "joins",
+        (true, _, _) => "leader",
+        (_, _, false) => "unresponsive",
+        (_, true, true) => "follower",
+        (_, false, true) => "joining",
     };
     let reaches: Vec<_> = manager
         .reaches
@@ -77,7 +77,7 @@ fn draw_engine(lines: &mut Vec<String>, engine: &EngineNode) {
     let state = word(&engine.state);
     let watched = engine.watched_by.map_or_else(String::new, |manager| {
         format!(
-            ", answers manager {manager} in {}",
+            ", responds to manager {manager} in {}",
             trip(engine.round_trip_micros)
         )
     });
@@ -196,15 +196,15 @@ mod tests {
         };
         let expected = "\
 managers
-├─ 1 10.0.0.1:7800 leads, reaches 2 in 0.25 ms
-└─ 2 10.0.0.2:7800 joins
+├─ 1 10.0.0.1:7800 leader, reaches 2 in 0.25 ms
+└─ 2 10.0.0.2:7800 joining
 
-engine docker unix:///run/docker.sock connected, answers manager 1 in 0.80 ms
+engine docker unix:///run/docker.sock connected, responds to manager 1 in 0.80 ms
 └─ inside ready, session with manager 1 in 1.23 ms
    └─ web running
 network app_default connects inside
 
-containers of no engine
+containers without an engine
 └─ lone ready
 ";
         assert_eq!(drawn(&topology), expected);

@@ -24,7 +24,9 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
             (factor > 1 && (0.0..u64::MAX as f64).contains(&bytes)).then_some(bytes.ceil() as u64)
         }
     });
-    bytes.ok_or_else(|| format!("`{text}` is no size: write it as 1000, 64KiB, 64MiB or 1GiB"))
+    bytes.ok_or_else(|| {
+        format!("`{text}` is not a valid size; use a value such as 1000, 64KiB, 64MiB or 1GiB")
+    })
 }
 
 /// Thousandths of a core out of `500m`, `1.5cores` or `0.5`. A bare whole number is thousandths, as in the API.
@@ -38,7 +40,7 @@ pub(super) fn cpu(text: &str) -> Result<u64, String> {
         }
         None => text.strip_suffix('m').unwrap_or(text).parse().ok(),
     };
-    millis.ok_or_else(|| format!("`{text}` is no share of the CPU: write it as 500m or 1.5cores"))
+    millis.ok_or_else(|| format!("`{text}` is not a valid CPU amount; use a value such as 500m or 1.5cores"))
 }
 
 /// Seconds out of `30s`, `5m` and the like. There may be none.
@@ -89,10 +91,10 @@ pub(super) fn in_spec(spec: &mut Value) -> Result<(), String> {
             let lacks_unit =
                 |text: &str| text.parse::<f64>().is_ok() && !(short == "cpu" && text.contains('.'));
             if value.as_str().is_some_and(lacks_unit) {
-                return Err(format!("`{short}` has no unit: give it one, or call it `{long}`"));
+                return Err(format!("`{short}` has no unit; add one, or use `{long}` instead"));
             }
             if fields.insert(long.to_owned(), value).is_some() {
-                return Err(format!("`{short}` and `{long}` are the same field"));
+                return Err(format!("`{short}` and `{long}` are the same field; set only one"));
             }
         }
         if let Some(value) = fields.get_mut(long)
@@ -133,7 +135,7 @@ mod tests {
             "1é",
             "99999999999GiB",
         ] {
-            assert!(size(text).unwrap_err().contains("is no size"), "{text}");
+            assert!(size(text).unwrap_err().contains("is not a valid size"), "{text}");
         }
     }
 }

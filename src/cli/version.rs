@@ -17,7 +17,7 @@ use crate::{
 /// Whose version.
 #[derive(Debug, Args)]
 pub struct Asked {
-    /// Only this program's: no manager is asked
+    /// Show only this program's version, without contacting the managers
     #[arg(long)]
     client: bool,
 }
