@@ -224,7 +224,7 @@ pub(super) async fn serve(core: Arc<Core>, stream: BoxedStream) {
                 Ok(Ok(Some(request))) => {
                     let checked = hears.terms.check(&request.vote);
                     if let Err(why) = checked.and_then(|()| check_log(&request.vote, places(&request))) {
-                        tracing::warn!(%why, "a manager sent what no leader sends; its connection is closed");
+                        tracing::warn!(%why, "received an invalid replication request from a manager; closing the connection");
                         return None;
                     }
                     hears.heard_of(&request.vote, request.leader_commit);
@@ -239,7 +239,7 @@ pub(super) async fn serve(core: Arc<Core>, stream: BoxedStream) {
                 }
                 Ok(Err(error)) => {
                     if error.is_violation() {
-                        tracing::warn!(%error, "a manager sent what no manager sends; its connection is closed");
+                        tracing::warn!(%error, "a manager violated the peer protocol; closing the connection");
                     }
                     None
                 }

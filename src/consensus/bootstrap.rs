@@ -62,13 +62,13 @@ async fn form(core: &Core, peers: BTreeMap<ManagerId, PeerInfo>) -> Result<(), S
         if lowest && missing.is_empty() {
             info!(managers = members.len(), "forming a cluster");
             if let Err(error) = core.raft.initialize(members).await {
-                warn!(%error, "the cluster was not formed");
+                warn!(%error, "cannot form the cluster");
             }
         } else if !missing.is_empty() && told.elapsed() >= TELL_EVERY {
             told = Instant::now();
             warn!(
                 missing = missing.join("; "),
-                "waiting for all managers before the cluster is formed"
+                "waiting for all managers before forming the cluster"
             );
         }
         tokio::time::sleep(ASK_EVERY).await;
@@ -104,7 +104,7 @@ async fn blank_members(
             match (probe.initialized, probe.knows) {
                 (false, _) if probe.id != *id => {
                     missing.push(format!(
-                        "manager {id}: manager {} is at {}, check the peer addresses",
+                        "manager {id}: found manager {} at {} instead, check the peer addresses",
                         probe.id, info.peer
                     ));
                     continue;
@@ -113,19 +113,21 @@ async fn blank_members(
                 // Known as itself: the others will be in touch.
                 (true, Some(known)) if known == me.incarnation => {
                     missing.push(format!(
-                        "manager {id} has a cluster with this manager and will be in touch"
+                        "manager {id} is already in a cluster that includes this manager, and will contact it"
                     ));
                     continue;
                 }
                 (true, Some(_)) => {
                     return Err(format!(
-                        "manager {} is known to the cluster with another data directory: its data were lost, so it can't come back as itself; remove it and join it as a new manager",
+                        "manager {} is registered in the cluster with a different data directory: its data was \
+                         lost, so it cannot rejoin under the same id; remove it and join it as a new manager",
                         me.id
                     ));
                 }
                 (true, None) => {
                     return Err(format!(
-                        "manager {} at {} has a cluster without manager {}: join it with a join token instead",
+                        "manager {} at {} belongs to a cluster that does not include manager {}: join that \
+                         cluster with a join token instead",
                         probe.id, info.peer, me.id
                     ));
                 }
@@ -194,7 +196,8 @@ async fn join(core: &Core, peers: Vec<(ManagerId, PeerInfo)>, info: PeerInfo) ->
             && core.peers.shut_out(error).is_some()
         {
             return Err(format!(
-                "manager {} has no right to join: it was removed, or is known by another key; start with an empty data directory and a join token",
+                "manager {} is not allowed to join: it was removed, or is registered with a different key; start \
+                 it with an empty data directory and a join token",
                 me.id
             ));
         }
@@ -202,7 +205,7 @@ async fn join(core: &Core, peers: Vec<(ManagerId, PeerInfo)>, info: PeerInfo) ->
             && told.is_none_or(|told| told.elapsed() >= TELL_EVERY)
         {
             told = Some(Instant::now());
-            warn!(manager = id, %error, "a manager does not let this one in yet; asking again");
+            warn!(manager = id, %error, "another manager has not admitted this manager yet; retrying");
         }
         if let Ok((incarnation, _)) = probed {
             let theirs = Member {
@@ -212,9 +215,11 @@ async fn join(core: &Core, peers: Vec<(ManagerId, PeerInfo)>, info: PeerInfo) ->
             let link = core.peers.link(Lane::JOIN, *id, theirs);
             let member = member.clone();
             match link.ask(&Join { member }, Duration::from_secs(10)).await {
-                Ok(Ok(())) => info!(manager = me.id, "this manager is a member"),
+                Ok(Ok(())) => info!(manager = me.id, "this manager has joined the cluster"),
                 Ok(Err(MembershipError::Invalid(why))) => return Err(why),
-                other => debug!(answer = ?other, "not added yet; asking again"),
+                other => {
+                    debug!(answer = ?other, "this manager has not been added to the cluster yet; retrying")
+                }
             }
         }
         tokio::time::sleep(ASK_EVERY).await;
@@ -244,7 +249,7 @@ pub(super) async fn found(consensus: Consensus, bootstrap: Vec<ClusterCommand>) 
             return;
         }
         if let Err(error) = try_to_found(&consensus, &bootstrap).await {
-            warn!(%error, "the cluster was not founded yet; trying again");
+            warn!(%error, "the cluster is not initialized yet; retrying");
             tokio::time::sleep(ASK_EVERY).await;
         }
     }
@@ -303,12 +308,15 @@ async fn watch_removal(core: Arc<Core>, fatal: Fatal) {
         let why = if removed > others.len() / 2 {
             format!("manager {id} was removed from its cluster")
         } else if replaced > others.len() / 2 {
-            format!("the cluster knows manager {id} by another key: its own was lost, so remove it first")
+            format!(
+                "manager {id} is registered in the cluster with a different key: its original key was lost, \
+             so remove the manager from the cluster first"
+            )
         } else {
             continue;
         };
         return fatal(Halt::Consensus(format!(
-            "{why}; to join again, start it with an empty data directory and a join token"
+            "{why}; to join again, start this manager with an empty data directory and a join token"
         )));
     }
 }

@@ -229,7 +229,7 @@ pub(super) async fn run(core: Arc<Core>) {
                 warn!(
                     manager = id,
                     ahead_ms = ahead,
-                    "a manager's wall clock is not where most managers' are: set it, best by NTP"
+                    "a manager's wall clock differs from that of most managers: correct the clock, preferably with NTP"
                 );
             }
         }

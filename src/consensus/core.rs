@@ -174,7 +174,7 @@ impl Core {
         match timeout(within, self.raft.get_read_linearizer(round)).await {
             Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index()),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("none within {within:?}")),
+            Err(_) => Err(format!("timed out after {within:?}")),
         }
     }
 
@@ -283,7 +283,7 @@ impl Core {
     fn leads(&self) -> Result<(), String> {
         match self.route() {
             Route::Here => Ok(()),
-            _ => Err("this manager does not lead".into()),
+            _ => Err("this manager is not the leader".into()),
         }
     }
 
@@ -301,7 +301,7 @@ impl Core {
         match timeout(ROUND, self.read_index_for(from, vote)).await {
             Ok(Ok(revision)) => Ok(revision),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("no quorum confirmed this manager".into()),
+            Err(_) => Err("no quorum confirmed this manager as the leader".into()),
         }
     }
 }

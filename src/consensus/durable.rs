@@ -20,7 +20,7 @@ pub(super) fn opened<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
             result => return result,
         };
         if !std::mem::replace(&mut told, true) {
-            tracing::warn!(%error, "storage waits until it can open a file");
+            tracing::warn!(%error, "too many open files; storage is waiting for a free file descriptor");
         }
         thread::sleep(TOO_MANY_OPEN);
     }

@@ -7,22 +7,24 @@ use crate::model::{ManagerId, Revision};
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
     /// It certainly had no effect: no leader took it in time.
-    #[error("no leader took the request: {0}; nothing was changed, try again")]
+    #[error("no leader accepted the request: {0}; nothing was changed, try again")]
     NotTaken(String),
     /// It was handed to a leader and its fate is not known: it may take effect, now or later.
     #[error(
-        "the request was handed on and its outcome is unknown: {0}; read before you try again, or repeat it with the same Idempotency-Key"
+        "the request was submitted, but its outcome is unknown: {0}; check whether it took effect before you try \
+         again, or repeat it with the same Idempotency-Key"
     )]
     Unknown(String),
     /// Too many proposals wait already. It had no effect.
-    #[error("this manager has as many requests waiting as it holds; nothing was changed, try again")]
+    #[error("too many pending requests on this manager; nothing was changed, try again")]
     Overloaded,
     /// This manager is stopping. It had no effect.
-    #[error("this manager is stopping; nothing was changed, ask another one")]
+    #[error("this manager is stopping; nothing was changed, try another manager")]
     Stopping,
     /// It came with a later version than all managers speak. It had no effect.
     #[error(
-        "this came with version {since}, and the cluster is at version {version}; nothing was changed: upgrade all managers, then run `quorate cluster finalize`"
+        "this request requires cluster version {since}, but the cluster is at version {version}; nothing was \
+         changed: upgrade all managers, then run `quorate cluster finalize`"
     )]
     NotFinalized {
         /// The version it came with.
@@ -35,7 +37,8 @@ pub enum ProposeError {
     NoRoom(String),
     /// It can't be replicated. It had no effect.
     #[error(
-        "the change takes {bytes} bytes, and the log takes {MAX_PROPOSAL_BYTES} at most; nothing was changed, make it smaller"
+        "the change is {bytes} bytes, over the Raft log's limit of {MAX_PROPOSAL_BYTES}; nothing was changed, \
+         reduce its size"
     )]
     TooLarge {
         /// What it takes.
@@ -47,10 +50,12 @@ pub enum ProposeError {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
     /// No leader confirmed by a quorum was reached in time.
-    #[error("no quorum confirmed a leader: {0}; try again, or ask with ?consistency=stale")]
+    #[error("no quorum confirmed a leader: {0}; try again, or read with ?consistency=stale")]
     NoQuorum(String),
     /// This manager has not applied the wanted revision in time.
-    #[error("this manager has applied revision {applied}, not {wanted} yet; try again")]
+    #[error(
+        "this manager has applied revision {applied} and has not reached revision {wanted} yet; try again"
+    )]
     Behind {
         /// What was asked for.
         wanted: Revision,
@@ -58,10 +63,10 @@ pub enum ReadError {
         applied: Revision,
     },
     /// Too many reads wait already.
-    #[error("this manager has as many requests waiting as it holds; try again")]
+    #[error("too many pending requests on this manager; try again")]
     Overloaded,
     /// This manager is stopping.
-    #[error("this manager is stopping; ask another one")]
+    #[error("this manager is stopping; try another manager")]
     Stopping,
 }
 
@@ -75,15 +80,15 @@ pub enum MembershipError {
     #[error("{0}")]
     QuorumAtRisk(String),
     /// Another change is under way; one at a time.
-    #[error("another change of the managers is under way; try again when it is done")]
+    #[error("another membership change is in progress; try again when it has finished")]
     InProgress,
     /// There is no leader, or it did not answer; whether the change was made can be seen in the status.
     #[error(
-        "the leader did not confirm the change: {0}; look at `quorate cluster managers` before you try again"
+        "the leader did not confirm the change: {0}; check `quorate cluster managers` before you try again"
     )]
     Unconfirmed(String),
     /// No leader took it in time: nothing was changed.
-    #[error("no leader took the change: {0}; nothing was changed, try again")]
+    #[error("no leader accepted the change: {0}; nothing was changed, try again")]
     NotTaken(String),
     /// A state of the cluster is in the way, and the text says which. Nothing was changed.
     #[error("{0}")]

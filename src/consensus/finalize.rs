@@ -31,7 +31,8 @@ impl Core {
         let silent = &answers.unanswered;
         if !silent.is_empty() {
             return Err(MembershipError::Conflict(format!(
-                "manager {} does not answer, and every manager has to say that it speaks version {version}: bring it back or remove it first",
+                "manager {} is not responding, and every manager must confirm that it supports cluster version \
+                 {version}: bring it back or remove it first",
                 listed(silent)
             )));
         }
@@ -39,13 +40,13 @@ impl Core {
         let older: Vec<_> = older.map(|(id, _)| *id).collect();
         if !older.is_empty() {
             return Err(MembershipError::Conflict(format!(
-                "some managers speak version {version}, and manager {} does not yet: upgrade it first",
+                "some managers support cluster version {version}, but manager {} does not: upgrade it first",
                 listed(&older)
             )));
         }
         info!(
             version,
-            "all managers speak a newer version: the cluster is finalized at it"
+            "all managers support a newer cluster version; finalizing the cluster at that version"
         );
         self.write(ClusterCommand::Finalize { version }).await?;
         // An entry right behind it that no older program can read.
@@ -99,7 +100,8 @@ pub(super) fn check(version: u16) -> io::Result<()> {
         return Ok(());
     }
     Err(newer(format!(
-        "the cluster is finalized at version {version}, and this program speaks {ours}: start this manager with a newer one; its data are whole"
+        "the cluster is finalized at version {version}, but this binary supports {ours}: start this manager with \
+         a newer binary; its data is intact"
     )))
 }
 

@@ -260,9 +260,7 @@ impl Consensus {
         match answer {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(ProposeError::Unknown("this manager stopped".into())),
-            Err(_) => Err(ProposeError::Unknown(format!(
-                "none is known within {DEADLINE:?}"
-            ))),
+            Err(_) => Err(ProposeError::Unknown(format!("timed out after {DEADLINE:?}"))),
         }
     }
 
@@ -297,7 +295,7 @@ impl Consensus {
             Ok(Ok(Ok(index))) => self.at_least(index, deadline).await,
             Ok(Ok(Err(error))) => Err(error),
             Ok(Err(_)) => Err(ReadError::Stopping),
-            Err(_) => Err(ReadError::NoQuorum(format!("none within {DEADLINE:?}"))),
+            Err(_) => Err(ReadError::NoQuorum(format!("timed out after {DEADLINE:?}"))),
         }
     }
 

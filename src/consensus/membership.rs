@@ -127,7 +127,7 @@ impl Core {
             Ok(Ok(result)) => result.map(|_| ()).map_err(into_error),
             Ok(Err(error)) => Err(MembershipError::Unconfirmed(error.to_string())),
             Err(_) => Err(MembershipError::Unconfirmed(format!(
-                "it was not committed within {CHANGE:?}"
+                "the change was not committed within {CHANGE:?}"
             ))),
         }
     }
@@ -159,8 +159,8 @@ impl Core {
         let target = self.furthest(to)?;
         let handed = self.lead_by(target).await;
         Err(MembershipError::NotTaken(match handed {
-            Ok(()) => format!("manager {target} leads now, because this one is being removed"),
-            Err(error) => format!("leadership has to be handed over first: {error}"),
+            Ok(()) => format!("leadership moved to manager {target}, because this manager is being removed"),
+            Err(error) => format!("leadership must be transferred first: {error}"),
         }))
     }
 
@@ -200,7 +200,7 @@ impl Core {
         };
         tokio::time::timeout(ROUND, confirmed).await.unwrap_or_else(|_| {
             Err(MembershipError::Unconfirmed(format!(
-                "no quorum confirmed it within {ROUND:?}"
+                "no quorum confirmed the leader within {ROUND:?}"
             )))
         })
     }
@@ -213,13 +213,14 @@ impl Core {
             return match self.standing(id) {
                 Standing::Member { incarnation } if incarnation == member.incarnation => Ok(()),
                 _ => Err(MembershipError::Invalid(format!(
-                    "manager {id} is a member with another data directory"
+                    "manager {id} is already a member, with a different data directory"
                 ))),
             };
         }
         if !state.may_join(id, member.incarnation) {
             return Err(MembershipError::Invalid(format!(
-                "manager {id} has no right to join: its id was not given to this data directory, or it was removed; start with an empty data directory and a join token"
+                "manager {id} is not allowed to join: its id was not assigned to this data directory, or it was \
+                 removed; start it with an empty data directory and a join token"
             )));
         }
         self.finish_earlier().await?;
@@ -272,13 +273,14 @@ impl Core {
         let left: BTreeSet<_> = voters.iter().copied().filter(|v| *v != id).collect();
         if left.is_empty() {
             return Err(MembershipError::QuorumAtRisk(format!(
-                "manager {id} is the only voter: it can't be removed"
+                "manager {id} is the only voter and cannot be removed"
             )));
         }
         self.quorum_works(&left).await.map_err(|silent| {
             let dead: Vec<_> = silent.iter().map(ToString::to_string).collect();
             MembershipError::QuorumAtRisk(format!(
-                "without manager {id}, {} of {} must work and only {} do: bring back or remove manager {} first",
+                "without manager {id}, a quorum needs {} of {} voters, but only {} would be healthy: bring back \
+                 or remove manager {} first",
                 quorum(left.len()),
                 left.len(),
                 left.len() - dead.len(),
@@ -323,7 +325,7 @@ impl Core {
             Some(to) if !voters.contains(&to) => return Err(MembershipError::Unknown(to)),
             Some(to) if !followers(&self.raft).get(&to).is_some_and(|f| f.healthy) => {
                 return Err(MembershipError::Conflict(format!(
-                    "manager {to} has not answered for {HEALTHY:?}: it can't lead now"
+                    "manager {to} has not responded for {HEALTHY:?}, so it cannot become the leader now"
                 )));
             }
             Some(to) => to,
@@ -344,7 +346,7 @@ impl Core {
     }
 
     pub(super) async fn lead_by(&self, target: ManagerId) -> Result<(), MembershipError> {
-        info!(to = target, "handing leadership over");
+        info!(to = target, "transferring leadership");
         self.raft
             .trigger()
             .transfer_leader(target)
@@ -358,7 +360,7 @@ impl Core {
             self.leader_change(Duration::from_millis(20)).await;
         }
         Err(MembershipError::Unconfirmed(format!(
-            "manager {target} does not lead after {DEADLINE:?}"
+            "manager {target} did not become the leader within {DEADLINE:?}"
         )))
     }
 }
@@ -376,7 +378,7 @@ pub(super) async fn tend(core: Arc<Core>) {
             continue;
         };
         if let Err(error) = core.settle().await {
-            warn!(%error, "the managers' membership is not settled yet; it will be tried again");
+            warn!(%error, "cannot complete a pending membership change yet; retrying");
         }
     }
 }
@@ -395,7 +397,7 @@ impl Core {
         let state = self.confirmed_state().await?;
         let retired = |id: &ManagerId| matches!(self.standing(*id), Standing::Member { incarnation } if !state.may_join(*id, incarnation));
         if let Some(id) = learners.clone().find(retired) {
-            info!(manager = id, "removing a manager whose removal was left half-way");
+            info!(manager = id, "completing the interrupted removal of a manager");
             return self.forget(id).await;
         }
         let last = self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
@@ -417,7 +419,8 @@ impl Core {
         voters.insert(id);
         if let Err(silent) = self.quorum_works(&voters).await {
             return Err(MembershipError::QuorumAtRisk(format!(
-                "manager {id} has caught up and can't vote yet: with it, {} of {} must work, and {silent:?} do not",
+                "manager {id} has caught up but cannot become a voter yet: a quorum would need {} of {} voters, \
+                 and managers {silent:?} are not responding",
                 quorum(voters.len()),
                 voters.len()
             )));

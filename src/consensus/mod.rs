@@ -1,13 +1,13 @@
-//! Raft, its log, its snapshots, and what it asks other managers. The only user of openraft and sled.
+//! Raft consensus: the replicated log, its snapshots, and the Raft requests between managers.
 //!
-//! The rest of the program sees one handle, [`Consensus`]: propose a command, read the state
-//! (linearizable or as it is here), watch it change, ask who leads. What lies behind it:
+//! This is the only module that uses openraft and sled. The rest of the program uses one handle, [`Consensus`], to propose
+//! a command, read the state (linearizably or from the local copy), watch it for changes, and find the leader.
 //!
-//! - a proposal goes to the proposer, which drains what waits into one batch and hands it to the
-//!   local raft core on the leader, or to the leader in one frame from anywhere else;
-//! - a linearizable read joins the next ReadIndex round, which all reads waiting on this manager
-//!   share, and then waits until the local state has applied that index;
-//! - apply publishes an immutable [`State`] after each batch: readers never block it.
+//! - Pending proposals are combined into one batch. The leader passes the batch to its local Raft core, and any other
+//!   manager forwards it to the leader in one frame.
+//! - A linearizable read joins the next ReadIndex round, which all pending reads on this manager share, and then waits
+//!   until the local state has applied that index.
+//! - An immutable [`State`] is published after each applied batch, so readers never block the state machine.
 
 mod append;
 mod bootstrap;

@@ -113,8 +113,8 @@ impl Peer {
         // The log counts these lines when they repeat. An answer that is late now and then is no news.
         let (manager, at) = (self.target, &self.member.info.peer);
         match &error {
-            AskError::NotSent(_) => tracing::warn!(manager, %at, %error, "a manager can't be reached"),
-            AskError::Refused(_) => tracing::warn!(manager, %at, %error, "a manager refuses"),
+            AskError::NotSent(_) => tracing::warn!(manager, %at, %error, "a manager is unreachable"),
+            AskError::Refused(_) => tracing::warn!(manager, %at, %error, "a manager rejected a Raft request"),
             AskError::Lost(_) => {}
         }
         match error {
@@ -161,7 +161,7 @@ impl Peer {
     fn warn_of_loss(&self) {
         tracing::warn!(
             manager = self.target,
-            "a manager has lost entries that it had acknowledged; they are sent again, but check its disk"
+            "a manager has lost entries that it had acknowledged; resending them, but check that manager's disk"
         );
     }
 

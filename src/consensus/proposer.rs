@@ -144,9 +144,11 @@ impl Pending {
     /// Answers at the deadline.
     fn give_up(self) {
         let why = if self.behind {
-            format!("the leader's disk has fallen behind, and nobody else led within {DEADLINE:?}")
+            format!(
+                "the leader's disk has fallen behind, and no other manager became the leader within {DEADLINE:?}"
+            )
         } else {
-            format!("none did within {DEADLINE:?}")
+            format!("timed out after {DEADLINE:?}")
         };
         // An earlier offer may still take effect.
         let error = if self.uncertain {
@@ -230,7 +232,8 @@ async fn admit(core: &Core, proposals: Vec<Proposal>, deadline: Instant) -> Vec<
         None => offered.next(),
         Some((why, None)) => Some(Offered::NoRoom(why)),
         Some((_, Some(_))) if !applied => Some(Offered::Unknown(
-            "there is no room for it, and an earlier attempt may still take effect".into(),
+            "the managers are low on disk space or memory, but an earlier attempt may still take effect"
+                .into(),
         )),
         Some((why, Some(key))) => {
             Some(first_answer(core, &key).map_or(Offered::NoRoom(why), Offered::Answered))
@@ -292,8 +295,8 @@ async fn append(core: &Core, mut proposals: Vec<Proposal>, deadline: Instant) ->
             Ok(Some(Ok(Err(ClientWriteError::ForwardToLeader(_))))) => Offered::NotTaken,
             Ok(Some(Ok(Err(error)))) => Offered::Unknown(error.to_string()),
             Ok(Some(Err(fatal))) => Offered::Unknown(fatal.to_string()),
-            Ok(None) => Offered::Unknown("raft gave no answer".into()),
-            Err(_) => Offered::Unknown("no quorum confirmed it in time".into()),
+            Ok(None) => Offered::Unknown("Raft returned no result".into()),
+            Err(_) => Offered::Unknown("no quorum confirmed the request in time".into()),
         });
     }
     offers
@@ -334,7 +337,7 @@ async fn ask_leader(
     // A leader that fell silently must not hold its proposals until their deadline.
     let answer = tokio::select! {
         answer = links.proposals.ask(&proposals, limit) => answer,
-        () = core.leads_no_more(links.leader) => Err(AskError::Lost("another manager leads now".into())),
+        () = core.leads_no_more(links.leader) => Err(AskError::Lost("the leader has changed".into())),
     };
     failpoint!("forwarded");
     Ok(match answer {
@@ -355,10 +358,12 @@ async fn ask_leader(
         Err(AskError::NotSent(_)) => batch,
         Err(AskError::Refused(_)) => return Err(batch),
         Ok(_) => settle_all(batch, &|| {
-            Offered::Unknown("the leader's answer makes no sense".into())
+            Offered::Unknown("the leader sent an invalid response".into())
         }),
         Err(error) => settle_all(batch, &|| {
-            Offered::Unknown(format!("the leader was lost on the way: {error}"))
+            Offered::Unknown(format!(
+                "lost contact with the leader during the request: {error}"
+            ))
         }),
     })
 }
@@ -370,7 +375,7 @@ pub(super) async fn take_forwarded(
 ) -> Vec<Result<Reply, ForwardError>> {
     let into_result = |offered| match offered {
         Offered::Answered(reply) => Ok(reply),
-        Offered::NotTaken => Err(ForwardError::NotTaken("this manager does not lead".into())),
+        Offered::NotTaken => Err(ForwardError::NotTaken("this manager is not the leader".into())),
         Offered::Behind => Err(ForwardError::Behind),
         Offered::NoRoom(why) => Err(ForwardError::NoRoom(why)),
         Offered::Unknown(why) => Err(ForwardError::Unknown(why)),

@@ -1,12 +1,12 @@
-//! Whether managers have room for more: on the disk of their log, and in the memory that they may use.
+//! Tracks each manager's disk and memory pressure, and limits writes before either runs out.
 //!
-//! A log whose disk runs full in the middle of a write may be damaged, and a manager that was ended for want of
-//! memory is ended again at each start. So each manager looks at what it has left before that, and tells the leader.
+//! A log whose disk fills up during a write may be damaged, and a manager that was killed for lack of memory is killed
+//! again at each start. So each manager monitors the free space on its log's disk and its free memory, and reports to the leader.
 //!
-//! - Once no quorum has room, the leader refuses what adds something. What takes away, runners and control loops go
-//!   on: they need little, and are how room comes back.
-//! - A leader without room hands over to a manager that has some; see [`step_down`](super::step_down).
-//! - A manager whose disk is all but full takes no entries. It stays a member, and catches up once there is room.
+//! - When no quorum has enough capacity, the leader rejects requests that add data. Deletions, runners and control loops
+//!   continue: they need little, and they are how capacity is freed.
+//! - A leader that is low on capacity transfers leadership to a manager that is not.
+//! - A manager whose disk is almost full accepts no entries. It remains a member, and catches up once space is freed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -151,7 +151,7 @@ impl Room {
         }
         match levels.memory {
             Some(memory) if memory.free < more(memory.size / 5, was_low) => {
-                Self::Low(told(memory, "of the memory that it may use"))
+                Self::Low(told(memory, "of its usable memory"))
             }
             _ => Self::Ample,
         }
@@ -190,7 +190,9 @@ impl Admission {
         let short = rooms.iter().filter_map(|(id, room)| Some((id, room.left()?)));
         let short: BTreeMap<_, _> = short.filter(|(id, _)| voters.contains(id)).collect();
         if let Some(Room::None(left)) = rooms.get(&me) {
-            return Self::Nothing(format!("the leader, manager {me}, has {left}: free some"));
+            return Self::Nothing(format!(
+                "the leader, manager {me}, has only {left}: free up disk space"
+            ));
         }
         let have_room = voters
             .iter()
@@ -204,7 +206,8 @@ impl Admission {
             .map(|(id, left)| format!("manager {id} has {left}"))
             .collect();
         Self::NothingNew(format!(
-            "too few managers have room for more: {}; free some, or delete what is not needed",
+            "too few managers have enough free disk space and memory: {}; free some up, or delete objects that \
+             you no longer need",
             short.join(", ")
         ))
     }
@@ -287,7 +290,7 @@ pub(super) async fn run(core: Arc<Core>, dir: PathBuf, gauge: Gauge) {
             Ok(looked) => looked,
             Err(error) => {
                 // Too many open files, say.
-                tracing::debug!(%error, "what is left of the disk is not known");
+                tracing::debug!(%error, "cannot determine the free disk space");
                 continue;
             }
         };
@@ -324,12 +327,14 @@ pub(super) async fn run(core: Arc<Core>, dir: PathBuf, gauge: Gauge) {
 /// Says in the log what has changed, once.
 fn tell(before: &Room, now: &Room) {
     match now {
-        Room::Ample if before.is_short() => tracing::info!("there is room again"),
+        Room::Ample if before.is_short() => {
+            tracing::info!("this manager has enough free disk space and memory again")
+        }
         Room::Low(left) if !matches!(before, Room::Low(_)) => {
-            tracing::warn!(%left, "this manager has no room for more: free some before its storage fails");
+            tracing::warn!(%left, "this manager is low on disk space or memory: free some up before its storage fails");
         }
         Room::None(left) if !matches!(before, Room::None(_)) => {
-            tracing::error!(%left, "this manager's disk is all but full: it takes no entries until there is room");
+            tracing::error!(%left, "this manager's disk is almost full: it accepts no log entries until space is freed");
         }
         _ => {}
     }

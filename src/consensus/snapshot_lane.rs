@@ -99,7 +99,9 @@ pub(super) async fn send(
     }
     match step(&mut channel, &Piece::End).await? {
         Taken::Installed(answer) => Ok(answer),
-        _ => Err(AskError::Refused("it did not say that it is in place".into())),
+        _ => Err(AskError::Refused(
+            "the receiver did not confirm that it installed the snapshot".into(),
+        )),
     }
 }
 
@@ -113,14 +115,14 @@ async fn step(channel: &mut Channel, piece: &Piece) -> Result<Taken, AskError> {
                 Ok(Ok(Some(Taken::Busy))) => {}
                 Ok(Ok(Some(Taken::Failed(why)))) => return Err(AskError::Refused(why)),
                 Ok(Ok(Some(taken))) => return Ok(taken),
-                Ok(Ok(None)) => return Err(lost("the connection ended".into())),
+                Ok(Ok(None)) => return Err(lost("the connection closed".into())),
                 Ok(Err(error)) => return Err(lost(error.to_string())),
-                Err(_) => return Err(lost(format!("no sign of life within {STUCK:?}"))),
+                Err(_) => return Err(lost(format!("the receiver was unresponsive for {STUCK:?}"))),
             }
         }
     };
     let exchange = timeout(STEP, try_join(sent, answered)).await;
-    let ((), taken) = exchange.map_err(|_| lost(format!("none within {STEP:?}")))??;
+    let ((), taken) = exchange.map_err(|_| lost(format!("timed out after {STEP:?}")))??;
     Ok(taken)
 }
 
@@ -174,7 +176,7 @@ async fn take(core: &Core, arriving: &mut Option<Arriving>, piece: Piece) -> Res
     let begun = arriving.take();
     // The leader tries again, and finds out when there is room.
     if !matches!(piece, Piece::End) && !core.rooms.takes_entries() {
-        return Err("this manager's disk is all but full".into());
+        return Err("this manager's disk is almost full".into());
     }
     match (piece, begun) {
         (Piece::Begin { vote, meta }, _) => {
@@ -192,7 +194,9 @@ async fn take(core: &Core, arriving: &mut Option<Arriving>, piece: Piece) -> Res
         (Piece::End, Some(Arriving { vote, meta, receiver })) => {
             core.install(vote, meta, receiver).await.map(Taken::Installed)
         }
-        (Piece::Part(_) | Piece::End, None) => Err("no snapshot was begun, or a part of it failed".into()),
+        (Piece::Part(_) | Piece::End, None) => {
+            Err("no snapshot transfer was started, or an earlier part failed".into())
+        }
     }
 }
 

@@ -119,19 +119,19 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The log.
-    #[error("the log can't be used")]
+    #[error("cannot use the Raft log")]
     Log(#[from] OpenError),
     /// The snapshots.
-    #[error("the snapshots can't be used")]
+    #[error("cannot use the snapshots")]
     Snapshots(#[from] SnapshotError),
     /// What the latest snapshot holds.
-    #[error("the latest snapshot can't be taken up")]
+    #[error("cannot load the latest snapshot")]
     Machine(#[from] io::Error),
     /// Raft's settings contradict each other.
-    #[error("raft refuses its settings")]
+    #[error("invalid Raft settings")]
     Settings(#[from] openraft::ConfigError),
     /// Raft did not start on what is stored.
-    #[error("raft does not start: {0}")]
+    #[error("cannot start Raft: {0}")]
     Raft(String),
 }
 
@@ -176,7 +176,7 @@ impl Running {
     /// Stops. Leadership should be handed over before, by [`Consensus::transfer_leadership`].
     pub async fn stop(&self) {
         if let Err(error) = self.core.raft.shutdown().await {
-            warn!(%error, "raft did not stop cleanly");
+            warn!(%error, "Raft did not stop cleanly");
         }
         self.tasks.iter().for_each(JoinHandle::abort);
         self.core.log.close().await;

@@ -168,7 +168,7 @@ pub(super) fn apply_entry(state: &mut State, membership: &mut StoredMembership, 
 /// Reads and decodes all of a snapshot; blocks.
 pub(super) fn read_state(file: &SnapshotFile) -> io::Result<State> {
     let unusable = |error: SnapshotError| {
-        let why = format!("a snapshot can't be used: {}", with_causes(&error));
+        let why = format!("cannot use a snapshot: {}", with_causes(&error));
         match error {
             SnapshotError::Newer(_) => newer(why),
             _ => io::Error::new(io::ErrorKind::InvalidData, why),
@@ -183,7 +183,7 @@ pub(super) fn decode_meta(file: &SnapshotFile) -> io::Result<SnapshotMeta> {
     postcard::from_bytes(file.meta()).map_err(|error| {
         io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("a snapshot's head does not decode: {error}"),
+            format!("cannot decode a snapshot's metadata: {error}"),
         )
     })
 }

@@ -242,12 +242,14 @@ pub(super) async fn run_watch(raft: Raft, fatal: Fatal) {
     let mut changes = raft.server_metrics();
     while changes.changed().await.is_ok() {}
     let ended = raft.metrics().borrow_watched().running_state.clone();
-    let why = |error| format!("the raft core ended: {error}");
+    let why = |error| format!("the Raft core stopped: {error}");
     match ended {
         Err(openraft::error::Fatal::Stopped) => {}
         Err(error @ openraft::error::Fatal::StorageError(_)) => fatal(Halt::Storage(why(error))),
         Err(error) => fatal(Halt::Consensus(why(error))),
-        Ok(()) => fatal(Halt::Consensus("the raft core ended without a word".into())),
+        Ok(()) => fatal(Halt::Consensus(
+            "the Raft core stopped without reporting an error".into(),
+        )),
     }
 }
 

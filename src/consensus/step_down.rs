@@ -48,10 +48,16 @@ impl Faults {
 
     fn worst(self) -> Option<&'static str> {
         let all = [
-            (self.is_full, "its disk is all but full"),
-            (self.is_behind, "its disk has fallen behind the others'"),
-            (self.is_far_off, "its wall clock is far from most managers'"),
-            (self.is_short, "it has no room for more"),
+            (self.is_full, "its disk is almost full"),
+            (
+                self.is_behind,
+                "its disk has fallen behind those of the other managers",
+            ),
+            (
+                self.is_far_off,
+                "its wall clock is far from that of most managers",
+            ),
+            (self.is_short, "it is low on disk space or memory"),
         ];
         all.into_iter().find_map(|(is_so, why)| is_so.then_some(why))
     }
@@ -73,8 +79,10 @@ pub(super) async fn run(core: Arc<Core>) {
             continue;
         };
         match core.step_down(own, before).await {
-            Ok(()) => warn!(why, "this manager has handed leadership over"),
-            Err(error) => debug!(why, %error, "this manager should not lead, and nobody leads better"),
+            Ok(()) => warn!(why, "this manager has transferred leadership"),
+            Err(error) => {
+                debug!(why, %error, "this manager should step down, but could not transfer leadership to a healthier manager")
+            }
         }
     }
 }

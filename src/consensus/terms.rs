@@ -38,7 +38,8 @@ impl Terms {
         };
         if term > most {
             return Err(format!(
-                "term {term} is refused: elections lead to no term beyond {most} from what this manager has seen"
+                "term {term} is rejected as implausible: given the terms that this manager has seen, elections \
+                 cannot have passed term {most}"
             ));
         }
         self.0.fetch_max(term, Ordering::Relaxed);
@@ -57,7 +58,9 @@ pub(super) fn check_log<'a>(
     let term = vote.leader_id.term;
     let mut places = places.into_iter().flatten();
     match places.find(|place| place.committed_leader_id().term > term) {
-        Some(later) => Err(format!("{later} can't be in the log of a manager in term {term}")),
+        Some(later) => Err(format!(
+            "entry {later} cannot be in the log of a manager in term {term}"
+        )),
         None => Ok(()),
     }
 }

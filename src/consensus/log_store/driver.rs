@@ -88,7 +88,10 @@ fn look<C: RaftTypeConfig>(
         if looks == watch.patience {
             let hung = io::Error::new(
                 io::ErrorKind::TimedOut,
-                format!("the disk has not answered for {:?}", watch.every * watch.patience),
+                format!(
+                    "the disk has not responded for {:?}",
+                    watch.every * watch.patience
+                ),
             );
             shared.fail("writing the log", &hung);
         }

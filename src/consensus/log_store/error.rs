@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The directory is in use.
-    #[error("another manager runs on this directory ({}): stop it first, or choose another data directory", .0.display())]
+    #[error("another manager is using this directory ({}): stop it first, or choose another data directory", .0.display())]
     Locked(PathBuf),
     /// The file system refused; the log itself may be fine.
     #[error("cannot use the log directory {}: check that it exists, is writable and has free space", .dir.display())]
@@ -21,7 +21,8 @@ pub enum OpenError {
     },
     /// What is on disk is damaged or incomplete. Going on could lose acknowledged entries or vote
     /// twice, so it is never attempted.
-    #[error("the log in {} is damaged: this node is lost: remove its data and join it again as a new manager", .dir.display())]
+    #[error("the log in {} is damaged, and this manager cannot be recovered: remove its data and \
+             join it again as a new manager", .dir.display())]
     Damaged {
         /// The log's directory.
         dir: PathBuf,
@@ -30,7 +31,8 @@ pub enum OpenError {
         source: Damage,
     },
     /// It is whole, and a newer program has written to it what this one does not know.
-    #[error("the log in {} was written by a newer version of Quorate, after the cluster was finalized at that: start this manager with it; its data are whole", .dir.display())]
+    #[error("the log in {} was written by a newer version of Quorate after the cluster was finalized at that \
+     version: start this manager with that version; its data is intact", .dir.display())]
     Newer {
         /// The log's directory.
         dir: PathBuf,
@@ -39,7 +41,8 @@ pub enum OpenError {
         source: RowError,
     },
     /// Its rows have a format or a key that this release does not write.
-    #[error("the log in {} has a format that this release does not know, and may come from another release: keep it, and start this manager with that release or see docs/upgrading.md", .dir.display())]
+    #[error("the log in {} has an unknown format and may come from another release: keep it, and start this \
+     manager with that release or see docs/upgrading.md", .dir.display())]
     Format {
         /// The log's directory.
         dir: PathBuf,
@@ -98,10 +101,12 @@ pub enum Damage {
         to: u64,
     },
     /// Two rows hold the same entry.
-    #[error("entry {0} is there twice")]
+    #[error("entry {0} is stored twice")]
     Overlap(u64),
     /// An intact row is not the one that belongs here.
-    #[error("the entries from {0} on do not continue those before them: an older version of a row came back")]
+    #[error(
+        "the entries starting at {0} do not follow from the previous entries: a row has reverted to an earlier write"
+    )]
     Stale(u64),
     /// A part of a large entry is missing.
     #[error("a part of entry {0} is missing")]
@@ -115,10 +120,12 @@ pub enum Damage {
         durable: u64,
     },
     /// The entry at the watermark is another one than was made durable.
-    #[error("entry {0} is not the one that was made durable")]
+    #[error("entry {0} differs from the entry that was synced to disk")]
     ChangedEntry(u64),
     /// An older vote came back, so this node could vote twice in a term.
-    #[error("the saved vote is older (number {found}) than the one that was made durable (number {durable})")]
+    #[error(
+        "the saved vote (number {found}) is older than the vote that was synced to disk (number {durable})"
+    )]
     LostVote {
         /// The number of the vote that is still there; 0 for none.
         found: u64,

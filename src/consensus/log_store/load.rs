@@ -193,7 +193,7 @@ fn check_index(key: &[u8], index: u64) -> Result<(), row::RowError> {
     if index > LAST_INDEX {
         return Err(row::RowError::Malformed(
             row::show_key(key),
-            "no log gets to this index",
+            "the log index is out of range",
         ));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The Raft log and vote, on sled, with a true fsync before anything is acknowledged.
+//! Durable storage for the Raft log and vote, on sled.
 //!
 //! ```text
 //!  openraft ── append, truncate, purge, vote ──> LogStore ──queue──> Writer (one thread)
@@ -7,16 +7,16 @@
 //!                                                              LogDisk (sled) + watermark
 //! ```
 //!
-//! Invariants:
+//! Guarantees:
 //!
-//! - What is acknowledged is durable: a callback is completed, a vote answered, after `fdatasync`.
-//! - One queue, one writer, strict order; a turn takes all that waits and syncs once.
-//! - An entry can be read as soon as `append` returns, before it is durable.
-//! - Nothing damaged is served: each row and the order of rows are checked when the log is opened and
-//!   when it is read. A log that is not whole is refused, see [`OpenError`].
-//! - After the first error nothing more is written; the [`FatalHook`] is called once.
+//! - Acknowledged writes are durable: a callback completes, and a vote is acknowledged, only after `fdatasync`.
+//! - Writes are strictly ordered, through one queue and one writer. Each batch takes all queued writes and syncs once.
+//! - An entry is readable as soon as `append` returns, before it is durable.
+//! - Damaged data is never returned: each row and the order of rows are verified when the log is opened and when it is
+//!   read. A damaged or incomplete log fails to open, see [`OpenError`].
+//! - After the first error nothing more is written, and the [`FatalHook`] is called once.
 //!
-//! Not here: snapshots ([`snapshot_store`](super::snapshot_store)), and what entries mean.
+//! This module does not store snapshots or interpret entries.
 
 mod disk;
 mod driver;

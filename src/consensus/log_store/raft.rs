@@ -158,7 +158,7 @@ where
         let first = entry_index::<C>(first);
         if view.last.is_some() && first != view.end() {
             let hole = format!(
-                "entries from {first} on do not continue a log that ends before {}",
+                "cannot append entries starting at {first}: the next index of the log is {}",
                 view.end()
             );
             return Err(io::Error::new(io::ErrorKind::InvalidInput, hole));

@@ -116,7 +116,7 @@ where
             if *first > next || entries.len() as u64 != end - range.start {
                 let hole = corrupt(RowError::Malformed(
                     format!("l|{first}"),
-                    "entries before it are missing",
+                    "the preceding entries are missing",
                 ));
                 return Err(self.fail("reading the log", &hole));
             }
@@ -144,12 +144,12 @@ pub(super) fn read_payload(disk: &dyn LogDisk, first: u64, chunk: Chunk) -> io::
         let bytes = disk.get(&key)?.ok_or_else(|| malformed("the row is missing"))?;
         let (head, piece) = row::decode_row(&key, &bytes).map_err(corrupt)?;
         if (head.part, head.parts, head.count) != (part, chunk.parts, chunk.count) {
-            return Err(malformed("the row is not the one that was written"));
+            return Err(malformed("the row differs from the row that was written"));
         }
         let before = match chain {
             None => head.chain_before,
             Some((before, after)) if after == head.chain_before => before,
-            Some(_) => return Err(malformed("the part does not continue the one before")),
+            Some(_) => return Err(malformed("the part does not follow from the previous part")),
         };
         chain = Some((before, head.chain_after));
         payload.extend_from_slice(piece);
@@ -175,7 +175,7 @@ pub(super) fn decode_chunk<C: RaftTypeConfig>(
             if entry_index::<C>(&entry) != index {
                 return Err(corrupt(RowError::Malformed(
                     row::show_key(&key),
-                    "an entry has another index",
+                    "an entry has an unexpected index",
                 )));
             }
             entries.push(entry);

@@ -50,13 +50,13 @@ pub enum RowError {
     #[error("the entries of row {0} fail their checksum")]
     Payload(String),
     /// A format this version does not know.
-    #[error("row {0} has format {1}, this version reads format {FORMAT}")]
+    #[error("row {0} has format {1}, but this version reads format {FORMAT}")]
     Format(String, u8),
     /// The checksum holds but the content cannot be.
     #[error("row {0} cannot be decoded: {1}")]
     Malformed(String, &'static str),
     /// The checksums hold, and an entry is none that this version knows.
-    #[error("row {0} holds an entry that this version of Quorate does not know")]
+    #[error("row {0} contains an entry that this version of Quorate does not recognize")]
     Newer(String),
     /// A key that no version of this store writes.
     #[error("unexpected row {0}")]
@@ -185,17 +185,17 @@ pub(super) fn entry_ranges(key: &[u8], payload: &[u8], count: u32) -> Result<Vec
     while at < payload.len() {
         let length = payload
             .get(at..at + LENGTH)
-            .ok_or_else(|| malformed("an entry's length is cut off"))?;
+            .ok_or_else(|| malformed("an entry's length is truncated"))?;
         let length = u32::from_le_bytes([length[0], length[1], length[2], length[3]]) as usize;
         let end = at + LENGTH + length;
         if end > payload.len() {
-            return Err(malformed("an entry is cut off"));
+            return Err(malformed("an entry is truncated"));
         }
         ranges.push(at..end);
         at = end;
     }
     if ranges.len() != count as usize {
-        return Err(malformed("the number of entries is not what the head says"));
+        return Err(malformed("the number of entries does not match the row header"));
     }
     Ok(ranges)
 }
@@ -227,7 +227,7 @@ pub(super) fn decode_value<V: DeserializeOwned>(key: &[u8], row: &[u8]) -> Resul
         return Err(RowError::Format(show_key(key), head[0]));
     }
     postcard::from_bytes(value)
-        .map_err(|_| RowError::Malformed(show_key(key), "the value is of another version or type"))
+        .map_err(|_| RowError::Malformed(show_key(key), "the value has an unexpected version or type"))
 }
 
 fn checksum(key: &[u8], bytes: &[u8]) -> u32 {

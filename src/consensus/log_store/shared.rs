@@ -16,7 +16,7 @@ pub enum Failure {
     #[error("{0}")]
     Storage(String),
     /// It is whole, and holds what only a newer program knows.
-    #[error("{0}: start this manager with a newer version of Quorate; its data are whole")]
+    #[error("{0}: start this manager with a newer version of Quorate; its data is intact")]
     Newer(String),
 }
 
@@ -134,7 +134,7 @@ impl<C: RaftTypeConfig> Shared<C> {
             (view.stopped.clone(), first)
         };
         if first {
-            tracing::error!(%why, "the log cannot go on");
+            tracing::error!(%why, "the Raft log has stopped after a fatal error");
             let row = error.get_ref().and_then(|why| why.downcast_ref());
             (self.fatal)(match row {
                 Some(RowError::Newer(_)) => Failure::Newer(why),

@@ -397,7 +397,7 @@ impl<C: RaftTypeConfig> Writer<C> {
         if !self.failed
             && let Err(e) = self.tidy()
         {
-            self.fail("tidying the log", &e);
+            self.fail("cleaning up the log", &e);
         }
     }
 

@@ -22,7 +22,7 @@ const BUFFER: usize = 1 << 18;
 
 /// An intact snapshot has a format that this release does not read. All formats share the head and the trailer.
 #[derive(Debug, thiserror::Error)]
-#[error("it has format {0}, this version reads format {FORMAT}")]
+#[error("the file has format {0}, but this version reads format {FORMAT}")]
 pub(super) struct OtherFormat(u32);
 
 /// Writes a whole snapshot.
@@ -87,16 +87,16 @@ impl SnapshotFile {
     pub(in crate::consensus) fn check(file: Arc<dyn SnapshotData>) -> io::Result<Self> {
         let bytes = file.size()?;
         if bytes < (HEAD + TRAILER) as u64 {
-            return Err(invalid("it is cut off"));
+            return Err(invalid("the file is truncated"));
         }
         let mut head = [0; HEAD];
         file.read_exact_at(&mut head, 0)?;
         if head[..8] != *MAGIC {
-            return Err(invalid("it is not a snapshot"));
+            return Err(invalid("the file is not a snapshot"));
         }
         let length = u32_at(&head, 20);
         if length > MAX_META || u64::from(length) + ((HEAD + TRAILER) as u64) > bytes {
-            return Err(invalid("its metadata is cut off"));
+            return Err(invalid("the file's metadata is truncated"));
         }
         let mut meta = vec![0; length as usize];
         file.read_exact_at(&mut meta, HEAD as u64)?;
@@ -209,11 +209,11 @@ impl PayloadReader {
         let mut trailer = [0; TRAILER];
         self.file.read_exact_at(&mut trailer, self.end)?;
         if trailer[..8] != *END {
-            return Err(invalid("it is cut off, or longer than it was"));
+            return Err(invalid("the file is truncated or has extra bytes"));
         }
         self.crc.update(&trailer[..8]);
         if self.crc.clone().finalize() != u32_at(&trailer, 8) {
-            return Err(invalid("it fails its checksum"));
+            return Err(invalid("the file fails its checksum"));
         }
         self.checked = true;
         Ok(())

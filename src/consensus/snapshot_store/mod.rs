@@ -1,23 +1,25 @@
-//! Snapshots as files: written aside, synced, checked, and then kept, which is a rename.
+//! Stores Raft snapshots as files.
+//!
+//! A snapshot is written to a temporary file, synced, verified, and then committed with a rename.
 //!
 //! ```text
-//! <dir>/snapshot-<log index, 20 digits>     the one that counts
-//! <dir>/<number>.tmp                        one that is being written or received, or waits to be kept
+//! <dir>/snapshot-<log index, 20 digits>     the current snapshot
+//! <dir>/<number>.tmp                        a snapshot that is being written or received, or is not committed yet
 //! ```
 //!
-//! **A snapshot is kept when the log goes with it.** The newest one is what a manager starts from, with the log behind
-//! it. So whoever keeps one sees to it that the log here has no other entries for what the snapshot covers, durably:
-//! else a manager that dies in between starts with two histories, which raft takes for damage.
+//! **Commit a snapshot only when the log is consistent with it.** A manager starts from the newest snapshot and the log
+//! entries after it. The caller must first ensure, durably, that the local log has no conflicting entries in the range that
+//! the snapshot covers. Otherwise a manager that crashes in between starts with two histories, which Raft treats as damage.
 //!
-//! **If the process dies between two steps:** before the rename the temporary file is removed at the next open, and
-//! the snapshot before it counts. After the rename, before the directory is synced: a power cut may undo the rename;
-//! nobody was told of the new snapshot yet, so no log was purged for it. After that, before the older one is removed:
-//! the next open removes it.
+//! **Crash safety.** After a crash before the rename, the next open removes the temporary file, and the previous snapshot
+//! remains current. Between the rename and the directory sync, a power failure may undo the rename; the new snapshot has not
+//! been reported yet, so no log entries were purged for it. After a crash between the sync and the removal of the older
+//! snapshot, the next open removes that snapshot.
 //!
-//! The order is by log index, not by time: a snapshot built here may be finished after a newer one
-//! was received, and must not take its place.
+//! Snapshots are ordered by log index, not by time: a locally built snapshot may finish after a newer one was received, and
+//! must not replace it.
 //!
-//! All calls block. Not here: what the metadata and the payload mean.
+//! All calls block. This module does not interpret the metadata or the payload.
 
 pub(super) mod files;
 pub(super) mod format;
@@ -54,7 +56,8 @@ pub enum SnapshotError {
         source: io::Error,
     },
     /// The newest snapshot here is damaged. The log behind it is purged, so the state is gone.
-    #[error("the snapshot {} is damaged: this node is lost: remove its data and join it again as a new manager", .path.display())]
+    #[error("the snapshot {} is damaged, and this manager cannot be recovered: remove its data and \
+             join it again as a new manager", .path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -214,7 +217,7 @@ impl SnapshotStore {
         }
         if let Err(error) = self.prune() {
             // The new snapshot is safe; the old one goes at the next one or the next open.
-            tracing::warn!(%error, "old snapshots could not be removed");
+            tracing::warn!(%error, "cannot remove old snapshots");
         }
         Ok(snapshot)
     }
@@ -370,7 +373,7 @@ fn open_checked(
     if snapshot.index() != index {
         return Err(damaged(io::Error::new(
             io::ErrorKind::InvalidData,
-            "it is another snapshot than its name says",
+            "the snapshot's log index does not match its file name",
         )));
     }
     Ok(snapshot)

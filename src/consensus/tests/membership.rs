@@ -70,7 +70,7 @@ async fn a_joiner_is_promoted_and_a_removed_manager_is_refused() {
     let known = vec![(2, info(2)), (3, info(3))];
     let mut again = Manager::start(&net, 4, 104, dir, BootstrapMode::Join(known)).await;
     let why = again.fatal.recv().await.unwrap();
-    assert!(why.contains("no right to join"), "{why}");
+    assert!(why.contains("not allowed to join"), "{why}");
     managers.remove(0).put("k", "v").await.unwrap();
 }
 
@@ -84,7 +84,7 @@ async fn a_wiped_manager_may_not_come_back_as_itself() {
     let empty = Arc::new(TempDir::new().unwrap());
     let mut wiped = Manager::start(&net, 3, 999, empty, BootstrapMode::Form(peers)).await;
     let why = wiped.fatal.recv().await.unwrap();
-    assert!(why.contains("its data were lost"), "{why}");
+    assert!(why.contains("its data was lost"), "{why}");
     managers[0].put("k", "v").await.unwrap();
     assert!(
         wiped.consensus.state().cluster_id().is_none(),
@@ -115,7 +115,7 @@ async fn a_wiped_founder_whose_peers_were_replaced_is_told() {
     let mut wiped = Manager::start(&net, 1, 999, empty, BootstrapMode::Form(peers)).await;
     let why = timeout(Duration::from_secs(20), wiped.fatal.recv()).await;
     let why = why.expect("it waits for ever").unwrap();
-    assert!(why.contains("its data were lost"), "{why}");
+    assert!(why.contains("its data was lost"), "{why}");
     let sixth = join(&net, &managers[0], 6, &[2, 3]).await;
     sixth.put("k", "v").await.unwrap();
 }

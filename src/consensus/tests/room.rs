@@ -111,7 +111,7 @@ async fn a_follower_whose_disk_is_all_but_full_takes_no_snapshot() {
     let sent = snapshot_lane::send(&core.peers, id, &core.others()[&id], vote, snapshot).await;
     let refused = sent.err();
     assert!(
-        matches!(&refused, Some(AskError::Refused(why)) if why.contains("all but full")),
+        matches!(&refused, Some(AskError::Refused(why)) if why.contains("almost full")),
         "{refused:?}"
     );
 }

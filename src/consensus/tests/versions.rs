@@ -11,7 +11,7 @@ fn too_new() -> ClusterCommand {
 async fn ends_whole(manager: &mut Manager) {
     let why = timeout(Duration::from_secs(20), manager.fatal.recv()).await;
     let why = why.expect("it goes on").unwrap();
-    assert!(why.contains("start this manager with a newer one"), "{why}");
+    assert!(why.contains("start this manager with a newer binary"), "{why}");
     let ours = Versions::of_managers().highest();
     assert_eq!(manager.consensus.state().cluster_version(), ours);
 }

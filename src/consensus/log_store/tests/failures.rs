@@ -93,7 +93,7 @@ async fn a_hanging_disk_leads_to_the_hook() {
     disk.hang();
     store.append([entry(1, 3, 10)], IOFlushed::noop()).await.unwrap();
     let why = told(&fatal).await;
-    assert!(why[0].contains("has not answered"), "{why:?}");
+    assert!(why[0].contains("has not responded"), "{why:?}");
     assert!(store.append([entry(1, 4, 10)], IOFlushed::noop()).await.is_err());
     disk.go_on();
     store.close().await;
@@ -131,7 +131,7 @@ async fn a_second_manager_on_the_directory_is_told_so() {
     assert!(
         refused
             .to_string()
-            .contains("another manager runs on this directory")
+            .contains("another manager is using this directory")
     );
     store.close().await;
     drop(open(dir.path()));
