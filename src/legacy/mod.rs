@@ -1,9 +1,9 @@
 //! Reads the data directories of release `0d13ebb`, for `quorate cluster upgrade-data`.
 //!
-//! All knowledge of that format is here, and nothing here writes to such a directory.
+//! This is the only module that knows that format, and it never writes to such a directory.
 //!
-//! The directories of all managers are read together. A single manager cannot tell whether the end of its log was
-//! acknowledged, or whether it has missed entries. Among a quorum, the log that would win an election has every
+//! The directories of all managers are read together, because one manager's directory does not show whether the end of its
+//! log was acknowledged, or whether it missed entries. Within a quorum, the log that would win an election contains every
 //! acknowledged write, so that log becomes the state of all managers.
 
 mod apply;
@@ -66,9 +66,9 @@ impl OldManager {
         let identity: Identity = serde_json::from_slice(&identity)?;
         let lock = File::open(dir.join("raft/lock"))?;
         lock.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => {
-                io::Error::other("it is in use; stop its manager, and name it only once")
-            }
+            TryLockError::WouldBlock => io::Error::other(
+                "the directory is in use; stop its manager, and pass each directory only once",
+            ),
             TryLockError::Error(error) => error,
         })?;
         Ok(Self {
@@ -148,11 +148,11 @@ fn check_members(
         let known = cluster.members.get(&id).map(|member| member.incarnation);
         if known != Some(manager.incarnation) {
             return Err(invalid(format!(
-                "{dir} does not belong to a member of this cluster; leave it out"
+                "{dir} does not belong to a member of this cluster; omit that --data-dir"
             )));
         }
         if !given.insert(id) || lost.contains(&id) {
-            return Err(invalid(format!("manager {id} is named twice")));
+            return Err(invalid(format!("manager {id} is specified twice")));
         }
     }
     if let Some(id) = lost.iter().find(|id| !cluster.members.contains_key(id)) {
@@ -161,7 +161,7 @@ fn check_members(
     let mut members = cluster.members.keys();
     if let Some(id) = members.find(|id| !given.contains(id) && !lost.contains(id)) {
         return Err(invalid(format!(
-            "the directory of manager {id} is missing; add another --data-dir, or --without {id} if it is lost"
+            "the directory of manager {id} is missing; add another --data-dir, or --without {id} if that directory is lost"
         )));
     }
     let has_quorum = |voters: &BTreeSet<ManagerId>| voters.intersection(&given).count() > voters.len() / 2;

@@ -115,7 +115,7 @@ impl Replayed {
         };
         let (bytes, name) = (fs::read(&path)?, path.display().to_string());
         if bytes.len() < SNAPSHOT_HEAD + SNAPSHOT_END || !bytes.starts_with(SNAPSHOT_START) {
-            return Err(invalid(format!("{name} is not a snapshot of that release")));
+            return Err(invalid(format!("{name} is not a snapshot of release 0d13ebb")));
         }
         let (summed, sum) = bytes.split_at(bytes.len() - 4);
         let body = &bytes[SNAPSHOT_HEAD..bytes.len() - SNAPSHOT_END];
@@ -203,7 +203,7 @@ fn check_row(key: &[u8], bytes: &[u8], sum: u32, format: u8) -> io::Result<()> {
     }
     if format != ROW_FORMAT {
         return Err(invalid(format!(
-            "the log has format {format}, which is another release's"
+            "the log has format {format}, which belongs to another release"
         )));
     }
     Ok(())
@@ -214,7 +214,7 @@ fn bad_row() -> io::Error {
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> io::Result<T> {
-    postcard::from_bytes(bytes).map_err(|error| invalid(format!("{what} does not decode: {error}")))
+    postcard::from_bytes(bytes).map_err(|error| invalid(format!("cannot decode {what}: {error}")))
 }
 
 fn crc(initial: u32, bytes: &[u8]) -> u32 {

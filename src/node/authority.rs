@@ -61,7 +61,7 @@ pub(super) fn answer(peers: &Peers, keyring: &Arc<Keyring>, consensus: &Consensu
         let retired = consensus.objects().manager_pin(from).retired;
         async move {
             let shared = keyring.share(Fingerprint::from_bytes(ca)).filter(|_| !retired);
-            shared.ok_or_else(|| "this manager does not have them".to_owned())
+            shared.ok_or_else(|| "this manager does not have the keys of that CA".to_owned())
         }
     });
     peers.answer(Lane::FORWARD, keyring, |keyring, _, KeepCa(coming)| async move {
@@ -124,10 +124,7 @@ impl Follower {
                 let version = self.version();
                 let failed = self.follow().await.err();
                 if let Some(why) = failed.as_ref().filter(|_| failed != told) {
-                    warn!(
-                        why,
-                        "this manager's certificates are not up to date; trying again"
-                    );
+                    warn!(why, "this manager's certificates are not up to date; retrying");
                 }
                 let pause = if failed.is_some() { AGAIN } else { LOOK_EVERY };
                 told = failed;
@@ -173,8 +170,8 @@ impl Follower {
         for text in answers.answered.into_values() {
             let keyring = self.keyring.clone();
             match on_disk(move || keyring.keep(&text)).await {
-                Ok(()) => return info!(%ca, "another manager has given the keys of the cluster's CA"),
-                Err(why) => warn!(why, "another manager has given keys that are none"),
+                Ok(()) => return info!(%ca, "received the keys of the cluster's CA from another manager"),
+                Err(why) => warn!(why, "cannot use the CA keys received from another manager"),
             }
         }
     }
@@ -186,7 +183,7 @@ impl Follower {
         if leaf.fingerprint() == self.credentials.with_leaf(Leaf::fingerprint) {
             return Ok(());
         }
-        info!("this manager shows another certificate from here on");
+        info!("this manager is switching to a new certificate");
         self.credentials.show(leaf).map_err(|error| with_causes(&error))
     }
 

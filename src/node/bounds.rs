@@ -33,7 +33,7 @@ impl Bounds {
     /// `OpenFiles` when it is not enough to begin with.
     pub fn find(clients: u32) -> Result<Self, NodeError> {
         let files = machine::raise_open_files().unwrap_or_else(|error| {
-            tracing::warn!(%error, "the system does not tell how many files may be open; 1024 are counted on");
+            tracing::warn!(%error, "cannot read the open file limit; assuming 1024");
             1024
         });
         let memory = machine::memory_limit(Path::new("/"));
@@ -52,8 +52,9 @@ impl Bounds {
                 memory,
                 api,
                 sessions,
-                "fewer connections are let in than configured: this process may not open as many files, or use as much \
-                 memory; raise `ulimit -n` (LimitNOFILE= of a service) or the container's memory for more"
+                "accepting fewer connections than configured, because of this process's open file or memory \
+                 limit; to accept more, raise `ulimit -n` (LimitNOFILE= for a systemd service) or the container's \
+                 memory limit"
             );
         }
         Ok(bounds)

@@ -78,7 +78,9 @@ impl EngineSockets {
         let ours = known.filter(|known| known.manager == Some(me));
         match ours.as_ref().map(|known| &known.url) {
             Some(EngineUrl::Unix(path)) => UnixStream::connect(path).await,
-            _ => Err(io::Error::other(format!("engine {engine} has no socket there"))),
+            _ => Err(io::Error::other(format!(
+                "engine {engine} has no Unix socket on that manager"
+            ))),
         }
     }
 }
@@ -92,7 +94,11 @@ impl Relay for EngineSockets {
         let peers = self.peers.clone();
         async move {
             let others = peers.others();
-            let gone = || io::Error::other("it is no member of this cluster any more");
+            let gone = || {
+                io::Error::other(
+                    "the manager that has the engine's socket is no longer a member of this cluster",
+                )
+            };
             let member = others.get(&manager).ok_or_else(gone)?;
             let mut stream = peers.connect(Lane::ENGINES, manager, member).await?;
             let asked = wire::write_frame(&mut stream, &engine, MAX_FIRST).await;

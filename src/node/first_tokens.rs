@@ -67,8 +67,8 @@ pub(super) async fn announce(tokens: Option<FirstTokens>, consensus: Consensus, 
         }
         if consensus.state().token(TokenId(tokens.admin.id())).is_some() && tokens.are_there() {
             println!(
-                "the admin token is in {}, and a join token for runners in {}: keep them in a safe place, and remove them \
-                 here",
+                "the admin token is in {}, and a join token for runners is in {}: store them in a safe place, \
+                 then delete these files",
                 tokens.dir.join(ADMIN_TOKEN_FILE).display(),
                 tokens.dir.join(JOIN_TOKEN_FILE).display()
             );

@@ -39,7 +39,7 @@ const FILE: &str = "identity.json";
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// A file.
-    #[error("{path} can't be used")]
+    #[error("cannot use {path}")]
     File {
         /// Which.
         path: PathBuf,
@@ -49,19 +49,21 @@ pub enum IdentityError {
     },
     /// The log is gone.
     #[error(
-        "{0} has an identity and no log: the log was removed or lost; remove the whole directory and join as a new manager"
+        "{0} has a manager identity but no Raft log: the log was removed or lost; remove the whole directory and \
+         join as a new manager"
     )]
     LogGone(PathBuf),
     /// The keys are gone.
     #[error(
-        "{0} has an identity and no keys: they were removed or lost; remove the whole directory and join as a new manager"
+        "{0} has a manager identity but no keys: the keys were removed or lost; remove the whole directory and \
+         join as a new manager"
     )]
     KeysGone(PathBuf),
     /// Keys, certificates, the bundle.
-    #[error("the cluster's keys can't be used")]
+    #[error("cannot use the cluster's keys")]
     Security(#[from] SecurityError),
     /// Joining.
-    #[error("this manager could not join")]
+    #[error("this manager could not join the cluster")]
     Join(#[from] JoinError),
     /// The directory has the format of release `0d13ebb`.
     #[error(
@@ -124,7 +126,7 @@ impl Identity {
             if !identity.begun {
                 return Err(error);
             }
-            tracing::debug!(%error, "the bundle is gone; a cluster that was founded does not need it");
+            tracing::debug!(%error, "the bundle is no longer available; an initialized cluster does not need it");
         }
         Ok(identity)
     }

@@ -32,7 +32,8 @@ const KNOWN: &str = "managers.json";
 pub enum JoinError {
     /// The token's file.
     #[error(
-        "{path} holds no join token: make one with `quorate cluster join-token create --role manager` and write it there"
+        "{path} contains no join token: create one with `quorate cluster join-token create --role manager` and \
+         write it to that file"
     )]
     Token {
         /// Which file.
@@ -42,10 +43,10 @@ pub enum JoinError {
         source: io::Error,
     },
     /// The cluster said no.
-    #[error("the cluster refused: {0}")]
+    #[error("the cluster rejected the join request: {0}")]
     Refused(String),
     /// Nobody answered.
-    #[error("none of {addresses} answered; the last said: {last}")]
+    #[error("none of the managers at {addresses} admitted this manager; last error: {last}")]
     Nobody {
         /// Who was asked.
         addresses: String,
@@ -53,7 +54,7 @@ pub enum JoinError {
         last: String,
     },
     /// Keys and certificates.
-    #[error("the cluster's keys can't be used")]
+    #[error("cannot use the cluster's keys")]
     Security(#[from] SecurityError),
 }
 
@@ -89,10 +90,10 @@ pub(super) async fn ask(config: &BootstrapConfig, joiner: Joiner) -> Result<Admi
             Ok(Ok(admitted)) => return Ok(admitted),
             Ok(Err(Failure::Final(error))) => return Err(error),
             Ok(Err(Failure::Next(why))) => {
-                warn!(manager = %address, %why, "this manager did not admit us; asking the next");
+                warn!(manager = %address, %why, "cannot join through this address; trying the next one");
                 last = why;
             }
-            Err(_) => last = format!("no answer within {ANSWER:?}"),
+            Err(_) => last = format!("no response within {ANSWER:?}"),
         }
     }
     let addresses = config
@@ -149,8 +150,8 @@ async fn ask_one(
         Some(FromManager::Refused { reason, retry: false }) => {
             Err(Failure::Final(JoinError::Refused(reason)))
         }
-        Some(_) => Err(Failure::Next("it gave an answer of another kind".into())),
-        None => Err(Failure::Next("it closed the connection".into())),
+        Some(_) => Err(Failure::Next("the manager sent an unexpected response".into())),
+        None => Err(Failure::Next("the manager closed the connection".into())),
     }
 }
 

@@ -77,8 +77,8 @@ async fn tell_key(consensus: Consensus, key: KeyPrint) {
         }
         let command = Command::Cluster(ClusterCommand::PinManager { id, key });
         match consensus.propose(Principal::Manager, None, command).await {
-            Ok(reply) => debug!(%key, result = ?reply.result, "told the cluster this manager's key"),
-            Err(error) => debug!(%error, "the cluster does not know this manager's key yet"),
+            Ok(reply) => debug!(%key, result = ?reply.result, "reported this manager's key to the cluster"),
+            Err(error) => debug!(%error, "this manager's key is not registered with the cluster yet"),
         }
         // This manager may not have applied it yet.
         sleep(PAUSE).await;

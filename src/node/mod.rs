@@ -1,9 +1,9 @@
-//! One manager process, put together: identity, stores, listeners, loops; and its orderly end.
+//! Assembles a manager process from its identity, stores, listeners and control loops, and shuts it down gracefully.
 //!
-//! Nothing is decided here. [`run`] reads as the list of what a manager is made of. It binds the three [`ports`]
-//! before anything else, so that a taken port costs nothing. Then it finds out who it is ([`identity`]) and starts
-//! consensus ([`base`]). On that it starts all other parts ([`start`]): the peer port, control loops, sessions, the
-//! read cache and the API. On a stop it hands leadership over first, so that nobody has to wait for an election.
+//! This module only connects the parts and contains no policy. [`run`] binds the three ports first, so that a port conflict
+//! fails before any other work. It then loads the manager's identity and starts consensus, followed by all other parts: the
+//! peer port, control loops, sessions, the read cache and the API. On shutdown it transfers leadership first, so that the
+//! cluster does not have to wait for an election.
 
 mod adoption;
 mod authority;
@@ -64,10 +64,10 @@ const DRAIN: Duration = Duration::from_secs(3);
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// Who it is could not be found out.
-    #[error("this manager's identity can't be used")]
+    #[error("cannot use this manager's identity")]
     Identity(#[from] IdentityError),
     /// A port is not to be had.
-    #[error("can't listen on {address} for {what}: set `{key}` to a free address")]
+    #[error("cannot listen on {address} for {what}: set `{key}` to a free address")]
     Listen {
         /// Which address.
         address: String,
@@ -81,7 +81,8 @@ pub enum NodeError {
     },
     /// The machine gives too little to begin with.
     #[error(
-        "this process may open {limit} files at a time, connections among them, and needs {least} at least: raise `ulimit -n` (LimitNOFILE= of a service)"
+        "the open file limit of this process is {limit}, but it needs at least {least}, including connections: \
+         raise `ulimit -n` (LimitNOFILE= for a systemd service)"
     )]
     OpenFiles {
         /// How many it may.
@@ -90,17 +91,18 @@ pub enum NodeError {
         least: u64,
     },
     /// Certificates.
-    #[error("this manager's certificates can't be used")]
+    #[error("cannot use this manager's certificates")]
     Security(#[from] SecurityError),
     /// Consensus.
-    #[error("the replicated log does not start")]
+    #[error("cannot start the replicated log")]
     Consensus(#[from] StartError),
     /// Redis.
-    #[error("the read cache can't be used as configured")]
+    #[error("cannot use the read cache as configured")]
     Cache(#[from] cache::SettingsError),
     /// What is to be brought into containers.
     #[error(
-        "{} can't be brought into containers: set `adoption.binary` to a program that can, or `adoption.enabled` to false",
+        "cannot use {} as the runner binary for adopted containers: set `adoption.binary` to a suitable binary, \
+         or `adoption.enabled` to false",
         path.display()
     )]
     Adoption {
@@ -111,7 +113,7 @@ pub enum NodeError {
         source: control::adopt::ProgramError,
     },
     /// A password for NATS.
-    #[error("{} can't be read, which `hub.topics` names as the file of a password", path.display())]
+    #[error("cannot read {}, the password file set in `hub.topics`", path.display())]
     NatsPassword {
         /// The file.
         path: PathBuf,
@@ -120,10 +122,10 @@ pub enum NodeError {
         source: io::Error,
     },
     /// The files of blobs.
-    #[error("the directory of checkpoints can't be used")]
+    #[error("cannot use the checkpoint directory")]
     Blobs(#[source] io::Error),
     /// The session server.
-    #[error("the session server does not start")]
+    #[error("cannot start the session server")]
     Sessions(#[source] io::Error),
 }
 
@@ -211,10 +213,10 @@ impl Parts {
     /// Waits for each to end, and for none too long.
     async fn stopped(self) {
         if timeout(DRAIN, self.api).await.is_err() {
-            warn!("some requests were still open after {DRAIN:?}; they are cut off");
+            warn!("some requests were still in progress after {DRAIN:?}; aborting them");
         }
         if timeout(DRAIN, self.sessions.stopped()).await.is_err() {
-            warn!("some sessions did not end within {DRAIN:?}");
+            warn!("some sessions did not close within {DRAIN:?}");
         }
         self.controller.stopped().await;
         if let Some(cache) = self.cache {
@@ -224,7 +226,7 @@ impl Parts {
         self.peers_end.cancel();
         self.tasks.close();
         if timeout(DRAIN, self.tasks.wait()).await.is_err() {
-            warn!("some connections did not end within {DRAIN:?}");
+            warn!("some connections did not close within {DRAIN:?}");
         }
     }
 }
@@ -235,8 +237,12 @@ async fn hand_over(consensus: &Consensus) {
         return;
     }
     match timeout(HAND_OVER, consensus.transfer_leadership(None)).await {
-        Ok(Ok(())) => info!("leadership is handed over"),
-        Ok(Err(error)) => warn!(%error, "leadership was not handed over; the others will elect"),
-        Err(_) => warn!("leadership was not handed over within {HAND_OVER:?}; the others will elect"),
+        Ok(Ok(())) => info!("leadership was transferred"),
+        Ok(Err(error)) => {
+            warn!(%error, "leadership was not transferred; the other managers will elect a leader")
+        }
+        Err(_) => warn!(
+            "leadership was not transferred within {HAND_OVER:?}; the other managers will elect a leader"
+        ),
     }
 }

@@ -47,8 +47,8 @@ impl Outages {
         match self.quorum.look(!has_quorum, now) {
             Some(News::Began(outage)) => warn!(
                 outage,
-                "there is no quorum: nothing can be changed until {} of the {} voters reach each other; start the \
-                 managers that are down",
+                "there is no quorum: nothing can be changed until {} of the {} voters can reach each other; start \
+                 the managers that are down",
                 voters().count() / 2 + 1,
                 voters().count()
             ),
@@ -65,10 +65,13 @@ impl Outages {
                 Some(News::Began(outage)) => {
                     warn!(
                         manager,
-                        outage, "a manager does not answer the leader: see whether it runs, and its log"
+                        outage,
+                        "a manager is not responding to the leader: check that it is running, and check its log"
                     );
                 }
-                Some(News::Ended(after)) => info!(manager, "a manager answers again, after {after:.0?}"),
+                Some(News::Ended(after)) => {
+                    info!(manager, "a manager is responding again, after {after:.0?}")
+                }
                 None => {}
             }
         }

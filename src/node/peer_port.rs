@@ -50,10 +50,12 @@ impl Dial for TlsDial {
             let there = PeerIdentity::of(stream.get_ref().1).map_err(io::Error::other)?;
             let there = there.and_then(|identity| identity.manager_id());
             if let Some(expected) = who.filter(|who| there != Some(*who)) {
-                let there = there.map_or("another one".to_owned(), |id| format!("manager {id}"));
+                let there = there.map_or("another peer".to_owned(), |id| format!("manager {id}"));
                 return Err(io::Error::new(
                     io::ErrorKind::PermissionDenied,
-                    format!("{there} is at {address}, not manager {expected}: check the peer addresses"),
+                    format!(
+                        "found {there} at {address} instead of manager {expected}: check the peer addresses"
+                    ),
                 ));
             }
             Ok(Box::new(stream) as BoxedStream)
@@ -128,13 +130,13 @@ impl Port {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     // Out of descriptors, say: waiting helps, ending does not.
-                    warn!(%error, "can't accept a peer connection");
+                    warn!(%error, "cannot accept a peer connection");
                     sleep(Duration::from_millis(100)).await;
                     continue;
                 }
             };
             let Some(permit) = self.limits.admit(from.ip()) else {
-                self.complain(from, &"too many shake hands at the moment");
+                self.complain(from, &"too many handshakes are in progress");
                 continue;
             };
             let (port, end) = (self.clone(), end.clone());
@@ -159,25 +161,30 @@ impl Port {
 
     fn complain(&self, from: SocketAddr, why: &dyn std::fmt::Display) {
         if self.complaints.due(from.ip()) {
-            warn!(%from, %why, "refused a peer connection");
+            warn!(%from, %why, "rejected a peer connection");
         }
     }
 
     async fn serve(&self, stream: TcpStream, from: SocketAddr, permit: ConnectionPermit) {
         if let Err(error) = wire::lasting(&stream) {
-            debug!(%error, "a peer connection ended at once");
+            debug!(%error, "a peer connection closed immediately");
             return;
         }
         let shaken = timeout(HANDSHAKE, self.shake_hands(stream, &permit));
         let (stream, id) = match permit.stay(shaken).await {
             Some(Ok(Ok(known))) => known,
             Some(Ok(Err(error))) => return self.complain(from, &error),
-            Some(Err(_)) => return self.complain(from, &"it did not finish its handshake"),
-            None => return self.complain(from, &"it said nothing, and its place was needed"),
+            Some(Err(_)) => return self.complain(from, &"the client did not finish its handshake in time"),
+            None => {
+                return self.complain(
+                    from,
+                    &"the client was idle, and its slot was needed for a new connection",
+                );
+            }
         };
         permit.identified();
         let Ok(_place) = self.managers.try_acquire() else {
-            return self.complain(from, &"as many connections of managers are open as may be");
+            return self.complain(from, &"the limit on connections from managers is reached");
         };
         self.peers.serve(Box::new(stream), id).await;
     }
@@ -191,7 +198,8 @@ impl Port {
         let identity = PeerIdentity::of(stream.get_ref().1).ok().flatten();
         // The TLS configuration lets only managers' certificates pass.
         let id = identity.and_then(|identity| identity.manager_id());
-        let id = id.ok_or_else(|| io::Error::other("its certificate names no manager"))?;
+        let id =
+            id.ok_or_else(|| io::Error::other("the client's certificate does not identify a manager"))?;
         Ok((stream, id))
     }
 }

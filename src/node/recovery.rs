@@ -29,23 +29,28 @@ pub enum RecoveryError {
     #[error(transparent)]
     OldFormat(IdentityError),
     /// The stores can't be opened.
-    #[error("nothing can be recovered from this directory now")]
+    #[error("cannot recover from this directory now")]
     Stores(#[from] StartError),
     /// They can't be read or written.
-    #[error("the log or the snapshots can't be used")]
+    #[error("cannot use the Raft log or the snapshots")]
     Storage(#[from] io::Error),
     /// The manager is not in the cluster.
     #[error("manager {0} is not a member of a cluster: use the directory of another manager")]
     NoMember(ManagerId),
     /// The CA was replaced, and the manager had not got the new keys yet.
-    #[error("manager {0} lacks the keys of the cluster's last CA: use the directory of another manager")]
+    #[error(
+        "manager {0} does not have the keys of the cluster's latest CA: use the directory of another manager"
+    )]
     NoKeys(ManagerId),
     /// There is nobody to do without.
-    #[error("manager {0} is the only one of its cluster, so there is nothing to recover: start it")]
+    #[error(
+        "manager {0} is the only manager of its cluster, so there is nothing to recover: start it normally"
+    )]
     Alone(ManagerId),
     /// Another manager may run.
     #[error(
-        "something listens at {address}, where manager {id} was: stop that manager for good, or give --force if it is another program"
+        "a process is listening at {address}, the address of manager {id}: stop that manager permanently, or pass \
+         --force if the process is another program"
     )]
     Lives {
         /// Which manager.

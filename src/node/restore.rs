@@ -31,21 +31,23 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The file.
-    #[error("the backup can't be used")]
+    #[error("cannot use the backup")]
     Backup(#[from] BackupError),
     /// The state in it.
-    #[error("the state in the backup can't be read")]
+    #[error("cannot read the state in the backup")]
     State(#[from] SnapshotError),
     /// It is of a later version.
     #[error(
-        "the backup is of cluster version {0}, which this program does not speak: use the release that saved it"
+        "the backup has cluster version {0}, which this binary does not support: use the release that saved it"
     )]
     Newer(u16),
     /// It is not the one that was expected.
-    #[error("the backup is of cluster {0}, which is another one than --cluster names")]
+    #[error("the backup is of cluster {0}, which does not match --cluster")]
     Another(String),
     /// There is something in the directory.
-    #[error("{0} is not empty, and nothing in it is replaced: restore into a directory that is")]
+    #[error(
+        "cannot restore into {0}: the directory is not empty, and a restore never overwrites files; use an empty directory"
+    )]
     Occupied(PathBuf),
     /// The addresses of the new manager.
     #[error(transparent)]
@@ -54,7 +56,7 @@ pub enum RestoreError {
     #[error(transparent)]
     Lives(#[from] RecoveryError),
     /// The directory.
-    #[error("the data directory can't be written: empty it, and try again")]
+    #[error("cannot write the data directory: empty it and try again")]
     Written(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
@@ -183,7 +185,9 @@ impl Restore {
             Ok(())
         })?;
         if again != self.manifest {
-            return Err(written(io::Error::other("the backup was replaced meanwhile")));
+            return Err(written(io::Error::other(
+                "the backup file was replaced during the restore",
+            )));
         }
         File::open(&dir).and_then(|dir| dir.sync_all()).map_err(written)
     }

@@ -95,7 +95,10 @@ impl Rotation {
         let mut leadership = self.consensus.watch_leadership();
         while leadership.wait_for(Option::is_some).await.is_ok() {
             if let Err(why) = self.step().await {
-                debug!(why, "the cluster's CA is not replaced yet; trying again");
+                debug!(
+                    why,
+                    "the rotation of the cluster's CA is not complete yet; retrying"
+                );
             }
             self.reseal().await;
             sleep(LOOK_EVERY).await;
@@ -114,10 +117,7 @@ impl Rotation {
         let stale: Vec<_> = stale.take(RESEALED).collect();
         for done in futures::future::join_all(stale.into_iter().map(|secret| self.reseal_one(secret))).await {
             if let Err(why) = done {
-                warn!(
-                    why,
-                    "a secret is not sealed with the latest key yet; trying again"
-                );
+                warn!(why, "a secret is not encrypted with the latest key yet; retrying");
             }
         }
     }
@@ -154,7 +154,7 @@ impl Rotation {
         let Authority { cas, version, .. } = authority;
         let signs = ca.fingerprint();
         if cas.last().is_some_and(|last| last.fingerprint != signs.bytes()) {
-            return Err("this manager does not have the keys of the last one yet".into());
+            return Err("this manager does not have the keys of the latest CA yet".into());
         }
         match step {
             Step::Replace => self.replace(version).await,
@@ -184,7 +184,9 @@ impl Rotation {
         let managers = self.consensus.status().managers.into_values();
         let voters: BTreeSet<_> = managers.filter(|manager| manager.voter).map(|m| m.id).collect();
         if have.intersection(&voters).count() * 2 <= voters.len() {
-            return Err(format!("of the voters {voters:?} only {have:?} keep its keys"));
+            return Err(format!(
+                "of the voters {voters:?}, only {have:?} have stored the keys of the new CA"
+            ));
         }
         self.trust(ca, version).await?;
         info!(%ca, "the cluster has a new CA");

@@ -99,7 +99,7 @@ impl Base {
             let engines = engines.clone();
             let asking = async move {
                 let Some(engine) = known else {
-                    return EngineAnswer::Unknown("its engine is not watched any more".into());
+                    return EngineAnswer::Unknown("the container's engine is no longer watched".into());
                 };
                 let endpoint = engines.to(&engine);
                 match engines.prove(&endpoint, &place.container, &proof).await {

@@ -23,16 +23,16 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub enum UpgradeError {
     /// The target exists.
-    #[error("{} exists already; give --to a directory that does not exist yet", .0.display())]
+    #[error("{} already exists; set --to to a directory that does not exist yet", .0.display())]
     Exists(PathBuf),
     /// The target is inside a directory that must not change.
-    #[error("{} is inside an old data directory; give --to a directory elsewhere", .0.display())]
+    #[error("{} is inside an old data directory; set --to to a directory outside it", .0.display())]
     Inside(PathBuf),
     /// The old directories are unreadable or incomplete.
-    #[error("the old data can't be converted")]
+    #[error("cannot convert the old data")]
     Read(#[source] io::Error),
     /// The new directories could not be written, or did not read back as written.
-    #[error("the new data directories can't be written")]
+    #[error("cannot write the new data directories")]
     Write(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
@@ -160,7 +160,7 @@ async fn verify(cluster: &Converted, id: ManagerId, dir: &Path, fatal: Fatal) ->
         && bytes_of(&read.state)? == bytes_of(&cluster.state)?;
     if !same {
         return Err(failed(format!(
-            "the data of manager {id} does not read back as it was written"
+            "the converted data of manager {id} failed verification: reading it back gave different data"
         )));
     }
     Ok(())

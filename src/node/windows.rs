@@ -32,8 +32,9 @@ pub(super) async fn compare(configured: LivenessConfig, consensus: Consensus, en
         tracing::warn!(
             configured = ?configured.windows(),
             in_force = ?liveness.windows,
-            "`[liveness]` of this manager's configuration only says how a new cluster begins, and this one goes by other \
-             windows: `quorate cluster liveness` shows them, and `quorate cluster liveness set` changes them for all"
+            "`[liveness]` in this manager's configuration applies only to a new cluster, and this cluster uses \
+             different liveness timeouts: `quorate cluster liveness` shows them, and `quorate cluster liveness \
+             set` changes them for the whole cluster"
         );
     }
 }

@@ -1,8 +1,8 @@
-//! The state machine of `0d13ebb`, copied from that release without its queries.
+//! The state machine of release `0d13ebb`, copied from that release without its queries.
 //!
-//! The entries after the last snapshot must be applied by the rules that acknowledged them. Today's rules give objects
-//! other versions and reject other commands, so a conditional write that succeeded could fail on replay. Do not change
-//! the behaviour of this module.
+//! The entries after the last snapshot must be replayed with the rules under which they were acknowledged. The current rules
+//! assign different object versions and reject different commands, so a conditional write that succeeded could fail on
+//! replay. Do not change the behaviour of this module.
 
 mod adopt;
 mod agent;
