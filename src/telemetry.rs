@@ -1,12 +1,12 @@
-//! Logs and metrics: set-up, and every metric name in one place.
+//! Sets up logs and metrics, and defines every metric name.
 //!
-//! Logs go to standard error, so that standard output stays the program's own. Libraries that say
-//! much are held down until they are named in `logs.level`. Warnings that repeat are counted ([`Repeats`]). What others said stands in many lines: nothing
-//! in one begins another, or makes a terminal act.
+//! Logs go to standard error, which leaves standard output for the program's results. Verbose libraries are limited to a
+//! quieter level unless `logs.level` names them. Repeated warnings are suppressed and counted ([`Repeats`]). Many log lines
+//! contain untrusted text, so they are escaped: such text cannot start a new line or send control sequences to a terminal.
 //!
-//! A handle for a metric (`metrics::counter!(PROPOSALS)`) is looked up by name; on a hot path the
-//! caller makes it once and keeps it. Recording is then an atomic operation. No metric carries a
-//! secret or an unbounded label. All managers of a test process share one set of metrics.
+//! A metric handle (`metrics::counter!(PROPOSALS)`) is looked up by name. On a hot path the caller creates it once and
+//! reuses it, so that recording is one atomic operation. No metric contains a secret or a label of unbounded cardinality.
+//! All managers in a test process share one set of metrics.
 
 mod repeats;
 
@@ -52,74 +52,74 @@ macro_rules! names {
 
 names! {
     counter PROPOSALS = "quorate_proposals_total", Count, "Commands proposed on this manager.";
-    histogram PROPOSAL_SECONDS = "quorate_proposal_seconds", Seconds, "From a proposal to its outcome.";
+    histogram PROPOSAL_SECONDS = "quorate_proposal_seconds", Seconds, "Time from a proposal to its outcome.";
     counter READS = "quorate_reads_total", Count, "Reads, by `consistency`: linearizable, stale or cached.";
-    histogram READ_ROUND_SECONDS = "quorate_read_round_seconds", Seconds, "One quorum round that confirms reads.";
-    histogram LOG_SYNC_SECONDS = "quorate_log_sync_seconds", Seconds, "One flush and fdatasync of the log.";
-    histogram LOG_BATCH_ENTRIES = "quorate_log_batch_entries", Count, "Entries that shared one sync of the log.";
+    histogram READ_ROUND_SECONDS = "quorate_read_round_seconds", Seconds, "Duration of one quorum round that confirms reads.";
+    histogram LOG_SYNC_SECONDS = "quorate_log_sync_seconds", Seconds, "Duration of one flush and fdatasync of the Raft log.";
+    histogram LOG_BATCH_ENTRIES = "quorate_log_batch_entries", Count, "Entries written per sync of the Raft log.";
     counter HUB_TRANSIENT = "quorate_hub_transient_total", Count, "Transient messages that were sent through this manager.";
-    counter HUB_TRANSIENT_DROPPED = "quorate_hub_transient_dropped_total", Count, "Transient messages that this manager has dropped, once for each receiver.";
-    counter HUB_WATCHERS_DROPPED = "quorate_hub_watchers_dropped_total", Count, "Watchers of topics that fell too far behind.";
+    counter HUB_TRANSIENT_DROPPED = "quorate_hub_transient_dropped_total", Count, "Transient messages that this manager dropped, counted once per receiver.";
+    counter HUB_WATCHERS_DROPPED = "quorate_hub_watchers_dropped_total", Count, "Topic watchers that were dropped because they fell too far behind.";
     gauge IS_LEADER = "quorate_is_leader", Count, "1 on the leader, else 0.";
-    gauge TERM = "quorate_term", Count, "The current term.";
+    gauge TERM = "quorate_term", Count, "The current Raft term.";
     gauge APPLIED_REVISION = "quorate_applied_revision", Count, "The last revision applied on this manager.";
-    gauge HAS_QUORUM = "quorate_has_quorum", Count, "1 while this manager knows a leader that hears from a majority of the voters, else 0.";
+    gauge HAS_QUORUM = "quorate_has_quorum", Count, "1 while this manager knows of a leader that is in contact with a majority of the voters, else 0.";
     gauge MANAGERS = "quorate_managers", Count, "Members of the cluster, by `role`: voter or learner.";
-    gauge MANAGERS_HEALTHY = "quorate_managers_healthy", Count, "Those that the leader has heard from lately, by `role`.";
-    gauge QUEUE_LENGTH = "quorate_queue_length", Count, "What waits on this manager, by `queue`: proposals and reads for their answers, entries to be applied.";
-    gauge DISK_FREE = "quorate_disk_free_bytes", Bytes, "What this manager may still fill of the disk of its data directory.";
-    gauge DISK_SIZE = "quorate_disk_size_bytes", Bytes, "The size of that disk.";
-    gauge HAS_ROOM = "quorate_has_room", Count, "0 while this manager has too little disk or memory left to take more, else 1.";
-    gauge BUILD_INFO = "quorate_build_info", Count, "Always 1. `version` is the release, and `cluster_version` the last cluster version that it speaks.";
-    counter DIGESTS = "quorate_digests_total", Count, "Digests of runners' heartbeats this manager sent to the leader.";
-    counter DIGEST_BYTES = "quorate_digest_bytes_total", Bytes, "Bytes of those digests, without frames and TLS.";
-    gauge SESSIONS = "quorate_sessions", Count, "Runner sessions this manager holds.";
+    gauge MANAGERS_HEALTHY = "quorate_managers_healthy", Count, "Managers that responded to the leader recently, by `role`.";
+    gauge QUEUE_LENGTH = "quorate_queue_length", Count, "Items waiting on this manager, by `queue`: proposals and reads awaiting a response, and entries to be applied.";
+    gauge DISK_FREE = "quorate_disk_free_bytes", Bytes, "Free space available to this manager on the disk of its data directory.";
+    gauge DISK_SIZE = "quorate_disk_size_bytes", Bytes, "Size of the disk that holds this manager's data directory.";
+    gauge HAS_ROOM = "quorate_has_room", Count, "0 while this manager is too low on disk space or memory to accept more data, else 1.";
+    gauge BUILD_INFO = "quorate_build_info", Count, "Always 1. `version` is the release, and `cluster_version` is the highest cluster version that it supports.";
+    counter DIGESTS = "quorate_digests_total", Count, "Batches of runner heartbeats that this manager sent to the leader.";
+    counter DIGEST_BYTES = "quorate_digest_bytes_total", Bytes, "Bytes of heartbeat batches that this manager sent to the leader, excluding framing and TLS.";
+    gauge SESSIONS = "quorate_sessions", Count, "Open runner sessions on this manager.";
     gauge CONTAINERS = "quorate_containers", Count, "Containers, by lifecycle `state`.";
-    gauge BREAKER_OPEN = "quorate_breaker_open", Count, "1 while too many containers are silent for silence to mean anything, else 0.";
-    counter ADOPTIONS = "quorate_adoptions_total", Count, "Runners that were to be brought into containers, by `result`: started or failed.";
-    gauge AGENTS = "quorate_agents", Count, "Replicas of agents, by observed `state`. Those that are pending or unschedulable are the queue of placement.";
-    gauge AGENT_RESTARTS = "quorate_agent_restarts", Count, "How often processes were started again, in all placements that there are.";
-    gauge MIGRATIONS = "quorate_migrations", Count, "Migrations that are under way.";
-    gauge HUB_WAITING = "quorate_hub_waiting", Count, "Messages in the mailboxes of the cluster that are not acknowledged yet.";
-    gauge HUB_DEAD_LETTERS = "quorate_hub_dead_letters", Count, "Messages that were not delivered, and wait for an operator.";
-    gauge HUB_BYTES = "quorate_hub_bytes", Bytes, "What all mailboxes and dead letters take of their 512 MiB.";
-    counter HUB_MESSAGES = "quorate_hub_messages_total", Count, "Durable messages of the whole cluster, once for each mailbox, by `outcome`. Each manager shows the same.";
-    gauge CHECKPOINT_BYTES = "quorate_checkpoint_bytes", Bytes, "What all checkpoints take of `blobs.quota`.";
+    gauge BREAKER_OPEN = "quorate_breaker_open", Count, "1 while the circuit breaker is open because too many containers missed heartbeats at once, else 0.";
+    counter ADOPTIONS = "quorate_adoptions_total", Count, "Attempts to adopt a container by starting a runner in it, by `result`: started or failed.";
+    gauge AGENTS = "quorate_agents", Count, "Agent replicas, by observed `state`. Pending and unschedulable replicas are waiting for placement.";
+    gauge AGENT_RESTARTS = "quorate_agent_restarts", Count, "Restarts of agent processes, summed over all existing placements.";
+    gauge MIGRATIONS = "quorate_migrations", Count, "Migrations in progress.";
+    gauge HUB_WAITING = "quorate_hub_waiting", Count, "Unacknowledged messages in all mailboxes of the cluster.";
+    gauge HUB_DEAD_LETTERS = "quorate_hub_dead_letters", Count, "Messages that could not be delivered and are waiting for an operator.";
+    gauge HUB_BYTES = "quorate_hub_bytes", Bytes, "Bytes used by all mailboxes and dead letters, out of their 512 MiB limit.";
+    counter HUB_MESSAGES = "quorate_hub_messages_total", Count, "Durable messages in the whole cluster, counted once per mailbox, by `outcome`. All managers report the same value.";
+    gauge CHECKPOINT_BYTES = "quorate_checkpoint_bytes", Bytes, "Bytes used by all checkpoints, counted against `blobs.quota`.";
     gauge BLOBS_LOST = "quorate_blobs_lost", Count, "Checkpoints and message payloads of which no manager has an intact copy.";
     gauge BLOBS_MISSING = "quorate_blobs_missing", Count, "Checkpoints and message payloads that this manager has yet to fetch.";
     counter BLOBS_DAMAGED = "quorate_blobs_damaged_total", Count, "Blob files that this manager found damaged or deleted.";
     counter BLOBS_SCRUBBED = "quorate_blobs_scrubbed_bytes_total", Bytes, "Bytes of blobs that this manager verified in the background.";
-    histogram PLACEMENT_LATENCY = "quorate_placement_latency_seconds", Seconds, "How long replicas waited until the leader chose a container.";
-    counter OUTPUT_DROPPED = "quorate_output_dropped_bytes_total", Bytes, "Output of agents that was dropped because it came too fast, as runners told this manager.";
-    gauge CERTIFICATE_END = "quorate_certificate_end_seconds", Seconds, "When a `certificate` ends, in seconds since 1970: this manager's or its ca's.";
-    gauge CACHE_CONNECTED = "quorate_cache_connected", Count, "1 while cached reads of this manager can go to Redis, else 0.";
-    gauge CACHE_LAG = "quorate_cache_lag_revisions", Count, "How many revisions Redis is behind the leader; 0 elsewhere.";
-    counter CACHE_WRITES = "quorate_cache_writes_total", Count, "Objects this manager wrote to Redis or removed there.";
-    counter CACHE_REFUSED = "quorate_cache_refused_total", Count, "Writes that Redis refused for something newer that is there.";
-    counter CACHE_REFILLS = "quorate_cache_refills_total", Count, "How often this manager began to fill Redis with everything.";
-    counter CACHE_MENDED = "quorate_cache_mended_total", Count, "Objects in Redis that somebody else had changed or removed.";
-    counter CACHE_FALLBACKS = "quorate_cache_fallbacks_total", Count, "Cached reads that were answered from local state, by `reason`.";
+    histogram PLACEMENT_LATENCY = "quorate_placement_latency_seconds", Seconds, "Time that replicas waited for the leader to choose a container.";
+    counter OUTPUT_DROPPED = "quorate_output_dropped_bytes_total", Bytes, "Bytes of agent output dropped because it was written too fast, as reported to this manager by runners.";
+    gauge CERTIFICATE_END = "quorate_certificate_end_seconds", Seconds, "Expiry time in seconds since 1970, by `certificate`: this manager's own or its CA's.";
+    gauge CACHE_CONNECTED = "quorate_cache_connected", Count, "1 while this manager can serve cached reads from Redis, else 0.";
+    gauge CACHE_LAG = "quorate_cache_lag_revisions", Count, "Revisions by which Redis lags behind the leader; 0 on other managers.";
+    counter CACHE_WRITES = "quorate_cache_writes_total", Count, "Objects that this manager wrote to or deleted from Redis.";
+    counter CACHE_REFUSED = "quorate_cache_refused_total", Count, "Writes that Redis rejected because it already had newer data.";
+    counter CACHE_REFILLS = "quorate_cache_refills_total", Count, "Full refills of Redis that this manager started.";
+    counter CACHE_MENDED = "quorate_cache_mended_total", Count, "Objects in Redis that were repaired after another client changed or deleted them.";
+    counter CACHE_FALLBACKS = "quorate_cache_fallbacks_total", Count, "Cached reads that were served from local state, by `reason`.";
     counter HTTP_REQUESTS = "quorate_http_requests_total", Count, "API requests, by `kind` (read or write) and class of `status`.";
-    histogram HTTP_SECONDS = "quorate_http_seconds", Seconds, "From a request's head to its answer's head.";
+    histogram HTTP_SECONDS = "quorate_http_seconds", Seconds, "Time from receiving a request's headers to sending the response headers.";
 }
 
 /// Of each container with a session here, its name and description. They come and go with sessions, which
 /// the recorder's do not, so `session` writes them by itself.
 pub const CONTAINER_CPU: (&str, &str) = (
     "quorate_container_cpu_cores",
-    "Processors in use, of each container whose session this manager holds.",
+    "CPU cores in use, for each container that has a session with this manager.",
 );
 
 /// As [`CONTAINER_CPU`].
 pub const CONTAINER_MEMORY: (&str, &str) = (
     "quorate_container_memory_bytes",
-    "Memory in use, of each container whose session this manager holds.",
+    "Memory in use, for each container that has a session with this manager.",
 );
 
 /// As [`CONTAINER_CPU`], without a label.
 pub const CONTAINERS_UNSHOWN: (&str, &str) = (
     "quorate_container_metrics_unshown",
-    "Containers whose metrics are not shown here because there are too many.",
+    "Containers whose metrics are omitted because there are too many containers.",
 );
 
 /// The metrics of a process under the names that all clients of Prometheus give them, each with its type and its
@@ -132,23 +132,31 @@ pub mod process {
     pub const CPU: Metric = (
         "process_cpu_seconds_total",
         "counter",
-        "User and system time used.",
+        "User and system CPU time used.",
     );
     /// Memory in use.
     pub const RESIDENT: Metric = ("process_resident_memory_bytes", "gauge", "Resident memory.");
     /// Address space.
     pub const VIRTUAL: Metric = ("process_virtual_memory_bytes", "gauge", "Virtual memory.");
     /// Open files.
-    pub const OPEN_FDS: Metric = ("process_open_fds", "gauge", "Open files, connections among them.");
+    pub const OPEN_FDS: Metric = (
+        "process_open_fds",
+        "gauge",
+        "Open file descriptors, including connections.",
+    );
     /// Their limit.
-    pub const MAX_FDS: Metric = ("process_max_fds", "gauge", "How many files may be open.");
+    pub const MAX_FDS: Metric = (
+        "process_max_fds",
+        "gauge",
+        "Maximum number of open file descriptors.",
+    );
     /// Threads.
-    pub const THREADS: Metric = ("process_threads", "gauge", "Threads of the system.");
+    pub const THREADS: Metric = ("process_threads", "gauge", "Operating system threads.");
     /// Its start.
     pub const START: Metric = (
         "process_start_time_seconds",
         "gauge",
-        "When it started, in seconds since 1970.",
+        "Start time of the process, in seconds since 1970.",
     );
 }
 
@@ -181,10 +189,10 @@ const QUIET: [(&str, LevelFilter); 7] = [
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
     /// `logs.level` is not a filter.
-    #[error("`logs.level` is not usable")]
+    #[error("`logs.level` is not a valid log filter")]
     Level(#[source] tracing_subscriber::filter::ParseError),
     /// Someone else has set up logs in this process.
-    #[error("logs are set up already, by another part of this process")]
+    #[error("logging was already set up by another part of this process")]
     Logs(#[source] tracing::subscriber::SetGlobalDefaultError),
     /// Someone else has set up metrics in this process.
     #[error("cannot set up metrics")]

@@ -71,7 +71,7 @@ fn summarize(left_out: u64) {
     if left_out > 0 {
         tracing::warn!(
             left_out,
-            "more connections of strangers came to nothing within a minute"
+            "more unauthenticated connections failed within a minute than were logged"
         );
     }
 }

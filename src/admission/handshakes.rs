@@ -37,7 +37,9 @@ static THREAD: LazyLock<Option<Runtime>> = LazyLock::new(|| {
         .thread_name("handshakes")
         .build();
     thread
-        .inspect_err(|error| tracing::warn!(%error, "handshakes have no thread of their own"))
+        .inspect_err(
+            |error| tracing::warn!(%error, "cannot start the TLS handshake thread; using the shared threads"),
+        )
         .ok()
 });
 

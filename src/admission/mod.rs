@@ -1,17 +1,16 @@
-//! Who gets a place at a port, and whose turn it is, before anybody knows who calls.
+//! Connection limits and fair queuing before authentication.
 //!
-//! Whoever reaches a port can connect as often as it likes, say nothing, and begin handshakes. What holds all the same:
+//! Any client that reaches a port can connect repeatedly, stay idle, and start handshakes. Even so:
 //!
-//! - Connections that have not said who they are have places of their own ([`ConnectionLimits`]). Where these are taken a
-//!   new connection gets the place of an old one that says nothing, of whichever source has the most. So a crowd keeps
-//!   nobody out.
-//! - Some of these places, and a share of the time for handshakes, are for sources from which somebody known came lately.
-//! - Handshakes cost time of the processor. They are done in turn, on a thread of their own and each source after the other
-//!   ([`Handshakes`]), so that nothing else, heartbeats above all, waits behind them.
-//! - What a source may have done for it without being known has a budget ([`SourceRates`]).
-//! - Log lines are bounded, and what is left out is counted ([`Complaints`]).
+//! - Unauthenticated connections have their own slots ([`ConnectionLimits`]). When all are in use, a new connection replaces
+//!   an old idle one from the source that has the most, so a flood of connections cannot lock other clients out.
+//! - Some of these slots, and a share of the handshake time, are reserved for sources that authenticated recently.
+//! - Handshakes cost CPU time. They are queued and run on a dedicated thread, round-robin by source ([`Handshakes`]), so that
+//!   they delay no other work, in particular heartbeats.
+//! - The work that an unauthenticated source can cause is rate-limited ([`SourceRates`]).
+//! - Log lines are rate-limited, and the suppressed lines are counted ([`Complaints`]).
 //!
-//! It leaves out what those may do who are known: that is for the ports themselves.
+//! Limits on authenticated clients are left to each port's server.
 
 mod complaints;
 mod connections;

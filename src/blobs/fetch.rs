@@ -140,7 +140,7 @@ impl Blobs {
             if self.pull(manager, &mut upload, blob).await? {
                 match upload.finish(as_of).await {
                     Err(BlobError::Mismatch) => {
-                        tracing::warn!(manager, blob = %blob.id, "a blob came damaged")
+                        tracing::warn!(manager, blob = %blob.id, "a blob fetched from another manager failed verification")
                     }
                     kept => {
                         self.helpful.store(manager, Ordering::Relaxed);
@@ -173,7 +173,7 @@ impl Blobs {
                 }
                 Ok(_) => return Ok(false),
                 Err(error) => {
-                    tracing::debug!(manager, blob = %blob.id, %error, "a part of a blob did not come");
+                    tracing::debug!(manager, blob = %blob.id, %error, "cannot fetch a part of a blob");
                     return Ok(false);
                 }
             }

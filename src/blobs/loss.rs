@@ -79,7 +79,7 @@ impl Blobs {
             .collect();
         let command = Command::Checkpoint(CheckpointCommand::RecordLosses { lost, cleared });
         if let Err(error) = self.consensus.propose(Principal::Manager, None, command).await {
-            tracing::debug!(%error, "the list of lost blobs was not updated");
+            tracing::debug!(%error, "cannot update the list of lost blobs");
         }
         true
     }

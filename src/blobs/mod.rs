@@ -1,20 +1,23 @@
-//! Blobs: bytes that are too large for the log, kept as files by every manager and named by their SHA-256.
+//! Replicated storage for blobs: data that is too large for the Raft log.
+//!
+//! Every manager stores each blob as a file, named by its SHA-256.
 //!
 //! ```text
-//!  upload ──> this manager's file, synced ──> a quorum has fetched and synced it ──> the entry that names it
-//!                                                                                         │
-//!            deleted <── no entry names it, or ever will <── the others fetch it <────────┘
+//!  upload ──> synced to this manager's disk ──> fetched and synced by a quorum ──> a log entry references it
+//!                                                                                            │
+//!      deleted <── no entry references it, or ever will <── the other managers fetch it <────┘
 //! ```
 //!
-//! What holds:
+//! Guarantees:
 //!
-//! - A blob that an entry names was on a quorum of disks before that entry was proposed. A power cut of all loses none.
-//! - Nothing is handed out that was not held against its name just before. A damaged file is deleted and fetched anew.
+//! - A blob is on a quorum of disks before an entry that references it is proposed, so it survives a power failure of all managers.
+//! - A blob's checksum is verified just before it is served. A damaged file is deleted and fetched again.
 //! - Each manager verifies its files in the background, and the leader records the blobs that no manager has.
-//! - A blob is deleted by what the log says, never by a clock alone: see `state/checkpoint.rs`.
-//! - Transfers go on where they broke off, for as long as the receiving process lives. No blob is in memory as a whole.
+//! - The replicated state decides when a blob is deleted; a clock alone never does.
+//! - An interrupted transfer resumes where it stopped, as long as the receiving process is still running. A blob is never
+//!   loaded into memory as a whole.
 //!
-//! It leaves out what blobs mean, and who may write or read them.
+//! This module does not interpret blobs or authorize access to them.
 
 mod fetch;
 mod loss;
@@ -59,30 +62,30 @@ pub const PART: usize = 256 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum BlobError {
     /// The bytes are not those of the name.
-    #[error("the bytes are not those that their SHA-256 and their size say: send them again")]
+    #[error("the data does not match its declared SHA-256 and size; upload it again")]
     Mismatch,
     /// The disk is nearly full.
-    #[error("this manager has too little room left on its disk")]
+    #[error("this manager has too little free disk space")]
     NoRoom,
     /// Too few others took it.
-    #[error("too few managers have stored it: {0}")]
+    #[error("too few managers have stored the blob: {0}")]
     NoQuorum(String),
     /// Nobody has it.
-    #[error("no manager that answers has blob {0} undamaged")]
+    #[error("no reachable manager has an intact copy of blob {0}")]
     Missing(BlobId),
     /// The disk.
-    #[error("a blob's file can't be used")]
+    #[error("cannot access a blob's file")]
     Io(#[from] io::Error),
 }
 
-/// What one manager has of blobs.
+/// Blob storage statistics of one manager.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BlobCounts {
-    /// Bytes on its disk, those that wait to be collected among them.
+    /// Bytes of blobs on the manager's disk, including blobs that await garbage collection.
     pub bytes: u64,
-    /// Blobs that the state names and that it has not got, as of its last look.
+    /// Blobs that the cluster state references but the manager does not have, as of its last check.
     pub missing: u64,
-    /// Damaged files that it has found and deleted since it started. Each is missing until it was fetched anew.
+    /// Damaged files that the manager has found and deleted since it started. Each counts as missing until it is fetched again.
     pub damaged: u64,
 }
 

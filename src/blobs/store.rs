@@ -163,7 +163,7 @@ impl Store {
             match &read {
                 Ok(found) if found.id == blob.id => return file.rewind().map(|()| Some(file)),
                 Ok(_) => {
-                    tracing::warn!(blob = %blob.id, "a blob is damaged; it is deleted, and fetched anew")
+                    tracing::warn!(blob = %blob.id, "a blob is damaged; deleting it and fetching it again")
                 }
                 Err(error) => {
                     tracing::warn!(blob = %blob.id, %error, "cannot read a blob; fetching it again")

@@ -57,7 +57,7 @@ impl Blobs {
             }
             let began = Instant::now();
             let found = self.clone().look(started).await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "blobs that nothing names can't be deleted");
+                tracing::warn!(%error, "cannot delete unreferenced blobs");
                 let missing = Vec::new();
                 Found {
                     missing,
@@ -140,7 +140,7 @@ impl Blobs {
         if state.collected() <= revision {
             let collect = Command::Checkpoint(CheckpointCommand::Collect { before: revision + 1 });
             if let Err(error) = self.consensus.propose(Principal::Manager, None, collect).await {
-                tracing::debug!(%error, "that blobs may be collected was not confirmed");
+                tracing::debug!(%error, "the proposal to garbage-collect blobs was not confirmed");
             }
         }
         Some(now)
@@ -164,7 +164,7 @@ impl Blobs {
             tracing::warn!(
                 blobs = failures.len(),
                 error = with_causes(first),
-                "blobs could not be fetched"
+                "cannot fetch some blobs"
             );
         }
         failures.into_iter().map(|(blob, _)| blob).collect()

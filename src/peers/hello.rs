@@ -169,7 +169,7 @@ impl Dialer {
         match answer {
             Some(Welcome::Open { version, .. }) if !spoken.has(version) => Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("manager {target} answers in version {version}, which was not offered"),
+                format!("manager {target} responded with protocol version {version}, which was not offered"),
             )),
             Some(Welcome::Open { incarnation, .. }) if expected.is_none_or(|e| e == incarnation) => {
                 Ok((stream, incarnation))
@@ -177,7 +177,8 @@ impl Dialer {
             Some(Welcome::Open { .. }) => Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
                 format!(
-                    "manager {target} answers with another data directory than the cluster knows: remove it and join it again as a new manager"
+                    "manager {target} has a different data directory from the one registered in the cluster: \
+                     remove that manager and join it again as a new manager"
                 ),
             )),
             Some(Welcome::Refused { reason }) => {
@@ -212,7 +213,7 @@ pub(super) async fn receive(
     let hello: Hello = match timeout(HANDSHAKE, wire::read_frame(stream, MAX_HELLO)).await {
         Ok(Ok(Some(hello))) => hello,
         Ok(Err(error)) if error.is_violation() => {
-            tracing::warn!(peer = authenticated, %error, "a peer connection did not begin with a hello");
+            tracing::warn!(peer = authenticated, %error, "a peer connection did not start with a valid hello message");
             return None;
         }
         _ => return None,
@@ -230,7 +231,7 @@ pub(super) async fn receive(
     };
     let sent = timeout(HANDSHAKE, wire::write_frame(stream, &answer, MAX_WELCOME)).await;
     if let Welcome::Refused { reason } = answer {
-        tracing::warn!(peer = authenticated, %reason, "refused a manager");
+        tracing::warn!(peer = authenticated, %reason, "rejected a connection from a manager");
         return None;
     }
     matches!(sent, Ok(Ok(()))).then_some(Caller {
@@ -269,13 +270,14 @@ fn check(
             Mismatch::WeAreOlder => me.id,
         };
         format!(
-            "manager {from} speaks version {} of what managers say, manager {} speaks {spoken}: upgrade manager {first} first",
+            "manager {from} supports peer protocol version {}, but manager {} supports {spoken}: upgrade manager \
+             {first} first",
             hello.versions, me.id
         )
     })?;
     if from != authenticated {
         return Err(format!(
-            "a certificate of manager {authenticated} can't speak as manager {from}"
+            "the certificate of manager {authenticated} cannot be used to connect as manager {from}"
         ));
     }
     // One that comes in knows addresses only: whoever has the place of a removed manager by now can
@@ -289,7 +291,8 @@ fn check(
     match members.map_or(Standing::Unformed, |members| members.standing(from)) {
         Standing::Member { incarnation } if incarnation != hello.incarnation && lane != Lane::JOIN => {
             Err(format!(
-                "manager {from} is known with another data directory: its data were lost, so it can't come back as itself; remove it and join it as a new manager"
+                "manager {from} is registered with a different data directory: its data was lost, so it cannot \
+                 rejoin under the same id; remove it and join it as a new manager"
             ))
         }
         Standing::Removed if lane != Lane::JOIN => Err(no_member(from)),

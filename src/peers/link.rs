@@ -149,12 +149,12 @@ impl Link {
         let body = encode(question).map_err(AskError::NotSent)?;
         if body.len() > MAX_FRAME_BYTES - FRAME_HEAD {
             return Err(AskError::NotSent(format!(
-                "{} bytes are more than a frame between managers takes",
+                "the request of {} bytes exceeds the frame size limit between managers",
                 body.len()
             )));
         }
         let answer = self.call(Q::ID, body, limit).await?;
-        decode(&answer).map_err(|error| AskError::Lost(format!("the answer makes no sense: {error}")))
+        decode(&answer).map_err(|error| AskError::Lost(format!("cannot decode the reply: {error}")))
     }
 
     async fn call(&self, id: QuestionId, body: Bytes, limit: Duration) -> Outcome {
@@ -167,17 +167,17 @@ impl Link {
                 until: Instant::now() + limit,
                 answer,
             })
-            .map_err(|_| AskError::NotSent("the queue is full".into()))?;
+            .map_err(|_| AskError::NotSent("the send queue is full".into()))?;
         match timeout(limit, wait).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(AskError::Lost("the connection ended".into())),
+            Ok(Err(_)) => Err(AskError::Lost("the connection closed".into())),
             Err(_) => {
                 // Nothing at all came back meanwhile: the other side hangs or the network swallows.
                 // Start afresh, so that what is asked next does not wait behind it.
                 if limit >= TELLING && self.received.load(Ordering::Relaxed) == before {
                     self.reset.notify_one();
                 }
-                Err(AskError::Lost(format!("none within {limit:?}")))
+                Err(AskError::Lost(format!("timed out after {limit:?}")))
             }
         }
     }
@@ -203,7 +203,7 @@ struct Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.reader.abort();
-        end(&self.waiting, "the connection ended");
+        end(&self.waiting, "the connection closed");
     }
 }
 
@@ -309,7 +309,7 @@ impl Connection {
         };
         if let Some(answer) = refused {
             // Encoded but the reader is gone; whether it would still leave is not known here.
-            let _ = answer.send(Err(AskError::Lost("the connection ended".into())));
+            let _ = answer.send(Err(AskError::Lost("the connection closed".into())));
         }
     }
 }

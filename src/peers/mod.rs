@@ -1,21 +1,19 @@
-//! Connections between managers, and the questions that managers ask each other over them.
+//! Connections between managers, and the requests that managers send each other over them.
 //!
-//! A connection serves one purpose, its [`Lane`], so that a snapshot or a large batch never delays a
-//! heartbeat. It begins with a hello: which manager, with which data directory, wants which manager, and
-//! which versions it speaks. Both sides refuse a manager whose incarnation differs from the one the
-//! membership holds: its data were wiped, and its votes and acknowledgements of before with them.
+//! Each connection has one purpose, its [`Lane`], so that a snapshot or a large batch never delays a heartbeat. A connection
+//! starts with a hello message that identifies the calling manager, its data directory, the target manager and the supported
+//! protocol versions. Both sides reject a manager whose incarnation differs from the one in the membership: its data was
+//! wiped, including its earlier votes and acknowledgements.
 //!
-//! What is said on a lane is none of this module's business. Whoever has something to say registers it with
-//! [`Peers`]:
+//! This module does not interpret the traffic. Other modules register their handlers with [`Peers`]:
 //!
-//! - a [`Question`] has a number, a form and the form of its answer. Whoever can answer it registers with
-//!   [`Peers::answer`]; any manager asks one other with [`Peers::ask`], some with [`Peers::ask_each`], or all
-//!   others with [`Peers::ask_others`]. Many questions share a connection, and answers come as they are ready.
-//! - A lane may also be handed over as a byte stream, with [`Peers::take`] on one side and
-//!   [`Peers::connect`] on the other.
+//! - A [`Question`] has a numeric id, a request type and a response type. Its handler is registered with [`Peers::answer`].
+//!   A manager sends it to one other manager with [`Peers::ask`], to several with [`Peers::ask_each`], or to all others with
+//!   [`Peers::ask_others`]. Many requests share a connection, and each response is sent as soon as it is ready.
+//! - A connection can also be used as a raw byte stream, with [`Peers::take`] on one side and [`Peers::connect`] on the other.
 //!
-//! The streams come from a [`Dial`] and go to [`Peers::serve`]: TLS over TCP in the real program, anything
-//! else in a simulation. Who the managers are comes from [`Members`], which consensus implements.
+//! Outgoing streams come from a [`Dial`], and incoming ones are passed to [`Peers::serve`]. They are TLS over TCP in
+//! production, and can be any transport in a simulation. The membership comes from [`Members`], which consensus implements.
 
 #[cfg(test)]
 mod golden_tests;
@@ -291,7 +289,9 @@ impl Peers {
     ) -> Result<Q::Answer, AskError> {
         let others = self.others();
         let Some(member) = others.get(&target) else {
-            return Err(AskError::NotSent(format!("manager {target} is no other member")));
+            return Err(AskError::NotSent(format!(
+                "manager {target} is not one of the other members of this cluster"
+            )));
         };
         links.keep_only(|id| others.contains_key(id));
         links.to(target, member).ask(question, limit).await
@@ -318,7 +318,7 @@ impl Peers {
             match answer {
                 Ok(answer) => drop(answers.answered.insert(id, answer)),
                 Err(error) => {
-                    tracing::debug!(manager = id, %error, "a manager did not answer");
+                    tracing::debug!(manager = id, %error, "a manager did not respond");
                     answers.unanswered.push(id);
                 }
             }

@@ -16,7 +16,7 @@ pub struct QuestionId(pub u16);
 
 impl fmt::Display for QuestionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "question {}", self.0)
+        write!(f, "request type {}", self.0)
     }
 }
 
@@ -49,7 +49,7 @@ pub enum AskError {
     #[error("{0}")]
     Refused(String),
     /// It was sent, and the connection ended or the time ran out before the answer.
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     Lost(String),
 }
 

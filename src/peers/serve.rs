@@ -56,7 +56,7 @@ impl Peers {
             },
             None => self.answer_all(caller, stream).await,
         }
-        debug!(peer = caller.from, lane = ?caller.lane, "a peer connection ended");
+        debug!(peer = caller.from, lane = ?caller.lane, "a peer connection closed");
     }
 
     /// Returns once the other end of a connection was removed from the cluster. Where managers join it may ask why.
@@ -71,7 +71,7 @@ impl Peers {
         while !is_removed() {
             looks.tick().await;
         }
-        debug!(peer = caller.from, lane = ?caller.lane, "a manager with a connection is none any more");
+        debug!(peer = caller.from, lane = ?caller.lane, "a connected manager is no longer a member");
     }
 
     /// Answers questions as they are done, several at a time. What is not done when the connection ends is
@@ -118,8 +118,8 @@ impl Peers {
             };
             let delay = transit.delay(sent);
             if caller.lane == Lane::FORWARD && delay > Duration::from_millis(limit) + LATE {
-                debug!(peer = caller.from, %id, ?delay, "a question came too late");
-                let why = format!("it was on its way for {delay:?}");
+                debug!(peer = caller.from, %id, ?delay, "a request arrived too late");
+                let why = format!("the request arrived too late, after {delay:?} in transit");
                 let _ = done.send((number, Answered::Refused(why))).await;
                 // If it was a clock that stood still, as in suspend, all that follows would look late, too. With the next
                 // connection both clocks begin anew.
@@ -148,7 +148,7 @@ where
         let mut next = Some(first);
         while let Some((number, answer)) = next {
             let pushed = writer.push(&(number, &answer)).or_else(|error| {
-                let lost = Answered::Lost(format!("the answer can't be sent: {error}"));
+                let lost = Answered::Lost(format!("cannot send the response: {error}"));
                 writer.push(&(number, lost))
             });
             if pushed.is_err() {
@@ -164,6 +164,6 @@ where
 
 fn log_violation(error: &WireError) {
     if error.is_violation() {
-        warn!(%error, "a manager sent what no manager sends; its connection is closed");
+        warn!(%error, "a manager violated the peer protocol; closing the connection");
     }
 }

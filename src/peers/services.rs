@@ -99,7 +99,7 @@ impl Services {
         }
         let Some(answer) = self.read().answers.get(&(lane, id)).cloned() else {
             // An older program than the one that asks, or one that has not started everything yet.
-            let refused = Answered::Refused(format!("this manager does not answer {id} here"));
+            let refused = Answered::Refused(format!("this manager does not handle {id} on this connection"));
             return futures::future::ready(refused).boxed();
         };
         answer(from, body)

@@ -192,7 +192,7 @@ async fn a_refusal_says_why_and_the_connection_goes_on() {
     // An older manager knows fewer questions.
     let unknown = managers[0].peers.ask(2, &Newer, SOON).await;
     assert!(
-        matches!(&unknown, Err(AskError::Refused(why)) if why.contains("question 201")),
+        matches!(&unknown, Err(AskError::Refused(why)) if why.contains("request type 201")),
         "{unknown:?}"
     );
     // What is answered on one lane is not answered on another.
@@ -245,7 +245,7 @@ async fn who_is_no_member_or_has_lost_its_data_gets_no_answer() {
     let link = wiped.link(Lane::FORWARD, 2, member(2));
     let refused = link.ask(&Double(1), SOON).await;
     assert!(
-        matches!(&refused, Err(AskError::NotSent(why)) if why.contains("its data were lost")),
+        matches!(&refused, Err(AskError::NotSent(why)) if why.contains("its data was lost")),
         "{refused:?}"
     );
     assert_eq!(managers[1].doubled.load(Ordering::Relaxed), 0);

@@ -107,7 +107,7 @@ impl Repeats {
 
 fn tell(untold: Option<String>) {
     if let Some(lines) = untold {
-        tracing::warn!("these warnings came again: {lines}");
+        tracing::warn!("these warnings were repeated: {lines}");
     }
 }
 

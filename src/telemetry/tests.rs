@@ -136,7 +136,7 @@ async fn an_hour_of_the_same_warnings_takes_few_lines() {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     let during = taken();
-    let counts = during.matches("these warnings came again").count();
+    let counts = during.matches("these warnings were repeated").count();
     assert_eq!((during.lines().count(), counts), (4 + 3, 3), "{during}");
 
     tokio::time::sleep(Duration::from_secs(3600)).await;

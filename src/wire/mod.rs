@@ -1,19 +1,19 @@
 //! Length-delimited postcard frames over any byte stream.
 //!
-//! A frame is a big-endian `u32`, the number of bytes that follow, and then one value in postcard
-//! form. Nothing here knows what is sent, or over what: peers and sessions both stand on it. [`streams`]
-//! puts many flows of bytes over one connection.
+//! A frame is a big-endian `u32` length, followed by that many bytes of one postcard-encoded value. Connections between
+//! managers and runner sessions both use this framing. A submodule multiplexes many byte streams over one connection, and
+//! [`lasting`] sets the socket options for long-lived connections.
 //!
-//! What holds:
+//! Guarantees:
 //!
-//! - A reader never buffers more for a frame than its limit, and never more than has arrived plus
-//!   a small step: a length alone makes nobody allocate.
-//! - A frame holds exactly one value. Bytes left over are garbage, as are bytes that do not decode.
-//! - The end of the stream between two frames is an end (`None`); inside a frame it is an error.
-//! - After an error the stream is out of step and must be closed.
+//! - A reader never buffers more than its limit for a frame, and never more than has arrived plus a small increment, so a
+//!   length prefix alone cannot force a large allocation.
+//! - A frame contains exactly one value. Trailing bytes are an error, as are bytes that cannot be decoded.
+//! - End of stream between two frames is a clean close (`None`). Inside a frame it is an error.
+//! - After an error the stream is out of sync and must be closed.
 //!
-//! It leaves out: versions, requests and answers, time-outs, encryption. What sockets need that carry such frames for
-//! long is here, too ([`lasting`]).
+//! This module is independent of message types and transports. It does not handle versions, matching responses to requests,
+//! timeouts or encryption.
 
 mod framed;
 #[cfg(feature = "fuzzing")]
@@ -45,13 +45,13 @@ pub enum WireError {
     #[error("a frame of {size} bytes is over the limit of {limit}")]
     TooLarge { size: usize, limit: usize },
     /// The bytes of a frame are not the value that was expected.
-    #[error("a frame does not decode")]
+    #[error("cannot decode a frame")]
     Garbage(#[source] postcard::Error),
     /// A value decoded, and bytes of its frame were left over.
-    #[error("a frame has {0} bytes too many")]
+    #[error("a frame has {0} trailing bytes")]
     Trailing(usize),
     /// A value has no postcard form. Nothing was sent.
-    #[error("a value does not encode")]
+    #[error("cannot encode a value")]
     Encode(#[source] postcard::Error),
     /// The stream failed, or ended inside a frame (`UnexpectedEof`).
     #[error("the stream failed")]
@@ -63,7 +63,7 @@ impl From<std::io::Error> for WireError {
         let kind = error.kind();
         // Rustls words this for programmers, with a link to its manual.
         Self::Io(if kind == std::io::ErrorKind::UnexpectedEof {
-            std::io::Error::new(kind, "the other side is gone without a goodbye")
+            std::io::Error::new(kind, "the other side closed the connection unexpectedly")
         } else {
             error
         })

@@ -76,11 +76,11 @@ impl<T: AsyncRead> Reader<T> {
             }
             self.buffer.reserve(BATCH);
             match timeout(SILENT, self.io.read_buf(&mut self.buffer)).await {
-                Ok(Ok(0)) => return ("the other side ended the connection".into(), false),
+                Ok(Ok(0)) => return ("the other side closed the connection".into(), false),
                 // A fast connection is always ready: others of this runtime come first.
                 Ok(Ok(_)) => yield_now().await,
                 Ok(Err(error)) => return (format!("the connection failed: {error}"), false),
-                Err(_) => return ("the other side is silent".into(), true),
+                Err(_) => return ("the other side is unresponsive".into(), true),
             }
         }
     }
@@ -176,15 +176,15 @@ async fn write<T: AsyncWrite>(writer: &mut WriteHalf<T>, out: &mut BytesMut) -> 
     while !out.is_empty() {
         match timeout(SILENT, writer.write_buf(out)).await {
             Ok(Ok(1..)) => {}
-            Ok(Ok(0)) => return Err("the connection takes nothing more".into()),
+            Ok(Ok(0)) => return Err("the connection accepts no more data".into()),
             Ok(Err(error)) => return Err(format!("the connection failed: {error}")),
-            Err(_) => return Err("the other side takes nothing".into()),
+            Err(_) => return Err("the other side has stopped reading".into()),
         }
     }
     match timeout(SILENT, writer.flush()).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => return Err(format!("the connection failed: {error}")),
-        Err(_) => return Err("the other side takes nothing".into()),
+        Err(_) => return Err("the other side has stopped reading".into()),
     }
     // One large batch must not stay for the life of the connection.
     *out = BytesMut::new();

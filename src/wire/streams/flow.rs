@@ -175,7 +175,7 @@ impl Flow {
             return Some(Err(io::Error::new(io::ErrorKind::BrokenPipe, why.text())));
         }
         if self.sending != Sending::Going {
-            let ended = "this side has ended the stream";
+            let ended = "this side has closed the stream for writing";
             return Some(Err(io::Error::new(io::ErrorKind::BrokenPipe, ended)));
         }
         let room = UNSENT - self.unsent.len();

@@ -42,10 +42,10 @@ pub(super) const CUT_READING: u32 = 2;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
     /// There is no such kind of frame.
-    #[error("it sent a frame of the unknown kind {0}")]
+    #[error("protocol violation: unknown frame kind {0}")]
     Kind(u8),
     /// A body is longer than its kind allows.
-    #[error("it sent {what} of {size} bytes, the limit is {limit}")]
+    #[error("protocol violation: {what} of {size} bytes, the limit is {limit}")]
     TooLong {
         /// Of what.
         what: &'static str,
@@ -55,28 +55,28 @@ pub enum Violation {
         limit: usize,
     },
     /// A frame without data or credit, which is of no use but to keep this side busy.
-    #[error("it sent an empty frame for stream {0}")]
+    #[error("protocol violation: empty frame for stream {0}")]
     Empty(u32),
     /// The first frame is something else, or a later one is settings.
-    #[error("it did not begin with its settings, or sent them again")]
+    #[error("protocol violation: the settings frame was not sent first, or was sent twice")]
     Settings,
     /// More credit than a stream can have.
-    #[error("it gave more credit for stream {0} than a stream can have")]
+    #[error("protocol violation: the flow-control credit for stream {0} exceeds the maximum")]
     Credit(u32),
     /// More data than there was credit for.
-    #[error("it sent more on stream {0} than it had credit for")]
+    #[error("protocol violation: the data on stream {0} exceeds its flow-control credit")]
     Overrun(u32),
     /// A stream's id is not one that it may open, or not greater than the one before.
-    #[error("it opened stream {0} out of turn")]
+    #[error("protocol violation: stream {0} was opened with an invalid or out-of-order id")]
     Turn(u32),
     /// A frame for a stream that never was.
-    #[error("it sent a frame for stream {0}, which was never opened")]
+    #[error("protocol violation: frame for stream {0}, which was never opened")]
     Never(u32),
     /// Something came after the end of a stream.
-    #[error("it went on with stream {0} after its end")]
+    #[error("protocol violation: frame for stream {0} after the end of that stream")]
     AfterEnd(u32),
     /// It opens streams although it is told that there is no room.
-    #[error("it goes on opening streams although there is no room for them")]
+    #[error("protocol violation: repeated attempts to open streams beyond the limit")]
     TooManyOpens,
 }
 
@@ -128,10 +128,10 @@ impl Why {
 
     pub(super) fn text(self) -> &'static str {
         match self {
-            Self::Dropped => "the stream was cut by the other end",
-            Self::Idle => "the stream was cut: nothing moved on it for too long",
-            Self::Full => "the stream was refused: the other end has too many",
-            Self::Header => "the stream was refused: the other end does not understand its header",
+            Self::Dropped => "the stream was reset by the other side",
+            Self::Idle => "the stream was reset: it was idle for too long",
+            Self::Full => "the stream was rejected: the other side has too many open streams",
+            Self::Header => "the stream was rejected: the other side does not understand its header",
         }
     }
 }
@@ -191,9 +191,9 @@ impl Head {
             false => Ok(()),
         };
         match kind {
-            FrameKind::Open => bound("the header of a stream", MAX_HEADER_BYTES)?,
+            FrameKind::Open => bound("a stream header", MAX_HEADER_BYTES)?,
             FrameKind::Data => bound("data", CHUNK)?,
-            FrameKind::Close => bound("the reason for a close", MAX_REASON)?,
+            FrameKind::Close => bound("a close reason", MAX_REASON)?,
             _ => {}
         }
         if matches!(kind, FrameKind::Data | FrameKind::Credit) && number == 0 {

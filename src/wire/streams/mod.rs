@@ -1,24 +1,24 @@
-//! Many streams over one connection, each with credit of its own.
+//! Multiplexes many byte streams over one connection, with per-stream, credit-based flow control.
 //!
-//! [`Mux::new`] takes any two-way byte stream. Either side opens streams, with a header that says what it is
-//! for, and the other accepts them. A [`Stream`] is `AsyncRead` and `AsyncWrite`.
+//! [`Mux::new`] takes any bidirectional byte stream. Either side can open a stream, with a header that states its purpose,
+//! and the other side accepts it. A [`Stream`] implements `AsyncRead` and `AsyncWrite`.
 //!
-//! What holds:
+//! Guarantees:
 //!
-//! - What is not read stays with who sent it: a reader that does not read holds up its own stream and no other,
-//!   and costs no more memory than its window. The windows of a connection are bounded together.
-//! - Streams that have something to send take turns, 16 KiB at a time.
-//! - Each direction ends by itself (`shutdown`). A stream that is dropped before it has ended is cut, and the
-//!   other end gets an error: part of something is never taken for the whole.
-//! - A stream on which nothing moves is cut after some time, a connection without streams is closed, and so is one
-//!   whose other side is silent or takes nothing.
-//! - Whatever arrives, memory is bounded, and what no correct peer sends closes the connection with a reason.
+//! - Unread data causes backpressure on the sender: a stalled reader blocks only its own stream, and uses no more memory than
+//!   its window. The total size of a connection's windows is limited.
+//! - Streams with data to send are served round-robin, 16 KiB at a time.
+//! - Each direction is closed independently (`shutdown`). A stream that is dropped before it is closed is reset, and the
+//!   other side gets an error, so truncated data is never mistaken for complete data.
+//! - An idle stream is reset after a timeout. A connection is closed when it has had no streams for some time, or when the
+//!   other side is unresponsive or stops reading.
+//! - Memory use is limited for any input, and a protocol violation closes the connection with a reason.
 //!
-//! The crate `yamux` was looked at first (0.13.10): there a reset stream and a broken connection read like an
-//! orderly end, a stream that is dropped after it was written leaves its other end waiting for credit for ever, and small
-//! frames cost a multiple of the window.
+//! The `yamux` crate (0.13.10) was evaluated first. In it, a reset stream and a broken connection read like a clean close, a
+//! stream that is dropped after a write leaves the other side waiting for credit indefinitely, and small frames use several
+//! times the window in memory.
 //!
-//! It leaves out: who is at the other end, and what a stream's bytes mean.
+//! This module does not authenticate the other side or interpret the data.
 
 mod driver;
 mod flow;
@@ -113,16 +113,16 @@ impl Default for Limits {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StreamError {
     /// The connection is over.
-    #[error("the connection for streams is closed: {0}")]
+    #[error("the stream connection is closed: {0}")]
     Closed(Arc<str>),
     /// As many as there may be are open.
-    #[error("all {0} streams of the connection are in use; try again when some have ended")]
+    #[error("all {0} streams of the connection are in use; try again when some have closed")]
     TooMany(u32),
     /// The header is too long.
-    #[error("a stream's header of {0} bytes is over the limit of {MAX_HEADER_BYTES}")]
+    #[error("a stream header of {0} bytes is over the limit of {MAX_HEADER_BYTES}")]
     Header(usize),
     /// The header has no form on the wire.
-    #[error("a stream's header does not encode")]
+    #[error("cannot encode a stream header")]
     Encode,
 }
 
@@ -266,6 +266,6 @@ impl Mux {
 
 impl Drop for Mux {
     fn drop(&mut self) {
-        self.close("it is not needed any more");
+        self.close("the connection is no longer needed");
     }
 }

@@ -73,7 +73,7 @@ impl Stream {
 fn closed(reason: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::ConnectionAborted,
-        format!("the connection for streams is closed: {reason}"),
+        format!("the stream connection is closed: {reason}"),
     )
 }
 

@@ -174,7 +174,11 @@ impl Table {
             FrameKind::Alive => {}
             FrameKind::Close => {
                 let reason = words(body);
-                self.close(&format!("the other side closed it: {reason}"), false, woken);
+                self.close(
+                    &format!("the other side closed the connection: {reason}"),
+                    false,
+                    woken,
+                );
             }
         }
         Ok(())
@@ -296,7 +300,7 @@ impl Table {
             }
         }
         if self.flows.is_empty() && now - self.empty >= self.limits.idle {
-            self.close("it was not used", true, woken);
+            self.close("the connection was idle", true, woken);
         }
     }
 

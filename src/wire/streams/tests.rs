@@ -148,7 +148,7 @@ async fn a_close_is_told_to_everybody_with_its_reason() {
     assert!(
         error
             .to_string()
-            .ends_with("the other side closed it: the session is over"),
+            .ends_with("the other side closed the connection: the session is over"),
         "{error}"
     );
     let error = within(reading).await.unwrap();
@@ -200,17 +200,17 @@ async fn idle_streams_and_connections_end() {
         .await
         .unwrap()
         .unwrap_err();
-    assert!(error.to_string().contains("nothing moved"), "{error}");
+    assert!(error.to_string().contains("idle for too long"), "{error}");
     let error = timeout(Duration::from_secs(10), other.read_u8())
         .await
         .unwrap()
         .unwrap_err();
-    assert!(error.to_string().contains("nothing moved"), "{error}");
+    assert!(error.to_string().contains("idle for too long"), "{error}");
     assert!(near.ended().is_none(), "the connection has streams");
     drop((one, other));
     tokio::time::sleep(Duration::from_secs(50)).await;
     assert!(near.ended().is_none());
     let reason = timeout(Duration::from_secs(20), near.closed()).await.unwrap();
-    assert!(reason.contains("it was not used"), "{reason}");
+    assert!(reason.contains("the connection was idle"), "{reason}");
     timeout(Duration::from_secs(1), far.closed()).await.unwrap();
 }

@@ -232,7 +232,10 @@ async fn random_bytes_close_the_connection() {
         let _ = far.shutdown().await;
         let reason = within(mux.closed()).await;
         // Not because nothing more came.
-        assert!(reason.starts_with("it "), "seed {seed}: {reason}");
+        assert!(
+            reason.starts_with("protocol violation: "),
+            "seed {seed}: {reason}"
+        );
         assert!(mux.shared.with(|table| table.received()) <= LIMITS.bytes as usize);
     }
 }
@@ -241,7 +244,7 @@ async fn random_bytes_close_the_connection() {
 async fn a_side_that_is_silent_or_takes_nothing_is_given_up() {
     let (mux, far) = one();
     let reason = timeout(Duration::from_secs(25), mux.closed()).await.unwrap();
-    assert!(reason.contains("silent"), "{reason}");
+    assert!(reason.contains("unresponsive"), "{reason}");
     drop(far);
     // It speaks, but takes nothing.
     let (near, mut far) = duplex(100);
@@ -261,7 +264,7 @@ async fn a_side_that_is_silent_or_takes_nothing_is_given_up() {
         reason = timeout(Duration::from_secs(30), mux.closed()) => reason.unwrap(),
         () = speaks => unreachable!(),
     };
-    assert!(reason.contains("takes nothing"), "{reason}");
+    assert!(reason.contains("has stopped reading"), "{reason}");
     // Two correct sides with an open stream stay together over any silence of their users.
     let long = Limits {
         stream_idle: Duration::from_secs(100_000),
