@@ -34,7 +34,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: deploy, update, scale, rollback, restart, start, stop, pause, resume, delete)
 }
 
-/// Deploys an agent. Its replicas are placed as soon as containers have room for them.
+/// Deploy an agent
+///
+/// Its replicas are placed as soon as containers have capacity for them.
 #[utoipa::path(post, path = "/api/v1/agents", tag = "agents",
     operation_id = "agents.deploy",
     params(Tried, Keyed),
@@ -42,8 +44,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
     responses(
         (status = 200, body = DryRun),
         (status = 201, body = Created),
-        (status = 409, description = "`already_exists`: the name is taken; `quota_exceeded`: there are too many"),
-        (status = 422, description = "`invalid_spec`: it can't be run"),
+        (status = 409, description = "`already_exists`: the name is taken; `quota_exceeded`: there are too many agents"),
+        (status = 422, description = "`invalid_spec`: the spec is not valid"),
     ))]
 pub(super) async fn deploy(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut change = Change::admit(app, request).await?;
@@ -61,7 +63,9 @@ pub(super) async fn deploy(State(app): State<App>, request: Request) -> Result<R
     Ok(accepted.object(StatusCode::CREATED, &Created { id, name, version }))
 }
 
-/// Gives an agent another spec. Replicas are replaced by its update policy, if the change needs that.
+/// Update an agent's spec
+///
+/// If the change requires it, replicas are replaced according to the agent's update policy.
 #[utoipa::path(put, path = "/api/v1/agents/{name}", tag = "agents",
     operation_id = "agents.update",
     params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
@@ -70,9 +74,10 @@ pub(super) async fn deploy(State(app): State<App>, request: Request) -> Result<R
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: it is being deleted, or the spec has another name; `quota_exceeded`: the cluster holds too much"),
-        (status = 422, description = "`invalid_spec`: it can't be run"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 409, description = "`busy`: the agent is being deleted, or the spec has a different name; `quota_exceeded`: \
+            a cluster-wide limit would be exceeded"),
+        (status = 422, description = "`invalid_spec`: the spec is not valid"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut change = Change::admit(app, request).await?;
@@ -91,7 +96,9 @@ pub(super) async fn update(State(app): State<App>, request: Request) -> Result<R
     change.make(&body, edit(AgentEdit::Update(spec))).await
 }
 
-/// Gives an agent another number of replicas. Those that stay are not restarted.
+/// Scale an agent
+///
+/// Sets the number of replicas. Replicas that remain are not restarted.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/scale", tag = "agents",
     operation_id = "agents.scale",
     params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
@@ -100,9 +107,10 @@ pub(super) async fn update(State(app): State<App>, request: Request) -> Result<R
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: it is being deleted; `quota_exceeded`: the cluster holds too much"),
-        (status = 422, description = "`invalid_spec`: it can't be run"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 409, description = "`busy`: the agent is being deleted; `quota_exceeded`: a cluster-wide limit would be \
+            exceeded"),
+        (status = 422, description = "`invalid_spec`: the spec is not valid"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn scale(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut change = Change::admit(app, request).await?;
@@ -111,7 +119,9 @@ pub(super) async fn scale(State(app): State<App>, request: Request) -> Result<Re
     change.make(&body, edit(AgentEdit::Scale(replicas))).await
 }
 
-/// Makes an earlier spec an agent's next generation. The number of replicas stays.
+/// Roll back an agent
+///
+/// An earlier spec becomes the agent's next generation. The number of replicas does not change.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/rollback", tag = "agents",
     operation_id = "agents.rollback",
     params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
@@ -120,8 +130,9 @@ pub(super) async fn scale(State(app): State<App>, request: Request) -> Result<Re
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: it is being deleted, or keeps no such generation; `quota_exceeded`: the cluster holds too much"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 409, description = "`busy`: the agent is being deleted, or its history has no such generation; \
+            `quota_exceeded`: a cluster-wide limit would be exceeded"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn rollback(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut change = Change::admit(app, request).await?;
@@ -129,7 +140,9 @@ pub(super) async fn rollback(State(app): State<App>, request: Request) -> Result
     change.make(&body, edit(AgentEdit::Rollback(generation))).await
 }
 
-/// Replaces all replicas of an agent by its update policy, and starts those that have ended.
+/// Restart an agent
+///
+/// Replaces all replicas according to the agent's update policy, and starts those that have exited.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/restart", tag = "agents",
     operation_id = "agents.restart",
     params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
@@ -137,14 +150,16 @@ pub(super) async fn rollback(State(app): State<App>, request: Request) -> Result
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: it is still stopping, or being deleted"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 409, description = "`busy`: the agent is still stopping or is being deleted"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn restart(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     without_body(app, request, edit(AgentEdit::Restart)).await
 }
 
-/// Starts a stopped agent, or those of its replicas that have ended.
+/// Start an agent
+///
+/// Starts a stopped agent, or those of its replicas that have exited.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/start", tag = "agents",
     operation_id = "agents.start",
     params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
@@ -152,14 +167,16 @@ pub(super) async fn restart(State(app): State<App>, request: Request) -> Result<
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: it is still stopping, or being deleted"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 409, description = "`busy`: the agent is still stopping or is being deleted"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn start(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     without_body(app, request, desire(Desired::Running)).await
 }
 
-/// Stops an agent; it stays known.
+/// Stop an agent
+///
+/// The agent is not deleted and can be started again.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/stop", tag = "agents",
     operation_id = "agents.stop",
     params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
@@ -167,14 +184,16 @@ pub(super) async fn start(State(app): State<App>, request: Request) -> Result<Re
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: it is being deleted"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 409, description = "`busy`: the agent is being deleted"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn stop(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     without_body(app, request, desire(Desired::Stopped)).await
 }
 
-/// Stops an agent's processes for now. Replicas that have finished stay finished.
+/// Pause an agent
+///
+/// Stops the agent's processes until it is resumed. Replicas that have finished stay finished.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/pause", tag = "agents",
     operation_id = "agents.pause",
     params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
@@ -182,14 +201,14 @@ pub(super) async fn stop(State(app): State<App>, request: Request) -> Result<Res
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: it is being deleted"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 409, description = "`busy`: the agent is being deleted"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn pause(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     without_body(app, request, desire(Desired::Paused)).await
 }
 
-/// Lets a paused agent go on, or its paused roll-out.
+/// Resume a paused agent or its paused rollout
 #[utoipa::path(post, path = "/api/v1/agents/{name}/resume", tag = "agents",
     operation_id = "agents.resume",
     params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
@@ -197,14 +216,16 @@ pub(super) async fn pause(State(app): State<App>, request: Request) -> Result<Re
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: it is still stopping, or being deleted"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 409, description = "`busy`: the agent is still stopping or is being deleted"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn resume(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     without_body(app, request, edit(AgentEdit::Resume)).await
 }
 
-/// Deletes an agent: it is stopped, and forgotten once that is done.
+/// Delete an agent
+///
+/// The agent is stopped first, and removed once it has stopped.
 #[utoipa::path(delete, path = "/api/v1/agents/{name}", tag = "agents",
     operation_id = "agents.delete",
     params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
@@ -212,7 +233,7 @@ pub(super) async fn resume(State(app): State<App>, request: Request) -> Result<R
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     without_body(app, request, desire(Desired::Removed)).await
@@ -258,7 +279,7 @@ impl Change {
         let params = call.params(&["dry_run"])?;
         let mut trial = None;
         if params.flag("dry_run")? {
-            let place = quotas::share(&app.quotas().dry_runs, &call.caller, 1, "dry runs at a time")?;
+            let place = quotas::share(&app.quotas().dry_runs, &call.caller, 1, "concurrent dry runs")?;
             trial = Some(Trial {
                 view: app.view(&params).await?,
                 _place: place,

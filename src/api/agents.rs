@@ -97,8 +97,10 @@ impl Named for Agent {
     }
 }
 
-/// Lists agents by name. Viewers see the names of environment variables, and `(hidden)` for their values
-/// and for output in reasons.
+/// List agents
+///
+/// Sorted by name. Viewers see the names of environment variables, but `(hidden)` in place of their values and of any process
+/// output quoted in reasons.
 #[utoipa::path(get, path = "/api/v1/agents", tag = "agents",
     operation_id = "agents.list",
     params(
@@ -111,8 +113,10 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     cached::list::<Agent>(&app, request).await
 }
 
-/// Reads an agent by name or id. Viewers see the names of environment variables, and `(hidden)` for their values
-/// and for output in reasons.
+/// Get an agent
+///
+/// Viewers see the names of environment variables, but `(hidden)` in place of their values and of any process output quoted
+/// in reasons.
 #[utoipa::path(get, path = "/api/v1/agents/{name}", tag = "agents",
     operation_id = "agents.get",
     params(
@@ -120,13 +124,16 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
         Fresh,
         UnlessKnown,
     ),
-    responses((status = 200, body = AgentView), (status = 304, description = "The version is the one of `If-None-Match`"), (status = 404, description = "`not_found`: there is no such agent")))]
+    responses((status = 200, body = AgentView), (status = 304, description = "The version matches \
+        `If-None-Match`"), (status = 404, description = "`not_found`: there is no such agent")))]
 pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     cached::get::<Agent>(&app, request).await
 }
 
-/// Says of containers why each would or would not get the agent now: the one that has it first, then
-/// those that could, the best first, then the others.
+/// Explain an agent's placement
+///
+/// Reports why each container could or could not take the agent now. The container that hosts the agent comes first, then the
+/// eligible containers, best first, then the rest.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/explain", tag = "agents",
     operation_id = "agents.explain",
     params(
@@ -161,7 +168,9 @@ pub(super) fn explanation(state: &state::State, agent: &Agent, limit: usize) -> 
     explained.collect()
 }
 
-/// Lists an agent's spec and the ten before it, oldest first.
+/// List an agent's spec history
+///
+/// Returns the current spec and the ten before it, oldest first.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/history", tag = "agents",
     operation_id = "agents.history",
     params(("name" = Name, Path, description = "name or id"), Fresh),
@@ -213,7 +222,7 @@ pub(super) fn replica_named(view: &View, name: &Name, params: &Params) -> Result
         let count = agent.replicas.len();
         Problem::new(
             Code::NotFound,
-            format!("agent `{name}` has no replica {asked}: it has 1 to {count}"),
+            format!("agent `{name}` has no replica {asked}: its replicas are numbered 1 to {count}"),
         )
     })
 }

@@ -44,8 +44,10 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: approve)
 }
 
-/// Approves a candidate that a scan found: it is dialled, has to show the key that is approved, and is given a
-/// one-time join token and the managers' addresses. It joins at once and is then the same container.
+/// Approve a candidate found by a scan
+///
+/// The manager connects to the candidate, verifies that it presents the approved key, and sends it a one-time join token and
+/// the managers' addresses. The candidate joins immediately and keeps its container record.
 #[utoipa::path(post, path = "/api/v1/containers/{name}/approve", tag = "containers",
     operation_id = "containers.approve",
     params(
@@ -57,9 +59,10 @@ pub(super) fn routes(routes: Routes) -> Routes {
     responses(
         (status = 200, body = Approved),
         (status = 404, description = "`not_found`: there is no such container"),
-        (status = 409, description = "`busy`: it is no candidate of a scan, has another key, or, without \
-            `Idempotency-Key`, does not answer; with one, `trouble` of the answer says so; `quota_exceeded`: there are too many join tokens"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 409, description = "`busy`: the container is not a candidate from a scan, has a different key, or does not \
+            respond (with `Idempotency-Key`, a missing response is reported in `trouble` instead); `quota_exceeded`: there \
+            are too many join tokens"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn approve(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;
@@ -147,7 +150,7 @@ async fn dial(app: &App, candidate: &Container, fingerprint: &str) -> Result<Ope
     let place = candidate.address.as_deref().unwrap_or_default();
     let place: SocketAddr = place
         .parse()
-        .map_err(|_| "it has no address: scan again".to_owned())?;
+        .map_err(|_| "no address is known; run the scan again".to_owned())?;
     let opened = app.prober().again(place, fingerprint).await;
     opened.map_err(|error| error.to_string())
 }
@@ -170,8 +173,8 @@ fn looked_at(fingerprint: &str) -> Result<String, Problem> {
     }
     Err(Problem::new(
         Code::InvalidField,
-        "`fingerprint` is the candidate's key, 64 hexadecimal digits, as its runner's log shows it: compare the \
-         two before you approve it",
+        "`fingerprint` must be the candidate's key fingerprint, 64 hexadecimal digits; compare it with the one in the \
+         runner's log before you approve the candidate",
     ))
 }
 

@@ -78,15 +78,19 @@ impl Operations {
     }
 }
 
-/// Lists who has changed what through the API, and from where, the newest first. For 90 days the last 20,000 changes are kept
-/// that admins made of the cluster and its engines, as many of configs, and as many of everything else. Values are never among
-/// them. What the hub has refused to runners is here, too, as `hub.refused.…`.
+/// List audit records
+///
+/// Shows who changed what through the API and from which address, newest first. Records are retained for 90 days, up to
+/// 20,000 in each of three groups: admin changes to the cluster and its engines, config changes, and all others. Records
+/// never contain values. Runner requests that the hub denied are included as `hub.refused.…`.
 #[utoipa::path(get, path = "/api/v1/audit", tag = "cluster",
     operation_id = "audit.list", security(("token" = ["admin"])),
     params(
-        ("token" = Option<Name>, Query, description = "only what was done with the API token of this name or id, or was refused to the runner of this container"),
-        ("object" = Option<Name>, Query, description = "only what was done to the object of this name or id"),
-        ("operation" = Option<String>, Query, description = "only this operation, such as `tokens.revoke`, or all of a noun, such as `tokens`",
+        ("token" = Option<Name>, Query, description = "only changes made with the API token that has this name or id, or \
+            denied requests from this container's runner"),
+        ("object" = Option<Name>, Query, description = "only changes to the object with this name or id"),
+        ("operation" = Option<String>, Query, description = "only this operation, such as `tokens.revoke`, or this group of \
+            operations, such as `tokens`",
             pattern = "^[a-z_.]{1,64}$"),
         Fresh,
         Paged,
@@ -177,7 +181,9 @@ impl App {
                 // Whether it was noted is not known. That nothing else was done is.
                 Err(error) => Err(Problem::new(
                     Code::NoQuorum,
-                    format!("nothing was changed, as it could not be noted who asks for it: {error}"),
+                    format!(
+                        "nothing was changed, because the request could not be recorded in the audit log: {error}"
+                    ),
                 )),
             }
         }
@@ -256,7 +262,7 @@ impl Refusals {
         let (method, status) = (&asked.method, status.as_u16());
         let path: String = asked.uri.path().chars().take(PATH).collect();
         let unsaid = self.unsaid.swap(0, Ordering::Relaxed);
-        tracing::info!(target: "audit", %by, %method, path, status, unsaid, "a request was refused");
+        tracing::info!(target: "audit", %by, %method, path, status, unsaid, "a request was rejected");
     }
 }
 

@@ -121,7 +121,7 @@ impl Confirm {
         deadline: Instant,
         enough: impl Fn(&Round) -> bool,
     ) -> Result<(), ReadError> {
-        let late = |_| ReadError::NoQuorum("none answered in time".into());
+        let late = |_| ReadError::NoQuorum("no response in time".into());
         let _place = self.waiting.try_acquire().map_err(|_| ReadError::Overloaded)?;
         let mut last = timeout_at(deadline, self.last.lock()).await.map_err(late)?;
         if let Some(last) = &*last {
@@ -181,7 +181,9 @@ fn check(state: &State, shown: &ApiToken, action: Action) -> Option<Result<Arc<T
     Some(if shown.verify(&known.hash) {
         may(state, known, action).map(|_| Arc::clone(known))
     } else {
-        Err(refused("the token is not valid: check that it was copied whole"))
+        Err(refused(
+            "the token is not valid: check that it was copied in full",
+        ))
     })
 }
 
@@ -195,7 +197,7 @@ fn may(state: &State, known: &Token, action: Action) -> Result<Caller, Problem> 
         Err(Problem::new(Code::TokenExpired, detail))
     } else if !known.role.allows(action) {
         let detail = format!(
-            "token `{}` has the role {:?}, which does not allow this: use a token with a wider role",
+            "token `{}` has the role {:?}, which does not allow this request: use a token with a more privileged role",
             known.name, known.role
         );
         Err(Problem::new(Code::Forbidden, detail))
@@ -222,7 +224,7 @@ impl App {
         Err(Problem::new(
             Code::RateLimited,
             format!(
-                "one token may make {rate} requests a second of one manager: slow down, or ask others too"
+                "each token is limited to {rate} requests a second per manager: slow down, or spread requests across managers"
             ),
         ))
     }
@@ -237,13 +239,13 @@ impl App {
         let state = self.consensus().objects();
         if state.cluster_id().is_none() {
             // It has a leader, and not its first tokens yet.
-            let detail = "the cluster is still being formed; nothing was changed, try again";
+            let detail = "the cluster is still initializing; nothing was changed, try again";
             return Err(Problem::new(Code::NoQuorum, detail));
         }
         check(&state, &shown, action)
             .unwrap_or_else(|| {
                 Err(refused(
-                    "this cluster has no such token: it was revoked, or it is another cluster's",
+                    "this cluster has no such token: it was revoked, or it belongs to another cluster",
                 ))
             })
             .map(|known| self.remember(headers, known))

@@ -40,7 +40,9 @@ impl App {
     }
 }
 
-/// Shows the cluster's CA with its certificate, which clients check managers by. Needs no quorum, and may be old.
+/// Get the cluster's CA
+///
+/// Includes the CA certificate, which clients use to verify managers. Needs no quorum, so the response may be stale.
 #[utoipa::path(get, path = "/api/v1/cluster/ca", tag = "cluster",
     operation_id = "ca.get",
     params(Local),
@@ -56,14 +58,17 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     Ok(local(call::json(StatusCode::OK, revision, &shown)))
 }
 
-/// Has another CA take the place of this one. The managers make it and go on by themselves, without a connection lost;
-/// `quorate cluster status` shows how far they are. It is also done whenever a manager was removed.
+/// Rotate the cluster's CA
+///
+/// The managers generate a new CA and switch to it automatically, without dropping connections. `quorate cluster status`
+/// shows the progress. The CA is also rotated whenever a manager is removed.
 #[utoipa::path(post, path = "/api/v1/cluster/ca/rotate", tag = "cluster",
     operation_id = "ca.rotate", security(("token" = ["admin"])),
     params(Keyed),
     responses(
         (status = 200, body = Changed),
-        (status = 409, description = "`busy`: it was replaced several times, and not all runners have followed yet"),
+        (status = 409, description = "`busy`: the CA was rotated several times, and some runners have not renewed their \
+            certificates yet"),
     ))]
 pub(super) async fn rotate(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
@@ -71,7 +76,7 @@ pub(super) async fn rotate(State(app): State<App>, request: Request) -> Result<R
     precondition::none(call.headers())?;
     let body = call.bytes(0).await?;
     let origin = call.origin(&body)?;
-    let reason = format!("`{}` asked for it", call.caller.name);
+    let reason = format!("`{}` requested it", call.caller.name);
     let command = Command::Cluster(ClusterCommand::AskForCa { reason });
     let accepted = app.write(origin, command, |_| None).await?;
     let revision = accepted.revision;

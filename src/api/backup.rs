@@ -38,19 +38,22 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: save)
 }
 
-/// Sends the cluster's keys, its state and all checkpoints, as they are now. They are not sealed: `quorate cluster snapshot save` does that.
-/// A checkpoint or message payload that the managers have lost is left out, and listed at the end.
+/// Download a cluster snapshot
+///
+/// Streams the cluster's current keys, state and checkpoints. The stream is not encrypted; `quorate cluster snapshot save`
+/// encrypts it. A checkpoint or message payload that the managers have lost is omitted and listed at the end.
 #[utoipa::path(post, path = "/api/v1/cluster/snapshot", tag = "cluster",
     operation_id = "cluster.snapshot",
     security(("token" = ["admin"])),
     responses(
         (status = 200, body = ConfigBytes, content_type = "application/octet-stream"),
-        (status = 409, description = "`busy`: this manager is sending another one, or has not got the keys of a new CA yet"),
+        (status = 409, description = "`busy`: this manager is sending another snapshot, or has not received the keys of a \
+            new CA yet"),
     ))]
 pub(super) async fn save(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
     let params = call.params(&[])?;
-    call.no_key_for("a snapshot changes nothing: leave `Idempotency-Key` out")?;
+    call.no_key_for("a snapshot changes nothing: omit `Idempotency-Key`")?;
     precondition::none(call.headers())?;
     call.bytes(0).await?;
     app.note_request(&call, "cluster.snapshot", None).await?;
@@ -63,7 +66,7 @@ pub(super) async fn save(State(app): State<App>, request: Request) -> Result<Res
         .last()
         .map(|ca| Fingerprint::from_bytes(ca.fingerprint));
     if signs.is_some_and(|signs| app.keyring().share(signs).is_none()) {
-        return Err(busy("has not got the keys of the new CA yet"));
+        return Err(busy("has not received the keys of the new CA yet"));
     }
     let (pieces, mut sent) = mpsc::channel(4);
     spawn_boxed(async move {

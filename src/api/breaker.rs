@@ -31,15 +31,17 @@ fn shown(state: &state::State) -> BreakerView {
     BreakerView::new(state.breaker(), suspects.count())
 }
 
-/// Shows the breaker. It opens when many containers fall silent together: they are then cut off rather than dead,
-/// and none of them is lost by silence until they are back or it is lifted.
+/// Get the circuit breaker
+///
+/// The circuit breaker opens when many containers miss heartbeats at once, which suggests a network partition rather than
+/// failed containers. Until they reconnect or the circuit breaker is lifted, missed heartbeats do not mark them as lost.
 #[utoipa::path(get, path = "/api/v1/cluster/breaker", tag = "cluster",
     operation_id = "breaker.get",
     params(
         Fresh,
         UnlessKnown,
     ),
-    responses((status = 200, body = BreakerView), (status = 304, description = "The version is the one of `If-None-Match`")))]
+    responses((status = 200, body = BreakerView), (status = 304, description = "The version matches `If-None-Match`")))]
 pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let unless = precondition::for_read(call.headers())?;
@@ -48,8 +50,10 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     Ok(view.object(&unless, breaker.version, &breaker))
 }
 
-/// Lifts the breaker: those who are silent now are judged as usual, so that their agents move. They do not open it
-/// again; others who fall silent later do.
+/// Lift the circuit breaker
+///
+/// Normal failure detection resumes for the containers that are unresponsive now, so their agents are rescheduled. These
+/// containers do not reopen the circuit breaker, but others that become unresponsive later can.
 #[utoipa::path(post, path = "/api/v1/cluster/breaker/lift", tag = "cluster",
     operation_id = "breaker.lift",
     params(
@@ -58,8 +62,8 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     ),
     responses(
         (status = 200, body = Changed),
-        (status = 409, description = "`busy`: it is closed"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 409, description = "`busy`: the circuit breaker is closed"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn lift(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;
@@ -74,6 +78,6 @@ pub(super) async fn lift(State(app): State<App>, request: Request) -> Result<Res
     };
     let accepted = app.write(origin, command, current).await?;
     let revision = accepted.revision;
-    tracing::warn!(token = %call.caller.token, revision, "the breaker was lifted by an operator");
+    tracing::warn!(token = %call.caller.token, revision, "the circuit breaker was lifted by an operator");
     Ok(accepted.json(StatusCode::OK, &Changed { revision }))
 }

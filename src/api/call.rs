@@ -74,7 +74,7 @@ impl App {
         if let Some(visitor) = parts.extensions.get::<Visitor>() {
             quotas.identify(visitor, &caller)?;
         }
-        let place = quotas::share(&quotas.requests, &caller, 1, "requests at a time")?;
+        let place = quotas::share(&quotas.requests, &caller, 1, "concurrent requests")?;
         Ok(Call {
             _place: Some(place),
             body_room: quotas.bodies.share(caller.token, caller.role),
@@ -109,7 +109,7 @@ impl Call {
     /// # Errors
     /// `overloaded`.
     pub fn stand_aside(&mut self, waits: &Arc<Quota>) -> Result<(), Problem> {
-        self._place = Some(quotas::share(waits, &self.caller, 1, "calls that wait")?);
+        self._place = Some(quotas::share(waits, &self.caller, 1, "waiting requests")?);
         Ok(())
     }
 
@@ -196,8 +196,8 @@ impl Call {
     /// `invalid_idempotency_key` when there is one.
     pub fn no_key(&self) -> Result<(), Problem> {
         self.no_key_for(
-            "changes of the managers themselves are not in the log, which is what remembers keys: leave \
-             `Idempotency-Key` out, and look at `GET /api/v1/cluster/managers` before you try again",
+            "idempotency keys are not supported for changes to the managers themselves: omit `Idempotency-Key`, and check \
+             `GET /api/v1/cluster/managers` before you retry",
         )
     }
 
@@ -245,7 +245,9 @@ impl Call {
         if key.is_empty() || key.len() > MAX_KEY_BYTES || !visible || given.next().is_some() {
             return Err(Problem::new(
                 Code::InvalidIdempotencyKey,
-                format!("`Idempotency-Key` is 1 to {MAX_KEY_BYTES} visible ASCII characters, once"),
+                format!(
+                    "`Idempotency-Key` must be sent only once and have 1 to {MAX_KEY_BYTES} visible ASCII characters"
+                ),
             ));
         }
         // All bytes are visible ASCII.
@@ -286,10 +288,10 @@ pub fn json<T: Serialize>(status: StatusCode, revision: Revision, value: &T) -> 
     let bytes = match serde_json::to_vec(value) {
         Ok(bytes) => bytes,
         Err(error) => {
-            tracing::error!(%error, "an answer could not be written as JSON");
+            tracing::error!(%error, "cannot serialize a response as JSON");
             return axum::response::IntoResponse::into_response(Problem::new(
                 Code::Internal,
-                "the answer could not be written",
+                "the response could not be serialized",
             ));
         }
     };

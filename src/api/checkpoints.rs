@@ -34,7 +34,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, get, put, delete)
 }
 
-/// Lists the checkpoints of all replicas of an agent, oldest first.
+/// List an agent's checkpoints
+///
+/// Covers all replicas, oldest first.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/checkpoints", tag = "checkpoints",
     operation_id = "checkpoints.list",
     params(("name" = Name, Path, description = "name or id"), Fresh, Paged),
@@ -69,7 +71,7 @@ fn version_in(call: &Call) -> Result<Revision, Problem> {
     let wrong = |_| {
         Problem::new(
             Code::InvalidName,
-            "a checkpoint goes by its version, which is a number",
+            "a checkpoint is identified by its version, which must be a number",
         )
     };
     last.parse().map_err(wrong)
@@ -81,7 +83,9 @@ fn find(state: &state::State, agent: AgentId, version: Revision) -> Option<(Repl
     replicas.find_map(|(id, all)| Some((id, all.iter().find(|one| one.version == version)?.blob)))
 }
 
-/// Reads the bytes of a checkpoint. This manager verifies them first, and fetches them if it lacks them.
+/// Download a checkpoint
+///
+/// The manager fetches the data if it has no copy, and verifies it before sending.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/checkpoints/{version}", tag = "checkpoints",
     operation_id = "checkpoints.get",
     security(("token" = ["operator"])),
@@ -89,7 +93,8 @@ fn find(state: &state::State, agent: AgentId, version: Revision) -> Option<(Repl
     responses(
         (status = 200, body = ConfigBytes, content_type = "application/octet-stream"),
         (status = 404, description = "`not_found`: there is no such agent or checkpoint"),
-        (status = 503, description = "`blob_missing`: no manager that answers has its bytes; `no_room`: this one can't fetch them"),
+        (status = 503, description = "`blob_missing`: no reachable manager has the data; `no_room`: this manager has no space \
+            to fetch it"),
     ))]
 pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Write).await?;
@@ -108,8 +113,12 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     };
     let (_, blob) = found.ok_or_else(absent)?;
     let left = blob.bytes.checked_sub(offset);
-    let left =
-        left.ok_or_else(|| refused(format!("`offset` is beyond the end: it has {} bytes", blob.bytes)))?;
+    let left = left.ok_or_else(|| {
+        refused(format!(
+            "`offset` is beyond the end of the checkpoint, which has {} bytes",
+            blob.bytes
+        ))
+    })?;
     let mut file = app.blobs().read(blob).await?;
     file.seek(SeekFrom::Start(offset))
         .await
@@ -120,20 +129,24 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     Ok(response)
 }
 
-/// Gives a replica that has no placement another latest checkpoint. What is larger than one request may be is sent in parts, each to
-/// the same manager and with `sha256` and `size` of the whole. The answer to a part says where the next one begins; a part that begins
-/// elsewhere is passed over. So an upload that broke off goes on with an empty part.
+/// Upload a checkpoint
+///
+/// Sets the latest checkpoint of a replica that has no placement. Send data that exceeds the request size limit in parts, all
+/// to the same manager and each with the `sha256` and `size` of the whole checkpoint. The response to a part gives the offset
+/// of the next one; a part with any other offset is ignored. To resume an interrupted upload, send an empty part to learn the
+/// offset.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/checkpoints", tag = "checkpoints",
     operation_id = "checkpoints.put",
     params(("name" = Name, Path, description = "name or id"), OfReplica, InParts, Expecting, OnlyCreate, Keyed),
-    request_body(content = ConfigBytes, content_type = "application/octet-stream", description = "The bytes, or a part of them"),
+    request_body(content = ConfigBytes, content_type = "application/octet-stream", description = "The checkpoint data, or one \
+        part of it"),
     responses(
         (status = 201, body = CheckpointView),
-        (status = 202, body = Received, description = "More is to come"),
+        (status = 202, body = Received, description = "More parts are expected"),
         (status = 404, description = "`not_found`: there is no such agent or replica"),
-        (status = 409, description = "`busy`: the replica is placed; `quota_exceeded`: checkpoints take as much as they may"),
+        (status = 409, description = "`busy`: the replica is placed; `quota_exceeded`: the checkpoint storage quota is exhausted"),
         (status = 412, description = "`precondition_failed`: the latest checkpoint is not the expected one"),
-        (status = 503, description = "`blob_missing`: the bytes were damaged on this manager's disk"),
+        (status = 503, description = "`blob_missing`: the data was corrupted on this manager's disk"),
     ))]
 pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;
@@ -244,14 +257,16 @@ async fn commit(
     }
 }
 
-/// Deletes a checkpoint. Without its latest one a replica starts from the one before, or from nothing.
+/// Delete a checkpoint
+///
+/// If the latest checkpoint is deleted, the replica starts from the previous one, or without one if none is left.
 #[utoipa::path(delete, path = "/api/v1/agents/{name}/checkpoints/{version}", tag = "checkpoints",
     operation_id = "checkpoints.delete",
     params(("name" = Name, Path, description = "name or id"), ("version" = u64, Path), Keyed),
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent or checkpoint"),
-        (status = 409, description = "`busy`: it is the latest one of a replica that is placed"),
+        (status = 409, description = "`busy`: this is the latest checkpoint of a placed replica"),
     ))]
 pub(super) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;

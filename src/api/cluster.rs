@@ -41,8 +41,10 @@ pub(super) fn local(mut response: Response) -> Response {
     response
 }
 
-/// The cluster as the answering manager sees it. It asks the other managers how they are, and waits a quarter of a second
-/// for them. Needs no quorum, so the rest may be old.
+/// Get the cluster status
+///
+/// Shows the cluster as the responding manager sees it. That manager polls the others for their status and waits up to 250
+/// ms. Needs no quorum, so the remaining data may be stale.
 #[utoipa::path(get, path = "/api/v1/cluster/status", tag = "cluster",
     operation_id = "cluster.status",
     params(Local),
@@ -81,7 +83,9 @@ fn cache_view(reader: &Reader) -> CacheView {
     }
 }
 
-/// Whether all is well, check by check. Always 200: `healthy` has the verdict.
+/// Run the cluster health checks
+///
+/// Always returns 200; `healthy` holds the overall result.
 #[utoipa::path(get, path = "/api/v1/cluster/health", tag = "cluster",
     operation_id = "cluster.health",
     params(Local),
@@ -113,7 +117,9 @@ pub(super) async fn health(State(app): State<App>, request: Request) -> Result<R
     Ok(cached::explained(answer, miss))
 }
 
-/// Lists the managers as `status` shows them. Needs no quorum.
+/// List managers
+///
+/// Shows the managers as the cluster status does. Needs no quorum.
 #[utoipa::path(get, path = "/api/v1/cluster/managers", tag = "cluster",
     operation_id = "cluster.managers",
     params(Local),
@@ -131,8 +137,10 @@ pub(super) async fn managers(State(app): State<App>, request: Request) -> Result
     Ok(local(call::json(StatusCode::OK, revision, &list)))
 }
 
-/// Removes a manager for ever; its id is never given out again. Refused when it would cost the quorum, or the only copy of a
-/// checkpoint or a message.
+/// Remove a manager
+///
+/// Removal is permanent, and the id is never reused. The request is rejected if the cluster would lose its quorum or the only
+/// copy of a checkpoint or message.
 #[utoipa::path(delete, path = "/api/v1/cluster/managers/{id}", tag = "cluster",
     operation_id = "cluster.remove_manager", security(("token" = ["admin"])),
     params(
@@ -142,9 +150,11 @@ pub(super) async fn managers(State(app): State<App>, request: Request) -> Result
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such manager"),
-        (status = 409, description = "`quorum_at_risk`: it would cost the quorum; `only_copy`: it may have the only copy of a blob; `busy`: blobs are being verified or fetched, so repeat the request; `change_in_progress`: another change is under way"),
-        (status = 503, description = "`no_quorum`: no leader took it; nothing was changed"),
-        (status = 504, description = "`outcome_unknown`: look before you try again"),
+        (status = 409, description = "`quorum_at_risk`: the cluster would lose its quorum; `only_copy`: the manager may have \
+            the only copy of a blob; `busy`: blobs are being verified or fetched, so repeat the request; \
+            `change_in_progress`: another change is in progress"),
+        (status = 503, description = "`no_quorum`: no leader accepted the request; nothing was changed"),
+        (status = 504, description = "`outcome_unknown`: check whether the change took effect before you retry"),
     ))]
 pub(super) async fn remove_manager(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
@@ -177,16 +187,17 @@ async fn check_blobs(app: &App, leaving: ManagerId) -> Result<(), Problem> {
     Err(Problem::new(code, detail))
 }
 
-/// Hands leadership to another manager.
+/// Transfer leadership to another manager
 #[utoipa::path(post, path = "/api/v1/cluster/transfer", tag = "cluster",
     operation_id = "cluster.transfer", security(("token" = ["admin"])),
     request_body = TransferRequest,
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such manager"),
-        (status = 409, description = "`busy`: it has not answered lately, or no other voter has; `change_in_progress`: another change is under way"),
-        (status = 503, description = "`no_quorum`: no leader took it; nothing was changed"),
-        (status = 504, description = "`outcome_unknown`: look before you try again"),
+        (status = 409, description = "`busy`: the target manager has not responded recently, or no other voter has; \
+            `change_in_progress`: another change is in progress"),
+        (status = 503, description = "`no_quorum`: no leader accepted the request; nothing was changed"),
+        (status = 504, description = "`outcome_unknown`: check whether the change took effect before you retry"),
     ))]
 pub(super) async fn transfer(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
@@ -200,15 +211,18 @@ pub(super) async fn transfer(State(app): State<App>, request: Request) -> Result
     Ok(changed(&app))
 }
 
-/// Finalizes an upgrade: raises the cluster version to the last one that all managers speak. Managers with an older
-/// program can't take part any more. Does nothing where that is so already.
+/// Finalize an upgrade
+///
+/// Raises the cluster version to the highest one that all managers support. Managers that run an older binary can no longer
+/// participate. Does nothing if the cluster is already at that version.
 #[utoipa::path(post, path = "/api/v1/cluster/finalize", tag = "cluster",
     operation_id = "cluster.finalize", security(("token" = ["admin"])),
     responses(
         (status = 200, body = Finalized),
-        (status = 409, description = "`busy`: a manager is older than others, or does not answer; `change_in_progress`: another change is under way"),
-        (status = 503, description = "`no_quorum`: no leader took it; nothing was changed"),
-        (status = 504, description = "`outcome_unknown`: look before you try again"),
+        (status = 409, description = "`busy`: a manager runs an older version than others, or does not respond; \
+            `change_in_progress`: another change is in progress"),
+        (status = 503, description = "`no_quorum`: no leader accepted the request; nothing was changed"),
+        (status = 504, description = "`outcome_unknown`: check whether the change took effect before you retry"),
     ))]
 pub(super) async fn finalize(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;

@@ -64,7 +64,9 @@ fn absent(name: &Name) -> Problem {
     Problem::new(Code::NotFound, format!("there is no config `{name}`"))
 }
 
-/// Lists configs by name, without their values.
+/// List configs
+///
+/// Sorted by name. Values are not included.
 #[utoipa::path(get, path = "/api/v1/configs", tag = "configs",
     operation_id = "configs.list",
     params(
@@ -89,22 +91,25 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     ))
 }
 
-/// Reads a config: the value itself, with its Content-Type and its version as ETag. Not for viewers, as it may be a secret. With
-/// `watch=true`, a stream of server-sent events: the latest value, now and whenever there is a later one, in order and none
-/// twice. Of changes that follow each other closely only the last is told.
+/// Get or watch a config
+///
+/// Returns the raw value with its Content-Type, and its version as the ETag. Viewers are denied, because the value may be
+/// sensitive. With `watch=true`, returns a stream of server-sent events: the current value, then each newer one, in order and
+/// without duplicates. When changes occur in quick succession, only the last is sent.
 #[utoipa::path(get, path = "/api/v1/configs/{name}", tag = "configs",
     operation_id = "configs.get", security(("token" = ["operator"])),
     params(
         ("name" = Name, Path),
         Fresh,
-        ("watch" = Option<bool>, Query, description = "`put` and `delete` events instead of the value; resumable with `Last-Event-ID`"),
+        ("watch" = Option<bool>, Query, description = "stream `put` and `delete` events instead of returning the value; \
+            resumable with `Last-Event-ID`"),
         LastValue,
         UnlessKnown,
     ),
     responses(
-        (status = 200, description = "The value, byte for byte, with the Content-Type it was put with; with `watch`, events",
+        (status = 200, description = "The exact value, with the Content-Type it was stored with; with `watch`, an event stream",
             content((ConfigBytes = "application/octet-stream"), (StreamMessage = "text/event-stream"))),
-        (status = 304, description = "The version is the one of `If-None-Match`"),
+        (status = 304, description = "The version matches `If-None-Match`"),
         (status = 404, description = "`not_found`: there is no such config"),
     ))]
 pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
@@ -158,8 +163,10 @@ fn kind(content_type: &str) -> HeaderValue {
     }
 }
 
-/// Writes a config: the body is the value, at most 256 KiB. `If-Match` makes it a compare-and-swap,
-/// `If-None-Match: *` creates only; a failed one is 412 with the current value.
+/// Create or replace a config
+///
+/// The body is the value, at most 256 KiB. Use `If-Match` for compare-and-swap, or `If-None-Match: *` to create only. A
+/// failed precondition returns 412 with the current value.
 #[utoipa::path(put, path = "/api/v1/configs/{name}", tag = "configs",
     operation_id = "configs.put",
     params(
@@ -169,13 +176,13 @@ fn kind(content_type: &str) -> HeaderValue {
         Keyed,
     ),
     request_body(content = ConfigBytes, content_type = "application/octet-stream",
-        description = "The value, with any Content-Type, which is kept"),
+        description = "The value, with any Content-Type; the Content-Type is stored with it"),
     responses(
         (status = 200, description = "Replaced", body = ConfigPut),
         (status = 201, description = "Created", body = ConfigPut),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
-        (status = 409, description = "`quota_exceeded`: all configs together would be over 1 GiB"),
-        (status = 413, description = "`too_large`: over 256 KiB"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
+        (status = 409, description = "`quota_exceeded`: the total size of all configs would exceed 1 GiB"),
+        (status = 413, description = "`too_large`: the value exceeds 256 KiB"),
     ))]
 pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;
@@ -253,7 +260,7 @@ pub(super) fn content_type(headers: &HeaderMap) -> Result<String, Problem> {
     }
 }
 
-/// Deletes a config.
+/// Delete a config
 #[utoipa::path(delete, path = "/api/v1/configs/{name}", tag = "configs",
     operation_id = "configs.delete",
     params(
@@ -264,7 +271,7 @@ pub(super) fn content_type(headers: &HeaderMap) -> Result<String, Problem> {
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such config"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;

@@ -83,7 +83,9 @@ impl Named for Container {
     }
 }
 
-/// Lists containers by id.
+/// List containers
+///
+/// Sorted by id.
 #[utoipa::path(get, path = "/api/v1/containers", tag = "containers",
     operation_id = "containers.list",
     params(
@@ -96,13 +98,16 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     cached::list::<Container>(&app, request).await
 }
 
-/// Registers a container before its runner comes; the runner then joins under the same name, with a join token that was
-/// made for it.
+/// Register a container
+///
+/// Creates the record before the container's runner connects. The runner then joins under the same name, with a join token
+/// created for that container.
 #[utoipa::path(post, path = "/api/v1/containers", tag = "containers",
     operation_id = "containers.register",
     params(Keyed),
     request_body = ContainerRequest,
-    responses((status = 201, body = Created), (status = 409, description = "`already_exists`: the name is taken; `quota_exceeded`: there are too many")))]
+    responses((status = 201, body = Created), (status = 409, description = "`already_exists`: the name is taken; \
+        `quota_exceeded`: there are too many containers")))]
 pub(super) async fn register(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::create::<Container, ContainerRequest>(&app, request, |asked, id| {
         let name = asked.name.clone();
@@ -116,7 +121,7 @@ pub(super) async fn register(State(app): State<App>, request: Request) -> Result
     .await
 }
 
-/// Reads a container by name or id.
+/// Get a container
 #[utoipa::path(get, path = "/api/v1/containers/{name}", tag = "containers",
     operation_id = "containers.get",
     params(
@@ -124,12 +129,15 @@ pub(super) async fn register(State(app): State<App>, request: Request) -> Result
         Fresh,
         UnlessKnown,
     ),
-    responses((status = 200, body = ContainerView), (status = 304, description = "The version is the one of `If-None-Match`"), (status = 404, description = "`not_found`: there is no such container")))]
+    responses((status = 200, body = ContainerView), (status = 304, description = "The version matches \
+        `If-None-Match`"), (status = 404, description = "`not_found`: there is no such container")))]
 pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     cached::get::<Container>(&app, request).await
 }
 
-/// Forgets a container that has no agents.
+/// Remove a container from the registry
+///
+/// The container must have no agents.
 #[utoipa::path(delete, path = "/api/v1/containers/{name}", tag = "containers",
     operation_id = "containers.remove",
     params(
@@ -140,8 +148,8 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such container"),
-        (status = 409, description = "`busy`: it still has agents"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 409, description = "`busy`: the container still has agents"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn remove(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::change::<Container>(&app, request, StatusCode::OK, |id, condition| {
@@ -150,8 +158,10 @@ pub(super) async fn remove(State(app): State<App>, request: Request) -> Result<R
     .await
 }
 
-/// Keeps new agents out of a container; those that are there stay. It may be cordoned already: the new reason
-/// then takes the place of the old one.
+/// Cordon a container
+///
+/// No new agents are placed in the container; existing agents stay. If it is already cordoned, the new reason replaces the
+/// old one.
 #[utoipa::path(post, path = "/api/v1/containers/{name}/cordon", tag = "containers",
     operation_id = "containers.cordon",
     params(
@@ -163,7 +173,7 @@ pub(super) async fn remove(State(app): State<App>, request: Request) -> Result<R
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such container"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn cordon(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::change_to::<Container, CordonRequest>(&app, request, StatusCode::OK, |id, condition, asked| {
@@ -176,7 +186,9 @@ pub(super) async fn cordon(State(app): State<App>, request: Request) -> Result<R
     .await
 }
 
-/// Lets new agents into a container again.
+/// Uncordon a container
+///
+/// New agents can be placed in the container again.
 #[utoipa::path(post, path = "/api/v1/containers/{name}/uncordon", tag = "containers",
     operation_id = "containers.uncordon",
     params(
@@ -187,7 +199,7 @@ pub(super) async fn cordon(State(app): State<App>, request: Request) -> Result<R
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such container"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn uncordon(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::change::<Container>(&app, request, StatusCode::OK, |id, condition| {
@@ -196,8 +208,10 @@ pub(super) async fn uncordon(State(app): State<App>, request: Request) -> Result
     .await
 }
 
-/// Gives a container these labels, in place of all that operators gave it before. Those that its engine, its join
-/// token or its runner tells stay, and yield to these.
+/// Set a container's labels
+///
+/// Replaces all labels that operators set earlier. Labels from the container's engine, join token or runner remain, but these
+/// labels take precedence.
 #[utoipa::path(put, path = "/api/v1/containers/{name}/labels", tag = "containers",
     operation_id = "containers.label",
     params(
@@ -209,7 +223,7 @@ pub(super) async fn uncordon(State(app): State<App>, request: Request) -> Result
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such container"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn label(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::replace::<Container, LabelRequest>(&app, request, StatusCode::OK, |id, condition, asked| {
@@ -222,8 +236,10 @@ pub(super) async fn label(State(app): State<App>, request: Request) -> Result<Re
     .await
 }
 
-/// Says what a container hosts at most, whatever its runner says, in place of what operators said before; zero of
-/// something is no bound. Agents that are there stay.
+/// Limit a container's capacity
+///
+/// Caps the resources available to agents, even if the runner reports more, and replaces any earlier limit. A value of zero
+/// means no limit. Existing agents stay.
 #[utoipa::path(put, path = "/api/v1/containers/{name}/capacity", tag = "containers",
     operation_id = "containers.limit",
     params(
@@ -235,7 +251,7 @@ pub(super) async fn label(State(app): State<App>, request: Request) -> Result<Re
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such container"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn limit(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::replace::<Container, Resources>(&app, request, StatusCode::OK, |id, condition, capacity| {

@@ -24,7 +24,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: get, scan, cancel)
 }
 
-/// Shows the scans that wait and run and the latest that are over, how far they are, and what was met.
+/// List scans and their findings
+///
+/// Shows queued, running and recently finished scans, their progress, and what they discovered.
 #[utoipa::path(get, path = "/api/v1/discovery", tag = "discovery",
     operation_id = "discovery.get",
     params(
@@ -48,16 +50,18 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     }))
 }
 
-/// Asks for a scan of some networks; the leader runs one at a time. Runners that prove to hold a join token are
-/// told where to join, those without one become candidates. Managers look at no link-local address, and at loopback only as
-/// configured (`destinations.loopback`).
+/// Start a network scan
+///
+/// The leader runs one scan at a time. Runners that prove they hold a join token receive the addresses to join; runners
+/// without one become candidates. Managers never scan link-local addresses, and scan loopback only as `destinations.loopback`
+/// allows.
 #[utoipa::path(post, path = "/api/v1/discovery/scan", tag = "discovery",
     operation_id = "discovery.scan",
     params(Keyed),
     request_body = ScanRequest,
     responses(
         (status = 201, body = ScanAsked),
-        (status = 409, description = "`quota_exceeded`: as many scans wait already as may"),
+        (status = 409, description = "`quota_exceeded`: the scan queue is full"),
     ))]
 pub(super) async fn scan(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;
@@ -69,7 +73,7 @@ pub(super) async fn scan(State(app): State<App>, request: Request) -> Result<Res
         .map_err(|error| Problem::new(Code::InvalidField, error.to_string()))?;
     for network in plan.cidrs() {
         let may = app.prober().check(*network);
-        may.map_err(|why| Problem::new(Code::InvalidField, format!("`cidrs` has {network}: {why}")))?;
+        may.map_err(|why| Problem::new(Code::InvalidField, format!("`cidrs` contains {network}: {why}")))?;
     }
     let command = DiscoveryCommand::Scan {
         id: ScanId(fresh_id()),
@@ -80,7 +84,8 @@ pub(super) async fn scan(State(app): State<App>, request: Request) -> Result<Res
     let Outcome::ScanAsked(id) = accepted.outcome else {
         return Err(accepted.unexpected());
     };
-    tracing::info!(token = %call.caller.token, scan = %id, cidrs = plan.cidrs().len(), total = plan.total(), "a scan was asked for");
+    tracing::info!(token = %call.caller.token, scan = %id, cidrs = plan.cidrs().len(), total = plan.total(), "a scan was \
+        requested");
     let asked = ScanAsked {
         id,
         total: plan.total(),
@@ -89,7 +94,9 @@ pub(super) async fn scan(State(app): State<App>, request: Request) -> Result<Res
     Ok(accepted.object(StatusCode::CREATED, &asked))
 }
 
-/// Ends a scan at once. What it has met stays.
+/// Cancel a scan
+///
+/// The scan stops immediately. Its findings are retained.
 #[utoipa::path(delete, path = "/api/v1/discovery/scans/{id}", tag = "discovery",
     operation_id = "discovery.cancel",
     params(
@@ -99,7 +106,7 @@ pub(super) async fn scan(State(app): State<App>, request: Request) -> Result<Res
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such scan"),
-        (status = 409, description = "`busy`: it is over"),
+        (status = 409, description = "`busy`: the scan has already finished"),
     ))]
 pub(super) async fn cancel(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;

@@ -36,7 +36,10 @@ fn draining(containers: Selection, asked: DrainRequest) -> Command {
     })
 }
 
-/// Moves all replicas out of a container, within their budgets, and keeps new ones out. `drain` of the container says how far that is.
+/// Drain a container
+///
+/// Moves all replicas out of the container, within their disruption budgets, and places no new ones there. The container's
+/// `drain` field shows the progress.
 #[utoipa::path(post, path = "/api/v1/containers/{name}/drain", tag = "containers",
     operation_id = "containers.drain",
     params(("name" = Name, Path, description = "name or id"), Expecting, Keyed),
@@ -44,21 +47,23 @@ fn draining(containers: Selection, asked: DrainRequest) -> Command {
     responses(
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such container"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn drain(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let drain = |id, condition, asked| draining(Selection::One(id, condition), asked);
     resource::change_to::<Container, DrainRequest>(&app, request, StatusCode::ACCEPTED, drain).await
 }
 
-/// Ends the drain of a container, and lets it take agents again. Nothing moves back by that.
+/// Stop draining a container
+///
+/// The container accepts agents again. Replicas that have moved are not moved back.
 #[utoipa::path(post, path = "/api/v1/containers/{name}/undrain", tag = "containers",
     operation_id = "containers.undrain",
     params(("name" = Name, Path, description = "name or id"), Expecting, Keyed),
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such container"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn undrain(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let undrain =
@@ -66,7 +71,9 @@ pub(super) async fn undrain(State(app): State<App>, request: Request) -> Result<
     resource::change::<Container>(&app, request, StatusCode::OK, undrain).await
 }
 
-/// Drains the containers of an engine or of a selector, all in one change: no replica is moved from one of them to another.
+/// Drain containers by engine or selector
+///
+/// All matching containers are marked in one change, so no replica is moved from one of them to another.
 #[utoipa::path(post, path = "/api/v1/cluster/drain", tag = "cluster",
     operation_id = "cluster.drain",
     params(Keyed),
@@ -74,14 +81,14 @@ pub(super) async fn undrain(State(app): State<App>, request: Request) -> Result<
     responses(
         (status = 200, body = Selected),
         (status = 404, description = "`not_found`: there is no such engine"),
-        (status = 422, description = "`invalid_spec`: it names neither an engine nor a selector"),
+        (status = 422, description = "`invalid_spec`: the request has neither an engine nor a selector"),
     ))]
 pub(super) async fn drain_many(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let drain = |containers, asked: DrainManyRequest| draining(containers, asked.drain);
     change_many(&app, request, |asked: &DrainManyRequest| &asked.containers, drain).await
 }
 
-/// Ends the drains of the containers of an engine or of a selector.
+/// Stop draining containers by engine or selector
 #[utoipa::path(post, path = "/api/v1/cluster/undrain", tag = "cluster",
     operation_id = "cluster.undrain",
     params(Keyed),
@@ -89,7 +96,7 @@ pub(super) async fn drain_many(State(app): State<App>, request: Request) -> Resu
     responses(
         (status = 200, body = Selected),
         (status = 404, description = "`not_found`: there is no such engine"),
-        (status = 422, description = "`invalid_spec`: it names neither an engine nor a selector"),
+        (status = 422, description = "`invalid_spec`: the request has neither an engine nor a selector"),
     ))]
 pub(super) async fn undrain_many(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let undrain = |containers, _| Command::Migration(MigrationCommand::Undrain(containers));
@@ -111,7 +118,7 @@ async fn change_many<T: DeserializeOwned>(
     if engine.is_none() && selector.is_empty() {
         return Err(Problem::new(
             Code::InvalidSpec,
-            "say which containers: give `engine`, `selector` or both",
+            "no containers were specified: set `engine`, `selector` or both",
         ));
     }
     let (origin, view) = (call.origin(&body)?, app.view(&params).await?);

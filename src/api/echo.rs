@@ -26,7 +26,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: echo)
 }
 
-/// Sends bytes to a container and back through the manager that is asked, and tells how long it took.
+/// Measure the connection to a container
+///
+/// Sends bytes to the container and back through the responding manager, and reports how long that took.
 #[utoipa::path(post, path = "/api/v1/containers/{name}/echo", tag = "containers",
     operation_id = "containers.echo", security(("token" = ["admin"])),
     params(("name" = Name, Path, description = "name or id")),
@@ -34,14 +36,14 @@ pub(super) fn routes(routes: Routes) -> Routes {
     responses(
         (status = 200, body = EchoView),
         (status = 404, description = "`not_found`: there is no such container"),
-        (status = 503, description = "`no_session`: nobody holds one; `stream_failed`: not all bytes came back"),
+        (status = 503, description = "`no_session`: the runner is not connected; `stream_failed`: not all bytes came back"),
     ))]
 pub(super) async fn echo(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
     let name: Name = call.name_in(Container::AT)?;
     let params = call.params(&[])?;
     precondition::none(call.headers())?;
-    call.no_key_for("nothing is changed that a repeat could change again: leave `Idempotency-Key` out")?;
+    call.no_key_for("an echo changes nothing: omit `Idempotency-Key`")?;
     let (asked, _): (EchoRequest, _) = call.json().await?;
     if asked.bytes > MAX_ECHO_BYTES {
         let detail = format!("`bytes` is {}, the limit is {MAX_ECHO_BYTES}", asked.bytes);

@@ -77,7 +77,9 @@ impl Named for Engine {
     }
 }
 
-/// Lists engines by id.
+/// List engines
+///
+/// Sorted by id.
 #[utoipa::path(get, path = "/api/v1/engines", tag = "engines",
     operation_id = "engines.list",
     params(
@@ -89,15 +91,18 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     cached::list::<Engine>(&app, request).await
 }
 
-/// Adds an engine: from now on its containers with the label `quorate.enable=true` are found. Only for admins, as whoever
-/// rules an engine is believed what it says of containers. A Unix socket is one on the machine of the manager that is asked;
-/// the others reach it through that one. Managers dial no link-local address and no port of their own, and loopback only as
-/// configured (`destinations.loopback`).
+/// Add an engine
+///
+/// The engine's containers with the label `quorate.enable=true` are discovered from now on. Requires the admin role, because
+/// the cluster trusts what an engine reports about containers. A Unix socket refers to the machine of the manager that
+/// receives this request; other managers reach the engine through that manager. Managers never connect to link-local
+/// addresses or to their own ports, and connect to loopback only as `destinations.loopback` allows.
 #[utoipa::path(post, path = "/api/v1/engines", tag = "engines",
     operation_id = "engines.add", security(("token" = ["admin"])),
     params(Keyed),
     request_body = EngineRequest,
-    responses((status = 201, body = Created), (status = 409, description = "`already_exists`: the name or address is taken; `quota_exceeded`: there are too many")))]
+    responses((status = 201, body = Created), (status = 409, description = "`already_exists`: the name or address is taken; \
+        `quota_exceeded`: there are too many engines")))]
 pub(super) async fn add(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let me = app.consensus().id();
     resource::create::<Engine, EngineRequest>(&app, request, |asked, id| {
@@ -121,7 +126,7 @@ pub(super) async fn add(State(app): State<App>, request: Request) -> Result<Resp
     .await
 }
 
-/// Reads an engine by name or id.
+/// Get an engine
 #[utoipa::path(get, path = "/api/v1/engines/{name}", tag = "engines",
     operation_id = "engines.get",
     params(
@@ -129,12 +134,15 @@ pub(super) async fn add(State(app): State<App>, request: Request) -> Result<Resp
         Fresh,
         UnlessKnown,
     ),
-    responses((status = 200, body = EngineView), (status = 304, description = "The version is the one of `If-None-Match`"), (status = 404, description = "`not_found`: there is no such engine")))]
+    responses((status = 200, body = EngineView), (status = 304, description = "The version matches \
+        `If-None-Match`"), (status = 404, description = "`not_found`: there is no such engine")))]
 pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     cached::get::<Engine>(&app, request).await
 }
 
-/// Stops watching an engine, only for admins; its containers stay registered, its candidates are forgotten.
+/// Remove an engine
+///
+/// Stops watching the engine. Its containers stay registered, and its candidates are removed. Requires the admin role.
 #[utoipa::path(delete, path = "/api/v1/engines/{name}", tag = "engines",
     operation_id = "engines.remove", security(("token" = ["admin"])),
     params(
@@ -145,7 +153,7 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such engine"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn remove(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::change::<Engine>(&app, request, StatusCode::OK, |id, condition| {

@@ -108,23 +108,28 @@ fn subject(id: &str) -> Option<Subject> {
     container.or_else(|_| agent()).or_else(|_| engine()).ok()
 }
 
-/// Lists events, the oldest first, or follows them: with `watch=true` a stream of server-sent events, each once and
-/// none left out, which goes on behind `Last-Event-ID` on any manager. What is not kept any more (7 days, or the last
-/// 100,000) is 410.
+/// List or watch events
+///
+/// Lists events, oldest first. With `watch=true`, returns a stream of server-sent events without duplicates or gaps, which
+/// can be resumed on any manager with `Last-Event-ID`. Events are retained for 7 days, up to the last 100,000; a request for
+/// older ones returns 410.
 #[utoipa::path(get, path = "/api/v1/events", tag = "events",
     operation_id = "events.list",
     params(
-        ("after" = Option<EventId>, Query, description = "only events behind this one, or behind all of this revision"),
-        ("newest" = Option<bool>, Query, description = "the newest `limit` in place of the oldest; shown oldest first all the same"),
+        ("after" = Option<EventId>, Query, description = "only events after this event id, or after all events of this revision"),
+        ("newest" = Option<bool>, Query, description = "return the newest `limit` events instead of the oldest; they are \
+            still sorted oldest first"),
         Kind,
-        ("object" = Option<Name>, Query, description = "only those of the objects with this name or id"),
-        ("watch" = Option<bool>, Query, description = "a stream: from `Last-Event-ID` or `after` on, else from now on; `bookmark` tells where it begins, and how far it is while nothing happens"),
+        ("object" = Option<Name>, Query, description = "only events about objects with this name or id"),
+        ("watch" = Option<bool>, Query, description = "stream events, starting after `Last-Event-ID` or `after`, or from now \
+            if neither is set; `bookmark` events report the starting position, and the current position while idle"),
         Fresh,
         Paged,
         LastEvent,
     ),
-    responses((status = 200, description = "A page; with `watch`, events",
-            content((List<EventView> = "application/json"), (StreamMessage = "text/event-stream"))), (status = 410, description = "`events_gone`: they are not kept any more; behind `oldest` all are")))]
+    responses((status = 200, description = "A page of events; with `watch`, an event stream",
+            content((List<EventView> = "application/json"), (StreamMessage = "text/event-stream"))),
+        (status = 410, description = "`events_gone`: the events are no longer retained; all events after `oldest` are available")))]
 pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let params = call.params(ASKED)?;
@@ -147,7 +152,9 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     {
         return Err(Problem::new(
             Code::InvalidParameter,
-            format!("a stream has no `{name}`: list first, and follow `after` that"),
+            format!(
+                "`{name}` cannot be combined with `watch`: list events first, then watch with `after` set to the last one"
+            ),
         ));
     }
     let watch = Watch::new(app.clone(), call.caller.clone(), Tables::of(&Subject::KINDS))?;
@@ -161,7 +168,8 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
 
 fn gone(oldest: EventId) -> Problem {
     let detail = format!(
-        "events up to {oldest} are kept no more: ask for those after {oldest}, and look at the objects themselves for what was missed"
+        "events up to {oldest} are no longer retained: request the events after {oldest}, and read the objects themselves to \
+         catch up"
     );
     Problem::new(Code::EventsGone, detail).with("oldest", oldest.to_string())
 }
@@ -180,7 +188,7 @@ impl Asked {
         if newest && paging.after.is_some() {
             return Err(Problem::new(
                 Code::InvalidParameter,
-                "`newest` is one page: leave `continue` out",
+                "`newest` returns a single page: omit `continue`",
             ));
         }
         Ok(Self {

@@ -28,7 +28,7 @@ fn example(id: &str) -> Option<Value> {
         "containers.drain" => json!({"deadline_seconds": 600, "on_deadline": "force"}),
         "cluster.transfer" => json!({"to": 2}),
         "containers.approve" => json!({"fingerprint": "3f".repeat(32)}),
-        "containers.cordon" => json!({"reason": "its disk is failing"}),
+        "containers.cordon" => json!({"reason": "the disk is failing"}),
         "containers.echo" => json!({"bytes": 1 << 20}),
         "containers.label" => json!({"labels": {"zone": "a"}}),
         "containers.limit" => json!({"cpu_millis": 2000, "memory_bytes": 1 << 30}),
@@ -43,7 +43,9 @@ fn example(id: &str) -> Option<Value> {
         "hub.request" => json!({"to": "shop-pricer", "text": "EUR?"}),
         "hub.send" => json!({"to": "shop-worker", "id": "order-17", "json": {"order": 17}}),
         "inboxes.ack" | "inboxes.extend" => json!({"numbers": [4711]}),
-        "inboxes.nack" => json!({"numbers": [4711], "delay_seconds": 10, "reason": "the database is away"}),
+        "inboxes.nack" => {
+            json!({"numbers": [4711], "delay_seconds": 10, "reason": "the database is unavailable"})
+        }
         "inboxes.put" => json!({"subscribe": ["shop.>"], "mailbox": {"ack_seconds": 60}}),
         "inboxes.receive" => json!({"after": 0, "max": 10}),
         "join_tokens.create" => json!({"role": "runner", "expires_in_seconds": 3600, "uses": 1}),

@@ -50,13 +50,15 @@ const SILENCE: Duration = Duration::from_secs(120);
 /// Between two looks at the caller's token.
 const LOOK: Duration = Duration::from_secs(1);
 
-const LOST: &str = "the connection to the container broke; how the command ended is not known";
+const LOST: &str = "the connection to the container was lost; the command's exit status is unknown";
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: in_agent, in_container)
 }
 
-/// Runs a command beside a replica, as its user and in its environment. This call is a WebSocket.
+/// Run a command alongside a replica
+///
+/// The command runs as the replica's user and in its environment. This endpoint is a WebSocket.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/exec", tag = "agents",
     operation_id = "agents.exec", security(("token" = ["operator"])),
     params(("name" = Name, Path, description = "name or id"), OfReplica),
@@ -64,8 +66,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
         (status = 101, description = "The WebSocket is open"),
         (status = 404, description = "`not_found`: there is no such agent or replica"),
         (status = 409, description = "`busy`: the replica has no process"),
-        (status = 426, description = "`upgrade_required`: the request is not for a WebSocket"),
-        (status = 503, description = "`no_session`: its runner is away; `stream_failed`: it was not reached"),
+        (status = 426, description = "`upgrade_required`: the request is not a WebSocket upgrade"),
+        (status = 503, description = "`no_session`: the runner is not connected; `stream_failed`: the runner could not be reached"),
     ))]
 pub(super) async fn in_agent(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Write).await?;
@@ -85,15 +87,17 @@ pub(super) async fn in_agent(State(app): State<App>, request: Request) -> Result
     open(app, call, audited, placement.container, Some(placement.id)).await
 }
 
-/// Runs a command in a container, as the user of its runner. This call is a WebSocket.
+/// Run a command in a container
+///
+/// The command runs as the runner's user. This endpoint is a WebSocket.
 #[utoipa::path(get, path = "/api/v1/containers/{name}/exec", tag = "containers",
     operation_id = "containers.exec", security(("token" = ["admin"])),
     params(("name" = Name, Path, description = "name or id")),
     responses(
         (status = 101, description = "The WebSocket is open"),
         (status = 404, description = "`not_found`: there is no such container"),
-        (status = 426, description = "`upgrade_required`: the request is not for a WebSocket"),
-        (status = 503, description = "`no_session`: its runner is away; `stream_failed`: it was not reached"),
+        (status = 426, description = "`upgrade_required`: the request is not a WebSocket upgrade"),
+        (status = 503, description = "`no_session`: the runner is not connected; `stream_failed`: the runner could not be reached"),
     ))]
 pub(super) async fn in_container(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Admin).await?;
@@ -138,7 +142,7 @@ async fn relay(app: &App, caller: &Caller, socket: WebSocket, stream: Stream) {
     let last = tokio::select! {
         last = downstream(from_runner, &mut to_client) => last,
         why = upstream(&mut from_client, to_runner) => ExecOutput::Error(why),
-        () = unwelcome => ExecOutput::Error("the token has ended, and the command was killed".into()),
+        () = unwelcome => ExecOutput::Error("the token expired or was revoked, and the command was killed".into()),
         () = app.stopping() => ExecOutput::Error("the manager is stopping, and the command was killed".into()),
     };
     let farewell = async {
@@ -173,7 +177,9 @@ async fn downstream(runner: ReadHalf<Stream>, client: &mut SplitSink<WebSocket, 
             },
         };
         if !matches!(timeout(SILENCE, client.send(message)).await, Ok(Ok(()))) {
-            return ExecOutput::Error("the output was not read, and the command was killed".into());
+            return ExecOutput::Error(
+                "the client did not read the output, and the command was killed".into(),
+            );
         }
     }
 }
@@ -185,11 +191,11 @@ async fn upstream(client: &mut SplitStream<WebSocket>, mut runner: WriteHalf<Str
             Ok(Some(Ok(Message::Binary(bytes)))) => ExecInput::Stdin(bytes),
             Ok(Some(Ok(Message::Text(text)))) => match serde_json::from_str(&text) {
                 Ok(input) => input,
-                Err(error) => return format!("a message is not understood: {error}"),
+                Err(error) => return format!("invalid WebSocket message: {error}"),
             },
             Ok(Some(Ok(Message::Ping(_) | Message::Pong(_)))) => continue,
             Ok(Some(Err(error))) => return error.to_string(),
-            _ => return "the client is gone or silent, and the command was killed".into(),
+            _ => return "the client disconnected or stopped responding, and the command was killed".into(),
         };
         // Where the stream has broken, the other direction tells so after the output that is left.
         let _ = write_frame(&mut runner, &input, MAX_STREAM_FRAME_BYTES).await;

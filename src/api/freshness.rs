@@ -74,7 +74,7 @@ pub fn only_local(params: &Params) -> Result<(), Problem> {
     let asked: Option<Consistency> = params.parse("consistency", "`stale` or `cached`")?;
     if asked == Some(Consistency::Linearizable) {
         return Err(refused(
-            "this call always tells what the answering manager sees: leave `consistency` out".into(),
+            "this endpoint always returns the responding manager's local view: omit `consistency`".into(),
         ));
     }
     Ok(())

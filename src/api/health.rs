@@ -16,7 +16,8 @@ const WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 const MAX_LOSSES: usize = 20;
 
 /// What to do where there is no quorum.
-const NO_QUORUM: &str = "start the managers that are down, and see that they reach each other's peer ports";
+const NO_QUORUM: &str =
+    "start the managers that are down, and check that they can reach each other's peer ports";
 
 /// The checks, for whoever knows whether a quorum confirms the leader. Certificates are checked where the CA's end is given.
 pub(super) fn health_of(
@@ -36,7 +37,7 @@ pub(super) fn health_of(
             "bootstrap",
             state.cluster_id().is_some(),
             state.cluster_id().map_or_else(
-                || "the cluster has no identity yet: the leader makes it once there is one".into(),
+                || "the cluster has no id yet: it is assigned once a leader is elected".into(),
                 |id| format!("cluster {id}"),
             ),
         ),
@@ -77,19 +78,19 @@ fn lines(name: &str, wrong: impl Iterator<Item = String>, well: Option<String>) 
 fn managers_checks(status: &Status, managers: &[ManagerView], has_quorum: bool) -> Vec<Check> {
     let unwell = managers.iter().filter_map(|manager| {
         let (ManagerView { id, peer, .. }, reason) = (manager, manager.reason.as_ref()?);
-        let away = format!("manager {id} {reason} at {peer}: start it, or look at its log and the network");
+        let away = format!("manager {id} {reason} at {peer}: start it, or check its log and the network");
         Some(if manager.answered {
-            format!("manager {id} {reason}: it has to reach a majority of the voters; look at its log")
+            format!("manager {id} {reason}: it must be able to reach a majority of the voters; check its log")
         } else if has_quorum {
-            format!("{away}; if it is gone for good, run `quorate cluster remove-manager {id}`")
+            format!("{away}; if it is permanently lost, run `quorate cluster remove-manager {id}`")
         } else {
-            format!("{away}; if too many are gone for good, see `quorate cluster recover --help`")
+            format!("{away}; if too many managers are permanently lost, see `quorate cluster recover --help`")
         })
     });
     let count = managers.len();
     let well = match status.leader {
-        Some(leader) => format!("{count} of {count} are healthy, and manager {leader} leads"),
-        None => format!("{count} of {count} are healthy, and they elect a leader"),
+        Some(leader) => format!("{count} of {count} are healthy, and manager {leader} is the leader"),
+        None => format!("{count} of {count} are healthy, and a leader election is in progress"),
     };
     lines("managers", unwell, Some(well))
 }
@@ -98,7 +99,7 @@ fn room_checks(managers: &[ManagerView]) -> Vec<Check> {
     let short = managers.iter().filter_map(|manager| {
         let (id, left) = (manager.id, manager.no_room.as_ref()?);
         Some(format!(
-            "manager {id} has {left}: free some, or delete what is not needed"
+            "manager {id} has {left}: free up space, or delete objects that you no longer need"
         ))
     });
     let disks = managers.iter().filter_map(|manager| manager.disk);
@@ -136,7 +137,7 @@ fn certificates_checks(ca_ends_at: Millis, managers: &[ManagerView]) -> Vec<Chec
     let ca = ca_ends_at.since(now);
     if ca < WARNING {
         let detail = format!(
-            "the cluster's CA ends in {} days: run `quorate cluster ca rotate`",
+            "the cluster's CA expires in {} days: run `quorate cluster ca rotate`",
             days(ca)
         );
         return vec![check("certificates", false, detail)];
@@ -146,14 +147,14 @@ fn certificates_checks(ca_ends_at: Millis, managers: &[ManagerView]) -> Vec<Chec
         .filter_map(|one| Some((one.id, one.certificate_ends_at?.since(now))));
     let ending = own.clone().filter(|(_, left)| *left < WARNING).map(|(id, left)| {
         format!(
-            "manager {id}'s certificate ends in {} days and is not renewed: its log says why",
+            "manager {id}'s certificate expires in {} days and has not been renewed: check the manager's log for the cause",
             days(left)
         )
     });
     let first = own.map(|(_, left)| left).min();
     let well = first.map(|left| {
         format!(
-            "those of the managers last {} days or more, and the CA lasts {}",
+            "the managers' certificates are valid for at least {} days, and the CA for {} days",
             days(left),
             days(ca)
         )
@@ -168,16 +169,16 @@ fn clocks_check(status: &Status) -> Check {
             let ahead = m.clock_ahead.unwrap_or_default();
             let side = if ahead < 0 { "behind" } else { "ahead of" };
             format!(
-                "manager {}'s is {} s {side} most managers'",
+                "manager {}'s clock is {} s {side} the majority",
                 m.id,
                 ahead.unsigned_abs() / 1000
             )
         })
         .collect();
     let detail = if wrong.is_empty() {
-        "the managers' wall clocks are together".to_owned()
+        "the managers' wall clocks are in sync".to_owned()
     } else {
-        format!("{}: set it, best by NTP", wrong.join(", "))
+        format!("{}: correct the time, preferably with NTP", wrong.join(", "))
     };
     check("clocks", wrong.is_empty(), detail)
 }
@@ -188,7 +189,7 @@ fn engines_checks(state: &State) -> Vec<Check> {
         .filter(|engine| engine.state == EngineState::Unreachable);
     let away = away.map(|engine| {
         let (name, reason) = (&engine.name, &engine.reason);
-        format!("engine `{name}` is unreachable ({reason}): bring it back, or run `quorate engine rm {name}`")
+        format!("engine `{name}` is unreachable ({reason}): restore it, or run `quorate engine rm {name}`")
     });
     let total = state.engines().count();
     lines(
@@ -207,7 +208,8 @@ fn containers_check(state: &State) -> Check {
         of(ContainerState::Stopped)
     );
     if suspect + lost > 0 {
-        detail += ": `quorate container ls` says why; start their runners, or `quorate container rm` those that are gone";
+        detail += ": `quorate container ls` shows why; start their runners, or remove containers that no longer exist with \
+            `quorate container rm`";
     }
     check("containers", suspect + lost == 0, detail)
 }
@@ -216,8 +218,8 @@ fn breaker_check(state: &State) -> Check {
     let detail = match &state.breaker().open {
         None => "closed".to_owned(),
         Some(open) => format!(
-            "open: {}; none of them is lost by silence, and no agent of theirs moves, until they are back or \
-             somebody who knows that they are gone runs `quorate cluster breaker lift`",
+            "open: {}; missed heartbeats do not mark these containers as lost, and their agents are not rescheduled, until \
+             they reconnect; if you know that they are down, run `quorate cluster breaker lift`",
             open.reason
         ),
     };

@@ -58,7 +58,7 @@ async fn sending(app: &App, request: Request, verb: HubVerb, known: &[&str]) -> 
     } else {
         let headers = call.headers().clone();
         let read = spawn_blocking(move || verb.call(&headers, &params, &body)).await;
-        read.map_err(|_| Problem::new(Code::Stopping, "this manager is stopping: ask another one"))??
+        read.map_err(|_| Problem::new(Code::Stopping, "this manager is stopping: use another manager"))??
     };
     serve(app, call, inbox, verb, asked).await
 }
@@ -92,7 +92,8 @@ async fn serve(
         answer = app.hub().call_with_permit(&party, asked, permit) => {
             let answer = answer?;
             if !app.still_welcome(&call.caller, &app.consensus().objects()) {
-                let detail = "the token has ended while this call waited, so its answer is not shown: use another token";
+                let detail = "the token expired or was revoked while this request was waiting, so the response is withheld: \
+                    use another token";
                 return Err(Problem::new(Code::OutcomeUnknown, detail));
             }
             verb.response(answer)
@@ -100,14 +101,17 @@ async fn serve(
         () = app.stopping() => Err(match verb {
             HubVerb::Request => Problem::new(
                 Code::OutcomeUnknown,
-                "this manager is stopping: make the request again at another one, with the same `id`",
+                "this manager is stopping: repeat the request on another manager with the same `id`",
             ),
-            _ => Problem::new(Code::Stopping, "this manager is stopping: go on at another one"),
+            _ => Problem::new(Code::Stopping, "this manager is stopping: continue on another manager"),
         }),
     }
 }
 
-/// Sends a message. A durable one is accepted once a quorum has it on disk. `Idempotency-Key` stands for its `id`.
+/// Send a message
+///
+/// A durable message is accepted once a quorum has stored it on disk. `Idempotency-Key` can be used in place of the message's
+/// `id`.
 #[utoipa::path(post, path = "/api/v1/hub/send", tag = "hub",
     operation_id = "hub.send",
     params(OfInbox, Keyed),
@@ -115,29 +119,35 @@ async fn serve(
     responses(
         (status = 200, body = Accepted),
         (status = 404, description = "`not_found`: there is no such agent, replica, container, inbox or request"),
-        (status = 409, description = "`mailbox_full`: it holds as much as it may; `not_listening`: the receiver is stopped; `quota_exceeded`: there are too many recipients"),
+        (status = 409, description = "`mailbox_full`: the mailbox is full; `not_listening`: the receiver is stopped; \
+            `quota_exceeded`: there are too many recipients"),
         (status = 413, description = "`too_large`: the payload is over 8 MiB, or over 64 KiB in a transient message"),
     ))]
 pub(super) async fn send(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     sending(&app, request, HubVerb::Send, &["inbox"]).await
 }
 
-/// Sends up to 1,000 messages in their order, and stops at the first one that is refused.
+/// Send a batch of messages
+///
+/// Sends up to 1,000 messages in order, and stops at the first one that is rejected.
 #[utoipa::path(post, path = "/api/v1/hub/batch", tag = "hub",
     operation_id = "hub.batch",
     params(OfInbox, Keyed),
     request_body = NewMessages,
     responses(
-        (status = 200, body = AcceptedMessages, description = "The first one at least was accepted"),
-        (status = 404, description = "`not_found`: nothing has the address of the first one, or there is no such inbox"),
-        (status = 409, description = "`mailbox_full`: it holds as much as it may; `not_listening`: the receiver is stopped; `quota_exceeded`: there are too many recipients"),
-        (status = 413, description = "`too_large`: a payload is over its bound, or all together are over 10 MiB"),
+        (status = 200, body = AcceptedMessages, description = "At least the first message was accepted"),
+        (status = 404, description = "`not_found`: the first message's recipient does not exist, or there is no such inbox"),
+        (status = 409, description = "`mailbox_full`: the mailbox is full; `not_listening`: the receiver is stopped; \
+            `quota_exceeded`: there are too many recipients"),
+        (status = 413, description = "`too_large`: a payload exceeds its size limit, or the batch exceeds 10 MiB"),
     ))]
 pub(super) async fn batch(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     sending(&app, request, HubVerb::Batch, &["inbox"]).await
 }
 
-/// Sends a request, and waits for its first reply. A durable one that is made again with the same `id` gets the same reply.
+/// Send a request and wait for the first reply
+///
+/// Repeating a durable request with the same `id` returns the same reply.
 #[utoipa::path(post, path = "/api/v1/hub/request", tag = "hub",
     operation_id = "hub.request",
     params(ReplyWithin, OfInbox, Keyed),
@@ -145,24 +155,27 @@ pub(super) async fn batch(State(app): State<App>, request: Request) -> Result<Re
     responses(
         (status = 200, body = MessageView, description = "The reply"),
         (status = 404, description = "`not_found`: there is no such agent, replica, container or inbox"),
-        (status = 409, description = "`mailbox_full`: it holds as much as it may; `not_listening`: nobody gets it; `quota_exceeded`: there are too many recipients"),
+        (status = 409, description = "`mailbox_full`: the mailbox is full; `not_listening`: no receiver is listening; \
+            `quota_exceeded`: there are too many recipients"),
         (status = 413, description = "`too_large`: the payload is over 8 MiB, or over 64 KiB in a transient message"),
-        (status = 504, description = "`no_reply`: none came in time, and the request may be handled all the same"),
+        (status = 504, description = "`no_reply`: no reply arrived in time; the request may still be processed"),
     ))]
 pub(super) async fn ask(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     sending(&app, request, HubVerb::Request, &["inbox", "timeout"]).await
 }
 
-/// Makes an inbox, or changes it. An inbox keeps messages for a program that is no agent.
+/// Create or update an inbox
+///
+/// An inbox stores messages for a program that is not an agent.
 #[utoipa::path(put, path = "/api/v1/hub/inboxes/{name}", tag = "hub",
     operation_id = "inboxes.put",
     params(("name" = Name, Path), Keyed),
     request_body = Option<InboxRequest>,
     responses(
-        (status = 200, body = Changed, description = "It was changed"),
-        (status = 201, body = Changed, description = "It was made"),
+        (status = 200, body = Changed, description = "Updated"),
+        (status = 201, body = Changed, description = "Created"),
         (status = 409, description = "`quota_exceeded`: there are too many inboxes or subscriptions"),
-        (status = 422, description = "`invalid_spec`: a number of `mailbox` is outside its bounds"),
+        (status = 422, description = "`invalid_spec`: a value in `mailbox` is out of range"),
     ))]
 pub(super) async fn put_inbox(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;
@@ -188,7 +201,7 @@ pub(super) async fn put_inbox(State(app): State<App>, request: Request) -> Resul
     policy.check()?;
     // What apply would refuse is kept out of the log.
     if subscribe.len() > MAX_SUBSCRIPTIONS {
-        let detail = format!("a mailbox has {MAX_SUBSCRIPTIONS} subscriptions at most: use wildcards");
+        let detail = format!("a mailbox can have at most {MAX_SUBSCRIPTIONS} subscriptions: use wildcards");
         return Err(Problem::new(Code::QuotaExceeded, detail));
     }
     let command = Command::Hub(HubCommand::PutInbox {
@@ -205,7 +218,9 @@ pub(super) async fn put_inbox(State(app): State<App>, request: Request) -> Resul
     Ok(accepted.json(status, &Changed { revision }))
 }
 
-/// Deletes an inbox. What waits in it becomes dead letters.
+/// Delete an inbox
+///
+/// Messages that are still in the inbox become dead letters.
 #[utoipa::path(delete, path = "/api/v1/hub/inboxes/{name}", tag = "hub",
     operation_id = "inboxes.delete",
     params(("name" = Name, Path), Keyed),
@@ -223,7 +238,10 @@ pub(super) async fn delete_inbox(State(app): State<App>, request: Request) -> Re
     Ok(accepted.json(StatusCode::OK, &Changed { revision }))
 }
 
-/// Drops all messages of a mailbox, including delayed ones and those that a receiver holds. Dead letters and subscriptions stay.
+/// Purge a mailbox
+///
+/// Drops all messages, including delayed ones and those delivered but not yet acknowledged. Dead letters and subscriptions
+/// are retained.
 #[utoipa::path(post, path = "/api/v1/hub/mailboxes/purge", tag = "hub",
     operation_id = "mailboxes.purge",
     params(Keyed),
@@ -244,7 +262,9 @@ pub(super) async fn purge_mailbox(State(app): State<App>, request: Request) -> R
     }
 }
 
-/// Acknowledges messages of an inbox, and takes the next ones. It may wait for them.
+/// Receive messages from an inbox
+///
+/// Acknowledges earlier messages and returns the next ones, optionally waiting for them to arrive.
 #[utoipa::path(post, path = "/api/v1/hub/inboxes/{name}/receive", tag = "hub",
     operation_id = "inboxes.receive",
     params(("name" = Name, Path), Keyed),
@@ -257,7 +277,7 @@ pub(super) async fn receive(State(app): State<App>, request: Request) -> Result<
     reading(&app, request, HubVerb::Receive).await
 }
 
-/// Acknowledges messages of an inbox.
+/// Acknowledge messages in an inbox
 #[utoipa::path(post, path = "/api/v1/hub/inboxes/{name}/ack", tag = "hub",
     operation_id = "inboxes.ack",
     params(("name" = Name, Path), Keyed),
@@ -270,7 +290,9 @@ pub(super) async fn ack(State(app): State<App>, request: Request) -> Result<Resp
     reading(&app, request, HubVerb::Ack).await
 }
 
-/// Refuses messages of an inbox. They are handed out again, or become dead letters.
+/// Reject (nack) messages in an inbox
+///
+/// The messages are redelivered or become dead letters.
 #[utoipa::path(post, path = "/api/v1/hub/inboxes/{name}/nack", tag = "hub",
     operation_id = "inboxes.nack",
     params(("name" = Name, Path), Keyed),
@@ -283,7 +305,9 @@ pub(super) async fn nack(State(app): State<App>, request: Request) -> Result<Res
     reading(&app, request, HubVerb::Nack).await
 }
 
-/// Gives the reader of an inbox `ack_seconds` once more for messages that it holds.
+/// Extend the acknowledgement deadline of messages
+///
+/// Gives the inbox's reader another `ack_seconds` for messages that it has received.
 #[utoipa::path(post, path = "/api/v1/hub/inboxes/{name}/extend", tag = "hub",
     operation_id = "inboxes.extend",
     params(("name" = Name, Path), Keyed),

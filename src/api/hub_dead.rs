@@ -50,7 +50,9 @@ fn is_of(name: Option<&Name>, dead: &DeadLetter) -> bool {
     name.is_none() || dead.address.name() == name
 }
 
-/// Lists dead letters, the oldest first. Payloads over 64 KiB are left out.
+/// List dead letters
+///
+/// Oldest first. Payloads over 64 KiB are omitted.
 #[utoipa::path(get, path = "/api/v1/hub/dead-letters", tag = "hub",
     operation_id = "dead_letters.list", security(("token" = ["operator"])),
     params(OfOwner, Fresh, Paged),
@@ -81,7 +83,9 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     }))
 }
 
-/// Reads a dead letter, with its whole payload unless that is lost.
+/// Get a dead letter
+///
+/// Includes the full payload, unless the payload is lost.
 #[utoipa::path(get, path = "/api/v1/hub/dead-letters/{number}", tag = "hub",
     operation_id = "dead_letters.get", security(("token" = ["operator"])),
     params(("number" = u64, Path, description = "the dead letter's own number"), Fresh),
@@ -94,7 +98,7 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     let not_a_number = |_| {
         Problem::new(
             Code::InvalidName,
-            "a dead letter is named by its number, such as 17",
+            "a dead letter is identified by its number, such as 17",
         )
     };
     let number: u64 = call.name_in(AT).map_err(not_a_number)?;
@@ -114,20 +118,24 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     }))
 }
 
-/// Puts dead letters into their mailboxes again. With `all`, those stay dead whose receiver is gone or stopped, or whose payload is lost.
+/// Resend dead letters
+///
+/// Returns the messages to their mailboxes. With `all`, a dead letter is skipped if its receiver is deleted or stopped, or if
+/// its payload is lost.
 #[utoipa::path(post, path = "/api/v1/hub/dead-letters/resend", tag = "hub",
     operation_id = "dead_letters.resend",
     params(Keyed),
     request_body = DeadLettersRequest,
     responses(
         (status = 200, body = DeadLettersChanged),
-        (status = 409, description = "`busy`: the receiver of one is gone or stopped, or its payload is lost, and none was sent"),
+        (status = 409, description = "`busy`: a dead letter's receiver is deleted or stopped, or its payload is lost; nothing \
+            was resent"),
     ))]
 pub(super) async fn resend(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     change(&app, request, HubCommand::Resend, deliverable).await
 }
 
-/// Removes dead letters for good.
+/// Delete dead letters permanently
 #[utoipa::path(post, path = "/api/v1/hub/dead-letters/purge", tag = "hub",
     operation_id = "dead_letters.purge",
     params(Keyed),
@@ -199,7 +207,7 @@ async fn change(
     let (DeadLettersRequest { numbers, all, name }, body) = call.json().await?;
     let origin = call.origin(&body)?;
     if numbers.len() > MAX_BATCH || all && !numbers.is_empty() || !all && name.is_some() {
-        let detail = "give up to 1000 `numbers`, or `\"all\": true` with an optional `name`";
+        let detail = "specify up to 1000 `numbers`, or `\"all\": true` with an optional `name`";
         return Err(Problem::new(Code::InvalidField, detail));
     }
     if !all {
@@ -218,7 +226,7 @@ async fn change(
     // There may be a million.
     let numbers = spawn_blocking(move || choose(&state, name.as_ref())).await;
     let numbers =
-        numbers.map_err(|_| Problem::new(Code::Stopping, "this manager is stopping: ask another one"))?;
+        numbers.map_err(|_| Problem::new(Code::Stopping, "this manager is stopping: use another manager"))?;
     for some in numbers.chunks(MAX_BATCH) {
         // A key stands for one command. A repeat of this call finds only what is left.
         let origin = Origin {
@@ -243,7 +251,8 @@ fn broken_off(problem: Problem, done: u64) -> Problem {
     }
     let told = problem.json();
     let why = told["detail"].as_str().unwrap_or_default();
-    let detail =
-        format!("{done} dead letters were done, and the next ones failed: {why}; call again for the rest");
+    let detail = format!(
+        "{done} dead letters were processed before the next batch failed: {why}; repeat the request for the rest"
+    );
     Problem::new(Code::OutcomeUnknown, detail)
 }

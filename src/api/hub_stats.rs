@@ -78,7 +78,9 @@ fn mailbox_ids(
         .collect()
 }
 
-/// Lists mailboxes: those of agents, then those of replicas, then inboxes. An agent gets its mailbox with its first message or
+/// List mailboxes
+///
+/// Agent mailboxes come first, then replica mailboxes, then inboxes. An agent's mailbox is created with its first message or
 /// subscription.
 #[utoipa::path(get, path = "/api/v1/hub/mailboxes", tag = "hub",
     operation_id = "mailboxes.list",
@@ -108,7 +110,9 @@ pub(super) async fn mailboxes(State(app): State<App>, request: Request) -> Resul
     }))
 }
 
-/// Lists what is subscribed to, with the agents and inboxes that do. Watchers are not among them.
+/// List subscribed topics
+///
+/// Shows each topic pattern with the agents and inboxes that subscribe to it. Watchers are not included.
 #[utoipa::path(get, path = "/api/v1/hub/topics", tag = "hub",
     operation_id = "topics.list",
     params(Fresh, Paged),
@@ -148,7 +152,9 @@ pub(super) async fn topics(State(app): State<App>, request: Request) -> Result<R
     }))
 }
 
-/// What the hub of the whole cluster holds, and what has become of its messages.
+/// Get hub statistics
+///
+/// Shows what the hub currently stores across the cluster, and message counts by outcome.
 #[utoipa::path(get, path = "/api/v1/hub/stats", tag = "hub",
     operation_id = "hub.stats",
     params(Fresh),

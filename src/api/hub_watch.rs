@@ -56,22 +56,24 @@ impl Watching {
     }
 }
 
-/// Shows the messages on some topics from now on, as server-sent events whose data is a message. It takes nothing out of a
-/// mailbox. A watcher that falls 2 MiB behind gets a last event called `dropped`.
+/// Watch messages on topics
+///
+/// Streams new messages as server-sent events, one message per event. Watching does not remove messages from any mailbox. A
+/// watcher that falls 2 MiB behind receives a final `dropped` event.
 #[utoipa::path(get, path = "/api/v1/hub/watch", tag = "hub",
     operation_id = "hub.watch", security(("token" = ["operator"])),
-    params(("topic" = TopicPattern, Query, description = "which topics, such as `market.>`")),
+    params(("topic" = TopicPattern, Query, description = "the topic pattern, such as `market.>`")),
     responses((status = 200, description = "Server-sent events, each with a `MessageView`", content_type = "text/event-stream", body = String)))]
 pub(super) async fn watch(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Write).await?;
     let params = call.params(&["topic"])?;
     let topics = params
         .get("topic")
-        .ok_or_else(|| refused("say what to watch, such as `?topic=market.>`".into()))?;
+        .ok_or_else(|| refused("specify the topics to watch, such as `?topic=market.>`".into()))?;
     let topics = topics
         .parse::<TopicPattern>()
         .map_err(|why| refused(why.to_string()))?;
-    let place = quotas::share(&app.quotas().topic_watches, &call.caller, 1, "watches of topics")?;
+    let place = quotas::share(&app.quotas().topic_watches, &call.caller, 1, "topic watches")?;
     let tokens = app.consensus().watch(Tables::of(&[ObjectKind::Token]));
     // A manager without a quorum would show nothing, and its watchers would not know why.
     let view = app.view(&params).await?;

@@ -61,7 +61,9 @@ impl Resource for JoinToken {
     }
 }
 
-/// Lists join tokens by id, without their secrets.
+/// List join tokens
+///
+/// Sorted by id. Secrets are not included.
 #[utoipa::path(get, path = "/api/v1/cluster/join-tokens", tag = "cluster",
     operation_id = "join_tokens.list", security(("token" = ["admin"])),
     params(
@@ -73,12 +75,15 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     resource::list::<JoinToken>(&app, request).await
 }
 
-/// Makes a join token. The answer is the only place where its text is shown.
+/// Create a join token
+///
+/// The token is shown only in this response.
 #[utoipa::path(post, path = "/api/v1/cluster/join-tokens", tag = "cluster",
     operation_id = "join_tokens.create", security(("token" = ["admin"])),
     params(Keyed),
     request_body = JoinTokenRequest,
-    responses((status = 201, body = NewToken), (status = 409, description = "`quota_exceeded`: there are too many; `busy`: this request was answered before, and its token can't be shown again")))]
+    responses((status = 201, body = NewToken), (status = 409, description = "`quota_exceeded`: there are too many join \
+        tokens; `busy`: this request was already processed, and its token cannot be shown again")))]
 pub(super) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let new = app.new_tokens(request.headers())?;
     let asked = resource::make::<JoinToken, JoinTokenRequest, ()>(&app, request, |asked, id| {
@@ -95,7 +100,7 @@ pub(super) async fn create(State(app): State<App>, request: Request) -> Result<R
         if asked.role != JoinRole::Runner && (!asked.labels.is_empty() || bounds != JoinBounds::default()) {
             return Err(Problem::new(
                 Code::InvalidField,
-                "`labels`, `name` and `capacity` are for the containers of runners: leave them out, or use the role `runner`",
+                "`labels`, `name` and `capacity` apply only to runner join tokens: omit them, or use the role `runner`",
             ));
         }
         let token = JoinToken {
@@ -116,7 +121,9 @@ pub(super) async fn create(State(app): State<App>, request: Request) -> Result<R
     Ok(shown_once(&accepted, id.to_string(), token.to_string()))
 }
 
-/// Revokes a join token. What has joined with it stays.
+/// Revoke a join token
+///
+/// Runners and managers that have already joined with it are not affected.
 #[utoipa::path(delete, path = "/api/v1/cluster/join-tokens/{id}", tag = "cluster",
     operation_id = "join_tokens.revoke", security(("token" = ["admin"])),
     params(

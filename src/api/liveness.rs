@@ -26,14 +26,16 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: get, set)
 }
 
-/// Shows how long runners may be silent, and what the cluster does then.
+/// Get the liveness timeouts
+///
+/// Shows how long runners may miss heartbeats before the cluster acts.
 #[utoipa::path(get, path = "/api/v1/cluster/liveness", tag = "cluster",
     operation_id = "liveness.get",
     params(
         Fresh,
         UnlessKnown,
     ),
-    responses((status = 200, body = LivenessView), (status = 304, description = "The version is the one of `If-None-Match`")))]
+    responses((status = 200, body = LivenessView), (status = 304, description = "The version matches `If-None-Match`")))]
 pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let unless = precondition::for_read(call.headers())?;
@@ -42,8 +44,10 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     Ok(view.object(&unless, liveness.version, &LivenessView::from(liveness)))
 }
 
-/// Changes how long runners may be silent, for all managers and runners at once. It is safe at any moment: leases that
-/// were given before stay good, and nobody's agents are replaced before those have ended.
+/// Set the liveness timeouts
+///
+/// Applies to all managers and runners at once. This is safe at any time: existing leases stay valid, and no agent is
+/// replaced before they expire.
 #[utoipa::path(put, path = "/api/v1/cluster/liveness", tag = "cluster",
     operation_id = "liveness.set", security(("token" = ["admin"])),
     params(
@@ -53,8 +57,8 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     request_body = LivenessWindows,
     responses(
         (status = 200, body = Changed),
-        (status = 400, description = "`invalid_field`: the windows don't go together; the detail says which"),
-        (status = 412, description = "`precondition_failed`: they are not at the expected version; `current` has them"),
+        (status = 400, description = "`invalid_field`: the timeouts are inconsistent with each other; `detail` names them"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current timeouts"),
     ))]
 pub(super) async fn set(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
@@ -83,6 +87,6 @@ pub(super) async fn set(State(app): State<App>, request: Request) -> Result<Resp
     };
     let accepted = app.write(origin, command, current).await?;
     let revision = accepted.revision;
-    tracing::warn!(token = %call.caller.token, revision, ?windows, "an operator changed how long runners may be silent");
+    tracing::warn!(token = %call.caller.token, revision, ?windows, "an operator changed the liveness timeouts");
     Ok(accepted.json(StatusCode::OK, &Changed { revision }))
 }

@@ -52,17 +52,19 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: logs)
 }
 
-/// Streams a replica's log as server-sent events, a line each. The event `end` is the last one. Output may hold secrets, so
-/// viewers may not read it.
+/// Stream a replica's log
+///
+/// Sends one server-sent event per line, and a final `end` event. Viewers are denied, because output may contain secrets.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/logs", tag = "agents",
     operation_id = "agents.logs", security(("token" = ["operator"])),
     params(
         ("name" = Name, Path, description = "name or id"),
         OfReplica,
-        ("follow" = Option<bool>, Query, description = "go on over restarts and moves, until the replica has ended"),
-        ("previous" = Option<bool>, Query, description = "the log of the last placement that has ended"),
-        ("since" = Option<u64>, Query, description = "only from this time on, in milliseconds since 1970"),
-        ("tail" = Option<u64>, Query, description = "only so many of the lines that are there already"),
+        ("follow" = Option<bool>, Query, description = "keep streaming across restarts and migrations, until the replica \
+            terminates"),
+        ("previous" = Option<bool>, Query, description = "read the log of the last terminated placement"),
+        ("since" = Option<u64>, Query, description = "only lines from this time on, in milliseconds since the Unix epoch"),
+        ("tail" = Option<u64>, Query, description = "only the last N existing lines"),
         LastLine,
     ),
     responses(
@@ -74,7 +76,11 @@ pub(super) async fn logs(State(app): State<App>, request: Request) -> Result<Res
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&["replica", "follow", "previous", "since", "tail"])?;
     let (follow, previous) = (params.flag("follow")?, params.flag("previous")?);
-    let since = Millis(params.parse("since", "milliseconds since 1970")?.unwrap_or(0));
+    let since = Millis(
+        params
+            .parse("since", "milliseconds since the Unix epoch")?
+            .unwrap_or(0),
+    );
     let (tail, resumed) = (
         params.parse("tail", "a number")?,
         last_event::<Cursor>(call.headers())?,
@@ -130,12 +136,12 @@ fn placements(state: &state::State, id: ReplicaId) -> [Option<(PlacementId, Cont
 /// Why the logs in a container are not worth waiting for.
 fn why_gone(state: &state::State, id: ContainerId) -> Option<String> {
     let Some(container) = state.container(id) else {
-        return Some("it was kept in a container that has been removed".into());
+        return Some("it was stored in a container that has been removed".into());
     };
     let name = &container.name;
     container
         .fenced
-        .then(|| format!("it was kept in container `{name}`, which is stopped or lost"))
+        .then(|| format!("it was stored in container `{name}`, which is stopped or lost"))
 }
 
 /// All lines up to this one were told, and all of earlier placements.
@@ -243,7 +249,7 @@ impl Reader {
             let name = state
                 .container(container)
                 .map_or_else(|| container.to_string(), |one| one.name.to_string());
-            self.note(&format!("the replica was placed anew, in container `{name}`"));
+            self.note(&format!("the replica was rescheduled to container `{name}`"));
         }
         Some(LogSource {
             container,
@@ -258,7 +264,7 @@ impl Reader {
         let grows = self.follow && !self.has_ended();
         let gone = why_gone(&self.app.consensus().objects(), source.container);
         let pulled = timeout(ANSWER, self.pull(&mut source, grows)).await;
-        let more = match pulled.unwrap_or_else(|_| Err("its runner does not answer".into())) {
+        let more = match pulled.unwrap_or_else(|_| Err("the runner does not respond".into())) {
             Ok(batch) => {
                 source.failing_since = None;
                 self.tell(&batch);
@@ -322,7 +328,7 @@ impl Reader {
         let batch = answer
             .await
             .map_err(|error| with_causes(&error))?
-            .ok_or("its runner ended the stream")?;
+            .ok_or("the runner closed the stream")?;
         source.stream = Some(stream);
         Ok(batch)
     }

@@ -84,7 +84,9 @@ impl Named for Migration {
     }
 }
 
-/// Begins to move a replica to another container.
+/// Migrate a replica to another container
+///
+/// Starts the migration and returns without waiting for it to finish.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/migrate", tag = "migrations",
     operation_id = "agents.migrate",
     params(("name" = Name, Path, description = "name or id"), Keyed),
@@ -92,7 +94,8 @@ impl Named for Migration {
     responses(
         (status = 202, body = MigrationBegun),
         (status = 404, description = "`not_found`: there is no such agent, replica or container"),
-        (status = 409, description = "`busy`: it is not running, is being moved, does not fit there, or its budget does not allow it now"),
+        (status = 409, description = "`busy`: the replica is not running, is already migrating or does not fit the target, or \
+            its disruption budget does not allow a move now"),
     ))]
 pub(super) async fn migrate(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Agent::WRITE).await?;
@@ -113,7 +116,12 @@ pub(super) async fn migrate(State(app): State<App>, request: Request) -> Result<
         true => Ok((ContainerId(0), ContainerId(0))),
         false => way(&view, (&name, replica), asked.to.as_ref()),
     });
-    let failed = |_| Problem::new(Code::Internal, "no container was chosen; nothing was changed");
+    let failed = |_| {
+        Problem::new(
+            Code::Internal,
+            "choosing a target container failed; nothing was changed",
+        )
+    };
     let (from, to) = planned.await.map_err(failed)??;
     let cause = MigrationCause::Operator;
     let begin = Command::Migration(MigrationCommand::Begin(Move {
@@ -137,7 +145,7 @@ fn way(
     let (state, ordinal) = (&view.state, replica.ordinal);
     let absent = || Problem::new(Code::NotFound, format!("agent `{name}` has no replica {ordinal}"));
     state.replica(replica).ok_or_else(absent)?;
-    let stuck = |why: &str| Problem::new(Code::Busy, format!("{name}/{ordinal} can't move: {why}"));
+    let stuck = |why: &str| Problem::new(Code::Busy, format!("{name}/{ordinal} cannot move: {why}"));
     let source = state.movable(replica).map_err(stuck)?;
     let to = match to {
         Some(to) => resource::named::<Container>(view, to)?.id,
@@ -146,7 +154,9 @@ fn way(
     Ok((source.container, to))
 }
 
-/// Lists migrations, the latest first. The last 10,000 are kept.
+/// List migrations
+///
+/// Newest first. The last 10,000 are retained.
 #[utoipa::path(get, path = "/api/v1/migrations", tag = "migrations",
     operation_id = "migrations.list",
     params(Fresh, Paged),
@@ -155,27 +165,29 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     resource::list::<Migration>(&app, request).await
 }
 
-/// Reads a migration.
+/// Get a migration
 #[utoipa::path(get, path = "/api/v1/migrations/{name}", tag = "migrations",
     operation_id = "migrations.get",
-    params(("name" = Name, Path, description = "its id"), Fresh, UnlessKnown),
+    params(("name" = Name, Path, description = "the migration's id"), Fresh, UnlessKnown),
     responses(
         (status = 200, body = MigrationView),
-        (status = 304, description = "The version is the one of `If-None-Match`"),
+        (status = 304, description = "The version matches `If-None-Match`"),
         (status = 404, description = "`not_found`: there is no such migration"),
     ))]
 pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::get::<Migration>(&app, request).await
 }
 
-/// Gives a migration up. The replica stays in its container, and starts there again if it was stopped already.
+/// Cancel a migration
+///
+/// The replica stays in its container, and is restarted there if it was already stopped.
 #[utoipa::path(post, path = "/api/v1/migrations/{name}/cancel", tag = "migrations",
     operation_id = "migrations.cancel",
-    params(("name" = Name, Path, description = "its id"), Keyed),
+    params(("name" = Name, Path, description = "the migration's id"), Keyed),
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such migration"),
-        (status = 409, description = "`busy`: it is past its cutover"),
+        (status = 409, description = "`busy`: the migration is past its cutover"),
     ))]
 pub(super) async fn cancel(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let cancel = |id, _| Command::Migration(MigrationCommand::Cancel(id));

@@ -1,11 +1,10 @@
-//! The HTTP API, on any manager: `/api/v1`, one file a resource.
+//! The HTTP API (`/api/v1`), which every manager serves.
 //!
-//! Requests become commands, and answers are built from their replies; reads are answered from a
-//! state that is as fresh as was asked for. Each handler lets its
-//! caller in first (`App::admit`) and reads the body after that.
+//! A write becomes a command, and its response is built from that command's reply. A read is served from a state that meets
+//! the requested consistency. Every handler authorizes its caller (`App::admit`) before it reads the body.
 //!
-//! The way of a request: `http` (TLS, bounds) → `serving` → `routes` → `call` (token, path, query, body) →
-//! `write` or `view` → an answer, or a problem.
+//! A request passes through TLS and the connection limits, routing, authorization and parsing, and then a write or a read. It
+//! ends in a response or a `Problem`. TLS and the HTTP server itself belong to `http`.
 
 /// Adds handlers to [`Routes`], each at the method and path of its own `#[utoipa::path]`. One by one: together they
 /// would all be at every one of their paths.

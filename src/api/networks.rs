@@ -75,8 +75,8 @@ impl Asked {
         let asked = Self::of(app, request, Action::Write, &[]).await?;
         precondition::none(asked.call.headers())?;
         asked.call.no_key_for(
-            "changes of an engine's networks are not in the log, which is what remembers keys: leave \
-             `Idempotency-Key` out, and list the networks before you try again",
+            "idempotency keys are not supported for changes to an engine's networks: omit `Idempotency-Key`, and list the \
+             networks before you retry",
         )?;
         Ok(asked)
     }
@@ -122,8 +122,8 @@ impl Asked {
         if let Some(claim) = &container.engine_claim {
             let (why, theirs) = (&claim.reason, &claim.container);
             let words = format!(
-                "nobody knows whether container `{}` is the `{theirs}` of an engine, as its runner says: {why}; \
-                 see that managers can read that runner's data directory there, or use the engine's own means",
+                "the runner of container `{}` claims to run in the engine container `{theirs}`, but this is unverified: \
+                 {why}; make sure that managers can read the runner's data directory there, or use the engine's own tools",
                 container.name
             );
             return Err(Problem::new(Code::Busy, words));
@@ -137,7 +137,7 @@ impl Asked {
                 let other = other.map_or_else(|| place.engine.to_string(), |other| other.name.to_string());
                 Err(elsewhere(format!("it is on `{other}`")))
             }
-            None => Err(elsewhere("no engine that is watched has it".into())),
+            None => Err(elsewhere("it is not on any watched engine".into())),
         }
     }
 
@@ -165,7 +165,9 @@ impl Asked {
     }
 }
 
-/// Lists an engine's networks by name, with the containers of the registry that are connected to them.
+/// List an engine's networks
+///
+/// Sorted by name. Each network lists the registered containers that are connected to it.
 #[utoipa::path(get, path = "/api/v1/engines/{name}/networks", tag = "engines",
     operation_id = "networks.list",
     params(
@@ -175,7 +177,8 @@ impl Asked {
     responses(
         (status = 200, body = List<NetworkView>),
         (status = 404, description = "`not_found`: there is no such engine"),
-        (status = 502, description = "`engine_unreachable`: not from this manager; `engine_failed`: it tried, or its answer makes no sense"),
+        (status = 502, description = "`engine_unreachable`: this manager cannot reach the engine; `engine_failed`: the engine \
+            failed or sent an invalid response"),
     ))]
 pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let asked = Asked::of(&app, request, Action::Read, READ).await?;
@@ -208,7 +211,7 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     Ok(asked.view.json(&list))
 }
 
-/// Makes a network on an engine.
+/// Create a network on an engine
 #[utoipa::path(post, path = "/api/v1/engines/{name}/networks", tag = "engines",
     operation_id = "networks.create",
     params(("name" = Name, Path, description = "the engine's name or id")),
@@ -216,9 +219,12 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     responses(
         (status = 201, body = NetworkChanged),
         (status = 404, description = "`not_found`: there is no such engine"),
-        (status = 409, description = "`already_exists`: it has a network of this name; `busy`: it refuses"),
-        (status = 502, description = "`engine_unreachable`: not from this manager; `engine_failed`: it tried, or its answer makes no sense"),
-        (status = 504, description = "`outcome_unknown`: the engine's answer did not come, as when it looks for a driver that it has not: list the networks"),
+        (status = 409, description = "`already_exists`: the engine has a network with this name; `busy`: the engine rejected \
+            the request"),
+        (status = 502, description = "`engine_unreachable`: this manager cannot reach the engine; `engine_failed`: the engine \
+            failed or sent an invalid response"),
+        (status = 504, description = "`outcome_unknown`: the engine did not respond, as can happen while it searches for a \
+            missing driver; list the networks to check"),
     ))]
 pub(super) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut asked = Asked::change(&app, request).await?;
@@ -235,19 +241,23 @@ pub(super) async fn create(State(app): State<App>, request: Request) -> Result<R
     Ok(asked.changed("created", name, None))
 }
 
-/// Removes a network that no running container is connected to.
+/// Remove a network from an engine
+///
+/// No running container may be connected to the network.
 #[utoipa::path(delete, path = "/api/v1/engines/{name}/networks/{network}", tag = "engines",
     operation_id = "networks.remove",
     params(
         ("name" = Name, Path, description = "the engine's name or id"),
-        ("network" = NetworkName, Path, description = "name, or the engine's id of it"),
+        ("network" = NetworkName, Path, description = "the network's name, or its id on the engine"),
     ),
     responses(
         (status = 200, body = NetworkChanged),
         (status = 404, description = "`not_found`: there is no such engine or network"),
-        (status = 409, description = "`busy`: containers are connected to it, or it is one of its own"),
-        (status = 502, description = "`engine_unreachable`: not from this manager; `engine_failed`: it tried, or its answer makes no sense"),
-        (status = 504, description = "`outcome_unknown`: the engine's answer did not come: list the networks"),
+        (status = 409, description = "`busy`: containers are connected to the network, or it is one of the engine's \
+            predefined networks"),
+        (status = 502, description = "`engine_unreachable`: this manager cannot reach the engine; `engine_failed`: the engine \
+            failed or sent an invalid response"),
+        (status = 504, description = "`outcome_unknown`: the engine did not respond; list the networks to check"),
     ))]
 pub(super) async fn remove(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let asked = Asked::change(&app, request).await?;
@@ -260,20 +270,24 @@ pub(super) async fn remove(State(app): State<App>, request: Request) -> Result<R
     Ok(asked.changed("removed", name, None))
 }
 
-/// Connects a container to a network of its engine: from now on the containers there reach it by its name.
+/// Connect a container to a network
+///
+/// The network must be on the container's engine. Other containers on the network can then reach the container by name.
 #[utoipa::path(post, path = "/api/v1/engines/{name}/networks/{network}/connect", tag = "engines",
     operation_id = "networks.connect",
     params(
         ("name" = Name, Path, description = "the engine's name or id"),
-        ("network" = NetworkName, Path, description = "name, or the engine's id of it"),
+        ("network" = NetworkName, Path, description = "the network's name, or its id on the engine"),
     ),
     request_body = NetworkConnect,
     responses(
         (status = 200, body = NetworkChanged),
         (status = 404, description = "`not_found`: there is no such engine, network or container"),
-        (status = 409, description = "`already_exists`: it is connected already; `busy`: the container is on another engine, or its engine refuses"),
-        (status = 502, description = "`engine_unreachable`: not from this manager; `engine_failed`: it tried, or its answer makes no sense"),
-        (status = 504, description = "`outcome_unknown`: the engine's answer did not come: look at the container's networks"),
+        (status = 409, description = "`already_exists`: the container is already connected; `busy`: the container is on \
+            another engine, or the engine rejected the request"),
+        (status = 502, description = "`engine_unreachable`: this manager cannot reach the engine; `engine_failed`: the engine \
+            failed or sent an invalid response"),
+        (status = 504, description = "`outcome_unknown`: the engine did not respond; check the container's networks"),
     ))]
 pub(super) async fn connect(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut asked = Asked::change(&app, request).await?;
@@ -286,7 +300,7 @@ pub(super) async fn connect(State(app): State<App>, request: Request) -> Result<
     };
     if wanted.aliases.len() > most || !wanted.aliases.iter().all(fits) {
         let rule = format!(
-            "`aliases` are at most {most} names of 1 to {longest} characters of A-Z, a-z, 0-9, `.`, `_` and `-`"
+            "`aliases` must be at most {most} names, each 1 to {longest} characters from A-Z, a-z, 0-9, `.`, `_` and `-`"
         );
         return Err(Problem::new(Code::InvalidField, rule));
     }
@@ -300,21 +314,23 @@ pub(super) async fn connect(State(app): State<App>, request: Request) -> Result<
     Ok(asked.changed("connected", name, Some(container)))
 }
 
-/// Disconnects a container from a network of its engine. A runner that reaches the managers through this network
-/// alone is cut off by it.
+/// Disconnect a container from a network
+///
+/// A runner that reaches the managers only through this network loses its connection.
 #[utoipa::path(post, path = "/api/v1/engines/{name}/networks/{network}/disconnect", tag = "engines",
     operation_id = "networks.disconnect",
     params(
         ("name" = Name, Path, description = "the engine's name or id"),
-        ("network" = NetworkName, Path, description = "name, or the engine's id of it"),
+        ("network" = NetworkName, Path, description = "the network's name, or its id on the engine"),
     ),
     request_body = NetworkDisconnect,
     responses(
         (status = 200, body = NetworkChanged),
         (status = 404, description = "`not_found`: there is no such engine, network or container"),
-        (status = 409, description = "`busy`: the container is on another engine, or its engine refuses"),
-        (status = 502, description = "`engine_unreachable`: not from this manager; `engine_failed`: it tried, or its answer makes no sense"),
-        (status = 504, description = "`outcome_unknown`: the engine's answer did not come: look at the container's networks"),
+        (status = 409, description = "`busy`: the container is on another engine, or the engine rejected the request"),
+        (status = 502, description = "`engine_unreachable`: this manager cannot reach the engine; `engine_failed`: the engine \
+            failed or sent an invalid response"),
+        (status = 504, description = "`outcome_unknown`: the engine did not respond; check the container's networks"),
     ))]
 pub(super) async fn disconnect(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut asked = Asked::change(&app, request).await?;

@@ -82,7 +82,8 @@ impl NewTokens {
 }
 
 /// Why a token that was accepted is not shown.
-pub const GONE: &str = "the token was made before the cluster's CA was replaced, and can't be shown again: revoke it, and make another one";
+pub const GONE: &str = "the token was created before the cluster's CA was rotated and cannot be shown again: revoke it and \
+    create a new one";
 
 /// As a problem.
 pub fn gone() -> Problem {
@@ -105,7 +106,7 @@ pub fn end_of(life_seconds: Option<u64>, now: Millis) -> Result<Option<Millis>, 
         Some(seconds @ 1..=MAX_LIFE_SECONDS) => Ok(Some(now.after(Duration::from_secs(seconds)))),
         Some(seconds) => Err(Problem::new(
             Code::InvalidField,
-            format!("`expires_in_seconds` is {seconds}: use 1 to {MAX_LIFE_SECONDS}, or null for no end"),
+            format!("`expires_in_seconds` is {seconds}: use 1 to {MAX_LIFE_SECONDS}, or null for no expiry"),
         )),
     }
 }

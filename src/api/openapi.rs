@@ -20,10 +20,10 @@ use super::{Routes, examples, refusals, types::LogLine};
     info(
         title = "Quorate",
         description = "A replicated control plane for agents that run inside containers. Any manager \
-            answers any call. Errors are `application/problem+json` with a stable `code`; 504 means that \
-            the outcome is unknown, and a 500 must be taken the same way. Every other error means that nothing \
-            was changed. A write that names `Idempotency-Key` can be repeated with it and has one effect. \
-            `Quorate-Revision` says which revision an answer shows."
+            serves any request. Errors are `application/problem+json` with a stable `code`; 504 means that \
+            the outcome is unknown, and a 500 must be treated the same way. Every other error means that nothing \
+            was changed. A write that accepts `Idempotency-Key` can be retried with the same key and takes effect once. \
+            The `Quorate-Revision` header gives the revision that a response reflects."
     ),
     modifiers(&Bearer),
     components(schemas(refusals::Problem, LogLine))
@@ -95,7 +95,7 @@ fn say_what_answers_are(operation: &mut Operation) {
         if let (RefOr::T(answer), Some(status)) = (answer, status)
             && answer.description.is_empty()
         {
-            answer.description = status.canonical_reason().unwrap_or("An answer").to_owned();
+            answer.description = status.canonical_reason().unwrap_or("Response").to_owned();
         }
     }
 }

@@ -28,20 +28,24 @@ fn text(status: StatusCode, kind: &'static str, body: impl Into<Body>) -> Respon
     response
 }
 
-/// 200 while the process runs.
+/// Check liveness
+///
+/// Returns 200 as long as the process is running.
 #[utoipa::path(get, path = "/livez", tag = "ops",
     operation_id = "ops.livez", security(()),
-    responses((status = 200, description = "It runs")))]
+    responses((status = 200, description = "The manager is running")))]
 pub(super) async fn livez() -> Response {
     text(StatusCode::OK, "text/plain", "alive\n")
 }
 
-/// 200 when a leader is known and a read that a quorum confirms works within a second.
+/// Check readiness
+///
+/// Returns 200 if a leader is known and a quorum confirms a read within one second.
 #[utoipa::path(get, path = "/readyz", tag = "ops",
     operation_id = "ops.readyz", security(()),
     responses(
-        (status = 200, description = "It serves"),
-        (status = 503, description = "It does not, and why"),
+        (status = 200, description = "The manager is ready"),
+        (status = 503, description = "The manager is not ready; the body gives the reason"),
     ))]
 pub(super) async fn readyz(State(app): State<App>) -> Response {
     let why = if app.consensus().status().leader.is_none() {
@@ -66,7 +70,7 @@ pub(super) async fn readyz(State(app): State<App>) -> Response {
     }
 }
 
-/// All metrics, in the text format of Prometheus.
+/// Get metrics in the Prometheus text format
 #[utoipa::path(get, path = "/metrics", tag = "ops",
     operation_id = "ops.metrics", security(()),
     responses((status = 200, description = "The metrics", content_type = "text/plain")))]
@@ -74,7 +78,7 @@ pub(super) async fn metrics(State(app): State<App>) -> Response {
     text(StatusCode::OK, "text/plain; version=0.0.4", app.render_metrics())
 }
 
-/// This description.
+/// Get this OpenAPI document
 #[utoipa::path(get, path = "/api/v1/openapi.json", tag = "ops",
     operation_id = "ops.openapi", security(()),
     responses((status = 200, description = "OpenAPI 3.1", content_type = "application/json")))]
@@ -82,7 +86,9 @@ pub(super) async fn openapi(State(app): State<App>) -> Response {
     text(StatusCode::OK, "application/json", app.openapi())
 }
 
-/// A page that says what this is, for whoever opens the address in a browser.
+/// Get the home page
+///
+/// A short introduction for visitors who open the manager's address in a browser.
 #[utoipa::path(get, path = "/", tag = "ops",
     operation_id = "ops.home", security(()),
     responses((status = 200, description = "A page with links", content_type = "text/html")))]
@@ -90,7 +96,7 @@ pub(super) async fn home() -> Response {
     page(include_str!("home.html"))
 }
 
-/// A page that shows this description and tries the calls.
+/// Get the interactive API documentation
 #[utoipa::path(get, path = "/docs", tag = "ops",
     operation_id = "ops.docs", security(()),
     responses((status = 200, description = "A page to try the API", content_type = "text/html")))]

@@ -32,58 +32,58 @@ macro_rules! parameters {
 parameters! {
     /// Of a read.
     Fresh = [
-        query("consistency", "how fresh the answer is to be; `linearizable` when left out", one_of(&["linearizable", "stale", "cached"])),
-        query("min_revision", "wait until this revision is applied; 409 where the cluster has not reached it", revision())
+        query("consistency", "the read consistency; defaults to `linearizable`", one_of(&["linearizable", "stale", "cached"])),
+        query("min_revision", "wait until this revision is applied; 409 if the cluster has not reached it", revision())
     ];
     /// Of what every manager tells of itself.
-    Local = [query("consistency", "the answer is local whatever is asked for", one_of(&["stale", "cached"]))];
+    Local = [query("consistency", "the response is the manager's local view, whichever value is set", one_of(&["stale", "cached"]))];
     /// Of a list that is shown at once.
-    Limited = [query("limit", "how many items at most", limit())];
+    Limited = [query("limit", "the maximum number of items", limit())];
     /// Of a list in pages.
     Paged = [
-        query("limit", "how many items at most", limit()),
-        query("continue", "`continue` of the page before; 400 for anything else", text().into())
+        query("limit", "the maximum number of items", limit()),
+        query("continue", "the `continue` value from the previous page; any other value returns 400", text().into())
     ];
     /// Of a list of objects with labels.
     Selected = [query("selector", "only objects with these labels, such as `zone=a,!spot`", selector())];
     /// Of a list of events.
-    Kind = [query("kind", "only those of this kind of object", one_of(&Subject::KINDS.map(ObjectKind::word)))];
+    Kind = [query("kind", "only events about this kind of object", one_of(&Subject::KINDS.map(ObjectKind::word)))];
     /// Of a stream of events.
-    LastEvent = [header("Last-Event-ID", "of the last event that a broken stream gave", EventId::schema())];
+    LastEvent = [header("Last-Event-ID", "the id of the last event received, to resume a stream", EventId::schema())];
     /// Of a stream of a config's values.
-    LastValue = [header("Last-Event-ID", "of the last event that a broken stream gave", value_told())];
+    LastValue = [header("Last-Event-ID", "the id of the last event received, to resume a stream", value_told())];
     /// Of a stream of a replica's log.
-    LastLine = [header("Last-Event-ID", "of the last event that a broken stream gave", text().pattern(Some("^[0-9]{1,19}:[0-9]{1,19}$")).into())];
+    LastLine = [header("Last-Event-ID", "the id of the last event received, to resume a stream", text().pattern(Some("^[0-9]{1,19}:[0-9]{1,19}$")).into())];
     /// Of a change of an agent.
-    Tried = [query("dry_run", "only tell what it would lead to, with 200", bool::schema())];
+    Tried = [query("dry_run", "preview the change without applying it; returns 200", bool::schema())];
     /// Of what is about one replica.
-    OfReplica = [query("replica", "which replica; the first when left out", revision())];
+    OfReplica = [query("replica", "the replica number; defaults to 1", revision())];
     /// Of the bytes of a checkpoint that are read from somewhere on.
-    FromOffset = [query("offset", "how many bytes to leave out; 400 beyond the end", revision())];
+    FromOffset = [query("offset", "the number of bytes to skip; 400 if beyond the end", revision())];
     /// Of the bytes of a checkpoint that are sent in parts.
     InParts = [
-        query("sha256", "of all parts together; with `size`", text().pattern(Some("^[0-9a-f]{64}$")).into()),
-        query("size", "bytes of all parts together; with `sha256`", revision()),
-        query("offset", "where this part begins; 0 when left out", revision())
+        query("sha256", "the SHA-256 of the whole checkpoint; requires `size`", text().pattern(Some("^[0-9a-f]{64}$")).into()),
+        query("size", "the size of the whole checkpoint in bytes; requires `sha256`", revision()),
+        query("offset", "the byte offset of this part; defaults to 0", revision())
     ];
     /// Of a plan of a rebalance.
-    MaxMoves = [query("max_moves", "how many moves at most; 10 when left out", limit())];
+    MaxMoves = [query("max_moves", "the maximum number of moves; defaults to 10", limit())];
     /// Of a call that sends messages.
-    OfInbox = [query("inbox", "the inbox that gets receipts, or that got the request which is answered", Name::schema())];
+    OfInbox = [query("inbox", "the inbox for receipts, or the inbox that received the request being replied to", Name::schema())];
     /// Of a request to an agent.
-    ReplyWithin = [query("timeout", "seconds to wait for the reply; 30 when left out", seconds_to_wait())];
+    ReplyWithin = [query("timeout", "seconds to wait for the reply; defaults to 30", seconds_to_wait())];
     /// Of a list of mailboxes, or of their dead letters.
-    OfOwner = [query("name", "only those of the agent or the inbox with this name", Name::schema())];
+    OfOwner = [query("name", "only items of the agent or inbox with this name", Name::schema())];
     /// Of a read of one object.
-    UnlessKnown = [header("If-None-Match", "304 when the version is among these: `*`, or ETags", tags())];
+    UnlessKnown = [header("If-None-Match", "`*` or a list of ETags; returns 304 if the version matches", tags())];
     /// Of a put of a config or a secret. The schema stays an enum, because generated clients have a type for it.
-    Excluding = [header("If-None-Match", "`*`: 412 if it exists. ETags are also accepted: 412 if its version is among them", one_of(&["*"]))];
+    Excluding = [header("If-None-Match", "`*` returns 412 if the object exists. ETags are also accepted, and return 412 if the version matches", one_of(&["*"]))];
     /// Of a change of an object that is there.
-    Expecting = [header("If-Match", "412 unless the version is among these: `*`, or ETags", tags())];
+    Expecting = [header("If-Match", "`*` or a list of ETags; returns 412 unless the version matches", tags())];
     /// Of a write that may make an object.
-    OnlyCreate = [header("If-None-Match", "`*`: 412 if it exists", one_of(&["*"]))];
+    OnlyCreate = [header("If-None-Match", "`*` returns 412 if the object exists", one_of(&["*"]))];
     /// Of a change that the log remembers.
-    Keyed = [header("Idempotency-Key", "a repeat with the same key has one effect and one answer", key())];
+    Keyed = [header("Idempotency-Key", "retries with the same key take effect only once and return the same response", key())];
 }
 
 fn query(name: &str, about: &str, schema: RefOr<Schema>) -> Parameter {

@@ -81,7 +81,9 @@ impl Named for Pool {
     }
 }
 
-/// Lists pools by id.
+/// List pools
+///
+/// Sorted by id.
 #[utoipa::path(get, path = "/api/v1/pools", tag = "pools",
     operation_id = "pools.list",
     params(Fresh, Paged),
@@ -90,7 +92,10 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     resource::list::<Pool>(&app, request).await
 }
 
-/// Creates a pool. It makes containers for its `min`, and for replicas that fit nowhere and would fit there.
+/// Create a pool
+///
+/// The pool creates containers to reach its `min`, and for replicas that fit in no existing container but would fit in one of
+/// the pool's.
 #[utoipa::path(post, path = "/api/v1/pools", tag = "pools",
     operation_id = "pools.create",
     security(("token" = ["admin"])),
@@ -98,8 +103,9 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     request_body = PoolSpec,
     responses(
         (status = 201, body = Created),
-        (status = 409, description = "`already_exists`: the name is taken; `busy`: there is no such engine; `quota_exceeded`: there are too many"),
-        (status = 422, description = "`invalid_spec`: no pool can be so"),
+        (status = 409, description = "`already_exists`: the name is taken; `busy`: there is no such engine; `quota_exceeded`: \
+            there are too many pools"),
+        (status = 422, description = "`invalid_spec`: the pool spec is not valid"),
     ))]
 pub(super) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::create::<Pool, Arc<PoolSpec>>(&app, request, |spec, id| {
@@ -109,20 +115,22 @@ pub(super) async fn create(State(app): State<App>, request: Request) -> Result<R
     .await
 }
 
-/// Reads a pool by name or id.
+/// Get a pool
 #[utoipa::path(get, path = "/api/v1/pools/{name}", tag = "pools",
     operation_id = "pools.get",
     params(("name" = Name, Path, description = "name or id"), Fresh, UnlessKnown),
     responses(
         (status = 200, body = PoolView),
-        (status = 304, description = "The version is the one of `If-None-Match`"),
+        (status = 304, description = "The version matches `If-None-Match`"),
         (status = 404, description = "`not_found`: there is no such pool"),
     ))]
 pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::get::<Pool>(&app, request).await
 }
 
-/// Gives a pool another spec. The containers that it has stay as they are, but for those beyond its `max`.
+/// Update a pool's spec
+///
+/// Existing containers are unchanged, except for those in excess of `max`.
 #[utoipa::path(put, path = "/api/v1/pools/{name}", tag = "pools",
     operation_id = "pools.update",
     security(("token" = ["admin"])),
@@ -131,9 +139,10 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such pool"),
-        (status = 409, description = "`busy`: it is being deleted, the spec has another name, or there is no such engine"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
-        (status = 422, description = "`invalid_spec`: no pool can be so"),
+        (status = 409, description = "`busy`: the pool is being deleted, the spec has a different name, or there is no \
+            such engine"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
+        (status = 422, description = "`invalid_spec`: the pool spec is not valid"),
     ))]
 pub(super) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Pool::WRITE).await?;
@@ -150,7 +159,9 @@ pub(super) async fn update(State(app): State<App>, request: Request) -> Result<R
     resource::changed::<Pool>(&app, call.origin(&body)?, &name, StatusCode::OK, update).await
 }
 
-/// Deletes a pool. Its containers are drained for two minutes at most, and removed; then it is forgotten.
+/// Delete a pool
+///
+/// Its containers are drained for at most two minutes and removed; then the pool is removed.
 #[utoipa::path(delete, path = "/api/v1/pools/{name}", tag = "pools",
     operation_id = "pools.delete",
     security(("token" = ["admin"])),
@@ -158,7 +169,7 @@ pub(super) async fn update(State(app): State<App>, request: Request) -> Result<R
     responses(
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such pool"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let delete = |id, condition| Command::Pool(PoolCommand::Delete { id, condition });

@@ -62,26 +62,30 @@ pub(super) fn routes(routes: Routes) -> Routes {
     })
 }
 
-/// Passes a request on to a replica that runs: to the first port of its spec, or else to its socket. It takes any method, query and
-/// body, and upgrades. The answer is the agent's if it has the header `Quorate-Target`.
+/// Proxy a request to an agent
+///
+/// Forwards the request to a running replica: to the first port in the spec, or to the replica's socket if there is none. Any
+/// method, query, body and protocol upgrade is accepted. A response with the `Quorate-Target` header comes from the agent.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/proxy/{path}", tag = "agents",
     operation_id = "agents.proxy", security(("token" = ["operator"])),
     params(
         ("name" = Name, Path, description = "name or id"),
-        ("path" = String, Path, description = "the path that the agent sees; it may be empty, and may have slashes"),
-        ("Quorate-Replica" = Option<u32>, Header, description = "which replica; any that runs when left out", minimum = 1),
-        ("Quorate-Port" = Option<u16>, Header, description = "another port of its spec", minimum = 1, maximum = 65535),
-        ("Quorate-Timeout" = Option<u32>, Header, description = "seconds until the answer has to begin; 120 when left out", minimum = 1, maximum = 120),
+        ("path" = String, Path, description = "the path that the agent sees; may be empty or contain slashes"),
+        ("Quorate-Replica" = Option<u32>, Header, description = "the replica number; defaults to any running replica", minimum = 1),
+        ("Quorate-Port" = Option<u16>, Header, description = "a port from the agent's spec to use instead of \
+            the first", minimum = 1, maximum = 65535),
+        ("Quorate-Timeout" = Option<u32>, Header, description = "seconds to wait for the response to start; \
+            defaults to 120", minimum = 1, maximum = 120),
     ),
     responses(
-        (status = 200, description = "The agent's answer, with whatever status it has"),
-        (status = 400, description = "`invalid_request`: the path goes up, or a header of the proxy is not valid"),
+        (status = 200, description = "The agent's response, with any status"),
+        (status = 400, description = "`invalid_request`: the path refers to a parent directory, or a proxy header is not valid"),
         (status = 404, description = "`not_found`: there is no such agent or replica"),
-        (status = 409, description = "`busy`: no replica runs"),
-        (status = 502, description = "`target_unreachable`: nothing listens there"),
-        (status = 503, description = "`no_session`: its runner is away; `stream_failed`: it was not reached"),
-        (status = 504, description = "`no_reply`: the answer has not begun in time; `outcome_unknown`: the connection broke"),
-        (status = 508, description = "`loop_detected`: the call has passed the proxy too often"),
+        (status = 409, description = "`busy`: no replica is running"),
+        (status = 502, description = "`target_unreachable`: nothing is listening at the target"),
+        (status = 503, description = "`no_session`: the runner is not connected; `stream_failed`: the runner could not be reached"),
+        (status = 504, description = "`no_reply`: the response did not start in time; `outcome_unknown`: the connection was lost"),
+        (status = 508, description = "`loop_detected`: the request passed through the proxy too many times"),
     ))]
 pub(super) async fn to_agent(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;
@@ -98,24 +102,28 @@ pub(super) async fn to_agent(State(app): State<App>, request: Request) -> Result
     reached.send(app, call.caller, outbound).await
 }
 
-/// Passes a request on to a port on a container's loopback. It takes any method, query and body, and upgrades. The answer is the
-/// container's if it has the header `Quorate-Target`.
+/// Proxy a request to a container
+///
+/// Forwards the request to a port on the container's loopback interface. Any method, query, body and protocol upgrade is
+/// accepted. A response with the `Quorate-Target` header comes from the container.
 #[utoipa::path(get, path = "/api/v1/containers/{name}/proxy/{port}/{path}", tag = "containers",
     operation_id = "containers.proxy", security(("token" = ["admin"])),
     params(
         ("name" = Name, Path, description = "name or id"),
-        ("port" = u16, Path, description = "a port on its loopback", minimum = 1, maximum = 65535),
-        ("path" = String, Path, description = "the path that the server there sees; it may be empty, and may have slashes"),
-        ("Quorate-Timeout" = Option<u32>, Header, description = "seconds until the answer has to begin; 120 when left out", minimum = 1, maximum = 120),
+        ("port" = u16, Path, description = "a port on the container's loopback interface", minimum = 1, maximum = 65535),
+        ("path" = String, Path, description = "the path that the target server sees; may be empty or contain slashes"),
+        ("Quorate-Timeout" = Option<u32>, Header, description = "seconds to wait for the response to start; \
+            defaults to 120", minimum = 1, maximum = 120),
     ),
     responses(
-        (status = 200, description = "The answer of the server there, with whatever status it has"),
-        (status = 400, description = "`invalid_request`: the path goes up, or the port or a header of the proxy is not valid"),
+        (status = 200, description = "The target server's response, with any status"),
+        (status = 400, description = "`invalid_request`: the path refers to a parent directory, or the port or a proxy header \
+            is not valid"),
         (status = 404, description = "`not_found`: there is no such container"),
-        (status = 502, description = "`target_unreachable`: nothing listens there"),
-        (status = 503, description = "`no_session`: its runner is away; `stream_failed`: it was not reached"),
-        (status = 504, description = "`no_reply`: the answer has not begun in time; `outcome_unknown`: the connection broke"),
-        (status = 508, description = "`loop_detected`: the call has passed the proxy too often"),
+        (status = 502, description = "`target_unreachable`: nothing is listening at the target"),
+        (status = 503, description = "`no_session`: the runner is not connected; `stream_failed`: the runner could not be reached"),
+        (status = 504, description = "`no_reply`: the response did not start in time; `outcome_unknown`: the connection was lost"),
+        (status = 508, description = "`loop_detected`: the request passed through the proxy too many times"),
     ))]
 pub(super) async fn to_container(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
@@ -125,7 +133,7 @@ pub(super) async fn to_container(State(app): State<App>, request: Request) -> Re
     let port = port.ok_or_else(|| {
         Problem::new(
             Code::InvalidRequest,
-            "after `proxy/` comes a port from 1 to 65535",
+            "`proxy/` must be followed by a port from 1 to 65535",
         )
     })?;
     let outbound = outbound(&app, &mut call, 6)?;
@@ -139,21 +147,25 @@ pub(super) async fn to_container(State(app): State<App>, request: Request) -> Re
     reached.send(app, call.caller, outbound).await
 }
 
-/// Opens a TCP connection to a port beside a replica. The request has `Upgrade: tcp`, and after the answer the bytes are that connection's.
+/// Forward a TCP connection to a replica
+///
+/// Connects to a port in the replica's container. Send `Upgrade: tcp`; after the response, the connection carries the raw TCP
+/// stream.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/port-forward", tag = "agents",
     operation_id = "agents.port_forward", security(("token" = ["operator"])),
     params(
         ("name" = Name, Path, description = "name or id"),
-        ("replica" = Option<u32>, Query, description = "which replica; any that runs when left out", minimum = 1),
-        ("port" = Option<u16>, Query, description = "any port on its container's loopback; the first of its spec, or else its socket, when left out", minimum = 1, maximum = 65535),
+        ("replica" = Option<u32>, Query, description = "the replica number; defaults to any running replica", minimum = 1),
+        ("port" = Option<u16>, Query, description = "any port on the container's loopback interface; defaults to the first \
+            port in the spec, or else the replica's socket", minimum = 1, maximum = 65535),
     ),
     responses(
         (status = 101, description = "The connection is open"),
         (status = 404, description = "`not_found`: there is no such agent or replica"),
-        (status = 409, description = "`busy`: no replica runs"),
-        (status = 426, description = "`upgrade_required`: the request does not ask for the upgrade"),
-        (status = 502, description = "`target_unreachable`: nothing listens there"),
-        (status = 503, description = "`no_session`: its runner is away; `stream_failed`: it was not reached"),
+        (status = 409, description = "`busy`: no replica is running"),
+        (status = 426, description = "`upgrade_required`: the request lacks `Upgrade: tcp`"),
+        (status = 502, description = "`target_unreachable`: nothing is listening at the target"),
+        (status = 503, description = "`no_session`: the runner is not connected; `stream_failed`: the runner could not be reached"),
     ))]
 pub(super) async fn port_forward(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Write).await?;
@@ -206,7 +218,7 @@ async fn reach(
     caller: &Caller,
     find: impl Fn(&state::State) -> Result<Vec<Destination>, ProxyError>,
 ) -> Result<Reached, Problem> {
-    let place = quotas::share(&app.quotas().proxied, caller, 1, "calls through the proxy")?;
+    let place = quotas::share(&app.quotas().proxied, caller, 1, "proxied requests")?;
     let (stream, destination) = app
         .streams()
         .reach(app.consensus(), StreamService::Proxy, find)

@@ -157,8 +157,8 @@ pub(super) fn share(quota: &Arc<Quota>, caller: &Caller, amount: u64, what: &str
     quota.take(caller.token, caller.role, amount).ok_or_else(|| {
         let (name, most) = (&caller.name, quota.most());
         let detail = format!(
-            "token `{name}` can have no more {what} of this manager, which has {most} for all, half of them for one token \
-             and some for admins only: end some, or ask another manager"
+            "token `{name}` can have no more {what} on this manager (the limit is {most} in total and half of that per token, \
+             with some reserved for admins): close some, or use another manager"
         );
         Problem::new(Code::Overloaded, detail)
     })

@@ -52,10 +52,10 @@ impl<'a> Reasons<'a> {
         let (why, remedy) = match self.waits.of(agent) {
             Wait::Refused { why, remedy } => (why.to_string(), Some(remedy)),
             Wait::Fits => (
-                "a container can take it, and the leader is about to place it".into(),
+                "a suitable container is available, and the leader is about to place the replica".into(),
                 None,
             ),
-            Wait::Unknown => return Some("`quorate agent get` says why it waits now"),
+            Wait::Unknown => return Some("`quorate agent get` shows why it is waiting"),
         };
         let waits = |replica: &&mut ReplicaView| {
             matches!(replica.state, AgentState::Pending | AgentState::Unschedulable)
@@ -64,7 +64,7 @@ impl<'a> Reasons<'a> {
             let now = if replica.ordinal == first {
                 why.clone()
             } else {
-                format!("waits like replica {first}")
+                format!("waiting for the same reason as replica {first}")
             };
             // What is kept of an unschedulable one is an older answer to the same question.
             let kept = agent.replica(replica.ordinal).filter(|kept| !kept.unschedulable);
@@ -82,7 +82,7 @@ impl<'a> Reasons<'a> {
         let container = self.state.container(replica.container?)?;
         let is_silent = matches!(container.state, ContainerState::Suspect | ContainerState::Lost);
         let name = &container.name;
-        is_silent.then(|| format!("its runner does not answer: see `quorate container get {name}`"))
+        is_silent.then(|| format!("its runner does not respond: see `quorate container get {name}`"))
     }
 }
 
@@ -98,7 +98,7 @@ fn way_out(agent: &Agent, replica: &ReplicaView) -> Option<String> {
     };
     let is_over = agent.replica(replica.ordinal)?.ended.is_some();
     Some(match (agent.desired, replica.state) {
-        (Desired::Paused, AgentState::Paused) => format!("`quorate agent resume {name}` lets it go on"),
+        (Desired::Paused, AgentState::Paused) => format!("`quorate agent resume {name}` resumes it"),
         (Desired::Stopped, AgentState::Stopped) => format!("`quorate agent start {name}` starts it"),
         (Desired::Running, AgentState::Stopped) if is_over && agent.spec.kind != AgentKind::Job => {
             format!("`quorate agent restart {name}` runs it again")

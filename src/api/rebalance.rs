@@ -28,7 +28,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: weigh, begin)
 }
 
-/// Says how even the load is, and which moves a rebalance would make now. It changes nothing.
+/// Preview a rebalance
+///
+/// Reports how evenly the load is spread and which moves a rebalance would make now. Changes nothing.
 #[utoipa::path(get, path = "/api/v1/cluster/rebalance", tag = "cluster",
     operation_id = "cluster.weigh",
     params(MaxMoves),
@@ -40,9 +42,9 @@ pub(super) async fn weigh(State(app): State<App>, request: Request) -> Result<Re
         .parse("max_moves", "a number")?
         .unwrap_or(RebalanceRequest::default().max_moves);
     if !(1..=MAX_REBALANCE_MOVES).contains(&max_moves) {
-        return Err(refused(format!("`max_moves` is 1 to {MAX_REBALANCE_MOVES}")));
+        return Err(refused(format!("`max_moves` must be 1 to {MAX_REBALANCE_MOVES}")));
     }
-    let place = quotas::share(&app.quotas().dry_runs, &call.caller, 1, "dry runs at a time")?;
+    let place = quotas::share(&app.quotas().dry_runs, &call.caller, 1, "concurrent dry runs")?;
     let view = app.view(&params).await?;
     let planned = spawn_blocking(move || {
         let _place = place;
@@ -50,7 +52,7 @@ pub(super) async fn weigh(State(app): State<App>, request: Request) -> Result<Re
     });
     planned
         .await
-        .map_err(|_| Problem::new(Code::Internal, "the plan failed"))
+        .map_err(|_| Problem::new(Code::Internal, "planning the rebalance failed"))
 }
 
 fn weighed(state: &state::State, max_moves: u32) -> RebalanceView {
@@ -73,7 +75,10 @@ fn weighed(state: &state::State, max_moves: u32) -> RebalanceView {
     }
 }
 
-/// Has the leader move replicas from full containers to empty ones, within their budgets, until that gains no more.
+/// Start a rebalance
+///
+/// The leader moves replicas from heavily loaded containers to lightly loaded ones, within their disruption budgets, until
+/// further moves would not improve the balance.
 #[utoipa::path(post, path = "/api/v1/cluster/rebalance", tag = "cluster",
     operation_id = "cluster.rebalance",
     params(Keyed),
@@ -87,7 +92,7 @@ pub(super) async fn begin(State(app): State<App>, request: Request) -> Result<Re
     if max_moves > MAX_REBALANCE_MOVES {
         return Err(Problem::new(
             Code::InvalidField,
-            format!("`max_moves` is {MAX_REBALANCE_MOVES} at most"),
+            format!("`max_moves` must be at most {MAX_REBALANCE_MOVES}"),
         ));
     }
     let rebalance = Command::Migration(MigrationCommand::Rebalance { max_moves });

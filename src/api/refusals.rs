@@ -30,20 +30,26 @@ impl PartialSchema for Problem {
                 .schema_type(Type::String)
                 .description(Some(about))
         };
-        let codes = text("What went wrong, as programs may rely on it.");
+        let codes = text("A stable, machine-readable error code.");
         let status = ObjectBuilder::new()
             .schema_type(Type::Integer)
             .description(Some("The HTTP status."));
         ObjectBuilder::new()
             .schema_type(Type::Object)
             .description(Some(
-                "Why a request was refused (RFC 9457). Beside what is named here some codes have members of their own, \
-                 such as `current`, the object whose version was not the expected one.",
+                "An error response (RFC 9457). Some codes add members that are not listed here, \
+                 such as `current`, the object whose version did not match.",
             ))
-            .property("type", text("`urn:quorate:problem:` and the code."))
-            .property("title", text("What is the same for every problem with this code."))
+            .property("type", text("`urn:quorate:problem:` followed by the code."))
+            .property(
+                "title",
+                text("A short summary, the same for every error with this code."),
+            )
             .property("status", status)
-            .property("code", codes.enum_values(Some(Code::ALL.iter().map(|code| code.as_str()))))
+            .property(
+                "code",
+                codes.enum_values(Some(Code::ALL.iter().map(|code| code.as_str()))),
+            )
             .property("detail", text("What went wrong, and what to do."))
             .additional_properties(Some(AdditionalProperties::FreeForm(true)))
             .required("type")

@@ -180,9 +180,9 @@ pub(super) fn unasked(status: &Status) -> Vec<ManagerView> {
 
 fn view(known: &ManagerStatus, leader: Option<ManagerId>, heard: Heard) -> ManagerView {
     let (unwell, report) = match heard {
-        Heard::Said(report) => ((!report.led).then_some("knows no leader"), Some(report)),
-        Heard::Away => (Some("can't be reached"), None),
-        Heard::Nothing => ((!known.healthy).then_some("does not answer"), None),
+        Heard::Said(report) => ((!report.led).then_some("has no known leader"), Some(report)),
+        Heard::Away => (Some("cannot be reached"), None),
+        Heard::Nothing => ((!known.healthy).then_some("does not respond"), None),
     };
     let report = report.as_ref();
     let disk = report.and_then(|report| report.disk);

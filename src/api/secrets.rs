@@ -29,7 +29,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, put, delete)
 }
 
-/// Lists the names and versions of secrets.
+/// List secrets
+///
+/// Returns names and versions, never values.
 #[utoipa::path(get, path = "/api/v1/secrets", tag = "secrets",
     operation_id = "secrets.list",
     params(Fresh, Paged),
@@ -48,16 +50,18 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     ))
 }
 
-/// Makes a secret, or gives it another value. Agents that name it get a changed value as their specs say.
+/// Create or replace a secret
+///
+/// Agents that reference the secret receive a changed value as their specs specify.
 #[utoipa::path(put, path = "/api/v1/secrets/{name}", tag = "secrets",
     operation_id = "secrets.put",
     params(("name" = Name, Path), Expecting, Excluding, Keyed),
     request_body(content = ConfigBytes, content_type = "application/octet-stream", description = "The value"),
     responses(
-        (status = 200, body = Changed, description = "The revision is its version"),
-        (status = 409, description = "`quota_exceeded`: there are too many; `busy`: the keys were just replaced"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
-        (status = 413, description = "`too_large`: over 64 KiB"),
+        (status = 200, body = Changed, description = "The returned revision is the secret's version"),
+        (status = 409, description = "`quota_exceeded`: there are too many secrets; `busy`: the encryption keys were just rotated"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
+        (status = 413, description = "`too_large`: the value exceeds 64 KiB"),
     ))]
 pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;
@@ -106,15 +110,17 @@ async fn seal(app: &App, name: &Name, value: &[u8]) -> Result<Sealed, Problem> {
     sealed.map_err(|error| Problem::new(Code::Internal, with_causes(&error)))
 }
 
-/// Deletes a secret that no agent names.
+/// Delete a secret
+///
+/// No agent may reference the secret.
 #[utoipa::path(delete, path = "/api/v1/secrets/{name}", tag = "secrets",
     operation_id = "secrets.delete",
     params(("name" = Name, Path), Expecting, Keyed),
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such secret"),
-        (status = 409, description = "`busy`: an agent names it"),
-        (status = 412, description = "`precondition_failed`: it is not at the expected version; `current` has it"),
+        (status = 409, description = "`busy`: an agent references the secret"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;

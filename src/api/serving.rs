@@ -117,10 +117,13 @@ fn with_refusals(router: Router<App>) -> Router<App> {
             let path: String = uri.path().chars().take(120).collect();
             Problem::new(
                 Code::NoSuchPath,
-                format!("there is no `{path}`: see /docs or /api/v1/openapi.json"),
+                format!("there is no endpoint `{path}`: see /docs or /api/v1/openapi.json"),
             )
         })
         .method_not_allowed_fallback(async || {
-            Problem::new(Code::MethodNotAllowed, "this path has other methods: see `Allow`")
+            Problem::new(
+                Code::MethodNotAllowed,
+                "this path does not support this method: see the `Allow` header",
+            )
         })
 }

@@ -83,7 +83,7 @@ impl Shapes for ApiShapes {
             Ok(())
         } else {
             Err(format!(
-                "the leader hears from {healthy} of {all} voters: it may not lead any more"
+                "the leader is in contact with only {healthy} of {all} voters and may have lost leadership"
             ))
         };
         json(&health_of(

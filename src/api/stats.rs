@@ -34,12 +34,12 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: stats)
 }
 
-/// What was in use in a container in the last hour.
+/// Get a container's resource usage for the last hour
 #[utoipa::path(get, path = "/api/v1/containers/{name}/stats", tag = "containers",
     operation_id = "containers.stats",
     params(
         ("name" = Name, Path, description = "name or id"),
-        ("since" = Option<u64>, Query, description = "only samples from this moment on, in milliseconds since the Unix epoch"),
+        ("since" = Option<u64>, Query, description = "only samples from this time on, in milliseconds since the Unix epoch"),
         Fresh,
     ),
     responses((status = 200, body = ContainerStats), (status = 404, description = "`not_found`: there is no such container")))]
@@ -65,7 +65,7 @@ fn past(moment: Millis, now: Millis) -> Result<Millis, Problem> {
         return Ok(moment);
     }
     let detail = format!(
-        "`since={}` is still to come: it is milliseconds since the Unix epoch, and now is {}",
+        "`since={}` is in the future: the unit is milliseconds since the Unix epoch, and the current time is {}",
         moment.0, now.0
     );
     Err(Problem::new(Code::Ahead, detail))

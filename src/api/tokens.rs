@@ -87,7 +87,9 @@ impl Named for Token {
     }
 }
 
-/// Lists API tokens by id, without their secrets.
+/// List API tokens
+///
+/// Sorted by id. Secrets are not included.
 #[utoipa::path(get, path = "/api/v1/tokens", tag = "tokens",
     operation_id = "tokens.list", security(("token" = ["admin"])),
     params(
@@ -99,12 +101,16 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     resource::list::<Token>(&app, request).await
 }
 
-/// Makes an API token. The answer is the only place where its text is shown.
+/// Create an API token
+///
+/// The token is shown only in this response.
 #[utoipa::path(post, path = "/api/v1/tokens", tag = "tokens",
     operation_id = "tokens.create", security(("token" = ["admin"])),
     params(Keyed),
     request_body = TokenRequest,
-    responses((status = 201, body = NewToken), (status = 409, description = "`already_exists`: the name is taken; `quota_exceeded`: there are too many; `busy`: this request was answered before, and its token can't be shown again")))]
+    responses((status = 201, body = NewToken), (status = 409, description = "`already_exists`: the name is taken; \
+        `quota_exceeded`: there are too many tokens; `busy`: this request was already processed, and its token cannot be \
+        shown again")))]
 pub(super) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let new = app.new_tokens(request.headers())?;
     let asked = resource::make::<Token, TokenRequest, ()>(&app, request, |asked, id| {
@@ -124,7 +130,9 @@ pub(super) async fn create(State(app): State<App>, request: Request) -> Result<R
     Ok(shown_once(&accepted, id.to_string(), token.to_string()))
 }
 
-/// Revokes an API token, by id or name. It is refused wherever the revocation has been applied.
+/// Revoke an API token
+///
+/// Each manager rejects the token as soon as it has applied the revocation.
 #[utoipa::path(delete, path = "/api/v1/tokens/{id}", tag = "tokens",
     operation_id = "tokens.revoke", security(("token" = ["admin"])),
     params(
@@ -134,7 +142,7 @@ pub(super) async fn create(State(app): State<App>, request: Request) -> Result<R
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such token"),
-        (status = 409, description = "`busy`: it is the last administrator's"),
+        (status = 409, description = "`busy`: this is the last admin token"),
     ))]
 pub(super) async fn revoke(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::change::<Token>(&app, request, StatusCode::OK, |id, _| {

@@ -29,7 +29,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: topology)
 }
 
-/// The cluster as a graph: managers, engines, networks, containers and agents, with round trips.
+/// Get the cluster topology
+///
+/// Returns a graph of managers, engines, networks, containers and agents, with round-trip times.
 #[utoipa::path(get, path = "/api/v1/cluster/topology", tag = "cluster",
     operation_id = "cluster.topology",
     params(

@@ -121,8 +121,8 @@ fn reached(newest: Arc<State>, wanted: Revision) -> Result<Arc<State>, Problem> 
         return Ok(newest);
     }
     let detail = format!(
-        "the cluster is at revision {revision}, and there is no revision {wanted} yet: it is another cluster's, or this \
-         one was made anew; begin again without it"
+        "the cluster is at revision {revision}, and there is no revision {wanted} yet: that revision is from another cluster, \
+         or this cluster was recreated; start again without it"
     );
     Err(Problem::new(Code::Ahead, detail).with("revision", revision))
 }

@@ -76,7 +76,7 @@ pub(super) fn last_event<T: FromStr>(asked: &HeaderMap) -> Result<Option<T>, Pro
     known.map(Some).ok_or_else(|| {
         Problem::new(
             Code::InvalidRequest,
-            "`Last-Event-ID` is not the id of an event of this stream: leave it out",
+            "`Last-Event-ID` is not a valid event id for this stream: omit the header",
         )
     })
 }

@@ -113,10 +113,10 @@ impl Accepted {
 
     /// An outcome that does not belong to the command: a defect, told as one.
     pub fn unexpected(&self) -> Problem {
-        tracing::error!(outcome = ?self.outcome, revision = self.revision, "an outcome of another command");
+        tracing::error!(outcome = ?self.outcome, revision = self.revision, "a command returned an outcome of the wrong type");
         Problem::new(
             Code::Internal,
-            "the change was made, but its answer was not understood: read to see it",
+            "the change was applied, but its result could not be interpreted: read the object to see its state",
         )
     }
 }

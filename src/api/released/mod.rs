@@ -1,8 +1,8 @@
-//! Answers for the clients of `0d13ebb` and `ccbb41c`, which reject unknown fields in specs and unknown enum values.
+//! Adapts responses for the clients of releases `0d13ebb` and `ccbb41c`, which reject unknown spec fields and enum values.
 //!
-//! A text file for each release lists what its client is strict about. The files never change. `shape` compares them
-//! with the current OpenAPI description, so a field or a value that is added later is hidden from these clients
-//! without further work. Later clients accept what they do not know, send a `User-Agent` and get full answers.
+//! For each release, a text file that never changes lists what its client parses strictly. These lists are compared with the
+//! current OpenAPI document, so any field or value added later is hidden from these clients automatically. Later clients
+//! accept unknown fields and values, send a `User-Agent` and receive full responses.
 
 mod shape;
 
@@ -143,7 +143,8 @@ impl Release {
             "application/json" => match plan.of_answer(method, path, parts.status) {
                 Some(shape) => {
                     let Ok(full) = to_bytes(content, usize::MAX).await else {
-                        return Problem::new(Code::Internal, "the answer broke off").into_response();
+                        return Problem::new(Code::Internal, "the response body could not be read in full")
+                            .into_response();
                     };
                     parts.headers.remove(header::CONTENT_LENGTH);
                     let reduced = str::from_utf8(&full).ok().and_then(|json| shape.reduce(json));
