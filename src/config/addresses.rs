@@ -33,7 +33,7 @@ impl<'a> Port<'a> {
             return (advertise != listed).then(|| {
                 format!(
                     "`{advertise_key}` is {advertise}, but `bootstrap.peers` has {listed} for this manager, and a new \
-                     cluster goes by that list: remove `{advertise_key}`, or make the two the same"
+                     cluster uses that list: remove `{advertise_key}`, or set both to the same address"
                 )
             });
         }
@@ -41,7 +41,7 @@ impl<'a> Port<'a> {
         is_elsewhere.then(|| {
             format!(
                 "`bootstrap.peers` has {listed} for this manager, but `{listen_key}` is {listen}: correct one of them, or \
-                 set `{advertise_key}` to {listed} if that is forwarded here"
+                 set `{advertise_key}` to {listed} if that address is forwarded to this manager"
             )
         })
     }

@@ -60,7 +60,7 @@ impl RedisConfig {
         problems.require(
             tls || self.ca_file.is_none(),
             "redis.ca_file",
-            "means something with a `redis.url` that begins with `rediss://` only",
+            "requires a `redis.url` that starts with `rediss://`",
         );
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-' | b':');
         problems.require(

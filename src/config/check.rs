@@ -23,7 +23,7 @@ impl ManagerConfig {
         let api = &self.api;
         let plain_is_local = !api.plain || api.listen.is_loopback();
         let reason = format!(
-            "is allowed on a loopback address only; `api.listen` is {}",
+            "is only allowed on a loopback address; `api.listen` is {}",
             api.listen
         );
         problems.require(plain_is_local, "api.plain", reason);
@@ -41,8 +41,8 @@ impl ManagerConfig {
             problems.require(false, key, reason);
         }
         let reason = format!(
-            "must be at least {}: a runner's certificate is good for so long, and one that comes back with it is \
-             refused when its container was forgotten",
+            "must be at least {}: a runner's certificate is valid for that long, and a returning runner is \
+             rejected if its container's record was removed",
             show(RUNNER_LIFETIME)
         );
         let outlives = self.liveness.forget_stopped >= RUNNER_LIFETIME;
@@ -52,7 +52,7 @@ impl ManagerConfig {
         let here = |network: &&Cidr| first(network).is_some_and(|address| address.is_loopback());
         if let Some(network) = self.discovery.cidrs.iter().find(here) {
             let reason =
-                format!("has {network}, which is this machine: set `destinations.loopback` if you mean it");
+                format!("contains the loopback network {network}: set `destinations.loopback` to allow it");
             problems.require(self.destinations.loopback, "discovery.cidrs", reason);
         }
         let certificates = !self.engines.certificates.as_os_str().is_empty();
@@ -108,14 +108,15 @@ pub(super) fn check_advertised(
     if let Some(address) = advertise {
         return check_dialable(address, key, problems);
     }
-    let reason = format!(
-        "must be set: others would be told this machine's name, and `{machine}` is none that they can look up"
-    );
+    let reason =
+        format!("must be set: the default is this machine's name, and `{machine}` is not a valid host name");
     problems.require(!listen.is_unspecified() || is_host(machine), key, reason);
 }
 
 pub(super) fn check_dialable(address: &Address, key: &'static str, problems: &mut Problems) {
-    let reason = format!("has {address}, which nobody can dial: name a host and a port that others reach");
+    let reason = format!(
+        "has {address}, which is not a connectable address: use a host and port that others can reach"
+    );
     problems.require(!address.is_unspecified() && address.port() != 0, key, reason);
 }
 
@@ -124,7 +125,7 @@ impl BootstrapConfig {
         let together = !self.peers.is_empty();
         // A manager that replaces a founder joins with the founder's file.
         let joins = !self.join.is_empty();
-        problems.require(!together || joins || self.dir.is_some(), "bootstrap.dir", "must name the bundle that all `bootstrap.peers` share; `quorate cluster init --out DIR` makes one");
+        problems.require(!together || joins || self.dir.is_some(), "bootstrap.dir", "must name the bundle that all `bootstrap.peers` share; `quorate cluster init --out DIR` creates one");
         problems.require(
             !together || self.own().is_some(),
             "bootstrap.id",
@@ -133,14 +134,14 @@ impl BootstrapConfig {
         problems.require(
             together || self.id.is_none(),
             "bootstrap.id",
-            "means something with `bootstrap.peers` only",
+            "requires `bootstrap.peers`",
         );
         for (at, peer) in self.peers.iter().enumerate() {
             let fresh = peer.id >= 1 && self.peers[..at].iter().all(|other| other.id != peer.id);
             problems.require(
                 fresh,
                 "bootstrap.peers",
-                format!("has the id {}; ids are 1 or more and differ", peer.id),
+                format!("has the id {}; ids must be unique and at least 1", peer.id),
             );
             for address in [&peer.peer, &peer.api, &peer.session] {
                 check_dialable(address, "bootstrap.peers", problems);
@@ -154,7 +155,7 @@ impl BootstrapConfig {
         problems.require(
             joins || self.join_token_file.is_none(),
             "bootstrap.join_token_file",
-            "means something with `bootstrap.join` only",
+            "requires `bootstrap.join`",
         );
         for address in &self.join {
             check_dialable(address, "bootstrap.join", problems);
@@ -170,7 +171,7 @@ impl RaftConfig {
             "must be at least 1ms",
         );
         let reason = format!(
-            "must be at least twice `raft.heartbeat`, which is {}: one may get lost",
+            "must be at least twice `raft.heartbeat`, which is {}, because a heartbeat may be lost",
             show(self.heartbeat)
         );
         problems.require(
@@ -179,7 +180,7 @@ impl RaftConfig {
             reason,
         );
         let reason = format!(
-            "must be more than `raft.election_min`, which is {}, or candidates collide",
+            "must be more than `raft.election_min`, which is {}, to avoid split votes",
             show(self.election_min)
         );
         problems.require(self.election_max > self.election_min, "raft.election_max", reason);
@@ -197,12 +198,16 @@ const MAX_RATE: u32 = 10_000;
 impl DiscoveryConfig {
     fn check(&self, problems: &mut Problems) {
         if let Err(error) = self.plan() {
-            problems.require(false, "discovery.cidrs", format!("is no plan: {error}"));
+            problems.require(
+                false,
+                "discovery.cidrs",
+                format!("is not a valid scan plan: {error}"),
+            );
         }
         problems.require(
             (1..=MAX_RATE).contains(&self.rate),
             "discovery.rate",
-            format!("must be 1 to {MAX_RATE} places a second"),
+            format!("must be 1 to {MAX_RATE} probes per second"),
         );
         problems.require(
             self.interval >= Duration::from_secs(1),
@@ -222,14 +227,14 @@ impl AdoptionConfig {
         problems.require(
             self.grace >= Duration::from_secs(1),
             "adoption.grace",
-            "must be at least 1s: a container with a runner of its own takes about as long",
+            "must be at least 1s: a container needs about that long to start its own runner",
         );
         for address in &self.managers {
             let fine = !address.is_unspecified() && address.port() != 0;
             problems.require(
                 fine,
                 "adoption.managers",
-                format!("has {address}, which nobody can dial"),
+                format!("has {address}, which is not a connectable address"),
             );
         }
     }

@@ -71,7 +71,7 @@ impl HubConfig {
         problems.require(
             self.topics.len() <= MAX_TOPICS,
             "hub.topics",
-            format!("has {MAX_TOPICS} entries at most"),
+            format!("must have at most {MAX_TOPICS} entries"),
         );
         let mut numbers = BTreeSet::new();
         for topics in &self.topics {
@@ -79,17 +79,17 @@ impl HubConfig {
                 problems.require(
                     fine,
                     "hub.topics",
-                    format!("is wrong for `{}`: {why}", topics.pattern),
+                    format!("is invalid for `{}`: {why}", topics.pattern),
                 );
             };
             let is_own = ![CLUSTER_TOKEN, "*", ">"].contains(&topics.pattern.root());
-            require(is_own, "`pattern` must begin with a word, and not with `cluster`");
+            require(is_own, "`pattern` must not start with a wildcard or `cluster`");
             let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
             let is_name = (1..=64).contains(&topics.stream.len()) && topics.stream.bytes().all(plain);
             require(is_name, "`stream` must be 1 to 64 letters, digits, `_` and `-`");
             require(
                 numbers.insert(first_number_of(&topics.stream)),
-                "its messages would have the numbers of an earlier entry: use a `stream` with another name",
+                "its message numbers would collide with those of an earlier entry: use a `stream` with another name",
             );
             let are_all = |scheme| {
                 let is_host = |rest: &str| !rest.is_empty() && !rest.contains(['@', '/', ',']);
@@ -100,15 +100,15 @@ impl HubConfig {
             };
             require(
                 !topics.urls.is_empty() && (are_all("nats://") || are_all("tls://")),
-                "`urls` must all be `nats://host:port`, or all be `tls://host:port`; a password belongs into `password_file`",
+                "`urls` must all be `nats://host:port`, or all be `tls://host:port`; put the password in `password_file`",
             );
             require(
                 topics.ca_file.is_none() || are_all("tls://"),
-                "`ca_file` needs `urls` that begin with `tls://`",
+                "`ca_file` needs `urls` that start with `tls://`",
             );
             require(
                 topics.user.is_some() == topics.password_file.is_some(),
-                "`user` and `password_file` go together",
+                "`user` and `password_file` must be set together",
             );
         }
     }

@@ -132,8 +132,8 @@ impl Sources {
         for (origin, key, value) in self.flags {
             if is_secret(&value) {
                 let reason = format!(
-                    "holds a secret, which others on this machine can read in the list of processes: set it in the \
-                     configuration file or by {}",
+                    "contains a secret, which other users of this machine can see in the process list: set it in the \
+                     configuration file or in {}",
                     variable(&key)
                 );
                 layers.problem(key, origin, reason);
@@ -242,7 +242,7 @@ impl Layers {
             put(&mut effective, &path, value);
             let key = path.join(".");
             if let Err(error) = alone.try_into::<T>() {
-                let reason = format!("is wrong: {}", error.message());
+                let reason = format!("is invalid: {}", error.message());
                 self.problems.push(Problem {
                     key: key.clone(),
                     origin: Some(origin.clone()),

@@ -38,7 +38,7 @@ impl LogsConfig {
             let (target, level) = part.split_once('=').unwrap_or(("-", part));
             let fine = !target.trim().is_empty() && LEVELS.contains(&level.trim());
             let reason = format!(
-                "has `{part}`; a part is a level ({}) or `target=level`",
+                "has `{part}`; each entry must be a level ({}) or `target=level`",
                 LEVELS.join(", ")
             );
             problems.require(fine, "logs.level", reason);

@@ -1,16 +1,15 @@
-//! Configuration in layers: defaults < file < environment < flags.
+//! Layered configuration: defaults < file < environment < flags.
 //!
-//! What holds:
+//! Guarantees:
 //!
-//! - A key that is not known is an error, in every layer, which names its place and the nearest
-//!   known key. A value that is wrong is told with the place it came from. All mistakes are told
-//!   at once.
-//! - The defaults are one value in code; `config/*.toml` show the same ones, which a test checks.
-//! - Nothing is changed after the start; there is no reload.
-//! - Secrets are hidden wherever a configuration is shown.
+//! - An unknown key is an error in every layer. The error names the key's source and the closest known key. An invalid
+//!   value is also reported with its source. All errors are reported together.
+//! - The defaults are defined once, in code. A test checks that `config/*.toml` show the same values.
+//! - The configuration does not change after startup; there is no reload.
+//! - Secrets are redacted wherever a configuration is printed.
 //!
-//! [`Sources`] puts the layers together for a [`Layered`] type: [`ManagerConfig`] or
-//! [`RunnerConfig`]. It leaves out reading the command line, and the files that values name.
+//! [`Sources`] merges the layers into a [`Layered`] type: [`ManagerConfig`] or [`RunnerConfig`]. It does not parse the
+//! command line or read the files that values refer to.
 
 mod addresses;
 mod cache;
@@ -82,6 +81,6 @@ fn valid_name(text: &str) -> String {
 
 fn check_name(name: &str, problems: &mut Problems) {
     if let Err(error) = name.parse::<Name>() {
-        problems.require(false, "name", format!("is wrong: {error}"));
+        problems.require(false, "name", format!("is invalid: {error}"));
     }
 }

@@ -134,12 +134,13 @@ impl ProbeConfig {
         problems.require(
             self.listen.is_none() || known,
             "probe.listen",
-            "needs a join token or `probe.ca`, or anybody on the network could take this runner over; `probe.trust_first = true` lets them",
+            "needs a join token or `probe.ca`, or anyone on the network could take over this runner; \
+             set `probe.trust_first = true` to accept that risk",
         );
         problems.require(
             !(self.trust_first && self.ca.is_some()),
             "probe.trust_first",
-            "excludes `probe.ca`: it may follow anybody, or one cluster only",
+            "conflicts with `probe.ca`: the runner trusts either any cluster or one specific cluster",
         );
     }
 }
@@ -205,14 +206,22 @@ impl Layered for RunnerConfig {
         );
         for address in &self.managers {
             let fine = !address.is_unspecified() && address.port() != 0;
-            problems.require(fine, "managers", format!("has {address}, which nobody can dial"));
+            problems.require(
+                fine,
+                "managers",
+                format!("has {address}, which is not a connectable address"),
+            );
         }
         let one = self.join_token.is_none() || self.join_token_file.is_none();
-        problems.require(one, "join_token_file", "excludes `join_token`: give one of them");
+        problems.require(
+            one,
+            "join_token_file",
+            "conflicts with `join_token`: set only one of them",
+        );
         problems.require(
             self.capabilities.len() <= MAX_DECLARED,
             "capabilities",
-            format!("has more than {MAX_DECLARED}"),
+            format!("has more than {MAX_DECLARED} entries"),
         );
         for name in self
             .capabilities
@@ -229,11 +238,11 @@ impl Layered for RunnerConfig {
             "must be at least 1s",
         );
         if let Err(error) = Labels::new(self.labels.clone()) {
-            problems.require(false, "labels", format!("is wrong: {error}"));
+            problems.require(false, "labels", format!("is invalid: {error}"));
         }
         for key in self.labels.keys().filter(|key| key.starts_with(OWN_PREFIX)) {
             let why = format!(
-                "has `{key}`: only operators, join tokens and engines give labels that begin with `{OWN_PREFIX}`"
+                "has `{key}`: only operators, join tokens and engines can set labels that start with `{OWN_PREFIX}`"
             );
             problems.require(false, "labels", why);
         }
@@ -250,14 +259,14 @@ impl Layered for RunnerConfig {
         problems.require(
             FIRST_USER_IDS.contains(&self.agents.first_user_id),
             "agents.first_user_id",
-            "must be from 1000 to 4000000000: lower ones are the system's",
+            "must be from 1000 to 4000000000: lower ids are reserved for the system",
         );
         self.probe.check(self.has_join_token(), problems);
         let id = |id: &str| (12..=64).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_hexdigit());
         problems.require(
             self.adopted.as_deref().is_none_or(id),
             "adopted",
-            "must be an engine's id of a container; managers set it",
+            "must be a Docker container id; managers set this key",
         );
         self.logs.check(problems);
     }

@@ -342,7 +342,7 @@ fn wrong_values_are_told_with_their_place() {
             .flag("--listen", "api.listen", Some("x"))
             .load::<ManagerConfig>(),
     );
-    assert!(text.starts_with("--listen: `api.listen` is wrong"), "{text}");
+    assert!(text.starts_with("--listen: `api.listen` is invalid"), "{text}");
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn list(text: &str, like: Option<&Value>) -> Result<Value, String> {
         let numbers: Result<_, _> = numbers.collect();
         return numbers
             .map(Value::Array)
-            .map_err(|_| "must be whole numbers, joined by commas".to_owned());
+            .map_err(|_| "must be whole numbers, separated by commas".to_owned());
     }
     Ok(Value::Array(
         items.map(|item| Value::String(item.to_owned())).collect(),

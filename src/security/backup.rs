@@ -128,19 +128,19 @@ impl Piece {
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// It is something else.
-    #[error("it is no backup of a Quorate cluster, or one of a later version")]
+    #[error("the data is not a Quorate backup, or was written by a newer version")]
     Foreign,
     /// The key does not open it.
-    #[error("it was sealed with another passphrase or for another key")]
+    #[error("the backup was encrypted with another passphrase or for another key")]
     WrongKey,
     /// The text of a key.
     #[error("{0}")]
     Key(&'static str),
     /// Something is missing or changed.
-    #[error("it is cut short or damaged")]
+    #[error("the backup is truncated or damaged")]
     Damaged,
     /// The manager said so.
-    #[error("the manager could not finish it: {0}")]
+    #[error("the manager could not finish the backup: {0}")]
     Failed(String),
     /// A file.
     #[error(transparent)]
@@ -246,15 +246,16 @@ impl Seal {
     /// For whoever has the secret key of one of these public keys, such as `age1…`.
     pub fn for_recipients(keys: &[String]) -> Result<Self, BackupError> {
         let keys: Result<Vec<x25519::Recipient>, _> = keys.iter().map(|key| key.parse()).collect();
-        let keys = keys
-            .map_err(|_| BackupError::Key("a recipient is a public key of age, which begins with `age1`"))?;
+        let keys = keys.map_err(|_| {
+            BackupError::Key("a recipient must be an age public key, which starts with `age1`")
+        })?;
         Self::of(keys.iter().map(|key| key as _))
     }
 
     fn of<'a>(recipients: impl Iterator<Item = &'a dyn age::Recipient>) -> Result<Self, BackupError> {
         let made = Encryptor::with_recipients(recipients);
         made.map(Self)
-            .map_err(|_| BackupError::Key("there is nobody to seal it for"))
+            .map_err(|_| BackupError::Key("there is no recipient to encrypt the backup for"))
     }
 
     /// What seals all that is written to it. It has to be finished. Blocks.
@@ -296,7 +297,9 @@ impl Key {
             .lines()
             .filter_map(|line| line.trim().parse::<x25519::Identity>().ok());
         let keys: Vec<_> = keys.map(|key| Box::new(key) as _).collect();
-        let none = BackupError::Key("it holds no secret key of age, which begins with `AGE-SECRET-KEY-1`");
+        let none = BackupError::Key(
+            "the identity file contains no age secret key, which starts with `AGE-SECRET-KEY-1`",
+        );
         (!keys.is_empty()).then_some(Self(keys)).ok_or(none)
     }
 

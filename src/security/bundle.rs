@@ -129,7 +129,9 @@ impl Bundle {
         if bundle.join.ca() != bundle.ca.fingerprint() {
             return Err(SecurityError::Content {
                 path: dir.join(JOIN_TOKEN_FILE),
-                reason: format!("it is for another CA than the {CA_CERT_FILE} beside it"),
+                reason: format!(
+                    "the token is for a different CA than the {CA_CERT_FILE} in the same directory"
+                ),
             });
         }
         Ok(bundle)

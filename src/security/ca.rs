@@ -123,8 +123,7 @@ impl Ca {
         Ok(Ca {
             trust,
             issuer,
-            token_key: token_key
-                .ok_or_else(|| unusable("the key that tokens are made of is missing".into()))?,
+            token_key: token_key.ok_or_else(|| unusable("the token derivation key is missing".into()))?,
             between: Vec::new(),
         })
     }
@@ -240,7 +239,7 @@ impl Ca {
     ) -> Result<String, SecurityError> {
         let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         if id.is_empty() || id.len() > 64 || !id.bytes().all(plain) {
-            return Err(SecurityError::Refused("that is not a container id".into()));
+            return Err(SecurityError::Refused("invalid container id".into()));
         }
         let request = CertificateSigningRequestParams::from_pem(csr_pem).map_err(|error| {
             SecurityError::Refused(format!("the certificate request is not usable: {error}"))

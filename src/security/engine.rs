@@ -56,7 +56,7 @@ pub fn engine_client(dir: &Path) -> Result<Arc<ClientConfig>, EngineKeysError> {
     let unfit = |error| {
         let (cert, key) = (dir.join(CERT), dir.join(KEY));
         EngineKeysError(format!(
-            "{} and {} do not go together: {error}",
+            "{} and {} do not match: {error}",
             cert.display(),
             key.display()
         ))
@@ -74,7 +74,7 @@ pub fn engine_client(dir: &Path) -> Result<Arc<ClientConfig>, EngineKeysError> {
 fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let all = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
     match all {
-        Ok(all) if all.is_empty() => Err("it holds no certificate".into()),
+        Ok(all) if all.is_empty() => Err("it contains no certificate".into()),
         Ok(all) => Ok(all),
         Err(error) => Err(error.to_string()),
     }
@@ -94,10 +94,13 @@ fn taken<T>(
             Ok(value) => return Some(value),
             Err(error) => format!("is not usable ({error})"),
         },
-        Err(SecurityError::Read { source, .. }) => format!("can't be read ({source})"),
+        Err(SecurityError::Read { source, .. }) => format!("cannot be read ({source})"),
         Err(error) => error.to_string(),
     };
-    wrong.push(format!("{} {problem}: put {what} there, as PEM", path.display()));
+    wrong.push(format!(
+        "{} {problem}: put {what} there, in PEM format",
+        path.display()
+    ));
     None
 }
 
@@ -122,7 +125,7 @@ mod tests {
         for name in [CA, CERT, KEY] {
             let path = dir.join(name);
             assert!(
-                words().contains(&format!("{} can't be read", path.display())),
+                words().contains(&format!("{} cannot be read", path.display())),
                 "{}",
                 words()
             );
@@ -147,7 +150,7 @@ mod tests {
             KEY,
             &crate::security::KeyRequest::generate().unwrap().key_pem,
         );
-        assert!(words().contains("do not go together"), "{}", words());
+        assert!(words().contains("do not match"), "{}", words());
         put(dir, KEY, &files::read(&kept).unwrap());
         engine_client(dir).unwrap();
     }

@@ -21,10 +21,10 @@ pub enum SecurityError {
         source: io::Error,
     },
     /// A bundle lacks a file.
-    #[error("{} is missing; make a bundle with `quorate cluster init --out {}`", path.display(), dir.display())]
+    #[error("{} is missing; create a bundle with `quorate cluster init --out {}`", path.display(), dir.display())]
     Missing { path: PathBuf, dir: PathBuf },
     /// A bundle would overwrite a file.
-    #[error("{} exists already and is not overwritten; choose another directory", .0.display())]
+    #[error("{} already exists and is not overwritten; choose another directory", .0.display())]
     Exists(PathBuf),
     /// A file's content is not what it should be.
     #[error("{} is not usable: {reason}", path.display())]
@@ -33,10 +33,10 @@ pub enum SecurityError {
     #[error("{what} is not usable: {reason}")]
     Pem { what: &'static str, reason: String },
     /// The CA refuses to sign.
-    #[error("refused to sign: {0}")]
+    #[error("cannot sign: {0}")]
     Refused(String),
     /// Making a key or certificate failed.
-    #[error("cannot make {what}")]
+    #[error("cannot create {what}")]
     Make {
         what: &'static str,
         #[source]

@@ -79,11 +79,11 @@ pub fn claim_dir(path: &Path) -> Result<(), SecurityError> {
         )
     } else if found.mode() & 0o022 != 0 {
         format!(
-            "others may write in it: run `chmod go-w {shown}`, or choose another directory, such as one in it"
+            "other users can write to it: run `chmod go-w {shown}`, or choose another directory, such as a subdirectory"
         )
     } else if let Some(link) = link {
         format!(
-            "{} is a symbolic link, and none is followed here: put what it leads to in its place",
+            "{} is a symbolic link, and links are not followed here: replace it with its target",
             link.display()
         )
     } else {

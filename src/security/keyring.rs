@@ -119,7 +119,7 @@ impl Keyring {
             serde_json::from_str(&files::read_secret(&file)?).map_err(|error| damaged(error.to_string()))?;
         let cas = ready(&kept.cas).map_err(|error| damaged(error.to_string()))?;
         if cas.is_empty() {
-            return Err(damaged("it holds no CA".into()));
+            return Err(damaged("it contains no CA".into()));
         }
         Ok(Some(Arc::new(Keyring {
             cas: ArcSwap::from_pointee(cas),
@@ -178,7 +178,7 @@ impl Keyring {
         let next = Ca::generate(&encode_id(rand::random())[..6])?;
         let cas = self.cas.load_full();
         let Some((last, earlier)) = cas.split_last() else {
-            return Err(SecurityError::pem("a keyring", "it holds no CA"));
+            return Err(SecurityError::pem("a keyring", "it contains no CA"));
         };
         let kept = Zeroizing::new(self.share(last.fingerprint()).unwrap_or_default());
         let first = FirstCa::read(&kept)?.map_or_else(|| last.as_first(), Ok)?;
@@ -224,7 +224,7 @@ impl Keyring {
         };
         if cas.last().and_then(known).is_none() {
             return Err(SecurityError::Refused(
-                "the keys of the cluster's CA are not here yet".into(),
+                "this manager has not received the cluster's CA keys yet".into(),
             ));
         }
         let next: Vec<Entry> = cas.iter().filter_map(known).collect();

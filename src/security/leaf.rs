@@ -56,7 +56,7 @@ impl Leaf {
         if chain.is_empty() {
             return Err(SecurityError::pem(
                 "a certificate chain",
-                "it holds no certificate",
+                "it contains no certificate",
             ));
         }
         Self::new(chain, key_pem.to_owned())
@@ -103,10 +103,10 @@ impl Leaf {
                 None => return Ok(leaf),
                 Some(why) => why.to_owned(),
             },
-            Err(_) if !chain_path.exists() => "there is none".to_owned(),
+            Err(_) if !chain_path.exists() => "no certificate exists".to_owned(),
             Err(error) => error.to_string(),
         };
-        tracing::info!(manager = id, %why, "making a new certificate for this manager");
+        tracing::info!(manager = id, %why, "issuing a new certificate for this manager");
         let kept = files::read(&key_path).ok();
         let key = match kept.and_then(|pem| KeyPair::from_pem(&pem).ok()) {
             Some(key) => key,
@@ -121,21 +121,21 @@ impl Leaf {
     /// Why this leaf does not serve a manager.
     fn unfit(&self, ca: &Ca, id: u64, hosts: &[String], now: SystemTime) -> Option<&'static str> {
         if !self.chain.iter().skip(1).eq(ca.chain()) {
-            return Some("it is signed by another CA, or shows others than it should");
+            return Some("the certificate is signed by another CA, or has the wrong chain");
         }
         let Ok(identity) = self.identity() else {
-            return Some("it is not a certificate of this cluster");
+            return Some("the certificate is not from this cluster");
         };
         if identity.name != manager_common_name(id) {
-            return Some("it is another manager's");
+            return Some("the certificate belongs to another manager");
         }
         if identity.not_after < now + RENEW_BEFORE {
-            return Some("it ends soon");
+            return Some("the certificate expires soon");
         }
         if identity.not_before > now {
-            return Some("it was made while the clock was ahead");
+            return Some("the certificate was issued while the clock was ahead");
         }
-        (self.names() != Some(manager_names(hosts))).then_some("the names have changed")
+        (self.names() != Some(manager_names(hosts))).then_some("the host names have changed")
     }
 
     /// The names and addresses in the certificate, sorted.

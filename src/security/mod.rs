@@ -1,22 +1,20 @@
-//! The cluster's own CA, certificates and tokens.
+//! The cluster's certificate authority (CA), certificates and tokens.
 //!
-//! One CA per cluster signs everything: a manager's certificate carries the organisation
-//! `quorate-manager`, a runner's `quorate-runner`, and only the organisation tells them apart.
-//! Inside the cluster a manager is always called [`MANAGER_NAME`], whatever its address, so that a
-//! manager may move without a new certificate.
+//! One CA per cluster signs all certificates. A manager's certificate has the organisation `quorate-manager` and a runner's has
+//! `quorate-runner`; only this field distinguishes the two roles. Within the cluster, a manager's TLS name is always
+//! [`MANAGER_NAME`], so a manager can change its address without a new certificate.
 //!
-//! What holds:
+//! Guarantees:
 //!
-//! - A certificate request decides nothing but the key: name, organisation, uses and lifetime are
-//!   set by the CA.
-//! - Runner certificates are for clients only; a runner cannot pose as a manager.
-//! - Secrets have a redacted `Debug`, are never part of an error, are kept as SHA-256 only, and are
-//!   compared in constant time. Files with secrets are readable by their owner only.
-//! - Connections that tell roles by certificate are TLS 1.3 and never resumed, so an expired
-//!   certificate cannot live on in a session ticket.
+//! - Only the public key is taken from a certificate request. The CA sets the name, organisation, key usages and lifetime.
+//! - Runner certificates are valid only for client authentication, so a runner cannot impersonate a manager.
+//! - Secrets are redacted in `Debug` output, never appear in errors, are stored only as SHA-256 hashes, and are compared in
+//!   constant time. Files that contain secrets are readable only by their owner.
+//! - Connections that derive roles from certificates use TLS 1.3 without session resumption, so a session ticket cannot outlive
+//!   an expired certificate.
 //!
-//! It leaves out: who may do what with which object (the API does that, with [`Action`]), where
-//! hashes are kept (the replicated state), and when certificates are renewed (their holders).
+//! This module does not authorize requests (the API does, with [`Action`]), store hashes (the replicated state does), or decide
+//! when certificates are renewed (their holders do).
 
 mod acquaintance;
 pub mod backup;

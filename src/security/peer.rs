@@ -83,7 +83,7 @@ impl PeerIdentity {
         let role = match only(parsed.subject(), X509Name::iter_organization) {
             Some(MANAGER_ORG) => PeerRole::Manager,
             Some(RUNNER_ORG) => PeerRole::Runner,
-            _ => return Err(unusable("it is neither a manager's nor a runner's".into())),
+            _ => return Err(unusable("it belongs to neither a manager nor a runner".into())),
         };
         let name = only(parsed.subject(), X509Name::iter_common_name)
             .ok_or_else(|| unusable("it has no common name".into()))?;

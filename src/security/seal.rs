@@ -24,7 +24,7 @@ impl Keyring {
         bytes.extend_from_slice(value);
         let aad = Aad::from(name.as_str());
         let sealed = key(&ca)?.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut bytes);
-        sealed.map_err(|_| SecurityError::Refused(format!("secret `{name}` can't be sealed")))?;
+        sealed.map_err(|_| SecurityError::Refused(format!("secret `{name}` cannot be encrypted")))?;
         Ok(Sealed {
             key: ca.fingerprint().bytes(),
             nonce,
@@ -37,10 +37,10 @@ impl Keyring {
     /// # Errors
     /// `Refused` when its key is not here, or it is not what was sealed under this name.
     pub fn unseal(&self, name: &Name, sealed: &Sealed) -> Result<Bytes, SecurityError> {
-        let refused = |why| SecurityError::Refused(format!("secret `{name}` can't be read: {why}"));
+        let refused = |why| SecurityError::Refused(format!("secret `{name}` cannot be read: {why}"));
         let ca = self
             .find(sealed.key)
-            .ok_or_else(|| refused("its key is not here yet"))?;
+            .ok_or_else(|| refused("this manager has not received its key yet"))?;
         let mut bytes = Zeroizing::new(sealed.bytes.to_vec());
         let nonce = Nonce::assume_unique_for_key(sealed.nonce);
         let value = key(&ca)?.open_in_place(nonce, Aad::from(name.as_str()), &mut bytes);
@@ -53,7 +53,7 @@ fn key(ca: &Ca) -> Result<LessSafeKey, SecurityError> {
     let key = Zeroizing::new(ca.token_secret("sealing of secrets", &[0; 32], 0));
     let key = UnboundKey::new(&AES_256_GCM, &*key);
     key.map(LessSafeKey::new)
-        .map_err(|_| SecurityError::Refused("the sealing key is not usable".into()))
+        .map_err(|_| SecurityError::Refused("the encryption key for secrets is not usable".into()))
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ pub fn probe_key(dir: &Path) -> Result<Leaf, SecurityError> {
     if cert.exists() {
         return Leaf::load(&cert, &key);
     }
-    let make = || SecurityError::make("a key to be found by");
+    let make = || SecurityError::make("a key for discovery by scans");
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(make())?;
     let mut params = CertificateParams::new(vec![MANAGER_NAME.to_owned()]).map_err(make())?;
     params.distinguished_name = rcgen::DistinguishedName::new();

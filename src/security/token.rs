@@ -25,7 +25,7 @@ const SECRET_CHARS: usize = 52;
 /// Why a text is not a token. Never holds any of the text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    #[error("an {expected} token begins with `{prefix}_`")]
+    #[error("{expected} tokens start with `{prefix}_`")]
     Prefix {
         expected: &'static str,
         prefix: &'static str,
@@ -38,7 +38,7 @@ pub enum TokenError {
     Secret,
     #[error("the token's CA fingerprint is not 64 characters of 0-9 and a-f; was it cut off?")]
     Fingerprint,
-    #[error("the system has no randomness to give")]
+    #[error("the system's random number generator failed")]
     Randomness,
 }
 

@@ -50,7 +50,7 @@ impl fmt::Debug for Fingerprint {
 
 /// A text is not a fingerprint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a CA fingerprint is 64 characters of 0-9 and a-f")]
+#[error("a CA fingerprint must be 64 characters of 0-9 and a-f")]
 pub struct FingerprintError;
 
 impl FromStr for Fingerprint {
@@ -82,9 +82,9 @@ impl Trust {
         let mut certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
         let certificate = match (certificates.next(), certificates.next()) {
             (Some(Ok(certificate)), None) => certificate,
-            (None, _) => return Err(unusable("it holds no certificate".into())),
+            (None, _) => return Err(unusable("it contains no certificate".into())),
             (Some(Err(error)), _) => return Err(unusable(error.to_string())),
-            (Some(Ok(_)), Some(_)) => return Err(unusable("it holds more than one certificate".into())),
+            (Some(Ok(_)), Some(_)) => return Err(unusable("it contains more than one certificate".into())),
         };
         Self::build(certificate, pem.to_owned())
     }
@@ -121,10 +121,10 @@ impl Trust {
         let (rest, parsed) =
             x509_parser::parse_x509_certificate(&certificate).map_err(|error| unusable(error.to_string()))?;
         if !rest.is_empty() {
-            return Err(unusable("bytes follow the certificate".into()));
+            return Err(unusable("there is trailing data after the certificate".into()));
         }
         if !parsed.is_ca() {
-            return Err(unusable("it may not sign other certificates".into()));
+            return Err(unusable("it is not allowed to sign other certificates".into()));
         }
         let mut roots = RootCertStore::empty();
         roots
@@ -227,7 +227,7 @@ mod tests {
         for (text, reason) in [
             ("", "no certificate"),
             (&format!("{pem}{pem}"), "more than one"),
-            (leaf, "may not sign"),
+            (leaf, "not allowed to sign"),
             (&pem.replace("MII", "AAA"), ""),
         ] {
             let error = Trust::from_pem(text).unwrap_err().to_string();

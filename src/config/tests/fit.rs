@@ -15,16 +15,16 @@ fn values_that_do_not_fit_together_are_refused() {
     for (assignments, expected) in [
         (
             &["api.plain=true"][..],
-            "--set api.plain: `api.plain` is allowed on a loopback address only",
+            "--set api.plain: `api.plain` is only allowed on a loopback address",
         ),
         (
             &["api.advertise=0.0.0.0:1"],
-            "--set api.advertise: `api.advertise` has 0.0.0.0:1, which nobody can dial",
+            "--set api.advertise: `api.advertise` has 0.0.0.0:1, which is not a connectable address",
         ),
         // No certificate can be made for it, and that was all that was said.
         (
             &["api.advertise=10.0.0.1.2:7400"],
-            "--set api.advertise: `api.advertise` is wrong: `10.0.0.1.2:7400` is not an address",
+            "--set api.advertise: `api.advertise` is invalid: `10.0.0.1.2:7400` is not an address",
         ),
         (&["peers.advertise=[::]:1"], "`peers.advertise` has [::]:1"),
         (&["sessions.advertise=a:0"], "`sessions.advertise` has a:0"),
@@ -35,8 +35,8 @@ fn values_that_do_not_fit_together_are_refused() {
         (&["api.max_body=10"], "`api.max_body` must be at least 1KiB"),
         (&["api.max_connections=0"], "`api.max_connections` must be"),
         (&["api.request_timeout=1ms"], "`api.request_timeout` must be"),
-        (&["name=-x"], "`name` is wrong: `-x` is not a name"),
-        (&["name=X"], "`name` is wrong: `X` is not a name"),
+        (&["name=-x"], "`name` is invalid: `-x` is not a name"),
+        (&["name=X"], "`name` is invalid: `X` is not a name"),
         (&["data_dir="], "`data_dir` must not be empty"),
         (
             &["raft.heartbeat=200ms"],
@@ -78,11 +78,11 @@ fn values_that_do_not_fit_together_are_refused() {
         ),
         (
             &["discovery.cidrs=0.0.0.0/0"],
-            "`discovery.cidrs` is no plan: `0.0.0.0/0` holds 4294967296 addresses",
+            "`discovery.cidrs` is not a valid scan plan: `0.0.0.0/0` holds 4294967296 addresses",
         ),
         (
             &["discovery.cidrs=10.0.0.0/24", "discovery.ports="],
-            "`discovery.cidrs` is no plan: no port",
+            "`discovery.cidrs` is not a valid scan plan: no port",
         ),
         (&["discovery.rate=0"], "`discovery.rate` must be 1 to 10000"),
         (
@@ -91,7 +91,7 @@ fn values_that_do_not_fit_together_are_refused() {
         ),
         (&["logs.level=inof"], "`logs.level` has `inof`"),
         (&["logs.level=info,=debug"], "`logs.level` has `=debug`"),
-        (&["bootstrap.id=1"], "`bootstrap.id` means something with"),
+        (&["bootstrap.id=1"], "`bootstrap.id` requires `bootstrap.peers`"),
         (&[&one, "bootstrap.id=1"], "`bootstrap.dir` must name the bundle"),
         (
             &[&one, dir, "bootstrap.id=2"],
@@ -109,7 +109,7 @@ fn values_that_do_not_fit_together_are_refused() {
         ),
         (
             &["bootstrap.join_token_file=x"],
-            "`bootstrap.join_token_file` means something with",
+            "`bootstrap.join_token_file` requires `bootstrap.join`",
         ),
         (
             &["bootstrap.join=a:0", "bootstrap.join_token_file=x"],
