@@ -33,17 +33,18 @@ const METADATA: [IpAddr; 5] = [
 pub enum Forbidden {
     /// This very machine.
     #[error(
-        "managers dial no loopback address: name one that all of them reach, or set `destinations.loopback` in their configuration"
+        "managers do not connect to loopback addresses: use an address that all managers can reach, \
+         or set `destinations.loopback` in their configuration"
     )]
     Loopback,
     /// Of one link only, as a cloud's metadata.
-    #[error("managers dial no link-local address, and no cloud's metadata")]
+    #[error("managers do not connect to link-local or cloud metadata addresses")]
     LinkLocal,
     /// Nobody in particular is there.
-    #[error("no single machine has this address")]
+    #[error("the address does not identify a single host")]
     Nobody,
     /// A port of a manager.
-    #[error("a manager of this cluster listens there")]
+    #[error("a manager of this cluster listens on that address")]
     Manager,
 }
 
@@ -51,7 +52,7 @@ pub enum Forbidden {
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
     /// The name stands for no address.
-    #[error("its host is not known")]
+    #[error("cannot resolve the host name")]
     Unknown(#[source] io::Error),
     /// It may not be dialled.
     #[error(transparent)]
@@ -63,10 +64,10 @@ pub enum DialError {
 
 fn words(kind: io::ErrorKind) -> &'static str {
     match kind {
-        io::ErrorKind::ConnectionRefused => "the connection is refused",
-        io::ErrorKind::TimedOut => "nothing answers there",
-        io::ErrorKind::NetworkUnreachable | io::ErrorKind::HostUnreachable => "there is no way to it",
-        _ => "no connection to it is to be had",
+        io::ErrorKind::ConnectionRefused => "connection refused",
+        io::ErrorKind::TimedOut => "connection timed out",
+        io::ErrorKind::NetworkUnreachable | io::ErrorKind::HostUnreachable => "no route to host",
+        _ => "connection failed",
     }
 }
 

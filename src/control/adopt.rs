@@ -147,7 +147,7 @@ impl<R: Replica> Attempt<R> {
     async fn run_out(self, engine: Endpoint) -> (ContainerId, AttemptEnd) {
         let end = AssertUnwindSafe(self.run(&engine)).catch_unwind().await;
         let end = end.unwrap_or_else(|_| {
-            tracing::error!(container = %self.container.name, "bringing a runner in panicked");
+            tracing::error!(container = %self.container.name, "the adoption task panicked");
             AttemptEnd::Failed
         });
         (self.container.id, end)
@@ -160,11 +160,11 @@ impl<R: Replica> Attempt<R> {
         };
         // Before anything is copied.
         if self.replica.state().join_tokens().count() >= MAX_TOKENS {
-            let why = format!("the cluster holds {MAX_TOKENS} join tokens, its bound: remove some first");
+            let why = format!("the cluster is at its limit of {MAX_TOKENS} join tokens: remove some first");
             return self.failed(why).await;
         }
         if !self.adopter.plain_tcp && matches!(engine.url, EngineUrl::Tcp(_)) {
-            let why = "its engine is reached over TCP without TLS, where anybody on the way reads the join token: use \
+            let why = "the engine is reached over TCP without TLS, which would expose the join token: use \
                        `tls://`, or set `adoption.plain_tcp` in the managers' configuration";
             return self.failed(why.into()).await;
         }
@@ -184,16 +184,20 @@ impl<R: Replica> Attempt<R> {
             Ok(Err(error)) => return self.failed(error.to_string()).await,
             Err(_) => {
                 return self
-                    .failed(format!("its engine did not do it within {PREPARED:?}"))
+                    .failed(format!(
+                        "the engine did not finish preparing the container within {PREPARED:?}"
+                    ))
                     .await;
             }
         };
         let reason = match &prepared.last_words {
-            Some(words) => format!("a manager has brought a runner in again; the last one ended: {words}"),
-            None => "a manager has brought a runner in".to_owned(),
+            Some(words) => format!("a manager installed a runner again; the previous one exited: {words}"),
+            None => "a manager installed a runner".to_owned(),
         };
         let Some(ticket) = (self.adopter.ticket)() else {
-            return self.failed("the system has no randomness to give".into()).await;
+            return self
+                .failed("the system's random number generator failed".into())
+                .await;
         };
         let token = JoinToken {
             id: ticket.id,
@@ -218,7 +222,7 @@ impl<R: Replica> Attempt<R> {
         if let Err(error) = prepared.start(&ticket.text).await {
             return self.failed(error.to_string()).await;
         }
-        tracing::info!(container = %self.container.name, reason, "a container is adopted");
+        tracing::info!(container = %self.container.name, reason, "adopted a container");
         metrics::counter!(ADOPTIONS, "result" => "started").increment(1);
         AttemptEnd::Runs
     }
@@ -234,9 +238,9 @@ impl<R: Replica> Attempt<R> {
         let managers = managers.into_iter().collect::<Vec<_>>().join(", ");
         let adopted = brought || self.was_adopted();
         let reason = if adopted {
-            format!("the runner that was brought in runs and has no session: can it reach {managers}?")
+            format!("the installed runner is running but has no session: check that it can reach {managers}")
         } else {
-            "it has a runner of its own, which has not joined: see that one's log".to_owned()
+            "the container has its own runner, which has not joined: check that runner's log".to_owned()
         };
         self.tell_news(adopted, &reason).await;
         AttemptEnd::Runs
@@ -251,10 +255,10 @@ impl<R: Replica> Attempt<R> {
     /// That a runner was brought in stays as true as it was: this attempt has changed nothing of it.
     async fn failed(&self, why: String) -> AttemptEnd {
         // An engine's words may be anything of any length.
-        let reason = foreign(&format!("no runner can be brought in: {why}"), 400);
+        let reason = foreign(&format!("cannot install a runner: {why}"), 400);
         metrics::counter!(ADOPTIONS, "result" => "failed").increment(1);
         if self.tell_news(self.was_adopted(), &reason).await {
-            tracing::warn!(container = %self.container.name, reason, "a container is not adopted");
+            tracing::warn!(container = %self.container.name, reason, "cannot adopt a container");
         }
         AttemptEnd::Failed
     }
@@ -292,7 +296,7 @@ impl<R: Replica> Attempt<R> {
             Ok(reply) => match reply.result {
                 Ok(_) => ProposalResult::Noted,
                 Err(rejection) => {
-                    tracing::debug!(%rejection, "an adoption was refused");
+                    tracing::debug!(%rejection, "an adoption was rejected");
                     ProposalResult::Refused(rejection)
                 }
             },

@@ -50,7 +50,7 @@ impl Watch {
                     fleet: tally.fleet,
                     since: tally.since,
                     reason: format!(
-                        "{} of {} containers fell silent within {:?}",
+                        "{} of {} containers became unresponsive within {:?}",
                         tally.silent, tally.fleet, mass.within
                     ),
                 })
@@ -77,9 +77,10 @@ impl Watch {
                 silent = open.silent,
                 fleet = open.fleet,
                 reason = %open.reason,
-                "the breaker is open: nobody is lost by silence until they are back or it is lifted"
+                "the circuit breaker is open: missed heartbeats mark no container as lost \
+                 until the containers recover or it is lifted"
             ),
-            None => tracing::info!("the breaker is closed: silence counts"),
+            None => tracing::info!("the circuit breaker is closed: normal failure detection applies"),
         }
     }
 }
@@ -89,9 +90,9 @@ pub(super) async fn propose<R: Replica>(replica: R, command: ClusterCommand) {
     match replica.propose(Loop::Breaker, Command::Cluster(command)).await {
         Ok(reply) => {
             if let Err(rejection) = reply.result {
-                tracing::debug!(%rejection, "a change of the breaker came too late");
+                tracing::debug!(%rejection, "a circuit breaker change was rejected as outdated");
             }
         }
-        Err(error) => tracing::warn!(%error, "a change of the breaker was not confirmed"),
+        Err(error) => tracing::warn!(%error, "a circuit breaker change was not confirmed"),
     }
 }

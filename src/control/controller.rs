@@ -77,7 +77,7 @@ async fn follow<R: Replica>(replica: R, deps: Deps) {
         // Dropped at the end of each turn, which aborts what still runs.
         let mut loops = JoinSet::new();
         if let Some(Leadership { term }) = led {
-            tracing::info!(term, "leading: the control loops start");
+            tracing::info!(term, "this manager is the leader; starting the control loops");
             for one in agent_loops(&replica, &deps.table, term) {
                 loops.spawn_boxed(one);
             }
@@ -109,14 +109,14 @@ async fn follow<R: Replica>(replica: R, deps: Deps) {
                     }
                 }
                 Some(ended) = loops.join_next() => {
-                    tracing::error!(?ended, "a control loop ended, which it never should: all start again");
+                    tracing::error!(?ended, "a control loop exited unexpectedly; restarting all control loops");
                     sleep(AFTER_PANIC).await;
                     break;
                 }
             }
         }
         if led.is_some() {
-            tracing::info!("the control loops stop");
+            tracing::info!("stopping the control loops");
         }
     }
 }

@@ -205,8 +205,11 @@ impl<R: Replica> Scribe<R> {
                 let all: Vec<_> = gone.iter().chain(&found).collect();
                 self.observe(as_of, &all).await;
                 self.doubt(&found);
-                self.set_state(EngineState::Connected, "it answers and its events arrive")
-                    .await;
+                self.set_state(
+                    EngineState::Connected,
+                    "the engine is responding and its event stream is open",
+                )
+                .await;
             }
             EngineNews::Unreachable { reason } => {
                 self.trips.trips.forget(self.engine);
@@ -248,7 +251,7 @@ impl<R: Replica> Scribe<R> {
         // Ends first: somebody waits for them, and for their names.
         news.sort_by_key(|one| matches!(one.state, FoundState::Running | FoundState::Paused));
         for one in &news {
-            tracing::info!(%engine, name = %one.name, state = ?one.state, detail = %one.detail, "an engine tells");
+            tracing::info!(%engine, name = %one.name, state = ?one.state, detail = %one.detail, "engine reported a container");
         }
         let entries = news.chunks(BATCH).map(|chunk| {
             Command::Container(ContainerCommand::Observe {
@@ -306,7 +309,7 @@ impl<R: Replica> Scribe<R> {
         if now.engine(self.engine).is_none_or(told) {
             return;
         }
-        tracing::info!(engine = %self.engine, ?state, reason, "an engine changed");
+        tracing::info!(engine = %self.engine, ?state, reason, "an engine's state changed");
         let command = EngineCommand::SetState {
             id: self.engine,
             state,
@@ -321,12 +324,12 @@ async fn report<R: Replica>(replica: &R, command: Command) -> bool {
     match replica.propose(Loop::Discover, command).await {
         Ok(reply) => {
             if let Err(rejection) = &reply.result {
-                tracing::debug!(%rejection, "an engine's news were refused");
+                tracing::debug!(%rejection, "an engine update was rejected");
             }
             reply.result.is_ok()
         }
         Err(error) => {
-            tracing::warn!(%error, "an engine's news were not confirmed");
+            tracing::warn!(%error, "an engine update was not confirmed");
             false
         }
     }

@@ -45,10 +45,14 @@ impl Waiting {
 async fn propose<R: Replica>(replica: R, change: ClusterCommand) {
     match replica.propose(Loop::Liveness, Command::Cluster(change)).await {
         Ok(reply) if reply.result.is_ok() => {
-            tracing::info!("the leases given under longer windows have ended: the present ones count alone");
+            tracing::info!(
+                "leases granted under longer liveness timeouts have expired; only the current timeouts apply"
+            );
         }
         Ok(_) => {}
-        Err(error) => tracing::warn!(%error, "the end of earlier windows was not confirmed"),
+        Err(error) => {
+            tracing::warn!(%error, "the expiry of the previous liveness timeouts was not confirmed")
+        }
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) async fn run<R: Replica>(replica: R) {
             .propose(Loop::Expire, Command::Hub(HubCommand::Tick))
             .await
         {
-            tracing::warn!(%error, "the end of a message's deadline was not confirmed");
+            tracing::warn!(%error, "the expiry of a message deadline was not confirmed");
         }
     }
 }

@@ -51,11 +51,11 @@ fn look(state: &State, now: Millis, after: Duration) -> (Vec<ContainerId>, Durat
 async fn propose<R: Replica>(replica: &R, ids: Vec<ContainerId>, after: Duration) {
     tracing::info!(
         containers = ids.len(),
-        "containers that were stopped long ago are forgotten"
+        "removing the records of containers that stopped long ago"
     );
     let command = Command::Container(ContainerCommand::Forget { ids, after });
     if let Err(error) = replica.propose(Loop::Forget, command).await {
-        tracing::warn!(%error, "that containers are forgotten was not confirmed");
+        tracing::warn!(%error, "the removal of stopped containers' records was not confirmed");
     }
 }
 

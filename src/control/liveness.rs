@@ -338,10 +338,7 @@ pub(super) async fn run<R: Replica>(replica: R, table: Arc<LivenessTable>, term:
             };
         }
         if late > ASLEEP {
-            tracing::warn!(
-                ?late,
-                "this manager was stopped for a while: silences are counted anew"
-            );
+            tracing::warn!(?late, "this manager was paused; restarting the heartbeat timers");
             table.grant(now);
             breaker.begin_again();
             continue;
@@ -392,13 +389,13 @@ async fn propose<R: Replica>(
     match replica.propose(Loop::Liveness, Command::Container(command)).await {
         Ok(reply) => {
             // Not before: without a quorum the same verdict is proposed again and again.
-            tracing::info!(container = %container.name, ?state, fenced, %reason, "a container is judged");
+            tracing::info!(container = %container.name, ?state, fenced, %reason, "proposed a liveness change for a container");
             if let Err(rejection) = reply.result {
-                tracing::debug!(container = %container.name, %rejection, "the verdict came too late");
+                tracing::debug!(container = %container.name, %rejection, "a liveness change was rejected as outdated");
             }
         }
         Err(error) => {
-            tracing::warn!(tried = %container.name, %error, "a verdict was not confirmed");
+            tracing::warn!(tried = %container.name, %error, "a liveness change was not confirmed");
         }
     }
     container.id

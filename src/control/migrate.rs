@@ -65,7 +65,7 @@ pub(super) async fn run<R: Replica>(replica: R, rebalancing: Rebalancing) {
             .into_iter()
             .map(|command| replica.propose(Loop::Migrate, command));
         if let Some(error) = join_all(proposed).await.into_iter().find_map(Result::err) {
-            tracing::warn!(%error, "a move was not confirmed");
+            tracing::warn!(%error, "a migration step was not confirmed");
         }
     }
 }

@@ -1,11 +1,12 @@
-//! What only the leader does: place, replace and move agents, judge containers and forget those that were stopped, watch engines, adopt
-//! what they find, keep pools, scan networks.
+//! The control loops, which run only on the leader.
 //!
-//! Each loop starts with leadership and ends with it. A loop has no input: it looks at the state,
-//! decides, proposes, and looks again, woken by a signal or by its period, whichever comes first.
-//! It may be stopped anywhere and started anywhere; a proposal that fails is not repeated inside,
-//! because the next look decides anew. No loop but [`adopt`] and that of pools touches a container: what it proposes changes
-//! the desired state, and runners converge.
+//! They schedule, replace and migrate agents, detect failed containers, remove the records of stopped containers, watch
+//! engines, adopt the containers found there, scale pools and scan networks.
+//!
+//! Each loop starts when this manager becomes the leader and stops when it loses leadership. A loop takes no input: it reads the
+//! state, decides and proposes commands, then waits for a signal or its next period, whichever comes first. It can be stopped
+//! and restarted at any point. A failed proposal is not retried, because the next iteration decides again. Only adoption and
+//! pools act on containers directly. The other loops change the desired state, and runners converge on it.
 
 mod breaker;
 mod earlier_fence;

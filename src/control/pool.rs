@@ -98,7 +98,7 @@ pub(super) async fn run<R: Replica>(
                 .propose(Loop::Pool, Command::Pool(PoolCommand::Step { id, step }))
                 .await
             {
-                tracing::warn!(%error, "a step of a pool was not confirmed");
+                tracing::warn!(%error, "a pool update was not confirmed");
                 break;
             }
         }
@@ -109,11 +109,9 @@ pub(super) async fn run<R: Replica>(
 /// Why a pool's containers would get no runner.
 fn unadopted(pool: &Pool, adopter: Option<&Adopter>) -> Option<&'static str> {
     match adopter {
-        None => {
-            Some("managers bring no runners into containers: set `adoption.enabled` in their configuration")
-        }
+        None => Some("adoption is disabled: set `adoption.enabled` in the managers' configuration"),
         Some(adopter) if !adopter.selector.holds(|key| pool.spec.labels.get(key)) => Some(
-            "its containers would get no runner: give it labels that match `adoption.selector` of the managers",
+            "the pool's containers would not be adopted: give the pool labels that match the managers' `adoption.selector`",
         ),
         Some(_) => None,
     }
@@ -217,7 +215,7 @@ impl Tended {
         let lacking = (pool.spec.min as usize).saturating_sub(pool.staying().count());
         let (wanted, reason) = match demand {
             Some(demand) => (demand.containers.max(lacking), demand.reason),
-            None => (lacking, format!("it is to have {} at least", pool.spec.min)),
+            None => (lacking, format!("the pool's `min` is {}", pool.spec.min)),
         };
         let is_awaited = |number| {
             state
@@ -239,7 +237,7 @@ impl Tended {
         let Some(engines) = numbers.map(|number| state.engine_for(pool, number)).collect() else {
             return trouble(
                 pool,
-                "none of its engines is connected: `quorate engine ls` says why".into(),
+                "none of the pool's engines is connected: run `quorate engine ls` to see why".into(),
             );
         };
         Some(PoolStep::Grow {
@@ -259,8 +257,10 @@ impl TrackedContainer {
         let why = match record {
             Some(record) if record.fenced => record.reason.clone(),
             Some(record) if !record.waits_for_runner() => return None,
-            Some(record) if is_late => format!("it has no runner after {JOINED_WITHIN:?}: {}", record.reason),
-            None if is_late => "its engine does not tell of it".into(),
+            Some(record) if is_late => {
+                format!("no runner has joined after {JOINED_WITHIN:?}: {}", record.reason)
+            }
+            None if is_late => "not reported by its engine".into(),
             _ => return self.failure.clone(),
         };
         Some(format!("container `{}`: {why}", pool.member_name(number)))
@@ -278,7 +278,10 @@ fn surplus(state: &State, pool: &Pool) -> impl Iterator<Item = PoolStep> {
     let mut staying: Vec<_> = pool.staying().rev().collect();
     let (most, reason) = match pool.deleted {
         true => (0, "the pool is deleted"),
-        false => (pool.spec.max as usize, "the pool has more than its `max`"),
+        false => (
+            pool.spec.max as usize,
+            "the pool has more containers than its `max`",
+        ),
     };
     staying.sort_by_cached_key(agents);
     staying.truncate(staying.len().saturating_sub(most));

@@ -83,7 +83,8 @@ impl Work {
             .filter(|_| matches!(job, Job::Make(_)));
         let login = secret.map(|name| {
             let login = (self.unseal.0)(name).filter(|login| login.contains(':'));
-            login.ok_or_else(|| format!("secret `{name}` does not exist, or does not hold `USER:PASSWORD`"))
+            login
+                .ok_or_else(|| format!("secret `{name}` does not exist, or does not contain `USER:PASSWORD`"))
         });
         let (id, pool, state) = (pool.id, pool.clone(), state.clone());
         let task = self.running.spawn_boxed(async move {
@@ -108,14 +109,15 @@ impl Work {
     ) -> Vec<(PoolId, PoolStep)> {
         let mut steps = Vec::new();
         while let Some(ended) = self.running.try_join_next_with_id() {
-            let (task, done) = ended.unwrap_or_else(|error| (error.id(), Err("the call panicked".into())));
+            let (task, done) =
+                ended.unwrap_or_else(|error| (error.id(), Err("the engine call panicked".into())));
             let Some((pool, _, job)) = self.jobs.remove(&task) else {
                 continue;
             };
             match (job, done) {
                 (_, Ok(Some(step))) => steps.push((pool, step)),
                 (Job::Make(number), done) => made(pool, number, done.map(drop)),
-                (_, Err(why)) => tracing::warn!(%pool, why, "a container of a pool is not removed yet"),
+                (_, Err(why)) => tracing::warn!(%pool, why, "cannot remove a pool container yet"),
                 (_, Ok(None)) => {}
             }
         }

@@ -36,7 +36,7 @@ pub(super) async fn run<R: Replica>(replica: R) {
         for agents in due.chunks(BATCH) {
             let command = Command::Agent(AgentCommand::Advance(agents.to_vec()));
             if let Err(error) = replica.propose(Loop::Rollout, command).await {
-                tracing::warn!(%error, "a step of roll-outs was not confirmed");
+                tracing::warn!(%error, "a rollout step was not confirmed");
                 break;
             }
         }

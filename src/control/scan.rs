@@ -44,7 +44,7 @@ const BREATH: Duration = Duration::from_millis(100);
 const SCANS: Tables = Tables::of(&[ObjectKind::Scan]);
 
 /// Of a visit that panicked.
-const FAILED: &str = "the visit failed inside the manager; its log says how";
+const FAILED: &str = "the probe failed with an internal error; see the manager's log";
 
 /// What one report holds at most: keeps an entry well below the log's row size.
 const REPORTED: usize = 64;
@@ -121,7 +121,9 @@ async fn interrupt_left<R: Replica>(replica: &R, state: &State, term: u64) {
             term,
             state: ScanState::Interrupted,
             complete: false,
-            reason: "whoever ran it does so no more: what it found stays; scan again for the rest".into(),
+            reason:
+                "no manager is running this scan any more; its results are retained; scan again for the rest"
+                    .into(),
         };
         report(replica, end).await;
     }
@@ -131,9 +133,9 @@ async fn report<R: Replica>(replica: &R, command: DiscoveryCommand) -> bool {
     match replica.propose(Loop::Scan, Command::Discovery(command)).await {
         Ok(reply) => match reply.result {
             Ok(_) => return true,
-            Err(rejection) => tracing::debug!(%rejection, "a scan's news were refused"),
+            Err(rejection) => tracing::debug!(%rejection, "a scan update was rejected"),
         },
-        Err(error) => tracing::warn!(%error, "a scan's news were not confirmed"),
+        Err(error) => tracing::warn!(%error, "a scan update was not confirmed"),
     }
     false
 }
@@ -176,16 +178,16 @@ impl Gaps {
 
     fn words(&self) -> String {
         let looked = match &self.why {
-            Some(why) => format!("could not look at {} places ({why})", self.unlooked),
-            None => "looked everywhere".to_owned(),
+            Some(why) => format!("could not probe {} addresses ({why})", self.unlooked),
+            None => "probed all addresses".to_owned(),
         };
         let dropped = match self.dropped {
-            true => ", met more than there is room for",
+            true => ", found more results than can be stored",
             false => "",
         };
         let kept = match self.none() {
             true => "",
-            false => ", and keeps what it did not meet again",
+            false => ", and retained earlier results that were not seen again",
         };
         format!("{looked}{dropped}{kept}")
     }
@@ -209,7 +211,7 @@ impl<'a, R: Replica> Run<'a, R> {
 
     async fn run_whole(mut self) {
         let (id, total) = (self.scan.id, self.scan.plan.total());
-        tracing::info!(scan = %id, networks = self.scan.plan.cidrs().len(), ports = ?self.scan.plan.ports(), total, "a scan begins");
+        tracing::info!(scan = %id, networks = self.scan.plan.cidrs().len(), ports = ?self.scan.plan.ports(), total, "scan started");
         let replica = self.replica;
         let mut applied = replica.watch(SCANS);
         let wanted = |state: &State| state.scan(id).is_some_and(|scan| !scan.state.is_over());
@@ -229,7 +231,7 @@ impl<'a, R: Replica> Run<'a, R> {
                         std::future::pending::<()>().await;
                     }
                 }
-            } => tracing::info!(scan = %id, "a scan was ended"),
+            } => tracing::info!(scan = %id, "scan stopped"),
         }
     }
 
@@ -242,9 +244,9 @@ impl<'a, R: Replica> Run<'a, R> {
         } = self.count;
         let looked = self.gaps.words();
         let words = format!(
-            "{looked}: {proven} runners proved their join token, {candidates} wait for approval, {findings} findings"
+            "{looked}: {proven} runners proved their join token, {candidates} await approval, {findings} findings"
         );
-        tracing::info!(scan = %self.scan.id, done, "a scan is done: {words}");
+        tracing::info!(scan = %self.scan.id, done, "scan finished: {words}");
         let end = DiscoveryCommand::End {
             id: self.scan.id,
             term: self.term,
@@ -318,10 +320,10 @@ impl<'a, R: Replica> Run<'a, R> {
                 self.count.proven += 1;
                 match invited {
                     Ok(()) => {
-                        tracing::info!(scan = %id, %place, %name, "a runner proved its join token and was told where to join");
+                        tracing::info!(scan = %id, %place, %name, "a runner proved its join token and was invited to join");
                     }
                     Err(error) => {
-                        tracing::info!(scan = %id, %place, %name, %error, "a runner proved its join token and does not follow");
+                        tracing::info!(scan = %id, %place, %name, %error, "a runner proved its join token but did not follow the invite");
                     }
                 }
             }
@@ -341,11 +343,11 @@ impl<'a, R: Replica> Run<'a, R> {
             ProbeResult::Foreign { name } => self.find(
                 place,
                 FindingKind::ForeignRunner,
-                format!("runner `{name}` holds a join token that is not, or no longer, good here"),
+                format!("runner `{name}` has a join token that is not, or no longer, valid in this cluster"),
             ),
             ProbeResult::Odd(error) => self.find(place, FindingKind::OddRunner, odd(&error)),
             ProbeResult::OpenEngine { version } => {
-                tracing::warn!(scan = %self.scan.id, %place, "a Docker Engine is open to anybody");
+                tracing::warn!(scan = %self.scan.id, %place, "a Docker Engine accepts unauthenticated clients");
                 self.find(place, FindingKind::OpenEngine, format!("Docker Engine {version}"));
             }
         }
@@ -398,7 +400,7 @@ impl<'a, R: Replica> Run<'a, R> {
 
 /// In our words only: what the other side said may be anything.
 fn odd(error: &ProbeError) -> String {
-    format!("something that speaks like a runner: {error}")
+    format!("responds like a runner, but the probe failed: {error}")
 }
 
 async fn visit<R: Replica>(replica: R, prober: Prober, place: SocketAddr) -> ProbeResult {

@@ -181,7 +181,7 @@ async fn a_scan_that_looked_everywhere_says_so() {
     let _task = start(&alone, None, 1_000, TERM);
     asked(&alone, 1, &plan("127.77.5.0/30", 1));
     let (complete, words) = ended(&alone, 1).await;
-    assert!(complete && words.starts_with("looked everywhere:"), "{words}");
+    assert!(complete && words.starts_with("probed all addresses:"), "{words}");
 }
 
 /// What there was no room for was forgotten as if it had not been met, and what this manager had no way to as if it
@@ -261,7 +261,7 @@ async fn a_visit_that_panics_is_one_odd_place() {
     let mut task = JoinSet::new();
     task.spawn(run(stumbling, scanning, TERM));
     let (complete, words) = ended(&alone, 1).await;
-    assert!(!complete && words.contains("not look at 1 places"), "{words}");
+    assert!(!complete && words.contains("not probe 1 addresses"), "{words}");
     let state = alone.state();
     assert_eq!(state.scan(ScanId(1)).unwrap().count.done, 4);
     let odd: Vec<_> = state.findings().map(|found| found.kind).collect();

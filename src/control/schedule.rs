@@ -74,11 +74,11 @@ async fn look(mut planner: Planner, state: Arc<State>) -> (Planner, Plan) {
         (planner, plan)
     });
     let (planner, plan) = planned.await.unwrap_or_else(|_| {
-        tracing::error!("planning panicked");
+        tracing::error!("the scheduler panicked while planning");
         Default::default()
     });
     for Waiting { more, reason, .. } in &plan.waiting {
-        tracing::debug!(replicas = more + 1, %reason, "replicas wait");
+        tracing::debug!(replicas = more + 1, %reason, "replicas are waiting for placement");
     }
     (planner, plan)
 }
@@ -93,7 +93,7 @@ async fn review<R: Replica>(replica: &R, mut planner: Planner) -> Planner {
     });
     let proposals = stream::iter(commands).for_each_concurrent(TOGETHER, |command| async move {
         if let Err(error) = replica.propose(Loop::Schedule, command).await {
-            tracing::debug!(%error, "why replicas wait was not confirmed");
+            tracing::debug!(%error, "an update of the reasons for waiting replicas was not confirmed");
         }
     });
     proposals.await;

@@ -80,7 +80,7 @@ pub enum Standing {
 #[derive(Debug, thiserror::Error)]
 pub enum AdoptError {
     /// The engine does not do what it is asked for.
-    #[error("its engine: {0}")]
+    #[error("engine error: {0}")]
     Engine(String),
     /// It can't be done in this container.
     #[error("{0}")]
@@ -138,7 +138,7 @@ pub async fn prepare(engine: &Endpoint, request: &AdoptionRequest) -> Result<Sta
     }
     let resident = runner_in(&inside, &found, HOME).await;
     let resident = resident.map_err(|error| {
-        AdoptError::Engine(format!("it does not say what runs in the container: {error}"))
+        AdoptError::Engine(format!("cannot list the processes in the container: {error}"))
     })?;
     if let Some(brought) = resident {
         return Ok(Standing::Taken { brought });
@@ -148,7 +148,7 @@ pub async fn prepare(engine: &Endpoint, request: &AdoptionRequest) -> Result<Sta
     let dirs = install_dirs(&found);
     if dirs.is_empty() {
         return Err(AdoptError::Impossible(
-            "its root is read-only, and it has no volume, and no tmpfs with `exec`, to put the binary in"
+            "the container's root file system is read-only, and it has no volume or tmpfs with `exec` for the binary"
                 .into(),
         ));
     }
@@ -167,7 +167,10 @@ async fn bring(
         if let Some(volume) = &dir.volume
             && !inside.connection.has_alone(&inside.container, volume).await?
         {
-            failures.push(format!("in {}: another container has this volume too", dir.path));
+            failures.push(format!(
+                "in {}: the volume is shared with another container",
+                dir.path
+            ));
             continue;
         }
         let way = Way::new(request, &dir);
@@ -215,7 +218,7 @@ impl Prepared {
                 let said = last_words(&self.inside, &self.data).await;
                 let how = of_end(now.exit_code, &said.unwrap_or_default());
                 return Err(AdoptError::Impossible(format!(
-                    "its runner has ended at once: {how}"
+                    "the runner exited immediately: {how}"
                 )));
             }
         }
@@ -227,7 +230,7 @@ async fn check_machine(inside: &Inside, found: &Inspection, program: &Program) -
     let platform = found.platform.as_deref().unwrap_or_default();
     if !matches!(platform, "" | "linux") {
         return Err(AdoptError::Impossible(format!(
-            "it is a {platform} container, and the binary is for linux"
+            "the container's platform is {platform}, but the binary is for linux"
         )));
     }
     let Some(image) = &found.image else {
@@ -235,7 +238,7 @@ async fn check_machine(inside: &Inside, found: &Inspection, program: &Program) -
     };
     match inside.machine_of(image).await {
         Some(theirs) if theirs != program.machine() => Err(AdoptError::Impossible(format!(
-            "its image is for {theirs}, and the binary is for {}",
+            "the container's image is for {theirs}, but the binary is for {}",
             program.machine()
         ))),
         _ => Ok(()),
@@ -256,12 +259,12 @@ async fn owner(inside: &Inside, found: &Inspection) -> Result<u32, AdoptError> {
     let users = inside.read_linked("/etc/passwd", MOST_USERS).await;
     let users = users.map_err(|error| {
         AdoptError::Impossible(format!(
-            "it runs as the user {name:?}, and its /etc/passwd can't be read: {error}"
+            "the container runs as user {name:?}, but its /etc/passwd cannot be read: {error}"
         ))
     })?;
     user_id(&String::from_utf8_lossy(&users), name).ok_or_else(|| {
         AdoptError::Impossible(format!(
-            "it runs as the user {name:?}, whom its /etc/passwd does not have"
+            "the container runs as user {name:?}, who is not in its /etc/passwd"
         ))
     })
 }

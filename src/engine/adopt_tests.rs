@@ -54,7 +54,7 @@ async fn an_engine_that_does_not_say_what_runs_gets_no_second_runner() {
     ] {
         let engine = Pretended::new(&answers).await;
         let error = prepare_with(&engine, "").await.unwrap_err().to_string();
-        assert!(error.contains("what runs in the container"), "{error}");
+        assert!(error.contains("processes in the container"), "{error}");
         let changes = |asked: &String| !asked.starts_with("GET ");
         assert!(!engine.asked().iter().any(changes), "{:?}", engine.asked());
     }
@@ -80,7 +80,7 @@ async fn labels_count_as_the_engine_tells_them_at_the_attempt() {
     assert!(matches!(standing, Standing::Unmeant), "{standing:?}");
     // This one is meant: the binary is what is missing.
     let error = prepare_with(&engine, "team=b").await.unwrap_err().to_string();
-    assert!(error.contains("the binary can't be read"), "{error}");
+    assert!(error.contains("the binary cannot be read"), "{error}");
 }
 
 #[tokio::test]
@@ -97,9 +97,9 @@ async fn a_volume_that_another_container_has_gets_no_key() {
         let engine = Pretended::new(&[inspected, NO_RUNNER, (LIST, 200, having)]).await;
         let error = prepare_with(&engine, "").await.unwrap_err().to_string();
         let why = if alone {
-            "in /v: the binary can't be read"
+            "in /v: the binary cannot be read"
         } else {
-            "in /v: another container has this volume too"
+            "in /v: the volume is shared with another container"
         };
         assert!(error.contains(why), "{error}");
     }
@@ -110,7 +110,7 @@ async fn a_user_whose_file_can_not_be_read_is_told_apart_from_one_that_is_not_in
     let found = r#"{"State":{"Running":true},"Config":{"User":"app"}}"#;
     let engine = Pretended::new(&[(INSPECT, 200, found), NO_RUNNER]).await;
     let error = prepare_with(&engine, "").await.unwrap_err().to_string();
-    assert!(error.contains("/etc/passwd can't be read"), "{error}");
+    assert!(error.contains("/etc/passwd cannot be read"), "{error}");
 }
 
 async fn start(answers: &[Answer]) -> Result<(), AdoptError> {

@@ -32,7 +32,7 @@ struct Few<C>(PhantomData<C>);
 
 fn full<E: serde::de::Error>() -> E {
     E::custom(format_args!(
-        "it has more than {MOST} of what a container has few of"
+        "a list or object in the response has more than {MOST} entries"
     ))
 }
 

@@ -66,7 +66,8 @@ pub(super) async fn stat(way: &Way, target: &str) -> Result<FileStat, CallError>
         let response = send(way, Method::HEAD, target, Meter::new(ANSWER)).await?;
         let told = response.headers().get("x-docker-container-path-stat");
         let told = told.and_then(|told| BASE64.decode(told.as_bytes()).ok());
-        let told = told.ok_or_else(|| CallError::Nonsense("it does not say what is there".into()))?;
+        let told =
+            told.ok_or_else(|| CallError::Nonsense("the response has no valid path stat header".into()))?;
         Ok(serde_json::from_slice(&told)?)
     };
     timeout(CALL, asking).await.map_err(|_| CallError::TimedOut)?
@@ -81,7 +82,7 @@ pub(super) async fn each<T: DeserializeOwned>(
 ) -> Result<(), CallError> {
     let asking = async {
         let mut pieces = Pieces::of(get(way, target, Meter::new(LIST)).await?);
-        let no_list = || CallError::Nonsense("it is no list, or breaks off".into());
+        let no_list = || CallError::Nonsense("the response is not a list, or is truncated".into());
         let (before, _) = pieces.up_to(|byte| byte == b'[').await?.ok_or_else(no_list)?;
         if !is_blank(&before) {
             return Err(no_list());

@@ -268,7 +268,8 @@ async fn spoken(way: &Way) -> Result<ClientVersion, CallError> {
         let (major, minor) = (major.parse().ok()?, minor.parse().ok()?);
         Some((major, minor))
     });
-    let theirs = numbers.ok_or_else(|| CallError::Nonsense("it tells no API version".into()))?;
+    let theirs =
+        numbers.ok_or_else(|| CallError::Nonsense("the response has no valid API version".into()))?;
     let ours = (
         API_DEFAULT_VERSION.major_version,
         API_DEFAULT_VERSION.minor_version,

@@ -21,10 +21,12 @@ const DETAIL: usize = 300;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotSent {
     #[error(
-        "no engine answers at this socket: it has to be there on its manager's machine, and open to that manager"
+        "no engine responds at this socket: the socket must exist on its manager's machine and be accessible to that manager"
     )]
     Socket(#[source] io::Error),
-    #[error("manager {manager}, on whose machine the socket is, can't be reached or finds no engine there")]
+    #[error(
+        "the socket is on the machine of manager {manager}, which is unreachable or finds no engine there"
+    )]
     Elsewhere {
         manager: ManagerId,
         #[source]
@@ -36,25 +38,25 @@ pub(super) enum NotSent {
     #[error("{0}")]
     Keys(String),
     #[error(
-        "it shows an invalid peer certificate: one that the CA in its directory did not sign for this host"
+        "invalid peer certificate: the CA in the engine's certificate directory did not sign it for this host"
     )]
     Certificate(#[source] io::Error),
-    #[error("TLS with it fails: it speaks none, or takes no certificate of this manager")]
+    #[error("the TLS handshake failed: the engine does not use TLS, or rejects this manager's certificate")]
     Tls(#[source] io::Error),
-    #[error("the connection to it broke at once")]
+    #[error("the connection to the engine closed immediately")]
     Broken(#[source] Box<dyn Error + Send + Sync>),
 }
 
 /// An engine sends more than is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Excess {
-    #[error("it sends more than {} KiB where an engine sends less, and is asked again later", .0 >> 10)]
+    #[error("the engine's response exceeds the limit of {} KiB; retrying later", .0 >> 10)]
     Bytes(u64),
-    #[error("it tells of more than {0} things at once, more than an engine has, and is asked again later")]
+    #[error("the engine reported more than the limit of {0} items at once; retrying later")]
     Things(usize),
-    #[error("it sends an answer in more parts than it has words, and is asked again later")]
+    #[error("the engine's response is split into too many small chunks; retrying later")]
     Parts,
-    #[error("it never stops sending, and is asked again later")]
+    #[error("the engine keeps sending data faster than the rate limit; retrying later")]
     Pace,
 }
 
@@ -63,21 +65,22 @@ pub(super) enum Excess {
 pub(super) enum CallError {
     #[error(transparent)]
     NotSent(NotSent),
-    #[error("it did not answer within {CALL:?}")]
+    #[error("the engine did not respond within {CALL:?}")]
     TimedOut,
-    #[error("it answers with an error, which is in this manager's log")]
+    #[error("the engine returned an error; see this manager's log")]
     Refused { status: u16, words: String },
-    #[error("the connection to it broke before it had answered")]
+    #[error("the connection closed before the engine responded")]
     Broken(#[source] Bollard),
-    #[error("what answers there does not speak as an engine does")]
+    #[error("the server's response is not a valid Docker Engine response")]
     Nonsense(#[source] Box<dyn Error + Send + Sync>),
     #[error(transparent)]
     Excess(Excess),
-    #[error("its stream of events ended")]
+    #[error("the engine's event stream closed")]
     StreamEnded,
     #[error(
-        "another engine answers there: {}, and this one is {known}; if it was replaced for good, remove it and add it again",
-        .found.as_ref().map_or("it does not say which".into(), |found| format!("it is {found}"))
+        "a different engine responds at this address ({}, expected {known}); \
+         if the engine was replaced permanently, remove it and add it again",
+        .found.as_ref().map_or("no id".into(), |found| format!("id {found}"))
     )]
     Another { known: String, found: Option<String> },
 }
@@ -168,10 +171,7 @@ impl CallError {
 
     /// The error in words of our own; what else there is to know of it goes into the log.
     pub(super) fn told(&self) -> String {
-        tracing::info!(
-            detail = self.detail(),
-            "an engine did not do what it was asked for"
-        );
+        tracing::info!(detail = self.detail(), "an engine request failed");
         self.to_string()
     }
 }

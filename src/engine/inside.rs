@@ -40,9 +40,9 @@ const MOST_OUTPUT: usize = 4 << 10;
 pub(super) enum InsideError {
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("it took longer than {0:?}")]
+    #[error("timed out after {0:?}")]
     TooLong(Duration),
-    #[error("the binary can't be read: {0}")]
+    #[error("the binary cannot be read: {0}")]
     Binary(#[from] io::Error),
     #[error("{0}")]
     Failed(String),
@@ -90,9 +90,7 @@ impl Inside {
             .filter_map(|row| row.into_iter().last())
             .collect();
         if lines.is_empty() {
-            return Err(InsideError::Failed(
-                "the engine tells none of its processes".into(),
-            ));
+            return Err(InsideError::Failed("the engine reported no processes".into()));
         }
         Ok(lines)
     }
@@ -124,7 +122,7 @@ impl Inside {
         let docker = &self.connection.docker;
         let parts = docker.download_from_container(&self.container, Some(options));
         let first = within(PROGRAM, archive::first(parts, most)).await?;
-        first.ok_or_else(|| InsideError::Failed(format!("{path} is no file")))
+        first.ok_or_else(|| InsideError::Failed(format!("{path} is not a file")))
     }
 
     /// Unpacks these headers, and the file's content for the last one, under a directory. Goes to what
@@ -225,7 +223,7 @@ impl Inside {
     async fn attach(&self, id: &str) -> Result<(Output, Input), InsideError> {
         match limited(self.connection.docker.start_exec(id, None::<StartExecOptions>)).await? {
             StartExecResults::Attached { output, input } => Ok((output, input)),
-            StartExecResults::Detached => Err(InsideError::Failed("the engine gave no output".into())),
+            StartExecResults::Detached => Err(InsideError::Failed("the engine returned no output".into())),
         }
     }
 

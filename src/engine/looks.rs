@@ -55,7 +55,7 @@ impl Looks {
         let ended = self.ended.saturating_add(1);
         let text = format!("{process} {ended} {:016x}\n", rand::random::<u64>());
         if let Err(error) = fs::write(file, &text) {
-            tracing::warn!(%error, file = %file.display(), "that an engine is looked at is not noted");
+            tracing::warn!(%error, file = %file.display(), "cannot write the crash marker file for an engine check");
         }
         Look(Some((file.clone(), text)))
     }

@@ -1,20 +1,21 @@
-//! Docker Engines: watching their containers, and making those of pools. The only user of bollard.
+//! The Docker Engine client, which watches containers and creates the containers of pools.
 //!
-//! An engine may lie, and so may what answers in its place. Each answer has a bound on its bytes, on its elements and on what
-//! is made of them ([`ask`], [`answers`]); its words go no further than the log ([`fault`]); and what a runner says of its
-//! container is looked up in that container ([`proof`]).
+//! This is the only module that uses bollard.
 //!
-//! What an engine says is proof only when it says it: an engine that hangs, answers nonsense or goes
-//! away says nothing about its containers, and is reported as unreachable, never as empty. So is another
-//! engine under the same address: an engine is its own id.
+//! An engine, or whatever responds at its address, is not trusted. Each response is limited in bytes, in elements and in decoded
+//! size. An engine's error text goes only to the manager's log. A runner's claim about its container is verified inside that
+//! container.
 //!
-//! An event only has the engine asked about the container, because it may arrive late; the answer says what is
-//! so since the question. That a container has ended is proven by such an answer, or by its removal, after which it
-//! never runs again; not by a list, which may be older than it looks or lack what is there.
+//! Only an explicit response counts as evidence. An engine that hangs, sends invalid responses or disconnects is reported as
+//! unreachable, never as empty. The same applies to a different engine at the same address: an engine is identified by its id.
 //!
-//! No event is missed between the list and the stream: the stream is opened first, begins a minute before
-//! and stays open while the list is read, the list is read again shortly after, and then every 30 s. An event that
-//! arrives while a list is under way is newer than the list, and wins.
+//! Events may arrive late, so an event only triggers an inspection of the container. The response describes a state no older than
+//! the request. A container's exit is proven by such a response, or by its removal, after which it can never run again. A
+//! container list proves nothing, because it may be stale or incomplete.
+//!
+//! No event is lost between the list and the event stream. The stream is opened first, starts one minute in the past, and stays
+//! open while the list is read. The list is read again shortly afterwards, and then every 30 s. An event that arrives while a
+//! list request is in progress is newer than the list and takes precedence.
 
 mod access;
 pub mod adopt;

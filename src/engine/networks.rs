@@ -84,32 +84,32 @@ pub struct NewNetwork {
 #[derive(Debug, thiserror::Error)]
 pub enum EngineCallError {
     /// It was not reached.
-    #[error("the engine can't be reached: {0}")]
+    #[error("cannot reach the engine: {0}")]
     Unreachable(String),
     /// It knows no such thing.
-    #[error("the engine does not know {0}")]
+    #[error("the engine cannot find {0}")]
     NotFound(String),
     /// It has that already.
-    #[error("the engine has {0} already")]
+    #[error("the engine already has {0}")]
     Exists(String),
     /// It refuses, as things are.
     #[error(
-        "as things are the engine refuses this of {0}: the network may be a pre-defined one, or have containers that are connected"
+        "the engine rejected the request for {0}: the network may be predefined or have connected containers"
     )]
     Refused(String),
     /// What it was asked for makes no sense to it.
     #[error(
-        "the engine does not take this of {0}: it may lack the driver, say; its own words are in this manager's log"
+        "the engine rejected the request for {0} as invalid (the driver may be missing, for example); see this manager's log"
     )]
     Invalid(String),
     /// It tried and failed, or answered nonsense to a question.
     #[error("the engine failed: {0}")]
     Failed(String),
     /// It was asked, and its answer did not come.
-    #[error("what became of it is not known: {0}; list the networks before you try again")]
+    #[error("the outcome is unknown: {0}; list the networks before you try again")]
     Unknown(String),
     /// This manager waits for as many answers as it may, of this engine or of all.
-    #[error("this manager waits for as many answers as it may, of this engine or of all: try again soon")]
+    #[error("too many pending requests from this manager to this engine or to all engines: try again soon")]
     Overloaded,
 }
 
@@ -278,7 +278,9 @@ impl EngineAccess {
             let unreachable = |error: CallError| EngineCallError::Unreachable(error.told());
             let connection = opened
                 .map_err(|_| {
-                    EngineCallError::Unreachable(format!("it did not say its version within {REACH:?}"))
+                    EngineCallError::Unreachable(format!(
+                        "the engine did not report its version within {REACH:?}"
+                    ))
                 })?
                 .map_err(unreachable)?;
             call(connection).await

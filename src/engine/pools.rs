@@ -35,23 +35,23 @@ pub enum PoolError {
     #[error("{0}")]
     Engine(String),
     /// It lacks the image.
-    #[error("it lacks the image and can't pull it: check its name and the pool's `registry_secret`")]
+    #[error(
+        "the image is missing and cannot be pulled: check the image name and the pool's `registry_secret`"
+    )]
     NoImage,
     /// The password would be sent in the clear.
-    #[error(
-        "it is reached over TCP without TLS, where anybody on the way would read the registry's password"
-    )]
+    #[error("the engine is reached over TCP without TLS, which would expose the registry password")]
     Exposed,
     /// Its disk is full.
-    #[error("its disk is full")]
+    #[error("the engine's disk is full")]
     Full,
     /// It refuses the container.
     #[error(
-        "it can't start such a container: check the pool's `command`, `network` and `resources`, and the leader's log"
+        "cannot start the container: check the pool's `command`, `network` and `resources`, and the leader's log"
     )]
     Refused,
     /// The container has ended.
-    #[error("the container ended before it had a runner: give the pool a `command` that keeps running")]
+    #[error("the container exited before it had a runner: give the pool a `command` that keeps running")]
     Ended,
 }
 
@@ -143,7 +143,7 @@ impl PoolEngine {
             .or(found.id);
         let digest =
             digest.filter(|digest| digest.len() <= 400 && digest.contains("sha256:") && is_plain(digest));
-        digest.ok_or_else(|| PoolError::Engine("it tells no digest of the image".into()))
+        digest.ok_or_else(|| PoolError::Engine("the engine reported no valid digest for the image".into()))
     }
 
     /// Makes sure that the engine has a pinned image, and returns a reference to it.

@@ -20,14 +20,14 @@ const PT_INTERP: u32 = 3;
 #[derive(Debug, thiserror::Error)]
 pub enum ProgramError {
     /// It can't be read.
-    #[error("it can't be read")]
+    #[error("the binary cannot be read")]
     Unreadable(#[from] io::Error),
     /// It is no program, or not of a kind that is known here.
-    #[error("it is no 64-bit Linux program")]
+    #[error("the file is not a 64-bit Linux executable")]
     Unknown,
     /// It would need libraries that a container need not have.
     #[error(
-        "it is not static: use the binary of a release, or run `make release` in a clone of the repository and use dist/quorate"
+        "the binary is not static: use a release binary, or run `make release` in a clone of the repository and use dist/quorate"
     )]
     Dynamic,
 }

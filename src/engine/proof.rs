@@ -38,10 +38,10 @@ const LONGEST: usize = 4_096;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
     /// Nobody knows: the engine was not reached, or does not say.
-    #[error("its engine can't be asked: {0}")]
+    #[error("cannot query the container's engine: {0}")]
     Unknown(String),
     /// The engine has said what is there, and it is not the proof.
-    #[error("its engine does not find this runner's data directory in that container: {0}")]
+    #[error("the engine cannot find this runner's data directory in that container: {0}")]
     Missing(&'static str),
 }
 
@@ -67,14 +67,14 @@ impl EngineAccess {
             let _place = self.proofs.acquire().await;
             find(endpoint, container, proof).await
         };
-        let late = |_| ProofError::Unknown(format!("it did not answer within {LOOK:?}"));
+        let late = |_| ProofError::Unknown(format!("the engine did not respond within {LOOK:?}"));
         timeout(LOOK, looking).await.map_err(late)?
     }
 }
 
 async fn find(endpoint: &Endpoint, container: &str, proof: &EngineProof) -> Result<(), ProofError> {
     if !is_straight(&proof.dir) {
-        return Err(ProofError::Missing("it names no directory by its real path"));
+        return Err(ProofError::Missing("the runner did not report a canonical path"));
     }
     let inside = Inside {
         connection: Connection::open(endpoint).await?,
@@ -98,12 +98,10 @@ async fn find(endpoint: &Endpoint, container: &str, proof: &EngineProof) -> Resu
     };
     match there {
         Ok(text) if text == proof.text().as_bytes() => Ok(()),
-        Ok(_) => Err(ProofError::Missing("another runner's is there")),
+        Ok(_) => Err(ProofError::Missing("the directory belongs to another runner")),
         Err(InsideError::Call(error)) if !error.is_not_found() => Err(error.into()),
-        Err(InsideError::TooLong(after)) => {
-            Err(ProofError::Unknown(format!("it took longer than {after:?}")))
-        }
-        Err(_) => Err(ProofError::Missing("there is none, or it can't be read")),
+        Err(InsideError::TooLong(after)) => Err(ProofError::Unknown(format!("timed out after {after:?}"))),
+        Err(_) => Err(ProofError::Missing("the directory is missing or unreadable")),
     }
 }
 
@@ -127,7 +125,7 @@ async fn doubt(
     if let FileLocation::Mounted(mount) = location
         && !is_alone(inside, mount, path).await?
     {
-        return Ok(Some("another container may have that directory as well"));
+        return Ok(Some("the directory may be shared with another container"));
     }
     // Without anything mounted every link leads to what is its own.
     if found.mounts.iter().flatten().next().is_none() {
@@ -136,7 +134,7 @@ async fn doubt(
     for (end, _) in path.match_indices('/').skip(1) {
         let (connection, above) = (&inside.connection, &path[..end]);
         if !connection.is_directory(&inside.container, above).await? {
-            return Ok(Some("there is a link on the way to it"));
+            return Ok(Some("the path contains a symbolic link"));
         }
     }
     Ok(None)

@@ -311,7 +311,7 @@ async fn is_unreachable(answer: Option<&'static [u8]>) -> String {
 #[tokio::test]
 async fn an_engine_that_hangs_says_nothing_of_its_containers() {
     let reason = is_unreachable(None).await;
-    assert!(reason.contains("did not answer"), "{reason}");
+    assert!(reason.contains("did not respond"), "{reason}");
 }
 
 #[tokio::test]

@@ -176,8 +176,11 @@ impl Route {
             EngineUrl::Tls(address) => {
                 let host = address.rsplit_once(':').map_or("", |(host, _)| host);
                 let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-                let name = ServerName::try_from(host)
-                    .map_err(|error| NotSent::Keys(format!("no certificate can be for its host: {error}")))?;
+                let name = ServerName::try_from(host).map_err(|error| {
+                    NotSent::Keys(format!(
+                        "the engine's host is not a valid TLS server name: {error}"
+                    ))
+                })?;
                 let dir = endpoint.certificates.clone();
                 let config = spawn_blocking(move || engine_client(&dir))
                     .await

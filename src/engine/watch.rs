@@ -62,7 +62,8 @@ pub async fn watch(mut endpoint: Endpoint, on: mpsc::Sender<EngineNews>, mut ask
     let (mut backoff, mut long) = (PAUSES, LONG_PAUSES);
     let mut looks = Looks::noted_in(endpoint.look.clone());
     if let Some(pause) = looks.pause() {
-        let why = format!("this manager ended while it looked at it, and leaves it alone for {pause:?}");
+        let why =
+            format!("this manager exited while querying the engine, and waits {pause:?} before retrying");
         if unreachable(&endpoint, &on, &why, pause).await.is_err() {
             return;
         }
@@ -74,7 +75,7 @@ pub async fn watch(mut endpoint: Endpoint, on: mpsc::Sender<EngineNews>, mut ask
         let Ok(error) = ended else { return };
         let detail = error.detail();
         if detail != known {
-            tracing::info!(engine = %endpoint.url, detail, "an engine is not followed any more");
+            tracing::info!(engine = %endpoint.url, detail, "the watch of an engine was interrupted");
             known = detail;
         }
         if watched {
