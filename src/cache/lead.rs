@@ -141,7 +141,7 @@ impl Leading {
 impl Term<'_> {
     fn failed(&mut self, error: &LinkError) {
         let since = *self.away.get_or_insert_with(|| {
-            tracing::warn!(%error, "the projection to Redis is interrupted; it goes on when Redis is back");
+            tracing::warn!(%error, "the projection to Redis is interrupted; it resumes when Redis is available");
             Instant::now()
         });
         if since.elapsed() > KEEP {
@@ -198,7 +198,10 @@ impl Term<'_> {
             Ok(()) => {
                 self.away = None;
                 if self.of.progress.borrow().phase != Phase::Current {
-                    tracing::info!(revision = self.projection.revision(), "Redis shows the cluster");
+                    tracing::info!(
+                        revision = self.projection.revision(),
+                        "the Redis cache is up to date"
+                    );
                 }
                 self.backoff.reset();
                 self.of
@@ -206,7 +209,7 @@ impl Term<'_> {
             }
             Err(WriteError::Link(error)) => return ControlFlow::Break(error),
             Err(error) => {
-                tracing::info!(%error, "Redis is filled anew");
+                tracing::info!(%error, "rebuilding the Redis cache");
                 self.projection.forget();
                 if let WriteError::Newer(stamp) = &error {
                     self.judge(stamp).await;
@@ -272,12 +275,12 @@ impl Term<'_> {
                 tracing::warn!(
                     stamp,
                     reached,
-                    "what is in Redis is of no revision that this cluster reached"
+                    "the data in Redis has a revision that this cluster never reached"
                 );
                 self.foreign = Some(stamp.to_owned());
             }
             // Not confirmed: this manager may not lead any more.
-            Err(error) => tracing::debug!(%error, "what is in Redis is newer than what is known here"),
+            Err(error) => tracing::debug!(%error, "the data in Redis is newer than this manager's state"),
         }
     }
 }

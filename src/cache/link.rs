@@ -50,7 +50,7 @@ pub enum SettingsError {
     #[error("`redis.url` is not usable")]
     Url(#[source] RedisError),
     /// The CA's file.
-    #[error("`redis.ca_file` {path} can't be read")]
+    #[error("cannot read `redis.ca_file` {path}")]
     Ca {
         /// Which.
         path: PathBuf,
@@ -59,18 +59,18 @@ pub enum SettingsError {
         source: std::io::Error,
     },
     /// TLS.
-    #[error("TLS to Redis can't be used")]
+    #[error("cannot set up TLS for Redis")]
     Tls(#[source] rustls::Error),
 }
 
 /// Why Redis did not do what it was asked for.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LinkError {
-    #[error("Redis did not answer within {0:?}")]
+    #[error("Redis did not respond within {0:?}")]
     Slow(Duration),
-    #[error("Redis can't be reached or refuses: {0}")]
+    #[error("Redis is unreachable or returned an error: {0}")]
     Redis(#[from] RedisError),
-    #[error("Redis answered what was not asked for")]
+    #[error("Redis sent an unexpected response")]
     Garbage,
 }
 
@@ -149,7 +149,7 @@ fn tls(ca_file: Option<&PathBuf>) -> Result<TlsConnector, SettingsError> {
             let certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
             let certificates = certificates.map_err(|error| unreadable(io::Error::other(error)))?;
             if certificates.is_empty() {
-                return Err(unreadable(io::Error::other("it holds no certificate")));
+                return Err(unreadable(io::Error::other("the file contains no certificate")));
             }
             for certificate in certificates {
                 roots.add(certificate).map_err(SettingsError::Tls)?;

@@ -1,44 +1,41 @@
-//! The projection to Redis, and reads from it.
+//! An optional Redis cache of the cluster state.
 //!
-//! Optional. The leader keeps in Redis what other programs may want to read without asking a manager, and any
-//! manager answers `?consistency=cached` from there. Redis is a copy and nothing else: nothing is ever read
-//! from it to decide anything, and with Redis dead, slow, emptied or full of garbage every other answer is the
-//! same as without it.
+//! The leader writes a projection of the state to Redis, so that other programs can read it without calling a manager. Any
+//! manager serves `?consistency=cached` reads from it. Redis is only a copy, and no decision is based on it. If Redis is down,
+//! slow, flushed or corrupt, all other responses are unaffected.
 //!
-//! # What other programs find
+//! # Key layout
 //!
-//! Each key begins with `<prefix>:<cluster id>:`, by default `quorate:<cluster id>:`; `GET
-//! /api/v1/cluster/status` tells the id. These names stay.
+//! Each key starts with `<prefix>:<cluster id>:`, by default `quorate:<cluster id>:`. `GET /api/v1/cluster/status` returns
+//! the id. The key names are stable.
 //!
-//! | key | type | what |
+//! | key | type | content |
 //! |---|---|---|
-//! | `meta` | hash | the mark: `revision`, up to which everything is written; `time`, when that was last so, in ms since the epoch by Redis's clock (set anew every second); `cluster`; `manager`, who wrote it; and what the guards need: `writer`, `floor`, `count:<kind>` |
-//! | `container:<id>`, `agent:<id>`, `engine:<id>` | hash | `json`: the object exactly as `GET /api/v1/…` shows it; `revision`, of the state that it was written from; `member`, its place in the list; `stamp`, the revision in 20 digits |
-//! | `placement:<agent id>` | hash | the same for where an agent is placed; there is none for one that is nowhere |
-//! | `containers`, `engines` | sorted set | all scores 0; members `<id as 16 hex digits> <id>`, so `ZRANGEBYLEX` gives them in the API's order |
-//! | `agents`, `placements` | sorted set | the same with members `<name> <agent id>` |
+//! | `meta` | hash | the watermark: `revision`, up to which all changes are written; `time`, when that was last confirmed, in ms since the Unix epoch by Redis's clock (refreshed every second); `cluster`; `manager`, which wrote it; and the fields that guard writes: `writer`, `floor`, `count:<kind>` |
+//! | `container:<id>`, `agent:<id>`, `engine:<id>` | hash | `json`: the object exactly as `GET /api/v1/…` returns it; `revision` of the state that it was written from; `member`, its entry in the sorted set; `stamp`, the revision in 20 digits |
+//! | `placement:<agent id>` | hash | the same fields for an agent's placement; absent if the agent is not placed |
+//! | `containers`, `engines` | sorted set | all scores 0; members `<id as 16 hex digits> <id>`, so `ZRANGEBYLEX` returns them in the API's order |
+//! | `agents`, `placements` | sorted set | the same, with members `<name> <agent id>` |
 //! | `health` | hash | `json`: the cluster's health as the leader sees it; `revision` |
-//! | `topology` | hash | `json`: the cluster's topology as it is registered, without round trips; `revision` |
-//! | `hub` | hash | `json`: what `GET /api/v1/hub/stats` shows; `revision`, which is also that of `mailboxes` |
-//! | `mailboxes` | hash | a field for each address, with the mailbox as `GET /api/v1/hub/mailboxes` shows it; `mailboxes-next` is the same while it is written anew |
-//! | `changes` | channel | one message for each change: `{"kind":"agent","id":"a-…","revision":7,"removed":false}`; of the kind `all`, without an id, when a writer begins: look at everything again |
+//! | `topology` | hash | `json`: the cluster's registered topology, without round-trip times; `revision` |
+//! | `hub` | hash | `json`: the response of `GET /api/v1/hub/stats`; `revision`, which also applies to `mailboxes` |
+//! | `mailboxes` | hash | one field per address, with the mailbox as `GET /api/v1/hub/mailboxes` returns it; a new version is built in `mailboxes-next` |
+//! | `changes` | channel | one message per change: `{"kind":"agent","id":"a-…","revision":7,"removed":false}`; the kind `all`, without an id, means that a writer has started and everything must be read again |
 //!
-//! A reader takes `json` of a key (`HGET quorate:<id>:agent:a-… json`), or walks a list. While `meta` has no
-//! `revision`, what is there is not complete. Between two marks single objects may be newer than the mark,
-//! never older. Only `topology`, `hub` and `mailboxes` follow the mark, by about a second (`stats`). Messages tell where to look, and may be lost like all of Redis's; `revision` tells what was.
-//! Only the managers may write below the prefix: what anybody else writes there is overwritten or removed.
-//! Keys are not spread over a Redis Cluster; one Redis, or a primary with replicas, is what this is for.
+//! A reader gets a key's `json` field (`HGET quorate:<id>:agent:a-… json`) or iterates over a sorted set. The data is incomplete
+//! while `meta` has no `revision`. Individual objects may be newer than the watermark, but never older. Only `topology`, `hub`
+//! and `mailboxes` lag behind it, by about a second. Messages on `changes` are hints and may be lost, like all Redis pub/sub
+//! messages; `revision` is authoritative. Only managers may write under the prefix: other writes are overwritten or removed.
+//! The cache is designed for a single Redis server or a primary with replicas. Keys are not sharded across a Redis Cluster.
 //!
-//! # What holds
+//! # Guarantees
 //!
-//! - Nothing old is written over anything newer, and nothing that was removed comes back, whoever leads or
-//!   believes to (`writer`).
-//! - The projection holds one version of the state and one batch; a slow Redis makes it skip versions.
-//! - Emptied, restarted or damaged, Redis is filled again; a sweep finds what nobody told (`lead`,
-//!   `projection`).
-//! - A cached read waits for a moment only, and says where its answer is from (`reader`).
+//! - Older data never overwrites newer data, and a removed object never reappears, even if a deposed leader still writes.
+//! - The projection holds one version of the state and one batch in memory. If Redis is slow, it skips versions.
+//! - The cache is rebuilt after Redis is flushed, restarted or corrupted. A periodic sweep finds changes by other clients.
+//! - A cached read has a short timeout, and reports the source of its response.
 //!
-//! Left out: configs, tokens and everything secret are never written to Redis.
+//! Configs, tokens and secrets of any kind are never written to Redis.
 
 mod deprecated;
 mod items;
@@ -162,7 +159,7 @@ impl Cache {
     pub async fn stopped(mut self) {
         while let Some(ended) = self.tasks.join_next().await {
             if let Err(error) = ended {
-                tracing::error!(%error, "a task of the cache panicked");
+                tracing::error!(%error, "a cache task panicked");
             }
         }
     }

@@ -90,7 +90,7 @@ impl Projection {
                 self.held = Some(held);
                 return Err(error.into());
             }
-            Err(error) => tracing::info!(%error, "the projection in Redis is not as it was left"),
+            Err(error) => tracing::info!(%error, "the projection in Redis changed unexpectedly"),
         }
         Ok(())
     }
@@ -251,7 +251,7 @@ impl Projection {
         if batch.changed > 0 {
             tracing::warn!(
                 objects = batch.changed,
-                "somebody else changed what this cluster keeps in Redis; it is mended"
+                "another client changed this cluster's keys in Redis; repaired them"
             );
         }
         Ok(())

@@ -152,17 +152,17 @@ impl Reader {
                 Ok(connection) => {
                     self.0.connection.store(Some(Arc::new(connection)));
                     metrics.connected.set(1.0);
-                    tracing::info!("cached reads are answered from Redis");
+                    tracing::info!("serving cached reads from Redis");
                     let began = tokio::time::Instant::now();
                     self.until_broken().await;
                     self.0.connection.store(None);
                     metrics.connected.set(0.0);
-                    tracing::warn!("Redis does not answer: cached reads are answered from local state");
+                    tracing::warn!("Redis is not responding; serving cached reads from local state");
                     if began.elapsed() > PROBE {
                         backoff.reset();
                     }
                 }
-                Err(error) => tracing::debug!(%error, "no connection for cached reads"),
+                Err(error) => tracing::debug!(%error, "cannot connect to Redis for cached reads"),
             }
             sleep(backoff.pause()).await;
         }

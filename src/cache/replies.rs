@@ -22,7 +22,7 @@ const LINE: usize = 24;
 
 /// A reply is larger than any that is asked for.
 #[derive(Debug, thiserror::Error)]
-#[error("a reply of Redis is over the bound of {} MiB or {MOST_VALUES} values", MOST_BYTES >> 20)]
+#[error("a Redis reply exceeds the limit of {} MiB or {MOST_VALUES} values", MOST_BYTES >> 20)]
 struct TooLarge;
 
 /// Where in a reply the bytes are.

@@ -47,13 +47,13 @@ script!(MEMBERS_OF, "lua/members.lua");
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WriteError {
     /// Another writer began, or all is gone.
-    #[error("what was written is gone, or somebody else writes")]
+    #[error("the cached data is gone, or another writer has taken over")]
     Lost,
     /// Something newer is there: its stamp.
-    #[error("something newer is there already, of revision {0}")]
+    #[error("Redis already holds newer data, at revision {0}")]
     Newer(String),
     /// A list is not what was written.
-    #[error("the list of {0}s is not as it was written")]
+    #[error("the list of {0}s in Redis has changed since it was written")]
     Damaged(String),
     #[error(transparent)]
     Link(#[from] LinkError),

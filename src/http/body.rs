@@ -19,14 +19,13 @@ use crate::model::{unknown_field, unknown_variant};
 fn too_large(limit: usize) -> Problem {
     Problem::new(
         Code::TooLarge,
-        format!("the body is larger than {limit} bytes: send less"),
+        format!("the body is larger than {limit} bytes: send a smaller body"),
     )
     .with("limit", limit)
 }
 
 fn no_room() -> Problem {
-    let detail =
-        "this manager holds as many bytes of requests as it may, or as one token may have: try again";
+    let detail = "this manager's request buffer limit, in total or for this token, is reached: try again";
     Problem::new(Code::NoRoom, detail)
 }
 
@@ -50,7 +49,12 @@ pub async fn read(
     }
     timeout(within, collect(body.into_data_stream(), limit, room))
         .await
-        .map_err(|_| Problem::new(Code::BodyTimeout, "the body stopped arriving: send it again"))?
+        .map_err(|_| {
+            Problem::new(
+                Code::BodyTimeout,
+                "timed out reading the request body: send the request again",
+            )
+        })?
 }
 
 /// Rejects a compressed body, which would be stored as it is and served later without its `Content-Encoding`.
@@ -70,7 +74,8 @@ async fn collect(mut chunks: BodyDataStream, limit: usize, room: &mut Share) -> 
     let mut first = Bytes::new();
     let mut all = BytesMut::new();
     while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.map_err(|_| Problem::new(Code::InvalidRequest, "the body broke off"))?;
+        let chunk =
+            chunk.map_err(|_| Problem::new(Code::InvalidRequest, "the request body is incomplete"))?;
         if first.len() + all.len() + chunk.len() > limit {
             return Err(too_large(limit));
         }
@@ -128,7 +133,7 @@ pub fn expect_json(headers: &HeaderMap) -> Result<(), Problem> {
     }
     Err(Problem::new(
         Code::UnsupportedMediaType,
-        "this call takes JSON: send it with `Content-Type: application/json`",
+        "this endpoint requires JSON: send the body with `Content-Type: application/json`",
     ))
 }
 

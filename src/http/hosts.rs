@@ -45,7 +45,7 @@ impl Hosts {
         (!fine).then(|| {
             Problem::new(
                 Code::Misdirected,
-                "without TLS this manager answers to `localhost`, loopback addresses and the host of `api.advertise` only: \
+                "without TLS, this manager only serves `localhost`, loopback addresses and the host of `api.advertise`: \
                  use one of them in the URL",
             )
         })

@@ -86,7 +86,7 @@ impl UnixSocket {
 impl Drop for UnixSocket {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_file(&self.path) {
-            tracing::debug!(path = %self.path.display(), %error, "a Unix socket's file could not be removed");
+            tracing::debug!(path = %self.path.display(), %error, "cannot remove a Unix socket file");
         }
     }
 }

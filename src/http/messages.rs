@@ -140,7 +140,7 @@ impl HubVerb {
             }
             HubAnswer::Replied(Some(reply)) => Json(MessageView::from(&reply)).into_response(),
             HubAnswer::Replied(None) => {
-                let detail = "nobody has replied in time, and the request may be handled all the same. If it was sent with a longer `ttl_seconds`, repeat it with the same `id` to keep waiting. Otherwise it has expired unless a receiver has taken it, and only a new `id` sends it again";
+                let detail = "no reply arrived in time, but the request may still be handled. If it was sent with a longer `ttl_seconds`, repeat it with the same `id` to keep waiting. Otherwise it has expired unless a receiver has taken it, and only a new `id` sends it again";
                 return Err(Problem::new(Code::NoReply, detail));
             }
             HubAnswer::Fetched(fetched) if self == Self::Receive => Json(ReceivedMessages {
@@ -165,7 +165,7 @@ fn one_post(headers: &HeaderMap, json: &[u8]) -> Result<Post, Problem> {
     let mut posts = posts(headers, vec![body::parse(json)?], key)?;
     posts
         .pop()
-        .ok_or_else(|| Problem::new(Code::Internal, "the message was not understood"))
+        .ok_or_else(|| Problem::new(Code::Internal, "cannot parse the message"))
 }
 
 /// Gives each message an id if it has none, so that it can be sent again on its way. Those of one call stand side by side.
@@ -195,7 +195,7 @@ fn request(mut post: Post, params: &Params) -> Result<HubCall, Problem> {
         .unwrap_or(WAIT.as_secs());
     if !(1..=longest).contains(&seconds) {
         let detail = format!(
-            "`timeout` is 1 to {longest} seconds: to wait for longer, set `ttl_seconds` and repeat the request with the same `id`"
+            "`timeout` must be 1 to {longest} seconds: to wait longer, set `ttl_seconds` and repeat the request with the same `id`"
         );
         return Err(Problem::new(Code::InvalidParameter, detail));
     }
@@ -210,7 +210,7 @@ fn receive(asked: ReceiveRequest) -> Result<HubCall, Problem> {
     if wait > WAIT {
         return Err(Problem::new(
             Code::InvalidField,
-            "`wait_seconds` is 30 at most: call again to wait for longer",
+            "`wait_seconds` must be at most 30: repeat the request to wait longer",
         ));
     }
     let fetch = Fetch {

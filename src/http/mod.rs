@@ -1,13 +1,13 @@
-//! Serving HTTP: everything about it that is the same whatever is served.
+//! HTTP server infrastructure that is independent of the API being served.
 //!
-//! [`serve`] takes connections of a [`Listener`] (TCP, TLS or a Unix socket) and gives their requests to whatever
-//! implements [`Serve`]. It bounds how many connections there are and how long each may take for anything, reads what a
-//! client still sends when it has its answer already, and ends by letting requests finish. A handler takes a request apart with `body`, `params` (with pages of lists),
-//! `path` and `precondition`, and bounds its callers with `rate` and `quota`. What it can't do it answers with a [`Problem`].
-//! [`proxy`] passes a request on to another server.
+//! [`serve`] accepts connections from a [`Listener`] (TCP, TLS or a Unix socket) and passes their requests to an implementation
+//! of [`Serve`]. It limits the number of connections, applies timeouts to each, drains request data that arrives after the
+//! response was sent, and lets requests finish at shutdown. Handlers use this module to parse bodies, query parameters (including
+//! pagination), paths and preconditions, and to apply rate limits and quotas. They report errors as a [`Problem`]. A reverse
+//! proxy forwards requests to other servers.
 //!
-//! Nothing here knows a resource, a command or who may call: `api` does, and whatever else is served beside it. The one
-//! exception is `messages`: two servers have those calls, and must not differ in them.
+//! Resources, commands and authorization belong to `api` and the other servers. The only exception is the hub's message
+//! endpoints, which are defined here because two servers expose them and must behave identically.
 
 mod activity;
 pub mod body;

@@ -79,12 +79,12 @@ impl Params {
 fn unknown(name: &str, known: &[&str]) -> String {
     let name = shorten(name);
     if known.is_empty() {
-        return format!("this call has no query parameters, and `{name}` was given");
+        return format!("this endpoint takes no query parameters, but `{name}` was given");
     }
     match nearest(&name, known.iter().copied()) {
-        Some(near) => format!("there is no query parameter `{name}` here; did you mean `{near}`?"),
+        Some(near) => format!("unknown query parameter `{name}`; did you mean `{near}`?"),
         None => format!(
-            "there is no query parameter `{name}` here; there are {}",
+            "unknown query parameter `{name}`; valid parameters: {}",
             known.join(", ")
         ),
     }
@@ -138,7 +138,7 @@ impl Paging {
 const CONTINUE_FORM: u8 = 1;
 
 fn foreign_continue() -> Problem {
-    refused("`continue` is not one that this list gave out: begin again without it".into())
+    refused("the `continue` token was not issued by this list: start again without it".into())
 }
 
 /// The opaque text that lets a list go on after `key`.

@@ -42,7 +42,7 @@ fn plain(piece: &str) -> Result<String, Problem> {
         if decoded.is_none() {
             return Err(Problem::new(
                 Code::InvalidName,
-                "a `%` in the path has no two digits after it",
+                "a `%` in the path is not followed by two hex digits",
             ));
         }
     }

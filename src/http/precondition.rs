@@ -40,7 +40,7 @@ fn refused(name: &HeaderName, why: &str) -> Problem {
     Problem::new(
         Code::InvalidPrecondition,
         format!(
-            "`{name}` {why}: write `*`, or ETags as a read gave them, such as `\"1234\"`, joined by commas"
+            "`{name}` {why}: use `*`, or comma-separated ETags as returned by a read, such as `\"1234\"`"
         ),
     )
 }
@@ -118,11 +118,11 @@ pub fn for_write(headers: &HeaderMap) -> Result<Condition, Problem> {
         (None, Some(Tags::Any)) => Ok(Condition::Absent),
         (None, Some(Tags::Versions(_))) => Err(Problem::new(
             Code::InvalidPrecondition,
-            "`If-None-Match` of this write can only be `*`: use `If-Match` to expect a version",
+            "`If-None-Match` must be `*` for this write: use `If-Match` to expect a version",
         )),
         (Some(_), Some(_)) => Err(Problem::new(
             Code::InvalidPrecondition,
-            "`If-Match` and `If-None-Match` exclude each other: send one of them",
+            "`If-Match` and `If-None-Match` are mutually exclusive: send only one",
         )),
     }
 }
@@ -156,7 +156,7 @@ pub fn for_change(headers: &HeaderMap) -> Result<Condition, Problem> {
     match for_write(headers)? {
         Condition::Absent => Err(Problem::new(
             Code::InvalidPrecondition,
-            "`If-None-Match` makes no sense for an object that has to exist: leave it out",
+            "`If-None-Match` is not supported when the object must already exist: omit the header",
         )),
         condition => Ok(condition),
     }
@@ -171,7 +171,7 @@ pub fn none(headers: &HeaderMap) -> Result<(), Problem> {
         Condition::Any => Ok(()),
         _ => Err(Problem::new(
             Code::InvalidPrecondition,
-            "this call takes neither `If-Match` nor `If-None-Match`: leave them out",
+            "this endpoint does not support `If-Match` or `If-None-Match`: omit both headers",
         )),
     }
 }
@@ -188,7 +188,7 @@ impl Unless {
     pub fn check(&self, current: Revision) -> Result<(), Problem> {
         match &self.1 {
             Some(Tags::Versions(expected)) if !expected.contains(&current) => {
-                let why = format!("it is at version {current}, which `If-Match` does not name");
+                let why = format!("the object is at version {current}, which does not match `If-Match`");
                 Err(Problem::new(Code::PreconditionFailed, why).header(header::ETAG, etag(current)))
             }
             _ => Ok(()),

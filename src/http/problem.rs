@@ -40,105 +40,105 @@ macro_rules! codes {
 }
 
 codes! {
-    /// Something about the request that no narrower code names.
+    /// The request is invalid, and no more specific code applies.
     InvalidRequest = BAD_REQUEST, "invalid_request", "The request is not valid";
-    /// A name or id outside its rule.
+    /// A name or id has an invalid format.
     InvalidName = BAD_REQUEST, "invalid_name", "The name or id is not valid";
-    /// A query parameter that this call does not know, twice, or with a value outside its rule.
+    /// A query parameter is unknown, is repeated or has an invalid value.
     InvalidParameter = BAD_REQUEST, "invalid_parameter", "A query parameter is not valid";
     /// The body is not JSON.
     MalformedJson = BAD_REQUEST, "malformed_json", "The body is not valid JSON";
-    /// The body is JSON with a field that this call does not know.
+    /// The JSON body has a field that this endpoint does not accept.
     UnknownField = BAD_REQUEST, "unknown_field", "The body has an unknown field";
-    /// The body is JSON of another shape.
+    /// The JSON body does not match the expected schema.
     InvalidField = BAD_REQUEST, "invalid_field", "A field of the body is not valid";
-    /// `If-Match` or `If-None-Match` that can't be understood or does not go with this call.
+    /// `If-Match` or `If-None-Match` is malformed, or is not supported by this endpoint.
     InvalidPrecondition = BAD_REQUEST, "invalid_precondition", "The precondition is not valid";
-    /// `Idempotency-Key` outside 1 to 128 visible ASCII characters.
+    /// `Idempotency-Key` is not 1 to 128 visible ASCII characters.
     InvalidIdempotencyKey = BAD_REQUEST, "invalid_idempotency_key", "The idempotency key is not valid";
-    /// No token, a malformed one, or one that nobody knows.
-    Unauthenticated = UNAUTHORIZED, "unauthenticated", "A valid token is needed";
-    /// The token was good once.
+    /// The token is missing, malformed or unknown.
+    Unauthenticated = UNAUTHORIZED, "unauthenticated", "A valid token is required";
+    /// The token is past its expiry time.
     TokenExpired = UNAUTHORIZED, "token_expired", "The token has expired";
-    /// The token's role does not reach this far.
+    /// The token's role lacks the required permission.
     Forbidden = FORBIDDEN, "forbidden", "The token's role does not allow this";
-    /// There is no such object.
-    NotFound = NOT_FOUND, "not_found", "There is no such object";
-    /// There is no such path.
-    NoSuchPath = NOT_FOUND, "no_such_path", "There is no such path";
-    /// The path has no such method.
-    MethodNotAllowed = METHOD_NOT_ALLOWED, "method_not_allowed", "The path does not have this method";
-    /// The body stopped arriving.
+    /// The object does not exist.
+    NotFound = NOT_FOUND, "not_found", "The object was not found";
+    /// No endpoint has this path.
+    NoSuchPath = NOT_FOUND, "no_such_path", "The path was not found";
+    /// The endpoint does not support this HTTP method.
+    MethodNotAllowed = METHOD_NOT_ALLOWED, "method_not_allowed", "The method is not allowed for this path";
+    /// Reading the request body timed out.
     BodyTimeout = REQUEST_TIMEOUT, "body_timeout", "The body did not arrive in time";
-    /// The name or id is taken.
-    AlreadyExists = CONFLICT, "already_exists", "The object exists already";
-    /// The object is in the way of the request.
-    Busy = CONFLICT, "busy", "The object is not in a state for this";
-    /// A process acts that is not the replica, yet or any more.
-    Fenced = CONFLICT, "fenced", "The process is not the active one of its replica";
-    /// A bound of the cluster.
-    QuotaExceeded = CONFLICT, "quota_exceeded", "The cluster holds as many as it may";
-    /// The mailbox holds as much as it may, or all of them do.
+    /// The name or id is already in use.
+    AlreadyExists = CONFLICT, "already_exists", "The object already exists";
+    /// The request conflicts with the object's current state.
+    Busy = CONFLICT, "busy", "The object's state does not allow this request";
+    /// The calling process is not yet, or is no longer, the replica's active process.
+    Fenced = CONFLICT, "fenced", "The process is not the replica's active process";
+    /// The request would exceed a cluster limit.
+    QuotaExceeded = CONFLICT, "quota_exceeded", "A cluster limit has been reached";
+    /// The limit of this mailbox, or the total limit of all mailboxes, has been reached.
     MailboxFull = CONFLICT, "mailbox_full", "The mailbox is full";
-    /// The receiver of a message is stopped, or does not run.
-    NotListening = CONFLICT, "not_listening", "The receiver takes no messages";
-    /// The change would cost the quorum.
+    /// The receiver of a message is stopped or not running.
+    NotListening = CONFLICT, "not_listening", "The receiver is not accepting messages";
+    /// The cluster would lose its quorum.
     QuorumAtRisk = CONFLICT, "quorum_at_risk", "The change would put the quorum at risk";
-    /// Another change of the managers is under way.
-    ChangeInProgress = CONFLICT, "change_in_progress", "Another change of the managers is under way";
+    /// Another manager membership change is in progress.
+    ChangeInProgress = CONFLICT, "change_in_progress", "Another manager membership change is in progress";
     /// Removing a manager could lose a blob.
     OnlyCopy = CONFLICT, "only_copy", "The manager may have the only copy of a checkpoint or a message";
-    /// What was asked for came with a later version than all managers speak.
-    NotFinalized = CONFLICT, "not_finalized", "The cluster is not finalized at the version that this needs";
-    /// A revision that the cluster has not reached, or a time that has not come.
-    Ahead = CONFLICT, "ahead", "What is asked for lies ahead of the cluster";
-    /// `If-Match` or `If-None-Match` does not hold.
+    /// The request requires a newer cluster version than the finalized one.
+    NotFinalized = CONFLICT, "not_finalized", "The cluster is not finalized at the required version";
+    /// The cluster has not reached the requested revision, or the requested time is in the future.
+    Ahead = CONFLICT, "ahead", "The requested revision or time is in the future";
+    /// The `If-Match` or `If-None-Match` condition is not met.
     PreconditionFailed = PRECONDITION_FAILED, "precondition_failed", "The object is not at the expected version";
-    /// Events that are asked for are kept no more.
-    EventsGone = GONE, "events_gone", "The events are kept no more";
-    /// The body is over its bound.
+    /// The requested events are no longer retained.
+    EventsGone = GONE, "events_gone", "The events are no longer retained";
+    /// The body exceeds the size limit.
     TooLarge = PAYLOAD_TOO_LARGE, "too_large", "The body is too large";
-    /// The body's type is not the one this call takes.
+    /// The endpoint does not accept the body's content type.
     UnsupportedMediaType = UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", "The content type is not supported";
-    /// Well-formed, and still not something that can be done.
-    InvalidSpec = UNPROCESSABLE_ENTITY, "invalid_spec", "The spec can't be run";
-    /// The key was used for something else.
+    /// The request is well-formed, but fails validation.
+    InvalidSpec = UNPROCESSABLE_ENTITY, "invalid_spec", "The spec is not valid";
+    /// The idempotency key was already used for a different request.
     IdempotencyKeyReused = UNPROCESSABLE_ENTITY, "idempotency_key_reused", "The idempotency key was used for another request";
-    /// The request names a host that this manager is not.
+    /// This manager does not serve the host that the request names.
     Misdirected = MISDIRECTED_REQUEST, "misdirected", "The request is for another host";
-    /// The call is a WebSocket, and the request does not ask for one.
-    UpgradeRequired = UPGRADE_REQUIRED, "upgrade_required", "The call needs a WebSocket";
-    /// As many requests wait as this manager holds.
+    /// The endpoint uses a WebSocket, but the request has no upgrade headers.
+    UpgradeRequired = UPGRADE_REQUIRED, "upgrade_required", "The endpoint requires a WebSocket";
+    /// This manager has too many pending requests.
     Overloaded = TOO_MANY_REQUESTS, "overloaded", "The manager is overloaded";
-    /// The token makes more requests than one may.
+    /// The token has exceeded its rate limit.
     RateLimited = TOO_MANY_REQUESTS, "rate_limited", "Too many requests";
-    /// A defect; the log has the details.
-    Internal = INTERNAL_SERVER_ERROR, "internal", "The manager failed to answer";
-    /// No leader or no quorum.
+    /// A bug in Quorate. The manager's log has the details.
+    Internal = INTERNAL_SERVER_ERROR, "internal", "The manager had an internal error";
+    /// The cluster has no leader or no quorum.
     NoQuorum = SERVICE_UNAVAILABLE, "no_quorum", "There is no quorum";
-    /// The manager is behind the wanted revision.
+    /// The manager has not yet applied the requested revision.
     Behind = SERVICE_UNAVAILABLE, "behind", "The manager is behind";
-    /// Disks or memory of the managers are nearly full.
-    NoRoom = SERVICE_UNAVAILABLE, "no_room", "The managers have no room for more";
+    /// The managers' disks or memory are nearly full.
+    NoRoom = SERVICE_UNAVAILABLE, "no_room", "The managers are low on disk space or memory";
     /// The manager is stopping.
     Stopping = SERVICE_UNAVAILABLE, "stopping", "The manager is stopping";
-    /// The engine is not reached from this manager.
-    EngineUnreachable = BAD_GATEWAY, "engine_unreachable", "The engine can't be reached";
-    /// The engine tried and failed, or its answer makes no sense.
+    /// This manager cannot reach the engine.
+    EngineUnreachable = BAD_GATEWAY, "engine_unreachable", "The engine is unreachable";
+    /// The engine returned an error or an invalid response.
     EngineFailed = BAD_GATEWAY, "engine_failed", "The engine failed";
-    /// Nothing takes connections where the proxy was to pass a request on.
-    TargetUnreachable = BAD_GATEWAY, "target_unreachable", "Nothing listens at the target";
-    /// A call has led to another one too often.
-    LoopDetected = LOOP_DETECTED, "loop_detected", "The call goes in a circle";
-    /// Nobody holds a session of the container.
+    /// The proxy's target is not accepting connections.
+    TargetUnreachable = BAD_GATEWAY, "target_unreachable", "The target is not accepting connections";
+    /// A chain of calls has exceeded the hop limit.
+    LoopDetected = LOOP_DETECTED, "loop_detected", "A call loop was detected";
+    /// No manager has a session with the container's runner.
     NoSession = SERVICE_UNAVAILABLE, "no_session", "The container has no open session";
-    /// There is no stream to the container, or it broke.
+    /// The stream to the container could not be opened or was interrupted.
     StreamFailed = SERVICE_UNAVAILABLE, "stream_failed", "The stream to the container failed";
-    /// No manager that answers has the bytes.
-    BlobMissing = SERVICE_UNAVAILABLE, "blob_missing", "The bytes of the checkpoint can't be had";
-    /// Nobody has answered a request in its time. It may have been handled all the same.
-    NoReply = GATEWAY_TIMEOUT, "no_reply", "The request was not answered in time";
-    /// Handed on, and what became of it is not known.
+    /// No reachable manager has the blob.
+    BlobMissing = SERVICE_UNAVAILABLE, "blob_missing", "The checkpoint data is unavailable";
+    /// No reply arrived before the timeout. The request may still have been handled.
+    NoReply = GATEWAY_TIMEOUT, "no_reply", "The request received no reply in time";
+    /// The request was forwarded, and may or may not have taken effect.
     OutcomeUnknown = GATEWAY_TIMEOUT, "outcome_unknown", "The outcome of the request is unknown";
 }
 

@@ -172,7 +172,7 @@ impl Tunnel {
         let asks = rules::tokens(&head.headers, header::UPGRADE).any(|protocol| protocol == RAW);
         let upgrade = head.extensions.get::<OnUpgrade>().filter(|_| asks);
         upgrade.cloned().map(Self).ok_or_else(|| {
-            let why = "this call needs `Upgrade: tcp` over HTTP/1.1: use `quorate agent port-forward`";
+            let why = "this endpoint requires `Upgrade: tcp` over HTTP/1.1: use `quorate agent port-forward`";
             Problem::new(Code::UpgradeRequired, why)
         })
     }
@@ -205,11 +205,11 @@ pub fn vouched(target: impl Connection, caller: &str, over: CancellationToken) -
     let service = service_fn(move |request| {
         let first = once.lock().ok().and_then(|mut once| once.take());
         async move {
-            let (target, caller, over) = first.ok_or("a second request")?;
+            let (target, caller, over) = first.ok_or("unexpected second request")?;
             // An answer of ours would be taken for the target's, so the connection is ended instead.
             vouch(request, target, caller, over)
                 .await
-                .map_err(|_| "no answer")
+                .map_err(|_| "no response")
         }
     });
     let served = server::conn::http1::Builder::new()
@@ -284,15 +284,18 @@ async fn exchange(
     let (head, body) = response.into_parts();
     let headers =
         rules::answer_headers(head.headers, body.size_hint().exact(), is_head).ok_or_else(|| {
-            let why = "the target's answer has another transfer coding than `chunked`";
+            let why = "the target's response uses a transfer coding other than `chunked`";
             Problem::new(Code::OutcomeUnknown, why)
         })?;
     let mut response = Response::default();
     if !body.is_end_stream() {
         let cut = stream::once(async move {
             let _guard = guard;
-            over.is_cancelled()
-                .then(|| Err(axum::Error::new(io::Error::other("the call was cut off"))))
+            over.is_cancelled().then(|| {
+                Err(axum::Error::new(io::Error::other(
+                    "the proxied request was aborted",
+                )))
+            })
         });
         let data = Body::new(body).into_data_stream().chain(cut.filter_map(ready));
         *response.body_mut() = Body::from_stream(data.then(flush_before_error));
@@ -327,7 +330,7 @@ fn switch(
     let chosen = response.headers().get(header::UPGRADE).cloned();
     let was_offered = rules::tokens(response.headers(), header::UPGRADE).all(|one| offered.contains(&one));
     let Some((caller, chosen)) = caller.zip(chosen).filter(|_| was_offered) else {
-        let why = "the target has switched to a protocol that the request did not ask for";
+        let why = "the target switched to a protocol that the request did not offer";
         return Err(Problem::new(Code::OutcomeUnknown, why));
     };
     let target = hyper::upgrade::on(&mut response);
@@ -347,13 +350,13 @@ async fn join(caller: OnUpgrade, target: impl Connection) {
     if let Ok(caller) = caller.await
         && let Err(error) = splice(TokioIo::new(caller), target).await
     {
-        tracing::debug!(%error, "an upgraded connection through the proxy broke");
+        tracing::debug!(%error, "an upgraded connection through the proxy failed");
     }
 }
 
 fn late(wait: Duration) -> Problem {
     let why = format!(
-        "the target has not begun to answer within {} s: see that the request's body ends, and that the target answers",
+        "the target did not start responding within {} s: check that the request body is complete and that the target responds",
         wait.as_secs()
     );
     Problem::new(Code::NoReply, why)
@@ -365,10 +368,10 @@ fn broken(error: hyper::Error) -> Problem {
     if std::error::Error::source(&error).is_some_and(|source| source.is::<axum::Error>()) {
         return Problem::new(
             Code::InvalidRequest,
-            format!("the request's body broke off: {cause}"),
+            format!("the request body is incomplete: {cause}"),
         );
     }
-    let why = format!("the target gave no answer in HTTP/1, and may have handled the request: {cause}");
+    let why = format!("the target sent no valid HTTP/1 response, but may have handled the request: {cause}");
     Problem::new(Code::OutcomeUnknown, why)
 }
 

@@ -122,7 +122,7 @@ where
     let read = read.filter(|read| range.contains(read) && given.next().is_none());
     let (least, most) = (range.start(), range.end());
     read.map(Some)
-        .ok_or_else(|| invalid(format!("`{name}` is one number from {least} to {most}")))
+        .ok_or_else(|| invalid(format!("`{name}` must be a single number from {least} to {most}")))
 }
 
 /// The count of hops that the target is told.
@@ -132,7 +132,7 @@ pub(super) fn next_hop(headers: &HeaderMap) -> Result<u32, Problem> {
         _ => Err(Problem::new(
             Code::LoopDetected,
             format!(
-                "this call has passed the proxy {MAX_HOPS} times: see whether agents call each other in a circle"
+                "this request has passed through the proxy {MAX_HOPS} times: check whether agents call each other in a loop"
             ),
         )),
     }
@@ -159,7 +159,7 @@ pub(super) fn divide(uri: &Uri, segments: usize) -> Result<(String, Uri), Proble
     let (prefix, rest) = path.split_at(at);
     if climbs(rest) {
         return Err(invalid(
-            "the path has `.`, `..` or `%00` in it: write it as the target is to see it",
+            "the path contains `.`, `..` or `%00`: send the normalized path that the target should receive",
         ));
     }
     let rest = if rest.is_empty() { "/" } else { rest };
@@ -177,7 +177,7 @@ pub(super) fn divide(uri: &Uri, segments: usize) -> Result<(String, Uri), Proble
 /// connection where it asks for an upgrade.
 pub(super) fn reframe(head: &mut Parts, body: &Body) -> Result<Option<OnUpgrade>, Problem> {
     if head.method == Method::CONNECT {
-        let why = "the proxy does not take CONNECT: use `quorate agent port-forward`";
+        let why = "the proxy does not support CONNECT: use `quorate agent port-forward`";
         return Err(Problem::new(Code::MethodNotAllowed, why));
     }
     let (headers, length) = (&mut head.headers, body.size_hint().exact());

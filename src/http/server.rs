@@ -194,7 +194,7 @@ pub async fn serve<S: Serve>(listener: Listener, limits: Limits, service: S, shu
             continue;
         };
         let Some(guard) = front.service.let_in(from) else {
-            tracing::debug!(?from, "turned a connection away");
+            tracing::debug!(?from, "rejected a connection");
             continue;
         };
         let front = Arc::clone(&front);
@@ -213,7 +213,7 @@ pub async fn serve<S: Serve>(listener: Listener, limits: Limits, service: S, shu
     connections.close();
     if timeout(limits.drain, connections.wait()).await.is_err() {
         tracing::warn!(
-            "HTTP requests were cut off: they did not end within {:?}",
+            "aborted HTTP requests that did not finish within {:?}",
             limits.drain
         );
         front.cut.cancel();
@@ -231,7 +231,7 @@ async fn accept(
         Ok((stream, from)) => Some((stream, from, place)),
         Err(error) => {
             // Out of file descriptors, mostly: it passes when connections end.
-            tracing::warn!(%error, "an HTTP connection could not be accepted");
+            tracing::warn!(%error, "cannot accept an HTTP connection");
             sleep(Duration::from_millis(100)).await;
             None
         }
@@ -240,7 +240,7 @@ async fn accept(
 
 async fn secure<S: Serve>(stream: TcpStream, from: Option<IpAddr>, guard: &S::Guard, front: &Arc<Front<S>>) {
     if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(?from, %error, "the connection ended before it began");
+        tracing::debug!(?from, %error, "the connection closed during setup");
         return;
     }
     let Some(acceptor) = &front.acceptor else {
@@ -250,8 +250,8 @@ async fn secure<S: Serve>(stream: TcpStream, from: Option<IpAddr>, guard: &S::Gu
         };
         return match http2 {
             Ok(Ok(http2)) => drive(stream, from, http2, guard, front).await,
-            Ok(Err(error)) => tracing::debug!(?from, %error, "the connection ended before it began"),
-            Err(_) => tracing::debug!(?from, "a connection on which nothing came was closed"),
+            Ok(Err(error)) => tracing::debug!(?from, %error, "the connection closed during setup"),
+            Err(_) => tracing::debug!(?from, "closed a connection that sent no data"),
         };
     };
     let secured = async {
@@ -261,13 +261,13 @@ async fn secure<S: Serve>(stream: TcpStream, from: Option<IpAddr>, guard: &S::Gu
         tell_of_tls(stream).await.map(|()| None)
     };
     match timeout(front.limits.handshake, secured).await {
-        Ok(Ok(None)) => tracing::debug!(?from, "a client spoke HTTP without TLS, and was told"),
+        Ok(Ok(None)) => tracing::debug!(?from, "rejected a plain HTTP request on the HTTPS port"),
         Ok(Ok(Some(stream))) => {
             let http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
             drive(stream, from, http2, guard, front).await;
         }
         Ok(Err(error)) => tracing::debug!(?from, %error, "a TLS handshake failed"),
-        Err(_) => tracing::debug!(?from, "a TLS handshake took too long"),
+        Err(_) => tracing::debug!(?from, "a TLS handshake timed out"),
     }
 }
 
@@ -292,7 +292,7 @@ async fn begins_with_tls(stream: &TcpStream) -> std::io::Result<bool> {
 async fn tell_of_tls(mut stream: TcpStream) -> std::io::Result<()> {
     // As a rule the whole request: what is left unread when a connection is closed takes the answer with it.
     let _ = stream.read(&mut [0; 8 << 10]).await?;
-    let detail = "this port speaks HTTPS: write `https://` in place of `http://`; nothing was changed";
+    let detail = "this port requires HTTPS: use `https://` instead of `http://`; nothing was changed";
     let body = Problem::new(Code::InvalidRequest, detail).json().to_string();
     let head = format!(
         "HTTP/1.1 400 Bad Request\r\nContent-Type: application/problem+json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
@@ -367,7 +367,7 @@ where
         .await
     };
     if let Err(error) = ended {
-        tracing::debug!(?from, %error, "an HTTP connection broke");
+        tracing::debug!(?from, %error, "an HTTP connection failed");
     }
 }
 

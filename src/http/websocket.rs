@@ -34,7 +34,7 @@ pub fn accept(
     let refused = || {
         Problem::new(
             Code::UpgradeRequired,
-            "this call is a WebSocket over HTTP/1.1: use `quorate agent exec`, or a WebSocket client",
+            "this endpoint requires a WebSocket over HTTP/1.1: use `quorate agent exec`, or a WebSocket client",
         )
     };
     let upgrade = request

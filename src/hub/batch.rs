@@ -127,7 +127,7 @@ pub(super) struct Batcher {
 
 fn busy() -> HubError {
     HubErrorKind::Unavailable
-        .because("more waits for the log than it takes in time; nothing was done, try again")
+        .because("too many hub requests are waiting for the Raft log; nothing was done, try again")
 }
 
 impl Batcher {
@@ -210,7 +210,7 @@ async fn propose(
     let reply = consensus.propose(Principal::Manager, None, Command::Hub(HubCommand::Batch(errands)));
     let reply = reply.await.map_err(|error| match error {
         ProposeError::Unknown(why) => HubErrorKind::Unknown.because(format!(
-            "the outcome is unknown: {why}; make the call again, a message with the same `id`"
+            "the outcome is unknown: {why}; retry the request, using the same `id` for a message"
         )),
         other => HubErrorKind::Unavailable.because(other.to_string()),
     })?;

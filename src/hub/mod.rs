@@ -1,4 +1,4 @@
-//! The hub of one manager: it serves the calls of the agents whose sessions it holds, and those of operators.
+//! A manager's message hub, which serves operators and the agents whose sessions this manager holds.
 //!
 //! ```text
 //!  call ──durable────> batch ──one entry──> state ──changed mailboxes──> waiters ──> receive: takes by another entry
@@ -6,15 +6,15 @@
 //!                        └─────> managers with watchers
 //! ```
 //!
-//! What holds:
+//! Guarantees:
 //!
-//! - Nothing about a durable message is decided here. A manager that dies takes only waiting calls with it, and each call
-//!   may be made again at any other one.
-//! - The log is not a firehose. A manager has one entry of sends and one of receives under way, each of bounded size, and what
-//!   comes meanwhile travels with the next one. So a command of the control plane waits behind a few entries at most.
-//! - Letters are taken only for a call that waits for them.
+//! - All decisions about durable messages are made by the replicated state. If a manager crashes, only its pending calls are
+//!   lost, and each can be retried on any other manager.
+//! - Hub traffic cannot flood the Raft log. A manager has at most one entry of sends and one of receives in flight, each of limited
+//!   size, and batches later calls into the next entry. A control plane command therefore waits behind only a few entries.
+//! - Messages are taken from a mailbox only for a call that is waiting for them.
 //!
-//! It leaves out who a caller is: sessions and the API say that. The rules of mailboxes are in `state/hub`.
+//! Sessions and the API authenticate callers. The mailbox rules are in `state/hub`.
 
 mod batch;
 mod jetstream;
@@ -225,7 +225,7 @@ impl From<ReadError> for HubError {
 }
 
 fn misunderstood() -> HubError {
-    HubErrorKind::Unknown.because("the answer of the log was not understood")
+    HubErrorKind::Unknown.because("the Raft log returned an unexpected response")
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

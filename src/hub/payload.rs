@@ -74,7 +74,7 @@ pub(super) struct Payloads {
 
 fn failed(error: impl std::error::Error + 'static) -> HubError {
     let why = with_causes(&error);
-    HubErrorKind::Unavailable.because(format!("a large payload can't be stored or read now: {why}"))
+    HubErrorKind::Unavailable.because(format!("cannot store or read a large payload right now: {why}"))
 }
 
 impl Payloads {

@@ -122,7 +122,7 @@ impl Hub {
         };
         if !self.consensus.objects().is_v2() {
             return Err(HubErrorKind::Unavailable.because(format!(
-                "{error}; run `quorate cluster finalize` so that other messages can pass this one"
+                "{error}; run `quorate cluster finalize` so that other messages can be delivered ahead of this one"
             )));
         }
         tracing::warn!(receiver = %who.from, %error, "a message was not delivered");

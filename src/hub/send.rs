@@ -137,9 +137,7 @@ impl Hub {
         permit: Box<dyn Send>,
     ) -> Result<Option<Delivery>, HubError> {
         let reaches_somebody = |accepted: &Accepted| match accepted.recipients {
-            0 => {
-                Err(HubErrorKind::NotListening.because(format!("nobody gets what is sent to `{}`", post.to)))
-            }
+            0 => Err(HubErrorKind::NotListening.because(format!("`{}` has no recipients", post.to))),
             _ => Ok(accepted.number),
         };
         if post.transient {
@@ -164,7 +162,7 @@ impl Hub {
             .await
             .map_err(|_| {
                 HubErrorKind::Unknown
-                    .because("the request was accepted, and its reply can't be waited for here")
+                    .because("the request was accepted, but this manager cannot wait for its reply")
             })?
             .sender;
         let waiter = self.waiters.enter(vec![MailboxId::Replies(sender)]);

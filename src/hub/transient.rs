@@ -168,7 +168,7 @@ impl Hub {
             let ways: Vec<_> = mailboxes.iter().filter_map(|id| way(state, id)).collect();
             if ways.is_empty() && !mailboxes.is_empty() && !post.to.fans_out() {
                 return Err(HubErrorKind::NotListening.because(format!(
-                    "a transient message reaches only agents that run, and `{}` is none: send a durable one",
+                    "transient messages reach only running agents, and `{}` is not one: send a durable message",
                     post.to
                 )));
             }

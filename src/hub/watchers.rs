@@ -24,7 +24,7 @@ const BEHIND_BYTES: usize = 2 << 20;
 const PIECE_BYTES: usize = 64 << 10;
 
 const DROPPED: Bytes = Bytes::from_static(
-    b"event: dropped\ndata: {\"reason\":\"this watcher fell 2 MiB behind: read faster, watch fewer topics, or use an inbox, which keeps messages\"}\n\n",
+    b"event: dropped\ndata: {\"reason\":\"this watcher fell 2 MiB behind: read faster, watch fewer topics, or use an inbox, which stores messages\"}\n\n",
 );
 
 #[derive(Debug, Default)]

@@ -77,7 +77,7 @@ impl NatsStreamConfig {
             (self.retention == "limits", "its `retention` must be `limits`"),
             (
                 refuses,
-                "its `discard` must be `new`, so that a full stream refuses",
+                "its `discard` must be `new`, so that a full stream rejects new messages",
             ),
             (
                 self.max_msgs_per_subject <= 0,
@@ -90,7 +90,7 @@ impl NatsStreamConfig {
             (self.allow_direct, "it must have `allow_direct`"),
             (
                 self.allow_atomic,
-                "it must have `allow_atomic`, which came with NATS 2.12",
+                "it must have `allow_atomic`, which requires NATS 2.12 or later",
             ),
             (
                 !self.no_ack && !self.sealed,
@@ -153,7 +153,7 @@ impl NatsStream {
         let info = self.info().await?;
         match &info.error {
             Some(error) if error.err_code == NO_SUCH_STREAM => {
-                return Err(settings.unfit("it does not exist: make it in NATS"));
+                return Err(settings.unfit("it does not exist: create it in NATS"));
             }
             Some(error) => return Err(self.failed(error.words())),
             None => {}
@@ -166,11 +166,13 @@ impl NatsStream {
             return Err(self.failed("it has no leader"));
         }
         if info.state.last_seq >= SEQUENCES - 1 {
-            return Err(settings.unfit("its sequences are used up: use a new stream with another name"));
+            return Err(
+                settings.unfit("its sequence numbers are exhausted: use a new stream with another name")
+            );
         }
         if info.state.last_seq + 1 < furthest {
             return Err(settings.unfit(format!(
-                "it was made anew, and subscribers would pass its messages over: make it with `first_seq` {furthest}"
+                "it was recreated, and subscribers would skip its messages: create it with `first_seq` {furthest}"
             )));
         }
         let system = system.client().map_err(|why| self.failed(why))?;
@@ -195,7 +197,8 @@ impl NatsStream {
             || told().any(|((_, takes_part), syncs)| *takes_part && syncs.is_none())
         {
             return Err(self.failed(format!(
-                "its servers have not all said whether they sync their writes: `system_user` must be allowed to ask `{SERVERS}`"
+                "not all of its servers reported whether they sync their writes: \
+                 `system_user` must be allowed to send requests to `{SERVERS}`"
             )));
         }
         Ok(())
@@ -215,7 +218,7 @@ impl NatsStream {
                 Ok(answer.map(|answer| answer["data"]["config"]["sync_always"] == true))
             }
             Err(error) if error.kind() == RequestErrorKind::NoResponders => Err(self.settings.unfit(
-                "it can't be proven that its servers sync their writes: `system_user` must be a user of the system account",
+                "cannot verify that its servers sync their writes: `system_user` must be a user of the system account",
             )),
             Err(_) => Ok(None),
         }

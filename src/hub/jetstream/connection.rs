@@ -26,7 +26,7 @@ impl NatsConnection {
         match &*self.0.borrow() {
             Some(Ok(client)) if client.connection_state() == State::Connected => Ok(client.clone()),
             Some(Err(why)) => Err(why.clone()),
-            _ => Err("no server of NATS is reached".into()),
+            _ => Err("not connected to any NATS server".into()),
         }
     }
 
@@ -45,7 +45,7 @@ impl NatsConnection {
             let (pause, lost) = (sleep(RETRY), CancellationToken::new());
             let result = connect_any(&mut urls, settings, login, &lost).await;
             let connected = result.is_ok();
-            let result = result.map_err(|why| format!("there is no connection{user}: {why}"));
+            let result = result.map_err(|why| format!("cannot connect to NATS{user}: {why}"));
             self.0.send_replace(Some(result));
             if connected {
                 lost.cancelled().await;

@@ -1,17 +1,18 @@
-//! Topics that are kept in a stream of NATS JetStream. `docs/jetstream.md` says what users see of it.
+//! Hub topics that are stored in a NATS JetStream stream. `docs/jetstream.md` describes them for users.
 //!
 //! ```text
 //!  send ──checked on a linearizable read──> signed, with its recipients ──> stream
 //!  receive ──reads the stream from the mailbox's position──> one entry with sequences ──> state
 //! ```
 //!
-//! What holds:
+//! Guarantees:
 //!
-//! - Nothing is sent to a stream before it has passed the [`check`]. All else is served while NATS is away.
-//! - Only what a manager of this cluster has signed is delivered, and only to the mailboxes that it has named.
-//! - A payload is in the log only as a dead letter.
-//! - NATS has no consumers of ours. A consumer hands out later messages while earlier ones are lost with a manager, and knows
-//!   no epochs. So positions, holders and attempts are in `state/hub/position.rs`, and settling does not need NATS.
+//! - Nothing is sent to a stream until its configuration has been checked. Everything else keeps working while NATS is down.
+//! - A message is delivered only if a manager of this cluster signed it, and only to the mailboxes that this manager listed.
+//! - A payload enters the Raft log only as a dead letter.
+//! - Quorate creates no NATS consumers. A consumer would deliver later messages while earlier ones are lost with a failed manager,
+//!   and it knows nothing of epochs. Positions, holders and attempts are in the replicated state instead, so acknowledging a
+//!   message does not need NATS.
 
 mod check;
 mod connection;
@@ -80,7 +81,7 @@ impl NatsStreams {
         let stream = |settings: NatsSettings| NatsStream {
             signer: Signer::new(secret, &settings.name),
             connection: NatsConnection::default(),
-            fitness: Mutex::new(Err(settings.away("it is not checked yet"))),
+            fitness: Mutex::new(Err(settings.away("it has not been checked yet"))),
             ends: tokio::sync::Mutex::default(),
             settings,
         };
@@ -116,7 +117,7 @@ impl NatsSettings {
     fn away(&self, why: impl fmt::Display) -> HubError {
         let Self { name, pattern, .. } = self;
         HubErrorKind::Unavailable.because(format!(
-            "the stream `{name}` of the topics `{pattern}` can't be used now: {why}"
+            "the stream `{name}` for topics `{pattern}` is unavailable: {why}"
         ))
     }
 
@@ -124,7 +125,7 @@ impl NatsSettings {
     fn unfit(&self, why: impl fmt::Display) -> HubError {
         let Self { name, pattern, .. } = self;
         HubErrorKind::NotListening.because(format!(
-            "the stream `{name}` of the topics `{pattern}` is refused: {why}"
+            "the stream `{name}` for topics `{pattern}` is rejected: {why}"
         ))
     }
 }

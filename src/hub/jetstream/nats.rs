@@ -38,7 +38,7 @@ pub(super) struct ApiError {
 
 impl ApiError {
     pub(super) fn words(&self) -> String {
-        format!("NATS says: {}", foreign(&self.description, 200))
+        format!("NATS error: {}", foreign(&self.description, 200))
     }
 }
 
@@ -112,7 +112,7 @@ impl NatsStream {
     pub(super) async fn info(&self) -> Result<Info, HubError> {
         let subject = format!("$JS.API.STREAM.INFO.{}", self.settings.name);
         let answer = self.connected()?.request(subject, Bytes::new()).await;
-        let answer = answer.map_err(|error| self.failed(format!("JetStream does not answer: {error}")))?;
+        let answer = answer.map_err(|error| self.failed(format!("JetStream did not respond: {error}")))?;
         serde_json::from_slice(&answer.payload).map_err(|error| self.failed(error))
     }
 
@@ -128,7 +128,7 @@ impl NatsStream {
             // Without one, any replica answers with what it has.
             None if info.cluster.leader.is_empty() => Err(self.failed("it has no leader")),
             None if info.state.first_seq.max(info.state.last_seq) >= SEQUENCES => {
-                Err(self.failed("its sequences are used up"))
+                Err(self.failed("its sequence numbers are exhausted"))
             }
             None => Ok(info.state),
         });
@@ -182,7 +182,7 @@ impl NatsStream {
         };
         timeout(ANSWER, reading)
             .await
-            .map_err(|_| self.failed("a read was not answered"))?
+            .map_err(|_| self.failed("a read timed out"))?
     }
 
     fn headers(&self, message: &Outgoing<'_>) -> HeaderMap {
@@ -195,7 +195,7 @@ impl NatsStream {
     fn unknown(&self, why: impl Display) -> HubError {
         let (name, why) = (&self.settings.name, foreign(&why.to_string(), 300));
         HubErrorKind::Unknown.because(format!(
-            "the stream `{name}` has not confirmed it: {why}; send it again with the same `id`"
+            "the stream `{name}` did not acknowledge the message: {why}; send it again with the same `id`"
         ))
     }
 
@@ -211,14 +211,14 @@ impl NatsStream {
         let answer = answer.map_err(|error| match error.kind() {
             RequestErrorKind::NoResponders => self.failed("it has no leader"),
             RequestErrorKind::MaxPayloadExceeded => {
-                HubErrorKind::TooLarge.because(format!("raise `max_payload` of NATS: {error}"))
+                HubErrorKind::TooLarge.because(format!("raise `max_payload` in NATS: {error}"))
             }
             _ => self.unknown(error),
         })?;
         let ack: PublishAck = serde_json::from_slice(&answer.payload).map_err(|error| self.unknown(error))?;
         match ack.error.is_some() || (1..SEQUENCES).contains(&ack.seq) {
             true => Ok(ack),
-            false => Err(self.unknown("its answer has no sequence")),
+            false => Err(self.unknown("the response has no valid sequence number")),
         }
     }
 
@@ -238,7 +238,7 @@ impl NatsStream {
         };
         let (name, words) = (&self.settings.name, error.words());
         Err(kind.because(format!(
-            "the stream `{name}` has no room for it: raise its limit in NATS, or that of its account; {words}"
+            "the stream `{name}` has no capacity for the message: raise the stream's or the account's limit in NATS; {words}"
         )))
     }
 
@@ -263,7 +263,7 @@ impl NatsStream {
             );
             if timeout(ANSWER, sent)
                 .await
-                .map_err(|_| self.failed("NATS takes nothing"))?
+                .map_err(|_| self.failed("sending to NATS timed out"))?
                 .is_err()
             {
                 return Ok(None);

@@ -68,7 +68,7 @@ impl NatsStream {
         };
         if reading.to > from {
             let (stream, count) = (&reading.stream, reading.to - from);
-            tracing::warn!(%stream, mailbox = ?id, count, "NATS has removed messages before a subscriber came to them");
+            tracing::warn!(%stream, mailbox = ?id, count, "NATS removed messages before a subscriber received them");
         }
         let mut stored = Vec::new();
         if reading.to <= ends.last_seq {
@@ -95,9 +95,9 @@ impl NatsStream {
             } else {
                 Ok(None)
             };
-            if let Some(mut message) =
-                opened.map_err(|_| self.failed("a later version has written to it: upgrade this manager"))?
-            {
+            if let Some(mut message) = opened.map_err(|_| {
+                self.failed("a newer version of Quorate has written to it: upgrade this manager")
+            })? {
                 if is_new && live.len() >= reading.max as usize || dead_bytes >= ENTRY_BYTES {
                     break;
                 }

@@ -32,19 +32,19 @@ struct Signed<'a> {
 fn topic_of(post: &Post) -> Result<&Topic, HubError> {
     let refused = |kind: HubErrorKind, what| {
         kind.because(format!(
-            "`{}` is kept in JetStream, which takes no {what}: use another topic for that",
+            "`{}` is stored in JetStream, which does not support {what}: use another topic",
             post.to
         ))
     };
     let what = match &post.to {
         _ if post.payload.len() > MAX_INLINE_BYTES => {
-            return Err(refused(HubErrorKind::TooLarge, "payload over 64 KiB"));
+            return Err(refused(HubErrorKind::TooLarge, "payloads over 64 KiB"));
         }
         _ if post.priority != MessagePriority::Normal => "`priority`",
         _ if post.delay_seconds > 0 => "`delay_seconds`",
         _ if post.receipts => "`receipts`",
         Address::Topic(topic) if post.kind == MessageKind::Message => return Ok(topic),
-        _ => "durable request",
+        _ => "durable requests",
     };
     Err(refused(HubErrorKind::Invalid, what))
 }
