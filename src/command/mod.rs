@@ -1,9 +1,8 @@
-//! What can be asked of the replicated state: commands, their outcomes and rejections.
+//! The commands that change the replicated state, with their outcomes and rejections.
 //!
-//! A [`Proposal`] is what goes into the log. Whatever apply must not invent (ids, time, random
-//! secrets) is fixed in it by the proposer, so that apply is a pure function of state and entry. A
-//! [`Rejection`] is a result like any other: it is decided in apply, in log order, and is the same
-//! on every manager.
+//! A [`Proposal`] is the content of a log entry. The proposer fixes everything nondeterministic in it (ids, time, random
+//! secrets), so that apply is a pure function of the state and the entry. A [`Rejection`] is an ordinary result: apply
+//! decides it in log order, and it is the same on every manager.
 
 mod agent;
 mod checkpoint;
@@ -68,7 +67,7 @@ impl Proposal {
 impl std::fmt::Display for Proposal {
     /// For logs: the family and who asked, never the content, which may be a secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} command of {}", self.command.family(), self.by)
+        write!(f, "{} command from {}", self.command.family(), self.by)
     }
 }
 
@@ -267,7 +266,7 @@ pub enum Rejection {
         name: String,
     },
     /// The name or id is taken.
-    #[error("{kind} `{name}` exists already")]
+    #[error("{kind} `{name}` already exists")]
     Exists {
         /// What exists.
         kind: ObjectKind,
@@ -275,7 +274,7 @@ pub enum Rejection {
         name: String,
     },
     /// The object is not at the version the request expects.
-    #[error("the object is {}, not what the request expects", .current.map_or("absent".into(), |v| format!("at version {v}")))]
+    #[error("precondition failed: the object is {}", .current.map_or("absent".into(), |v| format!("at version {v}")))]
     Condition {
         /// Its version now; `None` when there is none.
         current: Option<Revision>,

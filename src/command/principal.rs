@@ -78,12 +78,14 @@ impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Manager => f.write_str("a manager"),
-            Self::Loop(which) => write!(f, "the leader's loop `{which}`"),
+            Self::Loop(which) => write!(f, "the leader's `{which}` controller"),
             Self::Token { id, name, from } => {
                 write!(f, "token `{name}` ({id})")?;
                 from.map_or(Ok(()), |from| write!(f, " from {from}"))
             }
-            Self::Newcomer { token, from } => write!(f, "a newcomer with join token {token} from {from}"),
+            Self::Newcomer { token, from } => {
+                write!(f, "a new runner or manager with join token {token} from {from}")
+            }
             Self::Runner { container, from } => write!(f, "the runner of container {container} from {from}"),
         }
     }
@@ -126,7 +128,7 @@ mod tests {
         );
         assert_eq!(
             Principal::Loop(Loop::Scan).to_string(),
-            "the leader's loop `scan`"
+            "the leader's `scan` controller"
         );
         // Every entry carries one.
         assert!(size_of::<Principal>() <= 64, "{}", size_of::<Principal>());

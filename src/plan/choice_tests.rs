@@ -129,7 +129,7 @@ fn a_port_is_given_once_and_who_waits_for_it_is_woken() {
     let waiting = bench.agent(2);
     assert_eq!(
         (waiting.state, &*waiting.reason),
-        (AgentState::Unschedulable, "1 container: 1 has port 80 taken")
+        (AgentState::Unschedulable, "1 container: 1 has port 80 in use")
     );
     settle(&mut bench, &mut planner);
     bench.report(1, 1, AgentState::Stopped).unwrap();

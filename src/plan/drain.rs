@@ -25,7 +25,9 @@ pub fn target(state: &State, source: &Arc<Placement>) -> Result<ContainerId, Str
         return Err("there is no other container".into());
     }
     let without = state.without(source);
-    let agent = without.agent(source.replica.agent).ok_or("it is not placed")?;
+    let agent = without
+        .agent(source.replica.agent)
+        .ok_or("the replica is not placed in a container")?;
     let choice = Choice::of(&without, agent, None).avoiding(undone(state, source).map(|last| last.to));
     let best = choice.best_of(|id| id != source.container);
     best.map_err(|why| why.to_string())
@@ -122,6 +124,6 @@ fn plan_move(
 /// An obstacle as the state keeps it, so that the two can be compared.
 fn words(state: &State, source: &Placement, why: &str) -> Option<String> {
     let name = &state.agent(source.replica.agent)?.spec.name;
-    let words = format!("{name}/{} can't move: {why}", source.replica.ordinal);
+    let words = format!("cannot move {name}/{}: {why}", source.replica.ordinal);
     Some(foreign(&words, 400).trim_end().into())
 }

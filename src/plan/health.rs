@@ -71,11 +71,9 @@ pub fn judge(
         Health::Fenced
     };
     let (state, fenced, reason) = match verdict(silence, windows).min(furthest) {
-        Health::Ready if now > Health::Ready && back_for >= windows.settle() => (
-            ContainerState::Ready,
-            false,
-            "its heartbeats come again".to_owned(),
-        ),
+        Health::Ready if now > Health::Ready && back_for >= windows.settle() => {
+            (ContainerState::Ready, false, "heartbeats have resumed".to_owned())
+        }
         next if next <= now => return None,
         Health::Fenced => (ContainerState::Lost, true, silent()),
         Health::Lost => (ContainerState::Lost, false, silent()),

@@ -1,8 +1,10 @@
-//! Decisions about a state, made without changing it: where agents go, why one waits, which ones move, how pools grow, what the
-//! silence of a container means, and when that of many means nothing.
+//! The scheduler and the other planners, which compute decisions from a state without changing it.
 //!
-//! Pure, like `state`: a plan is a function of a snapshot. It may be old by the time it is proposed,
-//! so apply checks each placement and each verdict again against the state as it is then.
+//! They decide where replicas are placed, why one is pending, which ones move, how pools grow, when missed heartbeats make a
+//! container suspect or lost, and when so many containers are unresponsive that the circuit breaker opens.
+//!
+//! Planning is pure, like `state`: a plan is a function of a snapshot. It may be stale by the time it is proposed, so apply
+//! checks each placement and each liveness decision again against the current state.
 
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 

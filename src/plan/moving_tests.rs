@@ -191,7 +191,7 @@ fn a_drain_of_everything_says_what_is_in_the_way_and_does_at_its_deadline_as_it_
             .clone()
             .unwrap();
         assert!(
-            obstacle.starts_with("a1/1 can't move") && obstacle.contains("drained"),
+            obstacle.starts_with("cannot move a1/1") && obstacle.contains("drained"),
             "{obstacle}"
         );
         bench.pass(59);

@@ -90,7 +90,7 @@ fn who_fits_nowhere_is_told_why() {
     bench.waiting(2, "gpu", 500);
     assert_eq!(
         reason(&bench),
-        "3 containers: 2 do not match `gpu`, 1 has no room (needs 500m CPU and 0 MiB, at most 100m CPU and 1024 MiB free)"
+        "3 containers: 2 do not match `gpu`, 1 has insufficient capacity (needs 500m CPU and 0 MiB, at most 100m CPU and 1024 MiB free)"
     );
 }
 
@@ -186,7 +186,7 @@ fn explain_has_a_word_for_every_container() {
     assert_eq!(words[1].1.to_string(), "does not match `gpu`");
     assert_eq!(
         words[2].1.to_string(),
-        "no room: needs 100m CPU and 0 MiB, 10m CPU and 1024 MiB free"
+        "insufficient capacity: needs 100m CPU and 0 MiB, 10m CPU and 1024 MiB free"
     );
     let data: Vec<_> = words
         .iter()
@@ -223,7 +223,7 @@ fn an_unhealthy_container_keeps_its_agents_and_gets_no_new_ones() {
     assert!(plan.bindings.is_empty());
     assert_eq!(
         &*plan.waiting[0].reason,
-        "no container takes agents: 1 is unhealthy"
+        "no container accepts agents: 1 is unhealthy"
     );
     let waiting = bench.state.pending().next().unwrap().1.clone();
     assert_eq!(verdict(&bench, &waiting, 1), Verdict::Refused(Why::Unhealthy));
@@ -261,14 +261,14 @@ fn a_cordoned_container_gets_nothing_new_and_says_so() {
     bench.waiting(2, "", 5_000);
     assert_eq!(
         &*place(&bench.state, 9).waiting[0].reason,
-        "2 containers: 1 is cordoned, 1 has no room (needs 5000m CPU and 0 MiB, at most 900m CPU and 1024 MiB free)"
+        "2 containers: 1 is cordoned, 1 has insufficient capacity (needs 5000m CPU and 0 MiB, at most 900m CPU and 1024 MiB free)"
     );
     cordon(&mut bench, 2, "");
     let plan = place(&bench.state, 9);
     assert!(plan.bindings.is_empty());
     assert_eq!(
         &*plan.waiting[0].reason,
-        "no container takes agents: 2 are cordoned"
+        "no container accepts agents: 2 are cordoned"
     );
     assert_eq!(verdict(&bench, &agent, 2).to_string(), "is cordoned");
 }

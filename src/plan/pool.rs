@@ -172,7 +172,10 @@ fn words(state: &State, waiting: &Waiting) -> Option<String> {
         waiting.replica.ordinal,
     );
     Some(match waiting.more {
-        0 => format!("{name}/{ordinal} fits nowhere: {}", waiting.reason),
-        more => format!("{name}/{ordinal} and {more} more fit nowhere: {}", waiting.reason),
+        0 => format!("{name}/{ordinal} cannot be placed: {}", waiting.reason),
+        more => format!(
+            "{name}/{ordinal} and {more} more cannot be placed: {}",
+            waiting.reason
+        ),
     })
 }

@@ -34,7 +34,7 @@ impl<'a> Refusals<'a> {
         match self.0.as_slice() {
             [] => "no container has joined yet".into(),
             [(Why::NotReady { .. }, _)] => format!("no container is ready: {}", self.sentence()),
-            all if all.iter().all(closed) => format!("no container takes agents: {}", self.sentence()),
+            all if all.iter().all(closed) => format!("no container accepts agents: {}", self.sentence()),
             [(_, 1)] => format!("1 container: {}", self.sentence()),
             _ => format!("{} containers: {}", self.total(), self.sentence()),
         }
@@ -44,7 +44,7 @@ impl<'a> Refusals<'a> {
     pub(super) fn remedy(&self) -> &'static str {
         let furthest = self.0.iter().map(|(why, _)| why).max();
         furthest.map_or(
-            "start a runner with a token of `quorate cluster join-token create`",
+            "start a runner with a token from `quorate cluster join-token create`",
             Why::remedy,
         )
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::{
     Decision, State,
     quota::{MAX_TOKENS, bounded, room},
+    reasons::Reasons,
 };
 use crate::{
     command::{ContainerCommand, Outcome, Rejection},
@@ -32,21 +33,21 @@ impl State {
         let known = self.known_container(*id)?;
         let busy = |why: &str| Err(Rejection::Busy(format!("container `{}` {why}", known.name)));
         if *term != self.term {
-            return busy("was tried by the leader of a term that is over");
+            return busy("was being adopted by the leader of an earlier term");
         }
         let place = known.engine.as_ref();
         if place.is_none_or(|place| place.container != *engine_container) {
-            return busy("is not the one on its engine that this is about");
+            return busy("no longer matches the engine container that is being adopted");
         }
         if known.state == ContainerState::Ready {
-            return busy("has a runner");
+            return busy("already has a runner");
         }
         let before = known.adoption.as_ref().and_then(|adoption| adoption.token);
         if let Some(token) = token {
             let bound = token.expires_at.is_some() && token.uses_left == Some(1);
             if token.role != JoinRole::Runner || !bound {
                 return Err(Rejection::Refused(
-                    "the token of an adoption is for one runner and a limited time".into(),
+                    "an adoption requires a single-use runner join token that expires".into(),
                 ));
             }
             if self.join_tokens.contains_key(&token.id) {
@@ -109,10 +110,13 @@ pub(super) fn joined(container: &mut Container) {
 }
 
 /// A runner is there. If nobody brought it, it came by itself, whatever was tried before.
-pub(super) fn connected(container: &mut Container) {
+pub(super) fn connected(container: &mut Container, reasons: Reasons) {
     joined(container);
     container.adoption = container.adoption.take().filter(|adoption| adoption.adopted);
-    if let Some(adoption) = &mut container.adoption {
-        adoption.reason = "a manager has brought its runner in".into();
+    // A changed reason is an event, so the wording of version 1 stays once it is stored.
+    if let Some(adoption) = &mut container.adoption
+        && adoption.reason != Reasons::V1.runner_adopted()
+    {
+        adoption.reason = reasons.runner_adopted().into();
     }
 }

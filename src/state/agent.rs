@@ -37,9 +37,11 @@ impl State {
                 reports,
             } => {
                 let known = self.containers.get(container).filter(|known| known.boot == *boot);
-                let known = known
-                    .cloned()
-                    .ok_or_else(|| Rejection::Busy(format!("{container} has no session of this start")))?;
+                let known = known.cloned().ok_or_else(|| {
+                    Rejection::Busy(format!(
+                        "container {container} has no session with this runner process"
+                    ))
+                })?;
                 self.renew_abandoned(*container, reports);
                 reports.iter().for_each(|report| self.report(&known, report));
                 Ok(Outcome::Done)
@@ -144,7 +146,8 @@ impl State {
             if placement.is_over() {
                 self.end_placement(placement, None);
             } else if known.desired == Desired::Running {
-                self.tell_placement(placement, AgentState::Stopping, "its runner is asked to stop it");
+                let reason = self.reasons().stop_requested();
+                self.tell_placement(placement, AgentState::Stopping, reason);
             }
         }
         Ok(Outcome::Done)
@@ -161,7 +164,7 @@ impl State {
         {
             self.change_replica(status.id, |replica| replica.begin_anew(now));
             if let Some(placement) = &status.active {
-                self.dismiss(placement, "it is started anew");
+                self.dismiss(placement, self.reasons().replica_restarting());
             }
         }
     }

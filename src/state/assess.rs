@@ -13,7 +13,9 @@ impl State {
     pub(super) fn assess(&mut self, id: ContainerId, boot: u64, found: &Assessment) -> Decision {
         let known = self.known_container(id)?;
         if known.boot == 0 || known.boot != boot {
-            return Err(Rejection::Busy(format!("{id} has no runner of this start")));
+            return Err(Rejection::Busy(format!(
+                "this process is not the current runner of container {id}"
+            )));
         }
         let last = known.assessment.as_ref().map_or(0, |last| last.number);
         if found.number > last {

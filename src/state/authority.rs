@@ -14,9 +14,9 @@ impl State {
     pub(super) fn ask_for_ca(&mut self, reason: &str) -> Decision {
         let busy = |why: &str| Err(Rejection::Busy(why.into()));
         match self.authority.cas.len() {
-            0 => busy("the cluster is not founded yet: try again in a moment"),
+            0 => busy("the cluster is not initialized yet: try again in a moment"),
             MOST.. => busy(
-                "the CA was replaced several times, and not all runners have followed yet: wait until they have",
+                "too many CA rotations are in progress: wait until all runners have renewed their certificates",
             ),
             // Whoever asks again and again must not keep it from being done.
             _ if self.authority.wanted.is_some() => Ok(Outcome::Done),

@@ -10,14 +10,11 @@
 
 use std::sync::Arc;
 
-use super::{Decision, State, quota::bounded};
+use super::{Decision, State, quota::bounded, reasons::Reasons};
 use crate::{
     command::{ClusterCommand, Condition, Outcome, Rejection},
     model::{Breaker, Container, ContainerState, MassSilence, Revision},
 };
-
-/// What the reason of a suspect container ends with while the breaker is open.
-const UNKNOWN: &str = "; whether it is gone is unknown, as too many fell silent with it: the breaker is open";
 
 impl State {
     pub(super) fn open_breaker(&mut self, command: &ClusterCommand) -> Decision {
@@ -34,7 +31,7 @@ impl State {
         };
         self.breaker_as_judged(*term, *version)?;
         if self.breaker.open.is_some() {
-            return Err(Rejection::Busy("the breaker is open already".into()));
+            return Err(Rejection::Busy("the circuit breaker is already open".into()));
         }
         self.breaker.open = Some(MassSilence {
             silent: *silent,
@@ -44,7 +41,8 @@ impl State {
             at: self.now,
         });
         self.breaker.version = self.revision;
-        self.reword_suspects(|reason| Some(format!("{reason}{UNKNOWN}")));
+        let suffix = self.reasons().breaker_open_suffix();
+        self.reword_suspects(|reason| Some(format!("{reason}{suffix}")));
         Ok(Outcome::Done)
     }
 
@@ -62,12 +60,12 @@ impl State {
     fn breaker_as_judged(&self, term: u64, version: Revision) -> Result<(), Rejection> {
         if term != self.term {
             return Err(Rejection::Busy(format!(
-                "the breaker was judged in term {term}, which is over"
+                "the circuit breaker was evaluated in term {term}, which is not the current term"
             )));
         }
         if version != self.breaker.version {
             return Err(Rejection::Busy(
-                "the breaker has changed since it was judged".into(),
+                "the circuit breaker has changed since it was evaluated".into(),
             ));
         }
         Ok(())
@@ -76,12 +74,17 @@ impl State {
     fn settle_breaker(&mut self) -> Decision {
         if self.breaker.open.take().is_none() {
             return Err(Rejection::Busy(
-                "the breaker is closed: there is nothing to lift".into(),
+                "the circuit breaker is closed: there is nothing to lift".into(),
             ));
         }
         self.breaker.settled = self.revision;
         self.breaker.version = self.revision;
-        self.reword_suspects(|reason| reason.strip_suffix(UNKNOWN).map(str::to_owned));
+        // The cluster may have been finalized while the breaker was open.
+        let suffixes = [Reasons::V1, self.reasons()].map(Reasons::breaker_open_suffix);
+        self.reword_suspects(|reason| {
+            let stripped = suffixes.iter().find_map(|suffix| reason.strip_suffix(*suffix));
+            stripped.map(str::to_owned)
+        });
         Ok(Outcome::Done)
     }
 
@@ -103,7 +106,7 @@ impl State {
     /// The reason for a state, with a word about the breaker where that is why it goes no further.
     pub(super) fn reason_while_open(&self, state: ContainerState, reason: String) -> String {
         if state == ContainerState::Suspect && self.breaker.open.is_some() {
-            reason + UNKNOWN
+            reason + self.reasons().breaker_open_suffix()
         } else {
             reason
         }

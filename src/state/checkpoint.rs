@@ -49,7 +49,7 @@ impl State {
         Blob::check_size(blob.bytes).map_err(|why| Rejection::Refused(why.into()))?;
         if as_of < self.collected {
             return Err(Rejection::Busy(
-                "its bytes were stored too long ago: send it again".into(),
+                "the checkpoint's data was uploaded too long ago: send it again".into(),
             ));
         }
         self.room_for_checkpoint(replica, blob, quota)?;
@@ -86,7 +86,7 @@ impl State {
             return Ok(());
         }
         Err(Rejection::Refused(format!(
-            "epoch {} is over: this process is not the replica any more",
+            "epoch {} is stale: this process is no longer the active replica",
             writer.epoch
         )))
     }
@@ -98,9 +98,10 @@ impl State {
         let (name, ordinal) = (&agent.spec.name, replica.ordinal);
         Err(Rejection::Busy(match agent.desired {
             Desired::Running => format!(
-                "replica {name}/{ordinal} is placed, and its checkpoint is its own: run `quorate agent pause {name} --wait` first"
+                "replica {name}/{ordinal} is placed in a container, so only its process can change its checkpoint: \
+                 run `quorate agent pause {name} --wait` first"
             ),
-            _ => format!("replica {name}/{ordinal} is still stopping: try again once it has"),
+            _ => format!("replica {name}/{ordinal} is still stopping: try again once it has stopped"),
         }))
     }
 
@@ -116,7 +117,8 @@ impl State {
             return Ok(());
         }
         Err(Rejection::Quota(format!(
-            "all checkpoints together would take {total} bytes, over the quota of {quota}: remove some, lower `checkpoint.keep`, or raise `blobs.quota` of the managers"
+            "checkpoints would use {total} bytes in total, over the quota of {quota}: remove some, lower `checkpoint.keep`, \
+             or raise `blobs.quota` on the managers"
         )))
     }
 

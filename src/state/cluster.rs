@@ -165,7 +165,7 @@ impl State {
         let token = self.join_tokens.get(&id).cloned();
         let token = token.ok_or_else(|| refused("is unknown or revoked"))?;
         if token.role != role {
-            return Err(refused("is for another role"));
+            return Err(refused("is for a different role"));
         }
         if token.expires_at.is_some_and(|at| at <= self.now) {
             return Err(refused("has expired"));

@@ -48,9 +48,11 @@ impl State {
             ContainerCommand::Leave { id, boot } => {
                 let known = self.known_container(*id)?;
                 if known.boot == 0 || known.boot != *boot {
-                    return Err(Rejection::Busy(format!("{id} has no runner of this start")));
+                    return Err(Rejection::Busy(format!(
+                        "this process is not the current runner of container {id}"
+                    )));
                 }
-                self.bury(&known, ContainerState::Stopped, "its runner left");
+                self.bury(&known, ContainerState::Stopped, self.reasons().runner_shut_down());
                 Ok(Outcome::Done)
             }
             ContainerCommand::Observe { engine, as_of, found } => self.observe(*engine, *as_of, found),
@@ -103,7 +105,7 @@ impl State {
         let known = self.known_container(*id)?;
         if *boot == 0 {
             return Err(Rejection::Refused(
-                "a runner's start is never numbered zero".into(),
+                "the boot id of a runner process cannot be zero".into(),
             ));
         }
         let asking = Asking {
@@ -122,7 +124,7 @@ impl State {
         let restarted = known.boot != *boot;
         let mut open = (*known).clone();
         open.state = ContainerState::Ready;
-        open.reason = "its session is open".into();
+        open.reason = self.reasons().runner_connected().into();
         open.fenced = false;
         open.silent_since = 0;
         if restarted {
@@ -151,7 +153,7 @@ impl State {
         let moved = known.starts.last != 0 && known.starts.last != *boot;
         let theirs = engine_id(engine_container.as_ref());
         if moved || theirs.is_some() {
-            locate::claim(&mut open, theirs, moved);
+            locate::claim(&mut open, theirs, moved, self.reasons());
         }
         open.labels.runner = labels.without_own();
         open.capabilities = Capabilities {
@@ -159,7 +161,7 @@ impl State {
             runner: bounded(&capabilities.runner),
         };
         open.resources = *resources;
-        adopt::connected(&mut open);
+        adopt::connected(&mut open, self.reasons());
         self.replace_container(&known, open);
         if restarted {
             self.note_runner_restart(*id);
@@ -185,10 +187,12 @@ impl State {
         let known = self.known_container(*id)?;
         let busy = |why: String| Err(Rejection::Busy(why));
         if *term != self.term {
-            return busy(format!("{id} was judged in term {term}, which is over"));
+            return busy(format!(
+                "the liveness of {id} was evaluated in term {term}, which is not the current term"
+            ));
         }
         if known.version != *version {
-            return busy(format!("{id} has changed since it was judged"));
+            return busy(format!("{id} has changed since its liveness was evaluated"));
         }
         let follows = match (known.state, state, fenced) {
             (Ready, Suspect, false) | (Ready | Suspect, Lost, _) | (Lost, Lost, true) => true,
@@ -196,12 +200,10 @@ impl State {
             _ => false,
         };
         if !follows {
-            return busy(format!("{id} can't go from {:?} to {state:?}", known.state));
+            return busy(format!("{id} cannot change from {:?} to {state:?}", known.state));
         }
         if *state == Lost && self.breaker.open.is_some() && !planted!(BreakerIgnored) {
-            return busy(format!(
-                "{id} may be cut off with many others: the breaker is open"
-            ));
+            return busy(format!("cannot mark {id} as lost: the circuit breaker is open"));
         }
         let reason = self.reason_while_open(*state, bounded(reason));
         self.set_container(&known, *state, *fenced, &reason);
@@ -229,12 +231,12 @@ impl State {
         }
         if state == ContainerState::Ready {
             moved.silent_since = 0;
-            adopt::connected(&mut moved);
+            adopt::connected(&mut moved, self.reasons());
         } else if known.state == ContainerState::Ready {
             moved.silent_since = self.revision;
         }
         self.replace_container(known, moved);
-        let why = format!("its container `{}` is gone: {reason}", known.name);
+        let why = self.reasons().container_unavailable(&known.name, reason);
         if fenced {
             self.end_placements(known.id, &why, |_| true);
         } else if state == ContainerState::Lost {

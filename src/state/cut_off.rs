@@ -11,7 +11,9 @@ impl State {
     pub(super) fn cut_off(&mut self, id: ContainerId, boot: u64, reason: &str) -> Decision {
         let known = self.known_container(id)?;
         if known.boot == 0 || known.boot != boot {
-            return Err(Rejection::Busy(format!("{id} has no runner of this start")));
+            return Err(Rejection::Busy(format!(
+                "this process is not the current runner of container {id}"
+            )));
         }
         let cut_off = Some(bounded(reason));
         if known.cut_off != cut_off {

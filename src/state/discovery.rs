@@ -48,7 +48,7 @@ impl State {
                 let under_way = self.scans.values().filter(|scan| !scan.state.is_over()).count();
                 if under_way >= MAX_SCANS_UNDER_WAY {
                     return Err(Rejection::Quota(format!(
-                        "{under_way} scans wait or run already: let one end, or cancel it"
+                        "{under_way} scans are already waiting or running: wait for one to finish, or cancel one"
                     )));
                 }
                 if self.scans.contains_key(id) {
@@ -62,7 +62,7 @@ impl State {
                     plan: plan.clone(),
                     scheduled: *scheduled,
                     state: ScanState::Waiting,
-                    reason: "waits for the leader".into(),
+                    reason: self.reasons().scan_waiting().into(),
                     count: ScanCount::default(),
                     term: 0,
                     seen: Vec::new(),
@@ -93,7 +93,7 @@ impl State {
             }
             DiscoveryCommand::Cancel { id } => {
                 let scan = self.scan_under_way(*id)?;
-                self.close_scan(&scan, ScanState::Cancelled, "an operator cancelled it");
+                self.close_scan(&scan, ScanState::Cancelled, self.reasons().scan_cancelled());
                 Ok(Outcome::Done)
             }
         }
@@ -105,7 +105,10 @@ impl State {
             name: id.to_string(),
         })?;
         if scan.state.is_over() {
-            return Err(Rejection::Busy(format!("scan {id} is over: {}", scan.reason)));
+            return Err(Rejection::Busy(format!(
+                "scan {id} has already finished: {}",
+                scan.reason
+            )));
         }
         Ok(scan.clone())
     }
@@ -115,7 +118,7 @@ impl State {
             return Ok(());
         }
         Err(Rejection::Busy(format!(
-            "scan {id} was run in term {term}, which is over"
+            "scan {id} was run in term {term}, which is not the current term"
         )))
     }
 
@@ -131,12 +134,12 @@ impl State {
         let known = self.scan_under_way(id)?;
         if known.term != 0 && known.term != term {
             return Err(Rejection::Busy(format!(
-                "scan {id} was begun by an earlier leader"
+                "scan {id} was started by an earlier leader"
             )));
         }
         let mut scan = (*known).clone();
         scan.state = ScanState::Running;
-        scan.reason = "the leader looks".into();
+        scan.reason = self.reasons().scan_running().into();
         scan.term = term;
         scan.count = ScanCount {
             done: count.done.min(scan.plan.total()),
@@ -235,7 +238,7 @@ impl State {
             ScanState::Interrupted if scan.state == ScanState::Running => {}
             _ => {
                 return Err(Rejection::Busy(format!(
-                    "scan {id} can't go from {:?} to {state:?}",
+                    "scan {id} cannot change from {:?} to {state:?}",
                     scan.state
                 )));
             }
@@ -302,12 +305,12 @@ impl State {
                     "candidate `{name}` was found on an engine, not by a scan: its runner joins with a join token"
                 )
             } else {
-                format!("container `{name}` is no candidate: there is nothing to approve")
+                format!("container `{name}` is not a candidate: there is nothing to approve")
             }));
         };
         if theirs != fingerprint {
             return Err(Rejection::Busy(format!(
-                "candidate `{name}` has another key now, {theirs}: look whose it is before you approve it"
+                "candidate `{name}` now has a different key, {theirs}: verify this fingerprint before you approve the candidate"
             )));
         }
         room(self.join_tokens.len(), MAX_TOKENS, ObjectKind::JoinToken)?;

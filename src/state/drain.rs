@@ -34,7 +34,9 @@ impl State {
     pub(super) fn drain_own(&mut self, id: ContainerId, boot: u64) -> Decision {
         let known = self.known_container(id)?;
         if !known.holds(boot) {
-            return Err(Rejection::Busy(format!("{id} has no runner of this start")));
+            return Err(Rejection::Busy(format!(
+                "this process is not the current runner of container {id}"
+            )));
         }
         let drain = match known.drain.as_deref() {
             None => Drain {

@@ -91,7 +91,7 @@ impl State {
         match &engine.own_id {
             Some(known) if known == own_id => Ok(Outcome::Done),
             Some(known) => Err(Rejection::Busy(format!(
-                "engine `{}` is {known}, not {own_id}",
+                "engine `{}` was first seen with the id {known}, but now reports {own_id}",
                 engine.name
             ))),
             None => {

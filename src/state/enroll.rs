@@ -32,7 +32,7 @@ impl State {
         let names = names.and_then(|token| token.bounds.name.as_ref());
         if let Some(names) = names.filter(|names| !names.matches(name)) {
             return Err(Rejection::Refused(format!(
-                "join token {token} is for runners whose name is `{names}`, and this one's is `{name}`: set its `name`"
+                "join token {token} only admits runners named `{names}`, but this runner is named `{name}`: set its `name`"
             )));
         }
         let named = record(self.index.container_names.get(name)).filter(|_| names.is_some());
@@ -70,7 +70,7 @@ impl State {
                 })?,
         };
         let token = self.use_join_token(token, JoinRole::Runner)?;
-        let reason = "enrolled; its session is not open yet";
+        let reason = self.reasons().runner_enrolled();
         let mut container = self.blank_container(fresh, name, ContainerState::Registered, reason);
         container.engine_container = theirs.map(str::to_owned);
         container.enrolled = true;
@@ -93,13 +93,13 @@ impl State {
         // What else runs in the container may read the token of who is brought in, and take it elsewhere.
         if brought_in && theirs != known.engine_container.as_deref() {
             return Err(Rejection::Refused(format!(
-                "join token {token} is good in the container of `{}` alone",
+                "join token {token} is only valid in container `{}`",
                 known.name
             )));
         }
         if !known.waits_for_runner() && !known.fenced {
             return Err(Rejection::Busy(format!(
-                "container `{}` is taken by a runner that is not proven stopped: use another name, or wait",
+                "container `{}` is in use by a runner that may still be running: use another name, or wait",
                 known.name
             )));
         }
@@ -122,7 +122,7 @@ impl State {
             ..vacant(
                 known,
                 ContainerState::Registered,
-                "enrolled; its session is not open yet",
+                self.reasons().runner_enrolled(),
             )
         };
         // A runner that was found in no container must not live and die with one that it may not be in.
@@ -145,8 +145,8 @@ impl State {
             return Ok(());
         }
         Err(Rejection::Quota(format!(
-            "{joined} containers that are still there joined with join token {token}, as many as may with one: an operator \
-             removes those that are gone, or makes another token with `quorate cluster join-token create`"
+            "join token {token} has reached its limit of {joined} containers: remove containers that no longer exist, \
+             or create another token with `quorate cluster join-token create`"
         )))
     }
 

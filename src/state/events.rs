@@ -16,6 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::{
     State,
     moving_events::{of_drain, of_migration, of_pool},
+    reasons::Reasons,
     replica::ReplicaStatus,
     touched::{AgentChange, Changed},
 };
@@ -99,8 +100,9 @@ pub(super) type TypeAndReason = (EventType, String);
 impl State {
     /// Tells what a command has changed.
     pub(super) fn tell(&mut self, before: &Self, changed: &Changed, command: &Command) {
+        let reasons = self.reasons();
         let mut told: Vec<(Subject, Option<Name>, TypeAndReason)> = Vec::new();
-        if let Some(what) = of_breaker(&before.breaker, &self.breaker, command) {
+        if let Some(what) = of_breaker(&before.breaker, &self.breaker, command, reasons) {
             told.push((Subject::Breaker, None, what));
         }
         for (id, old, new) in &changed.engines {
@@ -113,12 +115,14 @@ impl State {
                 .as_ref()
                 .or(old.as_ref())
                 .map(|container| container.name.clone());
-            let all = of_container(old.as_deref(), new.as_deref(), command).into_iter();
+            let all = of_container(old.as_deref(), new.as_deref(), command, reasons).into_iter();
             told.extend(all.map(|what| (Subject::Container(*id), name.clone(), what)));
         }
         for change @ AgentChange { id, name, .. } in &changed.agents {
             let both = before.agents.get(id).zip(self.agents.get(id));
-            let all = both.into_iter().flat_map(|(old, new)| of_update(old, new));
+            let all = both
+                .into_iter()
+                .flat_map(|(old, new)| of_update(old, new, reasons));
             let all = all.chain(of_agent(change));
             told.extend(all.map(|what| (Subject::Agent(*id), Some(name.clone()), what)));
         }
@@ -182,7 +186,7 @@ impl State {
     }
 }
 
-fn of_breaker(old: &Breaker, new: &Breaker, command: &Command) -> Option<TypeAndReason> {
+fn of_breaker(old: &Breaker, new: &Breaker, command: &Command, reasons: Reasons) -> Option<TypeAndReason> {
     match (&old.open, &new.open) {
         (None, Some(open)) => Some((EventType::Opened, open.reason.clone())),
         (Some(_), None) => {
@@ -190,7 +194,7 @@ fn of_breaker(old: &Breaker, new: &Breaker, command: &Command) -> Option<TypeAnd
             Some(if lifted {
                 (EventType::Lifted, "lifted by an operator".into())
             } else {
-                (EventType::Closed, "those who had fallen silent are back".into())
+                (EventType::Closed, reasons.breaker_closed().into())
             })
         }
         _ => None,
@@ -212,13 +216,18 @@ fn of_engine(old: Option<&Engine>, new: Option<&Engine>) -> Option<TypeAndReason
     Some((what, new.reason.clone()))
 }
 
-fn of_container(old: Option<&Container>, new: Option<&Container>, command: &Command) -> Vec<TypeAndReason> {
+fn of_container(
+    old: Option<&Container>,
+    new: Option<&Container>,
+    command: &Command,
+    reasons: Reasons,
+) -> Vec<TypeAndReason> {
     let mut told = Vec::new();
     let Some(new) = new else {
-        return vec![(EventType::Removed, why_removed(command).to_owned())];
+        return vec![(EventType::Removed, why_removed(command, reasons).to_owned())];
     };
     if let Some(before) = old.map(|old| &old.name).filter(|before| **before != new.name) {
-        told.push((EventType::Renamed, format!("it was called `{before}` before")));
+        told.push((EventType::Renamed, reasons.container_renamed(before)));
     }
     let stood = old.map(|old| old.state);
     // An engine may tell of a death and of another container of that name at once.
@@ -226,10 +235,10 @@ fn of_container(old: Option<&Container>, new: Option<&Container>, command: &Comm
         && let Some(old) = old.filter(|old| old.state > ContainerState::Registered && !old.fenced)
     {
         if was_stopped(old, command) {
-            let reason = "its engine reports it stopped, and another of its name";
+            let reason = reasons.container_stopped_and_replaced();
             told.push((EventType::Stopped, reason.to_owned()));
         } else {
-            let reason = "its engine reports it dead, and another of its name";
+            let reason = reasons.container_died_and_replaced();
             if old.state != ContainerState::Lost {
                 told.push((EventType::Lost, reason.to_owned()));
             }
@@ -247,7 +256,7 @@ fn of_container(old: Option<&Container>, new: Option<&Container>, command: &Comm
         };
         told.push((what, new.reason.clone()));
     } else if new.state == ContainerState::Ready && old.is_some_and(|old| old.boot != new.boot) {
-        told.push((EventType::Restarted, "its runner started anew".into()));
+        told.push((EventType::Restarted, reasons.runner_restarted().into()));
     }
     // Who was stopped in order can't act: that goes without saying.
     let proven = |one: &Container| one.fenced && one.state != ContainerState::Stopped;
@@ -259,10 +268,7 @@ fn of_container(old: Option<&Container>, new: Option<&Container>, command: &Comm
         && from != to
         && new.state != ContainerState::Candidate
     {
-        told.push((
-            EventType::Moved,
-            format!("its runner dials from {to}, and dialled from {from} before"),
-        ));
+        told.push((EventType::Moved, reasons.runner_address_changed(from, to)));
     }
     let cordoned = old.and_then(|old| old.cordoned.as_ref());
     match &new.cordoned {
@@ -270,17 +276,14 @@ fn of_container(old: Option<&Container>, new: Option<&Container>, command: &Comm
         Some(why) => told.push((EventType::Cordoned, why.clone())),
         None => told.push((EventType::Uncordoned, "by an operator".into())),
     }
-    told.extend(of_drain(old, new));
+    told.extend(of_drain(old, new, reasons));
     let health = old.map_or(HealthStatus::Unchecked, |old| old.health);
     match new.health {
         same if same == health => {}
-        HealthStatus::Healthy => told.push((EventType::Healthy, "its engine's check passes".into())),
-        HealthStatus::Unhealthy => told.push((EventType::Unhealthy, "its engine's check fails".into())),
+        HealthStatus::Healthy => told.push((EventType::Healthy, reasons.health_check_passes().into())),
+        HealthStatus::Unhealthy => told.push((EventType::Unhealthy, reasons.health_check_fails().into())),
         HealthStatus::Unchecked | HealthStatus::Starting if health == HealthStatus::Unhealthy => {
-            told.push((
-                EventType::Unchecked,
-                "its engine's check does not say that it fails any more".into(),
-            ));
+            told.push((EventType::Unchecked, reasons.health_check_cleared().into()));
         }
         HealthStatus::Unchecked | HealthStatus::Starting => {}
     }
@@ -315,18 +318,18 @@ fn was_stopped(old: &Container, command: &Command) -> bool {
     ends.any(|one| theirs == Some(&one.container))
 }
 
-fn why_removed(command: &Command) -> &'static str {
+fn why_removed(command: &Command, reasons: Reasons) -> &'static str {
     use ContainerCommand as C;
     match command {
         Command::Container(C::Remove { .. }) => "removed by an operator",
-        Command::Container(C::Observe { .. }) => "its engine reports that it runs no more",
-        Command::Container(C::Enroll { .. }) => "another runner has taken its place",
-        Command::Container(C::Locate { .. }) => "its runner has a record of its own",
-        Command::Container(C::Forget { .. }) => "it was stopped long ago and has not come back",
-        Command::Pool(_) => "its pool has given it up",
-        Command::Discovery(_) => "no scan meets it any more",
+        Command::Container(C::Observe { .. }) => reasons.removed_not_running(),
+        Command::Container(C::Enroll { .. }) => reasons.removed_replaced(),
+        Command::Container(C::Locate { .. }) => reasons.removed_merged(),
+        Command::Container(C::Forget { .. }) => reasons.removed_after_stop(),
+        Command::Pool(_) => reasons.removed_by_pool(),
+        Command::Discovery(_) => reasons.removed_by_scan(),
         Command::Engine(_) => "its engine was removed",
-        _ => "its record is gone",
+        _ => reasons.removed_otherwise(),
     }
 }
 
@@ -355,14 +358,9 @@ fn of_agent(change: &AgentChange) -> Vec<TypeAndReason> {
     told.collect()
 }
 
-fn of_update(old: &Agent, new: &Agent) -> impl Iterator<Item = TypeAndReason> {
+fn of_update(old: &Agent, new: &Agent, reasons: Reasons) -> impl Iterator<Item = TypeAndReason> {
     let updated = old.generation != new.generation;
-    let updated = updated.then(|| {
-        (
-            EventType::Updated,
-            format!("its spec is generation {}", new.generation),
-        )
-    });
+    let updated = updated.then(|| (EventType::Updated, reasons.spec_updated(new.generation)));
     let stage = |agent: &Agent| {
         agent
             .rollout

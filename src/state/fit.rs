@@ -236,21 +236,22 @@ fn room<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
     }
 }
 
+// A migration stores the texts of `Cordoned` and `Drained` as its failure: reword those through `Reasons`.
 impl fmt::Display for Why<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotReady { state, reason } => {
                 let state = format!("{state:?}").to_lowercase();
-                write!(f, "is not ready but {state}: {reason}")
+                write!(f, "is not ready ({state}): {reason}")
             }
             Self::Cordoned { reason: "" } => f.write_str("is cordoned"),
             Self::Cordoned { reason } => write!(f, "is cordoned: {reason}"),
             Self::Drained => f.write_str("is drained"),
             Self::Unhealthy => f.write_str(
-                "is unhealthy: its engine's health check fails, and `docker inspect` shows what the check says",
+                "is unhealthy: the engine's health check fails; see `docker inspect` for its output",
             ),
             Self::Mismatch { term, .. } => write!(f, "does not match `{term}`"),
-            Self::NoRoom { needs, free } => write!(f, "no room: needs {needs}, {free} free"),
+            Self::NoRoom { needs, free } => write!(f, "insufficient capacity: needs {needs}, {free} free"),
             Self::AntiAffinity { agent, by } => write!(f, "a replica of `{agent}` is in the same {by}"),
             Self::PortTaken { port } => write!(f, "another agent listens on port {port}"),
         }
@@ -273,17 +274,17 @@ impl Why<'_> {
     /// What an operator can do about it.
     pub fn remedy(&self) -> &'static str {
         match self {
-            Self::NotReady { .. } => "`quorate container ls` says why they are not ready",
-            Self::Cordoned { .. } => "open one with `quorate container uncordon`, or add a container",
-            Self::Drained => "open one with `quorate container undrain`, or add a container",
+            Self::NotReady { .. } => "`quorate container ls` shows why they are not ready",
+            Self::Cordoned { .. } => "run `quorate container uncordon` on one of them, or add a container",
+            Self::Drained => "run `quorate container undrain` on one of them, or add a container",
             Self::Unhealthy => "`docker inspect` shows why the health check fails",
             Self::Mismatch { term, .. } if is_found(term) => {
-                "add a container that has it, or change the agent's `constraints`"
+                "add a container with that capability, or change the agent's `constraints`"
             }
             Self::Mismatch { .. } => {
-                "label one with `quorate container label`, or change the agent's `constraints`"
+                "label a container with `quorate container label`, or change the agent's `constraints`"
             }
-            Self::NoRoom { .. } => "add a container, stop another agent, or ask for less in `resources`",
+            Self::NoRoom { .. } => "add a container, stop another agent, or request less in `resources`",
             Self::AntiAffinity { .. } => {
                 "add a container elsewhere, run fewer replicas, or change `anti_affinity`"
             }
@@ -310,10 +311,10 @@ impl Why<'_> {
                 } else {
                     ""
                 };
-                format!("{n} {has} no room (needs {needs}, at most {free} free{apart})")
+                format!("{n} {has} insufficient capacity (needs {needs}, at most {free} free{apart})")
             }
             Self::AntiAffinity { agent, by } => format!("{n} {has} a replica of `{agent}` in the same {by}"),
-            Self::PortTaken { port } => format!("{n} {has} port {port} taken"),
+            Self::PortTaken { port } => format!("{n} {has} port {port} in use"),
         }
     }
 }

@@ -27,7 +27,7 @@ impl State {
     pub(super) fn drop_earlier_fence(&mut self, term: u64, version: Revision) -> Decision {
         if term != self.term || version != self.liveness.version {
             return Err(Rejection::Busy(
-                "the windows have changed since, or another leader waits for them".into(),
+                "the liveness timeouts or the leader changed while the previous fence timeout was running out".into(),
             ));
         }
         self.liveness.earlier_fence = None;

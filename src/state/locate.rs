@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{Decision, State, naming::gave_way, quota::bounded};
+use super::{Decision, State, naming::gave_way, quota::bounded, reasons::Reasons};
 use crate::{
     command::{EngineAnswer, Outcome, Rejection},
     model::{Container, ContainerId, ContainerState, EngineClaim, Labels},
@@ -15,7 +15,7 @@ use crate::{
 
 /// Takes a runner's word for where it is as a claim. Where it is known to be it stays, but for `moved`: another start of it
 /// may run elsewhere, and has to be looked for as well.
-pub(super) fn claim(open: &mut Container, theirs: Option<&str>, moved: bool) {
+pub(super) fn claim(open: &mut Container, theirs: Option<&str>, moved: bool, reasons: Reasons) {
     let there = open.engine_container.as_deref() == theirs;
     if !there {
         leave(open);
@@ -25,7 +25,7 @@ pub(super) fn claim(open: &mut Container, theirs: Option<&str>, moved: bool) {
     let known = claimed.filter(|claimed| claimed.container == theirs);
     let new = (!there || moved).then(|| EngineClaim {
         container: bounded(theirs),
-        reason: "no engine has been asked yet".into(),
+        reason: reasons.claim_unverified().into(),
     });
     open.engine_claim = known.or(new);
 }
@@ -67,7 +67,7 @@ impl State {
         let claimed = known.engine_claim.as_ref();
         if known.boot == 0 || known.boot != boot || claimed.is_none_or(|claim| claim.container != theirs) {
             return Err(Rejection::Busy(format!(
-                "{id} does not say that it is there any more"
+                "the runner of {id} no longer claims to run in that engine container"
             )));
         }
         let mut located = (*known).clone();
@@ -75,7 +75,7 @@ impl State {
             EngineAnswer::There => {
                 self.move_in(&mut located, Some(theirs));
                 let alone = located.engine_container.is_some();
-                (!alone).then_some("another runner is known to be there")
+                (!alone).then_some(self.reasons().claim_taken())
             }
             EngineAnswer::Missing(why) => {
                 leave(&mut located);

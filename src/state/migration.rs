@@ -60,18 +60,20 @@ impl State {
         cause: MigrationCause,
     ) -> Result<&Arc<Placement>, &'static str> {
         let agent = self.agents.get(&replica.agent);
-        let (agent, source) = agent.zip(self.active(replica)).ok_or("it is not placed")?;
+        let (agent, source) = agent
+            .zip(self.active(replica))
+            .ok_or("the replica is not placed in a container")?;
         let host = self.containers.get(&source.container);
         Err(if self.index.moving.contains_key(&replica) {
-            "it is being moved already"
+            "the replica is already being moved"
         } else if source.is_over() || !self.shall_run(source) {
-            "it has ended, or is being stopped"
+            "the replica has exited or is being stopped"
         } else if self.placements_of_replica(replica).count() > 1 {
-            "its last process is still stopping"
+            "the replica's previous process is still stopping"
         } else if agent.is_outdated(source) && cause != MigrationCause::Update {
-            "its roll-out has not replaced it yet"
+            "the replica is waiting to be replaced by a rollout"
         } else if host.is_none_or(|host| host.state != ContainerState::Ready) {
-            "its container is not heard from"
+            "the replica's container is unresponsive"
         } else {
             return Ok(source);
         })
@@ -85,9 +87,9 @@ impl State {
         let agent = source.replica.agent;
         let policy = self.agents.get(&agent).and_then(|agent| agent.spec.update);
         Err(if self.index.moving.len() >= MAX_MOVING {
-            "as many migrations are under way as there may be"
+            "the cluster has reached its limit of concurrent migrations"
         } else if self.moving_of(agent) >= policy.unwrap_or_default().max_parallel as usize {
-            "as many replicas of its agent are being moved as `update.max_parallel` allows"
+            "the agent already has as many migrations in progress as `update.max_parallel` allows"
         } else if !self.may_interrupt(source, self.now) {
             "too few other replicas are healthy for `update.min_healthy`"
         } else {
@@ -109,7 +111,7 @@ impl State {
     fn admit_move(&self, wanted: &Move) -> Result<Arc<Placement>, String> {
         let source = self.movable_for(wanted.replica, wanted.cause)?;
         if source.container != wanted.from {
-            return Err("it is not where it was a moment ago".into());
+            return Err("the replica has just moved to another container".into());
         }
         let to = self
             .containers
@@ -117,7 +119,7 @@ impl State {
             .ok_or("there is no such container")?;
         let stays = to.id == source.container;
         if stays && wanted.cause != MigrationCause::Update {
-            return Err(format!("it is in container `{}` already", to.name));
+            return Err(format!("the replica is already in container `{}`", to.name));
         }
         let drain = self
             .containers
@@ -131,12 +133,14 @@ impl State {
                 self.gives_way(source) == Some(wanted.cause)
             }
         };
-        still_wanted.then_some(()).ok_or("nobody wants that any more")?;
+        still_wanted.then_some(()).ok_or("the move is no longer needed")?;
         // It is not in its own way, unless both are to be in one container.
         let without = if stays { self.clone() } else { self.without(source) };
-        let agent = without.agent(wanted.replica.agent).ok_or("it is not placed")?;
+        let agent = without
+            .agent(wanted.replica.agent)
+            .ok_or("the replica is not placed in a container")?;
         let fits = Applicant::of(&without, agent).check(to);
-        fits.map_err(|why| format!("container `{}` can't take it ({why})", to.name))?;
+        fits.map_err(|why| format!("container `{}` cannot host the replica ({why})", to.name))?;
         self.has_turn(source)?;
         Ok(source.clone())
     }
@@ -150,8 +154,8 @@ impl State {
         })?;
         let name = agent.spec.name.clone();
         let source = self.admit_move(wanted);
-        let source =
-            source.map_err(|why| Rejection::Busy(format!("{name}/{} can't move: {why}", replica.ordinal)))?;
+        let source = source
+            .map_err(|why| Rejection::Busy(format!("cannot move {name}/{}: {why}", replica.ordinal)))?;
         let target = self.add_placement(replica, agent.generation, wanted.to, PlacementRole::Incoming);
         let id = MigrationId(target.0);
         self.put_migration(Migration {

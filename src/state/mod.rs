@@ -1,12 +1,11 @@
-//! The replicated state and how commands change it.
+//! The replicated state machine: the cluster's objects, and how commands change them.
 //!
-//! Pure: `apply(state, entry) -> reply`, with no clock, randomness, I/O, task or hash-ordered
-//! iteration, so that every manager computes the same state from the same log. Time comes from the
-//! proposals and only ever grows. The state is a value with structural sharing: a clone costs a few
-//! reference counts, so readers, planners and the snapshot writer each hold a version of it and
-//! never block apply.
+//! Apply is a pure function, `apply(state, entry) -> reply`. It uses no clock, randomness, I/O, tasks or hash-ordered
+//! iteration, so every manager computes the same state from the same log. Time comes from the proposals and never goes
+//! backwards. The state uses structural sharing: a clone costs a few reference counts, so readers, planners and the
+//! snapshot writer each hold their own version and never block apply.
 //!
-//! Tables are the truth; indexes are derived from them, left out of snapshots and rebuilt on load.
+//! Tables are the source of truth. Indexes are derived from them, left out of snapshots and rebuilt on load.
 
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -55,6 +54,7 @@ mod pins;
 mod placement;
 mod pool;
 mod quota;
+mod reasons;
 mod recovery;
 mod replica;
 mod report;

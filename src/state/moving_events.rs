@@ -1,6 +1,6 @@
 //! The events of migrations, drains and pools.
 
-use super::{State, events::TypeAndReason};
+use super::{State, events::TypeAndReason, reasons::Reasons};
 use crate::model::{Container, DrainState, EventType, Migration, MigrationCause, MigrationStep, Pool};
 
 pub(super) fn of_migration(state: &State, old: Option<&Migration>, new: &Migration) -> Option<TypeAndReason> {
@@ -11,16 +11,17 @@ pub(super) fn of_migration(state: &State, old: Option<&Migration>, new: &Migrati
         _ if old.is_some() => return None,
         _ => {
             let (from, to) = (state.container_name(new.from), state.container_name(new.to));
+            let reasons = state.reasons();
             let cause = match new.cause {
                 MigrationCause::Operator => "an operator",
                 MigrationCause::Drain => "a drain",
                 MigrationCause::Rebalance => "a rebalance",
-                MigrationCause::Update => "a roll-out",
-                MigrationCause::Preemption => "a more important agent",
+                MigrationCause::Update => reasons.cause_rollout(),
+                MigrationCause::Preemption => reasons.cause_preemption(),
             };
             (
                 EventType::MigrationStarted,
-                format!("from `{from}` to `{to}`, for {cause}"),
+                reasons.migration_started(from, to, cause),
             )
         }
     };
@@ -30,17 +31,17 @@ pub(super) fn of_migration(state: &State, old: Option<&Migration>, new: &Migrati
     ))
 }
 
-pub(super) fn of_drain(old: Option<&Container>, new: &Container) -> Option<TypeAndReason> {
+pub(super) fn of_drain(old: Option<&Container>, new: &Container, reasons: Reasons) -> Option<TypeAndReason> {
     let (old, new) = (old.and_then(|old| old.drain.as_deref()), new.drain.as_deref());
     if old.map(|old| old.state) == new.map(|new| new.state) {
         return None;
     }
     let (what, reason) = match new.map(|new| (new.state, new.by_runner)) {
-        Some((DrainState::Draining, true)) => (EventType::Draining, "its runner is to end"),
-        Some((DrainState::Draining, false)) => (EventType::Draining, "its replicas are moved away"),
-        Some((DrainState::Paused, _)) => (EventType::DrainPaused, "it was not empty by the deadline"),
+        Some((DrainState::Draining, true)) => (EventType::Draining, reasons.drain_by_runner()),
+        Some((DrainState::Draining, false)) => (EventType::Draining, reasons.drain_started()),
+        Some((DrainState::Paused, _)) => (EventType::DrainPaused, reasons.drain_paused()),
         Some((DrainState::Drained, _)) => (EventType::Drained, "no replica is left"),
-        None => (EventType::Undrained, "it takes agents again"),
+        None => (EventType::Undrained, reasons.drain_lifted()),
     };
     Some((what, reason.into()))
 }

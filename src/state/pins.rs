@@ -21,7 +21,8 @@ impl State {
             .iter()
             .find(|(other, pin)| **other != id && known(pin))
         {
-            let why = format!("manager {id} has the key of manager {other}: each needs one of its own");
+            let why =
+                format!("manager {id} has the same key as manager {other}: each manager needs its own key");
             return Err(Rejection::Refused(why));
         }
         let pin = ManagerPin {
@@ -36,7 +37,10 @@ impl State {
     pub(super) fn pin_runner(&mut self, id: ContainerId, key: KeyPrint, ca: [u8; 32]) -> Decision {
         let container = self.known_container(id)?;
         if self.runner_pins.get(&id).is_some_and(|known| known.key != key) {
-            let why = format!("container `{}` is known by another key", container.name);
+            let why = format!(
+                "container `{}` is registered with a different key",
+                container.name
+            );
             return Err(Rejection::Refused(why));
         }
         let pin = RunnerPin {
@@ -52,15 +56,14 @@ impl State {
     pub(super) fn quarantine(&mut self, id: ContainerId) -> Decision {
         let known = self.known_container(id)?;
         let Some(pin) = self.runner_pins.get(&id).copied() else {
-            let why = format!("the key of container `{}` is not known", known.name);
+            let why = format!("no key is registered for container `{}`", known.name);
             return Err(Rejection::Refused(why));
         };
         let quarantined = true;
         self.runner_pins.insert(id, RunnerPin { quarantined, ..pin });
         if known.cordoned.is_none() {
             let mut cordoned = (*known).clone();
-            cordoned.cordoned =
-                Some("its runner was away until its certificate had ended, and waits to be let in".into());
+            cordoned.cordoned = Some(self.reasons().runner_quarantined().into());
             self.replace_container(&known, cordoned);
         }
         Ok(Outcome::Done)

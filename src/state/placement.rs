@@ -92,9 +92,9 @@ impl State {
 
     /// Gives the room of some placements to a more important replica, whose process starts once theirs have ended.
     pub(super) fn preempt(&mut self, Preemption { binding, victims }: &Preemption) -> Decision {
-        let outdated = || Rejection::Busy("the state has changed since this was planned".into());
+        let outdated = || Rejection::Busy("the state has changed since the preemption was planned".into());
         let spec = &self.agents.get(&binding.replica.agent).ok_or_else(outdated)?.spec;
-        let reason = format!("displaced by agent `{}`, which has a higher priority", spec.name);
+        let reason = self.reasons().preempted_by(&spec.name);
         // Whether the room is enough shows only afterwards.
         let mut tried = self.clone();
         for id in victims {

@@ -29,7 +29,7 @@ impl State {
                 if pool.deleted || spec.name != pool.spec.name {
                     let name = &pool.spec.name;
                     return Err(Rejection::Busy(format!(
-                        "pool `{name}` is being deleted, or the spec has another name"
+                        "pool `{name}` is being deleted, or the spec has a different name"
                     )));
                 }
                 self.knows_engines(spec)?;
@@ -43,7 +43,7 @@ impl State {
                 let pool = self.pool_to_change(*id, condition)?;
                 self.put_pool(Pool {
                     deleted: true,
-                    reason: "the pool is deleted".into(),
+                    reason: self.reasons().pool_deleting().into(),
                     ..pool
                 });
             }
@@ -85,7 +85,7 @@ impl State {
         let unknown = spec.engines.iter().find(|name| self.find_engine(name).is_none());
         unknown.map_or(Ok(()), |name| {
             Err(Rejection::Busy(format!(
-                "there is no engine `{name}`: `quorate engine ls` shows those that there are"
+                "there is no engine `{name}`: run `quorate engine ls` to list the engines"
             )))
         })
     }
@@ -101,7 +101,8 @@ impl State {
 
     fn step_pool(&mut self, pool: &mut Pool, step: &PoolStep) -> Result<(), Rejection> {
         let holds = |holds: bool| {
-            let outdated = || Rejection::Busy("the state has changed since this was planned".into());
+            let outdated =
+                || Rejection::Busy("the state has changed since the pool change was planned".into());
             holds.then_some(()).ok_or_else(outdated)
         };
         match step {
@@ -137,7 +138,8 @@ impl State {
                 }
                 match record {
                     Some(record) if is_empty => {
-                        self.end_placements(record.id, "its pool has given up its container", |_| true);
+                        let why = "the replica's container was removed by its pool";
+                        self.end_placements(record.id, why, |_| true);
                         self.drop_container(&record);
                     }
                     Some(record) if !is_retired(&record) => {

@@ -35,7 +35,7 @@ pub(super) fn room(count: usize, limit: usize, kind: ObjectKind) -> Result<(), R
         return Ok(());
     }
     Err(Rejection::Quota(format!(
-        "the cluster holds {count} {}, its bound: remove some first",
+        "the cluster has reached its limit of {count} {}: remove some first",
         kind.plural()
     )))
 }
@@ -69,7 +69,8 @@ impl State {
             return Ok(());
         }
         Err(Rejection::Quota(format!(
-            "the records of all containers together hold {total} bytes, over the bound of {MAX_CONTAINER_TOTAL_BYTES}: remove some first, or give them fewer labels"
+            "container records use {total} bytes in total, over the limit of {MAX_CONTAINER_TOTAL_BYTES}: \
+             remove some containers first, or give them fewer labels"
         )))
     }
 
@@ -77,10 +78,10 @@ impl State {
     pub(super) fn room_for_replicas(&self, old: usize, new: u32) -> Result<(), Rejection> {
         let total = self.index.replicas - old + new as usize;
         Err(Rejection::Quota(if !(1..=MAX_REPLICAS).contains(&new) {
-            format!("an agent has 1 to {MAX_REPLICAS} replicas, not {new}")
+            format!("an agent must have 1 to {MAX_REPLICAS} replicas, not {new}")
         } else if total > MAX_AGENTS {
             format!(
-                "all agents together would have {total} replicas, over the bound of {MAX_AGENTS}: scale some down first"
+                "the cluster would have {total} replicas, over the limit of {MAX_AGENTS}: scale some agents down first"
             )
         } else {
             return Ok(());
@@ -94,7 +95,8 @@ impl State {
             return Ok(());
         }
         Err(Rejection::Quota(format!(
-            "the specs of all agents together would hold {total} bytes, over the bound of {MAX_SPEC_TOTAL_BYTES}: delete agents first, or make specs smaller"
+            "agent specs would use {total} bytes in total, over the limit of {MAX_SPEC_TOTAL_BYTES}: \
+             delete agents first, or make specs smaller"
         )))
     }
 
@@ -105,7 +107,7 @@ impl State {
             return Ok(total);
         }
         Err(Rejection::Quota(format!(
-            "all configs together would hold {total} bytes, over the bound of {MAX_CONFIG_TOTAL_BYTES}: delete some first"
+            "configs would use {total} bytes in total, over the limit of {MAX_CONFIG_TOTAL_BYTES}: delete some first"
         )))
     }
 }

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use imbl::OrdSet;
 
-use super::{Index, State, quota::bounded};
+use super::{Index, State, quota::bounded, reasons::Reasons};
 use crate::model::{
     Agent, AgentId, AgentState, ContainerId, Desired, Placement, Replica, ReplicaId, Revision,
 };
@@ -113,25 +113,31 @@ impl State {
         let agent = self.agents.get(&id.agent)?;
         let replica = agent.replica(id.ordinal)?;
         let active = self.active(id).cloned();
-        Some(status(agent, id, replica, active))
+        Some(status(agent, id, replica, active, self.reasons()))
     }
 
     /// What is to be said of an agent's replicas now, in order.
     pub fn replicas(&self, agent: &Agent) -> Vec<ReplicaStatus> {
         let replicas = agent.replica_ids().zip(agent.replicas.iter());
         replicas
-            .map(|(id, replica)| status(agent, id, replica, self.active(id).cloned()))
+            .map(|(id, replica)| status(agent, id, replica, self.active(id).cloned(), self.reasons()))
             .collect()
     }
 }
 
-fn status(agent: &Agent, id: ReplicaId, replica: &Replica, active: Option<Arc<Placement>>) -> ReplicaStatus {
+fn status(
+    agent: &Agent,
+    id: ReplicaId,
+    replica: &Replica,
+    active: Option<Arc<Placement>>,
+    reasons: Reasons,
+) -> ReplicaStatus {
     let state = state_of(agent, id, replica, active.as_deref());
     let reason = match (&active, &replica.reason, state) {
         (Some(placement), ..) => placement.reason.as_str().into(),
         (None, _, AgentState::Paused) => "paused by an operator".into(),
         (None, Some(reason), _) => reason.clone(),
-        (None, None, AgentState::Pending) => "waits for a container".into(),
+        (None, None, AgentState::Pending) => reasons.replica_pending().into(),
         (None, None, _) => "stopped by an operator".into(),
     };
     ReplicaStatus {

@@ -46,7 +46,7 @@ pub(super) fn target(agent: &Agent, to: Option<Generation>) -> Result<&PastSpec,
     let name = &agent.spec.name;
     let missing = |what: &str| {
         Rejection::Busy(format!(
-            "agent `{name}` keeps no earlier generation {what}: `quorate agent history {name}` shows those it keeps"
+            "agent `{name}` has no earlier generation {what} in its history: run `quorate agent history {name}` to list them"
         ))
     };
     if let Some(to) = to {
@@ -67,9 +67,9 @@ pub(super) fn target(agent: &Agent, to: Option<Generation>) -> Result<&PastSpec,
         }
     }
     Err(match skipped {
-        None => missing("that ran something else"),
+        None => missing("that ran a different process"),
         Some(past) => Rejection::Busy(format!(
-            "agent `{name}` has nothing to roll back: generation {} is not known to work, and has been replaced already; \
+            "agent `{name}` has nothing to roll back: generation {} is not known to work, and has already been replaced; \
              use `--to` to choose a generation from `quorate agent history {name}`",
             past.generation
         )),

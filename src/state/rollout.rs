@@ -70,7 +70,7 @@ fn why_late(deadline: u64, unhealthy: Option<&ReplicaStatus>, obstacle: Option<S
             late.id.ordinal, late.reason
         ),
         None => format!(
-            "the next replica is not replaced after {deadline} s: {}",
+            "the next replica could not be replaced within {deadline} s: {}",
             obstacle?
         ),
     })
@@ -173,7 +173,8 @@ impl State {
             .placements_of(id)
             .filter(|one| one.role == PlacementRole::Active && self.move_is_due(one.replica, self.now));
         for placement in due.cloned().collect::<Vec<_>>() {
-            self.end_placement(&placement, Some("it is moved, as it kept crashing".into()));
+            let reason = self.reasons().rescheduled_after_crashes();
+            self.end_placement(&placement, Some(reason.into()));
         }
     }
 
@@ -214,10 +215,8 @@ impl State {
             .get(&placement.replica.agent)
             .map_or(0, |agent| agent.generation);
         self.note_replacement(placement.replica);
-        self.dismiss(
-            placement,
-            &format!("it is replaced by one of generation {generation}"),
-        );
+        let reason = self.reasons().replaced_by(generation);
+        self.dismiss(placement, &reason);
     }
 
     /// The roll-out has begun with one more replica.

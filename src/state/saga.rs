@@ -15,7 +15,11 @@
 
 use std::sync::Arc;
 
-use super::{State, fit::Applicant, quota::bounded};
+use super::{
+    State,
+    fit::{Applicant, Why},
+    quota::bounded,
+};
 use crate::model::{
     AgentState, Container, ContainerState, Migration, MigrationCause, MigrationStep, Millis, Placement,
     PlacementRole,
@@ -154,10 +158,8 @@ impl State {
         if done || now.since(migration.stepped_at).as_secs() < deadline {
             return Ok(done);
         }
-        Err(format!(
-            "it was not done after {deadline} s: {}",
-            self.awaited(migration)
-        ))
+        let awaited = self.awaited(migration);
+        Err(self.reasons().migration_timed_out(deadline, awaited))
     }
 
     /// What a migration waits for, or what became of it, for a person to read.
@@ -176,13 +178,11 @@ impl State {
             }
             MigrationStep::Prepare | MigrationStep::Verify => format!("in `{to}`: {says}"),
             MigrationStep::Freeze | MigrationStep::Release => format!("its process in `{from}` is stopping"),
-            MigrationStep::Undo => {
-                format!("it starts in `{from}` again once it has stopped there: {failure}")
-            }
+            MigrationStep::Undo => self.reasons().migration_undoing(from, failure),
             MigrationStep::Done if migration.from == migration.to => format!("replaced in `{to}`"),
             MigrationStep::Done => format!("moved from `{from}` to `{to}`"),
             MigrationStep::Undone => format!("not moved to `{to}`: {failure}"),
-            MigrationStep::Failed => format!("moved to `{to}`, and then: {failure}"),
+            MigrationStep::Failed => self.reasons().migration_failed(to, failure),
         }
     }
 }
@@ -191,7 +191,7 @@ impl State {
 fn live_target<'a>(state: &'a State, migration: &Migration) -> Result<&'a Arc<Placement>, String> {
     let agent = state.agents.get(&migration.replica.agent);
     if agent.is_none_or(|agent| !agent.wants(migration.replica.ordinal)) {
-        return Err("the replica has ended, or is not wanted any more".into());
+        return Err(state.reasons().replica_unwanted().into());
     }
     let to = || state.container_name(migration.to);
     match state.placements.get(&migration.target) {
@@ -199,7 +199,7 @@ fn live_target<'a>(state: &'a State, migration: &Migration) -> Result<&'a Arc<Pl
             Err(format!("in `{}`: {}", to(), target.reason))
         }
         Some(target) => Ok(target),
-        None => Err(format!("container `{}` is gone", to())),
+        None => Err(state.reasons().target_unavailable(to())),
     }
 }
 
@@ -212,23 +212,26 @@ fn fit_target<'a>(state: &'a State, migration: &Migration) -> Result<(&'a Placem
     }
     match state.containers.get(&migration.to) {
         Some(to) if to.state == ContainerState::Ready => Ok((target, to)),
-        _ => Err(format!(
-            "container `{}` is not heard from",
-            state.container_name(migration.to)
-        )),
+        _ => {
+            let name = state.container_name(migration.to);
+            Err(state.reasons().target_unresponsive(name))
+        }
     }
 }
 
 fn prepared(state: &State, migration: &Migration, now: Millis) -> Result<bool, String> {
     let (target, to) = fit_target(state, migration)?;
-    super::fit::open(to).map_err(|why| format!("container `{}` {why}", to.name))?;
+    super::fit::open(to).map_err(|why| match why {
+        Why::Unhealthy => state.reasons().target_unhealthy(&to.name),
+        _ => format!("container `{}` {why}", to.name),
+    })?;
     if migration.cause == MigrationCause::Update {
         let agent = state.agents.get(&migration.replica.agent);
         let rollout = agent.and_then(|agent| agent.rollout.as_ref());
         if target.restarts > 0 {
             return Err(target.reason.clone());
         } else if !rollout.is_some_and(|rollout| rollout.state.is_under_way()) {
-            return Err("its roll-out has stopped".into());
+            return Err(state.reasons().rollout_stopped().into());
         }
     }
     match state.placements.get(&migration.source) {
@@ -298,7 +301,7 @@ fn free_target(state: &mut State, migration: &Migration) {
 
 fn release_source(state: &mut State, migration: &Migration) {
     if let Some(source) = state.placements.get(&migration.source).cloned() {
-        let reason = format!("it moves to container `{}`", state.container_name(migration.to));
+        let reason = state.reasons().moving_to(state.container_name(migration.to));
         state.dismiss(&source, &reason);
     }
 }

@@ -70,7 +70,7 @@ impl State {
         condition.check(Some(self.known_secret(name)?.version))?;
         if let Some(agent) = self.readers(&InputKey::Secret(name.clone())).next() {
             return Err(Rejection::Busy(format!(
-                "agent `{}` names secret `{name}`: update or delete the agent first",
+                "agent `{}` uses secret `{name}`: update or delete the agent first",
                 agent.spec.name
             )));
         }
@@ -91,7 +91,7 @@ impl State {
     /// Refuses what was sealed with a key that was dropped while the command was on its way.
     fn readable(&self, sealed: &Sealed) -> Result<Sealed, Rejection> {
         let kept = self.authority.cas.iter().any(|ca| ca.fingerprint == sealed.key);
-        let replaced = || Rejection::Busy("the cluster's keys were just replaced: try again".into());
+        let replaced = || Rejection::Busy("the cluster's keys were just rotated: try again".into());
         kept.then(|| sealed.clone()).ok_or_else(replaced)
     }
 

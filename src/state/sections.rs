@@ -29,13 +29,13 @@ const BLOCK: usize = 64 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The bytes end too early, or can't be had.
-    #[error("it can't be read to its end")]
+    #[error("the snapshot is truncated or unreadable")]
     Io(#[from] io::Error),
     /// A section is not what was written.
-    #[error("its section `{0}` fails its checksum")]
+    #[error("snapshot section `{0}` fails its checksum")]
     Checksum(String),
     /// Rows that are none.
-    #[error("its section `{section}` does not decode")]
+    #[error("snapshot section `{section}` cannot be decoded")]
     Rows {
         /// Which section.
         section: String,
@@ -44,15 +44,15 @@ pub enum SnapshotError {
         source: postcard::Error,
     },
     /// It stands there twice, or is missing.
-    #[error("its section `{0}` is there twice, or missing")]
+    #[error("snapshot section `{0}` is duplicated or missing")]
     Count(String),
     /// What another version wrote.
     #[error(
-        "its section `{0}` was written by a newer version of Quorate, after that was finalized: upgrade this manager"
+        "snapshot section `{0}` was written by a newer version of Quorate after the cluster was finalized: upgrade this manager"
     )]
     Newer(String),
     /// Bytes behind the end.
-    #[error("it is longer than it should be")]
+    #[error("the snapshot has unexpected trailing data")]
     Trailing,
 }
 

@@ -60,7 +60,7 @@ impl Asking<'_> {
         let (starts, start) = (&known.starts, self.start);
         let overtaken = || {
             Err(Rejection::Busy(format!(
-                "more has become of the runner of container `{}` since it asked for this session",
+                "the runner state of container `{}` has changed since this session was requested",
                 known.name
             )))
         };
@@ -116,7 +116,8 @@ impl State {
         }
         Outcome::NotAdmitted {
             reason: format!(
-                "another start of the runner of container `{}` is not proven stopped: this one takes its place once it is",
+                "another runner process of container `{}` may still be running: \
+                 this process takes over once the other is confirmed stopped",
                 known.name
             ),
             retry: true,
@@ -133,15 +134,14 @@ impl State {
         let mut told = (**known).clone();
         told.starts.refused = boot;
         told.starts.rival = None;
-        told.cloned = Some(bounded(&format!(
-            "its runner's key exists twice: a second runner came with it from {host} and was refused"
-        )));
+        told.cloned = Some(bounded(&self.reasons().runner_key_duplicated(host)));
         if told != **known {
             self.replace_container(known, told);
         }
         Outcome::NotAdmitted {
             reason: format!(
-                "the key of container `{}` exists twice, and another runner has its place: if this one runs on a copy, remove its data directory and have it join anew",
+                "duplicate runner key: another runner already uses the key of container `{}`; if this runner was started \
+                 from a copy, remove its data directory and join again",
                 known.name
             ),
             retry: false,
@@ -152,7 +152,9 @@ impl State {
     pub(super) fn expose(&mut self, id: ContainerId, boot: u64, rival: u64) -> Decision {
         let known = self.known_container(id)?;
         if !known.holds(boot) {
-            return Err(Rejection::Busy(format!("{id} has no runner of this start")));
+            return Err(Rejection::Busy(format!(
+                "this process is not the current runner of container {id}"
+            )));
         }
         if let Some(came) = known.starts.rival.clone().filter(|came| came.boot == rival) {
             self.note_clone(&known, rival, &came.from);

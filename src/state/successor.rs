@@ -66,7 +66,10 @@ impl State {
             (!fits).then(|| {
                 (
                     at,
-                    format!("no container can take its successor (`{}`: {why})", home.name),
+                    format!(
+                        "no container can host the replacement replica (`{}`: {why})",
+                        home.name
+                    ),
                 )
             })
         })

@@ -70,7 +70,7 @@ impl State {
     fn admit_spec(&self, known: &Agent, spec: &AgentSpec) -> Result<(), Rejection> {
         if spec.name != known.spec.name {
             return Err(Rejection::Busy(format!(
-                "agent `{}` keeps its name: deploy `{}` as another agent",
+                "agent `{}` cannot be renamed: deploy `{}` as a separate agent",
                 known.spec.name, spec.name
             )));
         }

@@ -90,7 +90,7 @@ impl State {
         for dead in numbers.iter().filter_map(|number| self.dead_letters.get(number)) {
             let found = self.recipients(&dead.address);
             let found = found.map_err(|why| {
-                Rejection::Busy(format!("dead letter {} can't be sent again: {why}", dead.number))
+                Rejection::Busy(format!("dead letter {} cannot be resent: {why}", dead.number))
             })?;
             ways.extend(found.into_iter().next().map(|id| (dead.number, id)));
         }

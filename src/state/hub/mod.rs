@@ -1,21 +1,23 @@
-//! The hub's part of the state: mailboxes, dead letters, and the ids of what was sent.
+//! The hub's replicated state: mailboxes, dead letters, and the ids of sent messages.
 //!
 //! ```text
 //!  send ──> delayed ──> queued ──take──> taken ──ack──> gone
 //!                        │  ^              │
-//!            time to live│  └─ given back ─┤ nack, deadline, crash, move, an answer that was lost
+//!            time to live│  └── requeued ──┤ nack, deadline, crash, move, lost response
 //!                        v                 v
 //!                     dead letter <── no attempt left          resend ──> queued
 //! ```
 //!
-//! What holds:
+//! Guarantees:
 //!
-//! - A letter is handed out by an entry of the log. So each manager knows who has it, and that the next time is a duplicate.
-//! - One receiver at a time holds letters of a series, and it gets no more of them until it has settled those.
-//! - A letter leaves its mailbox by an acknowledgement, by a purge or as a dead letter, and the counts add up.
-//! - An entry does a bounded amount of [`Work`]. What is left over is asked for again.
+//! - Each delivery is a log entry. Every manager therefore knows which receiver holds a message, and that the next delivery
+//!   is a duplicate.
+//! - Messages with the same ordering key are held by one receiver at a time, which gets no more of them until it has
+//!   acknowledged or returned those it holds.
+//! - A message leaves its mailbox only by an acknowledgement, by a purge or as a dead letter, and the counters add up.
+//! - A log entry does a limited amount of [`Work`]. The remainder is requested again.
 //!
-//! It leaves out transient messages, and waiting.
+//! Transient messages and waiting for new messages are handled elsewhere.
 
 mod dead;
 mod discard;

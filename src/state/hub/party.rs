@@ -71,10 +71,10 @@ impl Correspondent {
     pub fn may_send(&self, to: &Address) -> Result<(), HubError> {
         let why = match (to, &self.spec) {
             (Address::Topic(topic), _) if topic.root() == CLUSTER_TOKEN => {
-                format!("only the cluster sends to the topics below `{CLUSTER_TOKEN}`: use another one")
+                format!("topics below `{CLUSTER_TOKEN}` are reserved for the cluster: use another topic")
             }
             (_, Some(spec)) if !spec.may_send(to) => format!(
-                "agent `{}` may not send to `{to}`: add that to `allow.send` of its spec",
+                "agent `{}` may not send to `{to}`: add the address to `allow.send` in its spec",
                 spec.name
             ),
             _ => return Ok(()),
@@ -115,7 +115,7 @@ impl State {
                 let (placement, agent) = known.ok_or_else(|| {
                     let epoch = stamp.epoch;
                     HubErrorKind::Fenced.because(format!(
-                        "epoch {epoch} is over: this process is not the replica any more"
+                        "epoch {epoch} is stale: this process is no longer the active replica"
                     ))
                 })?;
                 let (replica, sender) = (placement.replica, Sender::Replica(placement.replica));
@@ -179,7 +179,7 @@ impl State {
         match agent.ok_or_else(|| absent("agent", name))? {
             agent if listens(agent) => Ok(agent),
             _ => Err(HubErrorKind::NotListening.because(format!(
-                "agent `{name}` is stopped, and takes no messages: start it, or pause it to have them kept"
+                "agent `{name}` is stopped and accepts no messages: start it, or pause it to have messages queued"
             ))),
         }
     }
@@ -220,7 +220,7 @@ impl State {
         };
         if all.len() > MAX_RECIPIENTS {
             return Err(HubErrorKind::Quota.because(format!(
-                "`{to}` stands for more than {MAX_RECIPIENTS} mailboxes, which one message reaches at most: use several topics"
+                "`{to}` matches more than {MAX_RECIPIENTS} mailboxes, the limit for one message: use several topics"
             )));
         }
         all.retain(|id| self.owner(id).is_none_or(|agent| listens(agent)));

@@ -13,7 +13,6 @@ use super::{
     Correspondent, Mailbox, Work,
     mailbox::{Fate, Letter},
     party::Holder,
-    receive::CRASHED,
     room::FanOut,
     send::seconds,
 };
@@ -264,9 +263,10 @@ impl State {
             .into_iter()
             .flat_map(|mailbox| &mailbox.positions);
         let freed = positions.filter_map(|(stream, position)| Some((stream.clone(), failed(position)?)));
+        let crashed = SmolStr::new_static(self.reasons().receiver_exited());
         for (stream, failed) in freed.collect::<Vec<_>>() {
             self.change_position(id, &stream, |position, policy| {
-                position.give_back(failed.then_some(&CRASHED), policy)
+                position.give_back(failed.then_some(&crashed), policy)
             });
         }
     }

@@ -19,8 +19,6 @@ use crate::{
 /// What one answer hands out at most, but for its first letter, in bytes.
 const ANSWER_BYTES: u64 = 1 << 20;
 
-pub(super) const CRASHED: SmolStr = SmolStr::new_static("its receiver ended before it was acknowledged");
-
 /// An answer that is being filled.
 struct Taking {
     holder: Holder,
@@ -208,10 +206,11 @@ impl State {
         if all.is_empty() {
             return 0;
         }
+        let crashed = SmolStr::new_static(self.reasons().receiver_exited());
         self.change_mailbox(id, |mailbox, fates| {
             let each = all
                 .into_iter()
-                .map(|(series, failed)| mailbox.give_back(series, failed.then_some(&CRASHED), fates));
+                .map(|(series, failed)| mailbox.give_back(series, failed.then_some(&crashed), fates));
             each.sum()
         })
     }

@@ -116,19 +116,21 @@ impl State {
             .filter(|_| self.fits_cluster(id, message, fan_out))
         else {
             return HubErrorKind::MailboxFull.because(format!(
-                "all mailboxes together hold {MAX_HUB_BYTES} bytes at most, and the last {KEPT_FOR_SMALL} only where little waits: `quorate hub mailbox` shows who holds them"
+                "all mailboxes together are limited to {MAX_HUB_BYTES} bytes, of which the last {KEPT_FOR_SMALL} are reserved \
+                 for nearly empty mailboxes: run `quorate hub mailbox` to see their usage"
             ));
         };
         let (policy, used, dead) = (self.policy_of(id), self.usage_of(id), self.dead_letters_of(id));
         let weight = message.post.weight();
         if weight > policy.max_bytes.into() {
             return HubErrorKind::TooLarge.because(format!(
-                "it takes {weight} bytes, and the mailbox of `{address}` holds {} in all: raise `mailbox.max_bytes`",
+                "the message needs {weight} bytes, but the mailbox of `{address}` is limited to {}: raise `mailbox.max_bytes`",
                 policy.max_bytes
             ));
         }
         HubErrorKind::MailboxFull.because(format!(
-            "the mailbox of `{address}` holds {} messages of {} bytes, {} of them dead letters; `mailbox.max_messages` is {} and `mailbox.max_bytes` is {}: wait for its receiver, purge its dead letters, or raise the bound",
+            "the mailbox of `{address}` holds {} messages ({} bytes), {} of them dead letters; `mailbox.max_messages` is {} \
+             and `mailbox.max_bytes` is {}: wait for its receiver, purge its dead letters, or raise the limit",
             used.messages, used.bytes, dead.messages, policy.max_messages, policy.max_bytes
         ))
     }

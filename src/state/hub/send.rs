@@ -68,7 +68,7 @@ impl State {
                 match self.accepted_before(who.sender, &post.id) {
                     Some(first) => Ok(first),
                     None if post.blob.is_some() && stored < self.collected => Err(HubErrorKind::Unavailable
-                        .because("its payload was stored too long ago: send it again")),
+                        .because("the payload was uploaded too long ago: send it again")),
                     None => self
                         .accept(who, post, work)
                         .inspect(|accepted| self.remember(who.sender, accepted)),
@@ -182,7 +182,7 @@ impl State {
             .filter(|(_, letter)| letter.message.post.kind == MessageKind::Request);
         request.map(|(id, letter)| (id, letter.message.clone())).ok_or_else(|| {
             HubErrorKind::NotFound.because(format!(
-                "no request {number} waits for this receiver's reply: it was answered, acknowledged or has expired"
+                "request {number} is not waiting for a reply from this receiver: it was replied to, acknowledged or has expired"
             ))
         })
     }

@@ -81,17 +81,20 @@ impl State {
         remove: &[TopicPattern],
     ) -> Result<Vec<TopicPattern>, HubError> {
         let (Some(id), Some(spec)) = (who.mailboxes.last(), &who.spec) else {
-            return Err(HubErrorKind::Invalid.because("an inbox subscribes to what its `PUT` says"));
+            return Err(
+                HubErrorKind::Invalid.because("the subscriptions of an inbox can only be set with `PUT`")
+            );
         };
         if let Some(topics) = add.iter().find(|topics| !spec.may_read(topics)) {
             return Err(HubErrorKind::Forbidden.because(format!(
-                "agent `{}` may not subscribe to `{topics}`: add that to `allow.read` of its spec",
+                "agent `{}` may not subscribe to `{topics}`: add the pattern to `allow.read` in its spec",
                 spec.name
             )));
         }
         if let Some(topics) = remove.iter().find(|topics| spec.subscribe.contains(topics)) {
-            return Err(HubErrorKind::Invalid
-                .because(format!("its spec subscribes to `{topics}`: take it out there")));
+            return Err(HubErrorKind::Invalid.because(format!(
+                "the subscription to `{topics}` is set in the agent's spec: remove it there"
+            )));
         }
         let before = self.mailbox(id).map(|one| one.chosen.clone()).unwrap_or_default();
         let added = add.iter().filter(|topics| !spec.subscribe.contains(topics));
@@ -115,12 +118,12 @@ impl State {
         let more = after.saturating_sub(before);
         if more > 0 && after > MAX_SUBSCRIPTIONS {
             return Err(format!(
-                "a mailbox has {MAX_SUBSCRIPTIONS} subscriptions at most: use wildcards"
+                "a mailbox can have at most {MAX_SUBSCRIPTIONS} subscriptions: use wildcards"
             ));
         }
         if more > 0 && self.index.hub.subscribers.len() + more > MAX_SUBSCRIPTIONS_IN_ALL {
             return Err(format!(
-                "the cluster has {MAX_SUBSCRIPTIONS_IN_ALL} subscriptions at most: use wildcards"
+                "the cluster can have at most {MAX_SUBSCRIPTIONS_IN_ALL} subscriptions: use wildcards"
             ));
         }
         Ok(())

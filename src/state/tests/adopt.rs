@@ -55,7 +55,7 @@ fn an_adopted_runner_joins_with_its_token_and_takes_its_containers_record() {
     bench.connect(id, 7, Some("ab")).unwrap();
     let adoption = bench.container(id).adoption.as_ref().unwrap();
     assert!(adoption.adopted && adoption.token.is_none());
-    assert_eq!(adoption.reason, "a manager has brought its runner in");
+    assert_eq!(adoption.reason, "the runner was started by a manager");
     assert!(matches!(adopt(&mut bench, id, 2, true), Err(Rejection::Busy(_))));
 }
 
@@ -88,7 +88,7 @@ fn the_token_of_an_adoption_is_good_for_its_container_alone() {
     for elsewhere in [Some("cd"), Some("ef"), None] {
         let refused = enroll(elsewhere);
         assert!(
-            matches!(&refused, Err(Rejection::Refused(why)) if why.contains("`ab` alone")),
+            matches!(&refused, Err(Rejection::Refused(why)) if why.contains("only valid in container `ab`")),
             "{refused:?}"
         );
     }
@@ -149,7 +149,7 @@ fn a_runner_that_is_heard_again_needs_no_token() {
     bench.judge(id, ContainerState::Ready, false).unwrap();
     assert_eq!(tokens(&bench), [1]);
     let adoption = bench.container(id).adoption.as_ref().unwrap();
-    assert_eq!(adoption.reason, "a manager has brought its runner in");
+    assert_eq!(adoption.reason, "the runner was started by a manager");
 }
 
 #[test]

@@ -8,7 +8,7 @@ impl StateBench {
         self.apply(Command::Cluster(command))
     }
 
-    fn open_breaker(&mut self) -> Result {
+    pub(super) fn open_breaker(&mut self) -> Result {
         let version = self.state.breaker().version;
         self.open_breaker_as(TERM, version)
     }
@@ -50,14 +50,19 @@ fn while_the_breaker_is_open_silence_makes_nobody_lost() {
     bench.judge(3, Lost, false).unwrap();
     bench.open_breaker().unwrap();
     assert!(bench.container(1).reason.contains("unknown"));
-    assert_eq!(bench.container(2).reason, "its session is open");
+    assert_eq!(bench.container(2).reason, "the runner is connected");
 
     for (id, fenced) in [(1, false), (1, true), (2, true), (3, true)] {
         let refused = bench.judge(id, Lost, fenced);
         assert!(matches!(refused, Err(Rejection::Busy(_))), "{id}: {refused:?}");
     }
     bench.judge(2, Suspect, false).unwrap();
-    assert!(bench.container(2).reason.starts_with("silent; whether"));
+    assert!(
+        bench
+            .container(2)
+            .reason
+            .starts_with("silent; its status is unknown")
+    );
     bench.judge(2, Ready, false).unwrap();
     assert_eq!(bench.container(2).reason, "silent", "the judge's own words");
 

@@ -249,7 +249,7 @@ fn an_approved_candidate_becomes_its_own_record_and_no_other() {
         vec![],
     );
     let other_key = bench.approve(2, "bb", 20);
-    assert!(matches!(&other_key, Err(Rejection::Busy(why)) if why.contains("another key now, aa")));
+    assert!(matches!(&other_key, Err(Rejection::Busy(why)) if why.contains("a different key, aa")));
     assert!(matches!(bench.approve(1, "aa", 20), Err(Rejection::Busy(_))));
     assert!(matches!(bench.approve(2, "", 20), Err(Rejection::Busy(_))));
     assert_eq!(

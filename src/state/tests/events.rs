@@ -138,7 +138,7 @@ fn who_takes_a_name_over_comes_after_whose_it_was() {
             bench.lines(before),
             ["container db: Removed", "container db: Registered"]
         );
-        assert_eq!(bench.told(before)[0].reason, "another runner has taken its place");
+        assert_eq!(bench.told(before)[0].reason, "replaced by another runner");
     }
 }
 

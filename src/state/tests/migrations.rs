@@ -211,10 +211,10 @@ fn a_move_that_can_not_be_made_is_refused_with_its_reason() {
     };
     refused(&mut bench, 9, "no such container");
     refused(&mut bench, 4, "is cordoned");
-    refused(&mut bench, 5, "no room");
-    refused(&mut bench, 1, "in container `c1` already");
+    refused(&mut bench, 5, "insufficient capacity");
+    refused(&mut bench, 1, "already in container `c1`");
     bench.apply(bench.moving(replica(1), 2)).unwrap();
-    refused(&mut bench, 3, "being moved already");
+    refused(&mut bench, 3, "already being moved");
     assert_eq!(finish(&mut bench), (Done, Some(2)));
     assert!(matches!(bench.apply(cancelling(&bench)), Err(Rejection::Busy(_))));
 }

@@ -33,6 +33,7 @@ mod moving_bench;
 mod moving_commands;
 mod moving_property;
 mod property;
+mod reasons;
 mod records;
 mod replay;
 mod requests;

@@ -93,7 +93,10 @@ fn a_runner_that_another_one_has_followed_never_comes_back() {
     let known = bench.container(1);
     assert_eq!(known.boot, 2);
     let why = known.cloned.as_deref().unwrap();
-    assert!(why.contains("exists twice") && why.contains("10.0.0.3"), "{why}");
+    assert!(
+        why.contains("duplicate runner key") && why.contains("10.0.0.3"),
+        "{why}"
+    );
     // Whoever joins anew has another key.
     assert_eq!(
         bench.enroll(9, "web", None),
