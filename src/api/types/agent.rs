@@ -18,44 +18,44 @@ use crate::{
 /// What stands in place of a value that is not shown.
 pub const HIDDEN: &str = "(hidden)";
 
-/// An agent.
+/// An agent and its current status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgentView {
-    /// Its id.
+    /// The agent's id.
     pub id: AgentId,
-    /// Its name.
+    /// The agent's name.
     pub name: Name,
-    /// The revision of its last change; the ETag.
+    /// The revision of the agent's last change; also the ETag.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// The state of the replica that needs attention most: it is `running` only if none waits, starts or has failed.
+    /// The state of the replica that most needs attention. It is `running` only if no replica is waiting, starting or failed.
     pub state: AgentState,
-    /// Why it is in this state, and what to do. Why it waits is found out when it is read, and may change without a new
-    /// version.
+    /// The reason for the state, and what to do about it. The reason for a wait is computed on each read, so it may change
+    /// without a new version.
     pub reason: String,
-    /// What the operator wants: `running`, `paused`, `stopped` or `removed`.
+    /// The desired state: `running`, `paused`, `stopped` or `removed`.
     pub desired: Desired,
-    /// Counts the changes of its spec, from 1.
+    /// The generation of the spec. It starts at 1 and increases with each change of the spec.
     #[schema(value_type = u64)]
     pub generation: Generation,
-    /// Where its first replica is placed.
+    /// The container in which the first replica is placed.
     pub container: Option<ContainerId>,
     /// The name of that container.
     pub container_name: Option<Name>,
-    /// The revision that placed its first replica: the fencing token.
+    /// The fencing token of the first replica: the revision at which it was placed.
     #[schema(value_type = u64)]
     pub epoch: Revision,
-    /// How often its replicas' processes were started again in their placements.
+    /// The total number of process restarts in the replicas' current placements.
     pub restarts: u32,
-    /// How many replicas are in which state.
+    /// The number of replicas by state.
     pub counts: ReplicaCounts,
-    /// Its last roll-out.
+    /// The most recent rollout.
     pub rollout: Option<Arc<Rollout>>,
-    /// Its replicas, in order.
+    /// The replicas, ordered by ordinal.
     pub replicas: Vec<ReplicaView>,
-    /// When it was deployed.
+    /// When the agent was deployed.
     pub deployed_at: Millis,
-    /// What to run. The values in `env` are `(hidden)` for who may not change agents.
+    /// The agent's spec. The values in `env` are `(hidden)` unless the caller may change agents.
     pub spec: Arc<AgentSpec>,
 }
 
@@ -126,30 +126,30 @@ impl AgentView {
     }
 }
 
-/// One of an agent's numbered copies, and its placement.
+/// A replica (one numbered instance of an agent) and its placement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplicaView {
-    /// Which copy, from 1.
+    /// The replica's number, starting at 1.
     pub ordinal: u32,
-    /// The id of its placement; null where it has none.
+    /// The id of the replica's placement; null if the replica is not placed.
     pub placement: Option<PlacementId>,
-    /// Where it is placed.
+    /// The container in which the replica is placed.
     pub container: Option<ContainerId>,
     /// The name of that container.
     pub container_name: Option<Name>,
-    /// The revision of its last placement: the fencing token.
+    /// The fencing token: the revision at which the replica was last placed.
     #[schema(value_type = u64)]
     pub epoch: Revision,
-    /// Which generation of the spec its placement runs; null where it has none.
+    /// The generation of the spec that the replica runs; null if the replica is not placed.
     #[schema(value_type = Option<u64>)]
     pub generation: Option<Generation>,
-    /// What was last observed.
+    /// The last observed state.
     pub state: AgentState,
-    /// Why it is in this state.
+    /// The reason for the state.
     pub reason: String,
-    /// How often its process was started again in this placement.
+    /// The number of process restarts in the current placement.
     pub restarts: u32,
-    /// The exit code of a process that ended for good; 128 and its number for a signal.
+    /// The exit code of a process that has exited and will not be restarted; 128 plus the signal number if a signal killed it.
     pub exit_code: Option<u8>,
 }
 
@@ -204,35 +204,35 @@ pub struct PlacementView {
     pub replicas: BTreeMap<u32, (ContainerId, Revision)>,
 }
 
-/// Why a container would or would not get an agent.
+/// The reason why an agent can or cannot be placed in a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Explained {
-    /// The container.
+    /// The container's id.
     pub container: ContainerId,
-    /// Its name.
+    /// The container's name.
     pub container_name: Option<Name>,
-    /// Whether it has the agent, or could take it now.
+    /// Whether the container already hosts the agent, or could accept it now.
     pub fits: bool,
-    /// Why, for a person to act on.
+    /// A human-readable explanation.
     pub verdict: String,
-    /// The same for programs: `verdict` is `here`, `fits`, `not_ready`, `cordoned`, `drained`, `unhealthy`, `mismatch`,
-    /// `no_room`, `anti_affinity` or `port_taken`; beside it stands what was looked at.
+    /// The machine-readable explanation. Its `verdict` is `here`, `fits`, `not_ready`, `cordoned`, `drained`, `unhealthy`,
+    /// `mismatch`, `no_room`, `anti_affinity` or `port_taken`; the other fields are the values that were checked.
     #[schema(value_type = Object)]
     pub why: serde_json::Value,
 }
 
-/// How many of an agent's replicas are in which state.
+/// The number of an agent's replicas by state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplicaCounts {
-    /// Those that wait for a container, and not for long yet.
+    /// Replicas that are waiting for a container and are not yet considered unschedulable.
     pub pending: usize,
-    /// Those that are running, and so have passed their health check.
+    /// Replicas that are running, and so have passed their health check.
     pub running: usize,
-    /// Those that are placed with the spec of now.
+    /// Replicas that are placed with the current spec.
     pub updated: usize,
-    /// Those that crashed wherever they were tried.
+    /// Replicas that crashed in every container in which they were tried.
     pub crash_loop: usize,
-    /// Those that have waited for long.
+    /// Replicas that have been waiting for a container for a long time.
     pub unschedulable: usize,
 }
 
@@ -264,17 +264,17 @@ fn urgency(state: AgentState) -> u8 {
     }
 }
 
-/// One of an agent's specs.
+/// One generation of an agent's spec.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GenerationView {
-    /// Its generation.
+    /// The generation number.
     #[schema(value_type = u64)]
     pub generation: Generation,
-    /// When the next one replaced it; null for the spec of now.
+    /// When the next generation replaced this one; null for the current spec.
     pub until: Option<Millis>,
-    /// How many replicas are placed with it.
+    /// The number of replicas that are placed with this generation.
     pub placed: usize,
-    /// The spec. The values in `env` are `(hidden)` for who may not change agents.
+    /// The spec. The values in `env` are `(hidden)` unless the caller may change agents.
     pub spec: Arc<AgentSpec>,
 }
 
@@ -288,48 +288,48 @@ pub fn hide_environment(spec: &mut Arc<AgentSpec>) {
     }
 }
 
-/// Another number of replicas.
+/// A request to change the number of replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScaleRequest {
-    /// How many there are to be.
+    /// The desired number of replicas.
     #[schema(minimum = 1, maximum = 1000)]
     pub replicas: u32,
 }
 
-/// A return to an earlier spec.
+/// A request to roll back to an earlier spec.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
-    /// Whose spec; that of the last generation that worked and ran something else when absent.
+    /// The generation to restore. Defaults to the most recent generation that worked and ran something different.
     #[schema(value_type = Option<u64>)]
     pub generation: Option<Generation>,
 }
 
-/// What a change would lead to. Nothing was changed.
+/// The predicted result of a change. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DryRun {
-    /// The agent right after the change, with its waiting replicas placed; null when it would be gone.
+    /// The agent immediately after the change, with its pending replicas placed; null if the agent would be removed.
     pub agent: Option<AgentView>,
-    /// How many of its processes would be stopped, at once or in the course of a roll-out.
+    /// The number of processes that would be stopped, immediately or during a rollout.
     pub stops: usize,
-    /// Why containers would or would not get it; the first hundred.
+    /// The reasons why the agent can or cannot be placed in each container, for the first 100 containers.
     pub explanation: Vec<Explained>,
 }
 
 /// A line of a replica's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LogLine {
-    /// When it was written.
+    /// When the line was written.
     pub at: Millis,
-    /// Who wrote it.
+    /// The source of the line.
     pub source: OutputSource,
-    /// Without its end. Bytes that are not UTF-8 are replaced.
+    /// The text, without the line terminator. Bytes that are not valid UTF-8 are replaced.
     pub text: String,
-    /// Its bytes in base64, where they are not UTF-8.
+    /// The raw bytes in base64; present only if they are not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub base64: Option<String>,
-    /// Whether it goes on in the next line of its source.
+    /// Whether the line continues in the next entry from the same source.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
 }

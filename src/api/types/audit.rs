@@ -11,36 +11,36 @@ use crate::{
     state::{AuditRecord, State},
 };
 
-/// A change that somebody has made through the API, or something that the hub has refused to a runner.
+/// An audit record: a change made through the API, or a runner's request that the hub denied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AuditView {
     /// The revision of the change.
     #[schema(value_type = u64)]
     pub revision: Revision,
-    /// When, by the leader's clock.
+    /// The time of the change, by the leader's clock.
     pub at: Millis,
-    /// The API token that was shown.
+    /// The id of the API token that was used.
     pub token: Option<TokenId>,
-    /// The name that it had.
+    /// The token's name at that time.
     pub token_name: Option<Name>,
-    /// The role that it had.
+    /// The token's role at that time.
     pub role: Option<Role>,
-    /// The container whose runner was refused.
+    /// The container whose runner was denied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<ContainerId>,
-    /// The name that it has now.
+    /// The current name of that container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container_name: Option<Name>,
-    /// The address that the request came from.
+    /// The source address of the request.
     #[schema(value_type = Option<String>)]
     pub from: Option<IpAddr>,
-    /// What was done, by its `operationId` in this description, such as `tokens.revoke`. Changes of the managers themselves
-    /// and of engines' networks are noted before they are tried. Refusals of the hub begin with `hub.refused`.
+    /// The operation, by its `operationId` in this API description, such as `tokens.revoke`. Changes to the managers themselves
+    /// and to engine networks are recorded before they are attempted. Operations that the hub denied start with `hub.refused`.
     pub operation: String,
-    /// The id of what it was done to; null for configs, and for what concerns the whole cluster. In a refusal it is the
-    /// target that was refused, or else the placement that was spoken for.
+    /// The id of the affected object; null for configs and for cluster-wide operations. For a denial, this is the denied target,
+    /// or else the placement on whose behalf the request was made.
     pub object: Option<String>,
-    /// The name of that. In a refusal it is that of the agent which was spoken for.
+    /// The name of the affected object. For a denial, this is the agent on whose behalf the request was made.
     pub name: Option<Name>,
 }
 

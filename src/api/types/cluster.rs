@@ -5,95 +5,97 @@ use utoipa::ToSchema;
 
 use crate::model::{Breaker, ManagerId, MassSilence, Millis, Revision};
 
-/// The cluster as one manager sees it.
+/// The status of the cluster, as seen by one manager.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
-    /// What all checkpoints take.
+    /// The storage used by all checkpoints.
     #[serde(default)]
     pub blobs: super::BlobUsage,
-    /// The cluster's id; null until it is bootstrapped.
+    /// The cluster's id; null until the cluster is bootstrapped.
     pub cluster_id: Option<String>,
-    /// The manager that answers.
+    /// The manager that served this request.
     #[schema(value_type = u64)]
     pub answered_by: ManagerId,
-    /// Who leads, as far as the answering manager knows.
+    /// The leader, as far as the responding manager knows.
     #[schema(value_type = Option<u64>)]
     pub leader: Option<ManagerId>,
-    /// The term.
+    /// The current Raft term.
     pub term: u64,
-    /// What the answering manager has applied.
+    /// The last revision that the responding manager has applied.
     #[schema(value_type = u64)]
     pub revision: Revision,
-    /// The cluster version: what came with a later one is not used before the cluster is finalized at it.
+    /// The cluster version. Features of a later version are not used until the cluster is finalized at that version.
     #[serde(default)]
     pub version: u16,
     /// All managers.
     pub managers: Vec<ManagerView>,
-    /// Why no container is lost by silence just now; null while the breaker is closed.
+    /// Details of the open circuit breaker, which stops missed heartbeats from marking containers as lost; null while it is
+    /// closed.
     pub breaker: Option<MassSilenceView>,
     /// The cluster's CA.
     #[serde(default)]
     pub ca: Option<CaView>,
-    /// How the answering manager gets on with Redis; null where none is configured.
+    /// The status of the responding manager's Redis cache; null if Redis is not configured.
     #[serde(default)]
     pub cache: Option<CacheView>,
 }
 
-/// The cluster's CA as one manager sees it.
+/// The cluster's CA, as seen by one manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CaView {
-    /// SHA-256 of its certificate, by which join tokens name it.
+    /// The SHA-256 of the CA certificate. Join tokens identify the CA by this value.
     pub fingerprint: String,
-    /// When it ends.
+    /// When the CA certificate expires.
     pub ends_at: Millis,
-    /// When the certificate that the answering manager shows ends. It is renewed months before.
+    /// When the responding manager's own certificate expires. It is renewed months in advance.
     pub manager_ends_at: Millis,
-    /// How many CAs before it still count: not all runners have got a certificate of this one yet.
+    /// The number of earlier CAs that are still trusted because some runners have no certificate from the current CA yet.
     pub earlier: usize,
-    /// How many runners those are. One that is away is waited for until its certificate has ended, a day at most.
+    /// The number of runners that still need a certificate from the current CA. The cluster waits for a disconnected runner until
+    /// its certificate expires, at most one day.
     pub runners_to_renew: usize,
-    /// Why another one is about to take over; null where none is.
+    /// The reason why the CA is about to be replaced; null if no replacement is pending.
     pub replacing: Option<String>,
 }
 
-/// The cluster's CA, with what clients check managers by.
+/// The cluster's CA, with the certificate that clients use to verify managers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CaCertificate {
-    /// The CA.
+    /// The status of the CA.
     pub ca: CaView,
-    /// Its certificate, PEM.
+    /// The CA certificate in PEM format.
     pub certificate: String,
 }
 
-/// Redis as one manager sees it.
+/// The status of the Redis cache, as seen by one manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CacheView {
-    /// Whether cached reads of this manager go there.
+    /// Whether this manager serves cached reads from Redis.
     pub connected: bool,
-    /// What this manager does about the projection: `following` another manager, which leads, or `connecting`,
-    /// `filling`, `current` or `down`.
+    /// The status of the projection (the copy of the state in Redis): `following` if another manager is the leader, otherwise
+    /// `connecting`, `filling`, `current` or `down`.
     pub projection: String,
-    /// What Redis is known to show, on the leader.
+    /// The revision that Redis is known to reflect; reported by the leader only.
     #[schema(value_type = Option<u64>)]
     pub revision: Option<Revision>,
-    /// Why the projection is not current; empty where it is.
+    /// The reason why the projection is not current; empty if it is current.
     pub detail: String,
 }
 
-/// The breaker: whether so many containers are silent at once that silence means nothing.
+/// The circuit breaker. It opens when too many containers miss heartbeats at once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BreakerView {
-    /// Whether it is open, so that no container is lost by silence.
+    /// Whether the circuit breaker is open. While it is, missed heartbeats do not mark a container as lost.
     pub open: bool,
-    /// The revision of its last change, 0 if there was none; the ETag.
+    /// The revision of the last change, or 0 if there was none; also the ETag.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// The revision at which it was last closed or lifted, 0 if never.
+    /// The revision at which the circuit breaker was last closed or lifted; 0 if never.
     #[schema(value_type = u64)]
     pub settled: Revision,
-    /// What opened it; null while it is closed.
+    /// The failure that opened the circuit breaker; null while it is closed.
     pub silence: Option<MassSilenceView>,
-    /// How many containers are suspect now.
+    /// The number of containers that are currently suspect.
     pub suspect: usize,
 }
 
@@ -110,16 +112,16 @@ impl BreakerView {
     }
 }
 
-/// What opened the breaker.
+/// The failure that opened the circuit breaker: many containers became unresponsive at once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MassSilenceView {
-    /// How many containers had fallen silent.
+    /// The number of containers that were unresponsive.
     pub silent: u32,
-    /// Of how many.
+    /// The total number of containers that were considered.
     pub fleet: u32,
-    /// Why it opened.
+    /// The reason why the circuit breaker opened.
     pub reason: String,
-    /// When it opened.
+    /// When the circuit breaker opened.
     pub opened_at: Millis,
 }
 
@@ -134,54 +136,55 @@ impl From<&MassSilence> for MassSilenceView {
     }
 }
 
-/// One manager as another one sees it.
+/// The status of a manager, as seen by the responding manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ManagerView {
-    /// Its id, never given out twice.
+    /// The manager's id. Ids are never reused.
     #[schema(value_type = u64)]
     pub id: ManagerId,
-    /// Where its API is, `host:port`.
+    /// The API address, as `host:port`.
     pub api: String,
-    /// Where other managers reach it.
+    /// The address that other managers connect to.
     pub peer: String,
-    /// Where runners reach it.
+    /// The address that runners connect to.
     pub session: String,
-    /// Whether it votes; a learner only copies the log.
+    /// Whether the manager is a voter. A learner only replicates the log.
     pub voter: bool,
-    /// Whether it leads, as far as the answering manager knows.
+    /// Whether the manager is the leader, as far as the responding manager knows.
     #[serde(default)]
     pub leader: bool,
-    /// Whether it answers now and knows a leader. Where its answer is late: whether the leader heard from it lately.
+    /// Whether the manager currently responds and knows a leader. If its response is late: whether the leader has heard from it
+    /// recently.
     pub healthy: bool,
-    /// Why it is not healthy; null where it is.
+    /// The reason why the manager is unhealthy; null if it is healthy.
     #[serde(default)]
     pub reason: Option<String>,
-    /// Whether it has answered for this status. Otherwise `release`, `certificate_ends_at` and `disk` are null.
+    /// Whether the manager responded to this status query. If not, `release`, `certificate_ends_at` and `disk` are null.
     #[serde(default)]
     pub answered: bool,
-    /// The revision that it has applied. Where it has not answered: the last one that it was known to hold.
+    /// The last revision that the manager has applied or, if it did not respond, the last one that it was known to have.
     #[schema(value_type = Option<u64>)]
     pub applied: Option<Revision>,
-    /// The last cluster version that its program speaks; null until the answering manager has heard it.
+    /// The highest cluster version that the manager's binary supports; null until the responding manager has learned it.
     #[serde(default)]
     pub version: Option<u16>,
-    /// The release of its program, such as `1.2.0`.
+    /// The release of the manager's binary, such as `1.2.0`.
     #[serde(default)]
     pub release: Option<String>,
-    /// When the certificate that it shows ends. It is renewed months before.
+    /// When the manager's certificate expires. It is renewed months in advance.
     #[serde(default)]
     pub certificate_ends_at: Option<Millis>,
-    /// The disk of its log and its snapshots.
+    /// The disk that stores the manager's log and snapshots.
     #[serde(default)]
     pub disk: Option<DiskView>,
-    /// What it has of the bytes of checkpoints.
+    /// The checkpoint data stored on the manager.
     #[serde(default)]
     pub blobs: Option<super::BlobCounts>,
-    /// What it has left of its disk or its memory, where that is too little to take more; null otherwise.
+    /// The manager's remaining disk space or memory, if that is too low to accept more data; null otherwise.
     #[serde(default)]
     pub no_room: Option<String>,
-    /// How many milliseconds its wall clock is ahead of most managers', negative where it is behind; null until the
-    /// answering manager has heard of most of them.
+    /// The offset of the manager's wall clock from that of the majority, in milliseconds: positive if ahead, negative if behind.
+    /// Null until the responding manager has heard from a majority.
     #[serde(default)]
     pub clock_ahead: Option<i64>,
 }
@@ -189,49 +192,49 @@ pub struct ManagerView {
 /// A manager's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DiskView {
-    /// What the manager may still fill.
+    /// The free space available to the manager, in bytes.
     pub free_bytes: u64,
-    /// All of it.
+    /// The total size, in bytes.
     pub size_bytes: u64,
 }
 
-/// What became of finalizing.
+/// The result of finalizing an upgrade.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Finalized {
-    /// What the answering manager has applied.
+    /// The last revision that the responding manager has applied.
     #[schema(value_type = u64)]
     pub revision: Revision,
-    /// The cluster version now.
+    /// The current cluster version.
     pub version: u16,
-    /// The cluster version before; the same when there was nothing to do.
+    /// The previous cluster version; equal to `version` if there was nothing to do.
     pub before: u16,
 }
 
-/// Whether all is well, check by check.
+/// The results of the cluster's health checks.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Health {
-    /// Whether every check is.
+    /// Whether all checks passed.
     pub healthy: bool,
     /// The checks.
     pub checks: Vec<Check>,
 }
 
-/// One check.
+/// The result of one health check.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Check {
-    /// What is checked. A check that finds several things wrong stands once for each.
+    /// The name of the check. A check that finds several problems is listed once for each.
     pub name: String,
-    /// Whether it is well.
+    /// Whether the check passed.
     pub healthy: bool,
-    /// What was found, and what to do where it is not well.
+    /// What the check found and, if it failed, what to do.
     pub detail: String,
 }
 
-/// Asks for another leader.
+/// A request to transfer leadership.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
-    /// Who shall lead; the voter that is furthest ahead when absent.
+    /// The manager that should become the leader. Defaults to the most up-to-date voter.
     #[serde(default)]
     #[schema(value_type = Option<u64>)]
     pub to: Option<ManagerId>,

@@ -5,39 +5,39 @@ use utoipa::ToSchema;
 
 use crate::model::{Config, Millis, Name, Revision};
 
-/// A config's value: any bytes.
+/// A config's value: arbitrary bytes.
 #[derive(Debug, Clone, ToSchema)]
 #[schema(value_type = String, format = Binary)]
 pub struct ConfigBytes(pub Vec<u8>);
 
-/// The answer to a put of a config.
+/// The result of writing a config.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConfigPut {
-    /// Which config.
+    /// The config's name.
     pub name: Name,
-    /// Its version from now on; the ETag.
+    /// The config's new version; also the ETag.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// Whether it did not exist before.
+    /// Whether this write created the config.
     pub created: bool,
 }
 
-/// A config without its value.
+/// A config's metadata, without its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConfigView {
-    /// Its name.
+    /// The config's name.
     pub name: Name,
-    /// The revision of its last put; the ETag.
+    /// The revision of the last write; also the ETag.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// The revision of the put that created it.
+    /// The revision at which the config was created.
     #[schema(value_type = u64)]
     pub created: Revision,
-    /// The Content-Type of its value.
+    /// The Content-Type of the value.
     pub content_type: String,
-    /// Bytes of its value.
+    /// The size of the value, in bytes.
     pub size: usize,
-    /// When it was last put.
+    /// When the config was last written.
     pub updated_at: Millis,
 }
 
@@ -54,21 +54,21 @@ impl From<&Config> for ConfigView {
     }
 }
 
-/// A config's value where it stands inside JSON: in a watch, and in a failed precondition.
+/// A config's value embedded in JSON, as used in watches and in failed preconditions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConfigValue {
-    /// Which config.
+    /// The config's name.
     pub name: Name,
-    /// Its version; of a deleted one, the revision at which it was seen to be absent.
+    /// The config's version or, for a deleted config, the revision at which it was found to be absent.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// The Content-Type; absent with the value.
+    /// The Content-Type; absent if there is no value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
-    /// The value, where it is UTF-8.
+    /// The value, if it is valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
-    /// The value in base64, where it is not UTF-8.
+    /// The value in base64, if it is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_base64: Option<String>,
 }

@@ -15,14 +15,14 @@ use crate::model::{
     Cidr, ContainerId, Finding, FindingKind, Millis, Name, Revision, Scan, ScanId, ScanState,
 };
 
-/// Asks for a scan.
+/// A request to start a network scan.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScanRequest {
-    /// Networks, such as `10.1.0.0/24` or `fd00::/120`; at most 256, and 65,536 addresses together.
+    /// The networks to scan, such as `10.1.0.0/24` or `fd00::/120`; at most 256 networks and 65,536 addresses in total.
     #[schema(min_items = 1, max_items = 256)]
     pub cidrs: Vec<Cidr>,
-    /// Ports of each address, at most 16; 7997 and 2375 when absent.
+    /// The ports to probe on each address, at most 16. Defaults to 7997 and 2375.
     #[serde(default)]
     #[schema(schema_with = ports_schema)]
     pub ports: Option<Vec<u16>>,
@@ -35,40 +35,42 @@ fn ports_schema() -> ArrayBuilder {
         .items(port.minimum(Some(1)).maximum(Some(u16::MAX)))
         .min_items(Some(1))
         .max_items(Some(16))
-        .description(Some("Ports of each address; 7997 and 2375 when absent."))
+        .description(Some(
+            "The ports to probe on each address. Defaults to 7997 and 2375.",
+        ))
 }
 
-/// A scan.
+/// A network scan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScanView {
-    /// Its id.
+    /// The scan's id.
     pub id: ScanId,
     /// `waiting`, `running`, `done`, `cancelled` or `interrupted`.
     pub state: ScanState,
-    /// Why it is in this state.
+    /// The reason for the state.
     pub reason: String,
-    /// Whether the configuration asked for it, and not an operator.
+    /// Whether the scan was scheduled by the configuration, rather than requested by an operator.
     pub scheduled: bool,
-    /// The networks.
+    /// The networks to scan.
     pub cidrs: Vec<Cidr>,
-    /// The ports.
+    /// The ports to probe on each address.
     pub ports: Vec<u16>,
-    /// Places looked at so far: ports of addresses.
+    /// The number of endpoints (address and port) probed so far.
     pub done: u64,
-    /// Places in all.
+    /// The total number of endpoints to probe.
     pub total: u64,
-    /// Runners that proved to hold a join token, and were told where to join.
+    /// The number of runners that proved they have a join token and were sent the addresses to join.
     pub proven: u32,
-    /// Runners without a join token: candidates.
+    /// The number of candidates found: runners without a join token.
     pub candidates: u32,
-    /// Other things that somebody should know of.
+    /// The number of other findings that need attention.
     pub findings: u32,
-    /// The revision of its last change.
+    /// The revision of the scan's last change.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// When it was asked for.
+    /// When the scan was requested.
     pub asked_at: Millis,
-    /// When it was over.
+    /// When the scan ended.
     pub ended_at: Option<Millis>,
 }
 
@@ -93,33 +95,33 @@ impl From<&Scan> for ScanView {
     }
 }
 
-/// A scan that was just asked for.
+/// The response to starting a scan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScanAsked {
-    /// Its id.
+    /// The scan's id.
     pub id: ScanId,
-    /// How many places it will look at: ports of addresses.
+    /// The number of endpoints (address and port) that the scan will probe.
     pub total: u64,
-    /// The revision that asked for it.
+    /// The revision at which the scan was requested.
     #[schema(value_type = u64)]
     pub version: Revision,
 }
 
-/// Something that a scan met and that somebody should know of. Nothing is done with it.
+/// A scan result that needs an operator's attention. Quorate takes no action on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FindingView {
-    /// Where.
+    /// The address and port of the finding.
     #[schema(value_type = String)]
     pub address: SocketAddr,
     /// `open_engine`, `foreign_runner` or `odd_runner`.
     pub kind: FindingKind,
-    /// What exactly.
+    /// A description of the finding.
     pub detail: String,
-    /// What to do about it.
+    /// The recommended action.
     pub advice: String,
-    /// The last scan that met it.
+    /// The last scan that reported the finding.
     pub scan: ScanId,
-    /// When that was.
+    /// When the finding was last seen.
     pub seen_at: Millis,
 }
 
@@ -139,50 +141,53 @@ impl From<&Finding> for FindingView {
 fn advice(kind: FindingKind) -> &'static str {
     match kind {
         FindingKind::OpenEngine => {
-            "whoever reaches this port owns the machine: close it, or let the engine ask for client certificates \
-             (dockerd --tlsverify) or listen on a Unix socket only; add it with `quorate engine add` then"
+            "anyone who can reach this port controls the machine: close the port, require client certificates (dockerd \
+             --tlsverify), or make the engine listen on a Unix socket only; then add it with `quorate engine add`"
         }
         FindingKind::ForeignRunner => {
-            "it may be another cluster's; if it is yours, give it a join token from `quorate cluster join-token create`"
+            "the runner may belong to another cluster; if it is yours, give it a join token from \
+             `quorate cluster join-token create`"
         }
-        FindingKind::OddRunner => "look what listens there; a runner of another version wants to be upgraded",
+        FindingKind::OddRunner => {
+            "check what is listening on this port; if it is a runner of another version, upgrade it"
+        }
     }
 }
 
-/// What scans do and have met.
+/// Network scans and their findings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DiscoveryView {
-    /// The scans that wait or run, and the latest that are over; the newest first.
+    /// Waiting and running scans, and the most recently finished ones; newest first.
     pub scans: Vec<ScanView>,
-    /// What was met, by address.
+    /// The findings, ordered by address.
     pub findings: Vec<FindingView>,
-    /// How many candidates wait for approval: `GET /api/v1/containers` has them.
+    /// The number of candidates awaiting approval. `GET /api/v1/containers` lists them.
     pub candidates: usize,
-    /// The revision this shows.
+    /// The revision at which this data was read.
     #[schema(value_type = u64)]
     pub revision: Revision,
 }
 
-/// Approves a candidate.
+/// A request to approve a candidate.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApproveRequest {
-    /// The key that was looked at, 64 hexadecimal digits; the approval is refused when the candidate has another
-    /// one. It is what is approved: a candidate's name is its own choice.
+    /// The fingerprint of the key that you verified, as 64 hexadecimal digits. The request is rejected if the candidate has a
+    /// different key. Approval applies to the key, because a candidate chooses its own name.
     #[schema(pattern = "^[0-9a-fA-F]{64}$")]
     pub fingerprint: String,
 }
 
-/// A candidate that was approved.
+/// An approved candidate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Approved {
-    /// Its id, which stays.
+    /// The container's id, which the approval does not change.
     pub id: ContainerId,
-    /// Its name.
+    /// The container's name.
     pub name: Name,
-    /// The key that was approved.
+    /// The fingerprint of the approved key.
     pub fingerprint: String,
-    /// Why it was not told where to join, if it was not: approve it again then.
+    /// The reason why the candidate could not be sent the addresses to join. If this is set, approve the candidate again.
     pub trouble: Option<String>,
     /// The revision of the approval.
     #[schema(value_type = u64)]

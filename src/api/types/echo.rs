@@ -8,26 +8,26 @@ use crate::model::{ContainerId, Name};
 /// The most bytes that one call sends.
 pub const MAX_ECHO_BYTES: u64 = 1 << 30;
 
-/// What to send.
+/// A request to measure the connection to a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EchoRequest {
-    /// Bytes, 1 GiB at most.
+    /// The number of bytes to send, at most 1 GiB.
     #[schema(maximum = 1_073_741_824)]
     pub bytes: u64,
 }
 
-/// How long they took.
+/// The result of measuring the connection to a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EchoView {
-    /// The container.
+    /// The container's id.
     pub container: ContainerId,
-    /// Its name.
+    /// The container's name.
     pub name: Name,
-    /// So many bytes went there and came back, and were the same.
+    /// The number of bytes that were sent and returned unchanged.
     pub bytes: u64,
-    /// Until the runner had taken the stream, in microseconds. The first one opens a connection.
+    /// The time until the runner accepted the stream, in microseconds. For the first stream, this includes opening a connection.
     pub opened_micros: u64,
-    /// From then until all bytes were back, in microseconds.
+    /// The time from then until all bytes had returned, in microseconds.
     pub took_micros: u64,
 }

@@ -5,23 +5,24 @@ use utoipa::ToSchema;
 
 use crate::model::{Event, EventId, EventType, Millis, Name, ObjectKind, text::without_output};
 
-/// A fact about one object.
+/// An event: one change of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventView {
-    /// Its place in the order of all events: the revision, and the place among the events of that revision. `after`
-    /// and `Last-Event-ID` go on behind it.
+    /// The event's position among all events: its revision and its index within that revision. Pass it as `after` or
+    /// `Last-Event-ID` to resume after this event.
     pub id: EventId,
-    /// When, by the leader's clock.
+    /// The time of the event, by the leader's clock.
     pub at: Millis,
-    /// What it is about: `container`, `agent`, `engine`, `breaker`, `pool` or `mailbox`.
+    /// The kind of object: `container`, `agent`, `engine`, `breaker`, `pool` or `mailbox`.
     pub kind: ObjectKind,
-    /// The id of what it is about; null for the breaker and for mailboxes.
+    /// The object's id; null for the circuit breaker and for mailboxes.
     pub object: Option<String>,
-    /// The name of what it is about; null for the breaker.
+    /// The object's name; null for the circuit breaker.
     pub name: Option<Name>,
-    /// What happened: the state it has now, such as `suspect`, or `removed`, `fenced`, `cordoned`, `opened`, …
+    /// The event type: the object's new state, such as `suspect`, or a change such as `removed`, `fenced`, `cordoned` or
+    /// `opened`.
     pub event: EventType,
-    /// Why, for a person to read.
+    /// A human-readable reason.
     pub reason: String,
 }
 
@@ -40,14 +41,14 @@ impl From<&Event> for EventView {
     }
 }
 
-/// One message of a stream of server-sent events, as the description shows it.
+/// One message in a stream of server-sent events.
 #[derive(Debug, Clone, ToSchema)]
 pub struct StreamMessage {
-    /// What happened, where there is more than one kind of message.
+    /// The message type, if the stream has more than one.
     pub event: Option<String>,
-    /// Where the stream is: `Last-Event-ID` goes on behind it.
+    /// The position in the stream. Pass it as `Last-Event-ID` to resume after this message.
     pub id: String,
-    /// JSON, on one line.
+    /// The data, as one line of JSON.
     pub data: String,
 }
 

@@ -14,39 +14,39 @@ use crate::{
     state::{MAX_HUB_BYTES, Mailbox, State},
 };
 
-/// What an inbox is to be. What is left out gets its default, also where the inbox had something else.
+/// The settings of an inbox. Omitted fields are reset to their defaults, even if the inbox had other values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct InboxRequest {
-    /// The topics whose messages it gets.
+    /// The topics that the inbox subscribes to.
     #[schema(max_items = 256)]
     pub subscribe: Vec<TopicPattern>,
-    /// How it behaves.
+    /// The limits and retry settings of the inbox.
     pub mailbox: MailboxPolicy,
 }
 
-/// What waits in one mailbox.
+/// The status of one mailbox.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MailboxView {
-    /// The address that stands for it alone: `x`, `x/2` or `inbox:x`.
+    /// The address of exactly this mailbox: `x`, `x/2` or `inbox:x`.
     pub address: Address,
-    /// The messages that are not acknowledged yet.
+    /// The number of unacknowledged messages.
     pub waiting: u64,
-    /// Those of them that a receiver holds.
+    /// The number of unacknowledged messages that a receiver currently holds.
     pub in_flight: u64,
-    /// What they and its dead letters take of `max_bytes`.
+    /// The bytes that unacknowledged messages and dead letters count against `max_bytes`.
     pub bytes: u64,
-    /// Its dead letters.
+    /// The number of dead letters.
     pub dead_letters: u64,
-    /// When the oldest message that waits was accepted; null when none waits.
+    /// When the oldest waiting message was accepted; null if no message is waiting.
     pub oldest_at: Option<Millis>,
-    /// Seconds since then.
+    /// The age of the oldest waiting message, in seconds.
     pub oldest_age_seconds: Option<u64>,
-    /// The topics whose messages it gets.
+    /// The topics that the mailbox subscribes to.
     pub subscriptions: Vec<TopicPattern>,
-    /// How it behaves.
+    /// The limits and retry settings of the mailbox.
     pub policy: MailboxPolicy,
-    /// What has become of its messages so far.
+    /// Cumulative message counts, by outcome.
     pub counts: LetterCounts,
 }
 
@@ -74,22 +74,22 @@ fn age(at: Millis, now: Millis) -> u64 {
     now.since(at).as_secs()
 }
 
-/// What the hub of the whole cluster holds.
+/// Cluster-wide statistics of the hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HubStats {
-    /// The messages in mailboxes that are not acknowledged yet.
+    /// The number of unacknowledged messages in all mailboxes.
     pub waiting: u64,
-    /// The dead letters.
+    /// The number of dead letters.
     pub dead_letters: u64,
-    /// What these take together, with the replies that are kept.
+    /// The bytes used by unacknowledged messages, dead letters and retained replies.
     pub bytes: u64,
-    /// What they may take.
+    /// The limit for `bytes`.
     pub max_bytes: u64,
-    /// How many subscriptions there are.
+    /// The number of subscriptions.
     pub subscriptions: u64,
-    /// How many inboxes there are.
+    /// The number of inboxes.
     pub inboxes: u64,
-    /// What has become of durable messages so far. A message to many counts once for each mailbox.
+    /// Cumulative counts of durable messages, by outcome. A message with several recipients counts once for each mailbox.
     pub counts: LetterCounts,
 }
 
@@ -108,35 +108,36 @@ impl From<&State> for HubStats {
     }
 }
 
-/// Some topics, and who subscribes to them in these words.
+/// A topic pattern, and the subscribers that use exactly this pattern.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TopicView {
-    /// The topics.
+    /// The topic pattern.
     pub pattern: TopicPattern,
-    /// How many agents and inboxes subscribe to them.
+    /// The number of agents and inboxes that subscribe to the pattern.
     pub count: u64,
-    /// The first 100 of these.
+    /// The first 100 subscribers.
     pub subscribers: Vec<Address>,
 }
 
-/// A message that was not delivered.
+/// A dead letter: a message that could not be delivered.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct DeadLetterView {
-    /// Its own number, by which it is sent again or purged. A message to many may be dead in several mailboxes.
+    /// The dead letter's own number, used to resend or purge it. A message with several recipients can become a dead letter in
+    /// several mailboxes.
     pub number: u64,
-    /// The mailbox that it was in. It is sent there again.
+    /// The mailbox that the message was in, and to which it is resent.
     pub mailbox: Address,
-    /// Why it is dead.
+    /// The reason why the message became a dead letter.
     pub reason: DeadReason,
-    /// How its last attempt has failed; empty when none has.
+    /// The error of the last delivery attempt; empty if no attempt failed.
     pub detail: String,
-    /// When it died.
+    /// When the message became a dead letter.
     pub died_at: Millis,
-    /// Seconds since then.
+    /// The time since `died_at`, in seconds.
     pub age_seconds: u64,
-    /// How many attempts have failed.
+    /// The number of failed delivery attempts.
     pub attempts: u32,
-    /// Whether the payload is left out because it is lost. Lists show this only for the reason `payload_lost`.
+    /// Whether the payload is omitted because it is lost. Lists set this only if the reason is `payload_lost`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub payload_lost: bool,
     /// The message.
@@ -165,16 +166,16 @@ impl DeadLetterView {
     }
 }
 
-/// Which dead letters are meant: give `numbers` or `all`.
+/// A selection of dead letters. Set either `numbers` or `all`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct DeadLettersRequest {
-    /// Their numbers. Those that are not there are passed over.
+    /// The numbers of the dead letters. Numbers that do not exist are ignored.
     #[schema(max_items = 1000)]
     pub numbers: Vec<u64>,
-    /// All that are dead now.
+    /// Select all current dead letters.
     pub all: bool,
-    /// With `all`: only those of the agent or the inbox with this name.
+    /// With `all`: select only the dead letters of the agent or inbox with this name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<Name>,
 }
@@ -198,10 +199,10 @@ impl DeadLettersRequest {
     }
 }
 
-/// What came of sending dead letters again, or of purging them.
+/// The result of resending or purging dead letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DeadLettersChanged {
-    /// How many it were.
+    /// The number of dead letters affected.
     pub count: u64,
 }
 

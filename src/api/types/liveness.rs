@@ -7,42 +7,43 @@ use utoipa::ToSchema;
 
 use crate::model::{Liveness, Mass, Revision, Windows, whole_millis};
 
-/// How long runners may be silent, and what the cluster does then. One for all managers.
+/// The liveness timeouts: how long runners may miss heartbeats before the cluster acts. They apply to all managers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LivenessView {
-    /// The revision of the last change, 0 if there was none; the ETag.
+    /// The revision of the last change, or 0 if there was none; also the ETag.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// As they were last set.
+    /// The timeouts as last set.
     pub windows: LivenessWindows,
-    /// Until the leases that were given under longer windows have ended, `exclusive` agents are replaced only after a
-    /// silence of so many milliseconds; null when there are none.
+    /// The previous, longer fence timeout in milliseconds. It still applies to `exclusive` agents until the leases granted under
+    /// it have expired; null if there are no such leases.
     pub earlier_fence_millis: Option<u64>,
 }
 
-/// Windows of silence, in milliseconds. They must ascend: `suspect`, `lost`, `fence`; and `fence` is a quarter longer than
-/// `self_stop` at least.
+/// The liveness timeouts, in milliseconds. `suspect`, `lost` and `fence` must be in ascending order, and `fence` must be at least
+/// 25% longer than `self_stop`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LivenessWindows {
-    /// After this a container gets no new agents; at least 2000.
+    /// The time without heartbeats after which a container gets no new agents; at least 2000.
     #[schema(minimum = 2000)]
     pub suspect_millis: u64,
-    /// After this `at_least_once` agents run elsewhere.
+    /// The time without heartbeats after which `at_least_once` agents are rescheduled.
     pub lost_millis: u64,
-    /// So long after the sending of the last heartbeat that was counted, a runner stops its `exclusive` agents by its own
-    /// clock.
+    /// The time after which a runner stops its `exclusive` agents. The runner measures it on its own clock, from when it sent its
+    /// last acknowledged heartbeat.
     pub self_stop_millis: u64,
-    /// After this `exclusive` agents run elsewhere; at most a day.
+    /// The time without heartbeats after which `exclusive` agents are rescheduled; at most one day.
     #[schema(maximum = 86_400_000)]
     pub fence_millis: u64,
-    /// The breaker opens when this share of the containers, in percent, falls silent together.
+    /// The percentage of containers that must become unresponsive together to open the circuit breaker.
     #[schema(minimum = 1, maximum = 100)]
     pub breaker_share: u32,
-    /// At least so many, whatever the share.
+    /// The minimum number of unresponsive containers that opens the circuit breaker, regardless of the percentage.
     #[schema(minimum = 1)]
     pub breaker_least: u32,
-    /// What is together; and how long fewer must be silent until silence counts again. At least 2000, at most a day.
+    /// Containers count toward the circuit breaker's threshold if they become unresponsive within this time of each other. The
+    /// circuit breaker closes once the count has stayed below the threshold for this long. At least 2000, at most one day.
     #[schema(minimum = 2000, maximum = 86_400_000)]
     pub breaker_within_millis: u64,
 }

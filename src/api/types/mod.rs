@@ -1,6 +1,6 @@
-//! What the API says and takes, as JSON. The client reads the same types back.
+//! The JSON request and response types of the API, shared by the server and the client.
 //!
-//! Times are milliseconds since the Unix epoch, versions and revisions are log indexes.
+//! Times are milliseconds since the Unix epoch. Versions and revisions are Raft log indexes.
 
 mod agent;
 mod audit;
@@ -46,21 +46,21 @@ pub use topology::*;
 use crate::model::{Name, Revision};
 pub use crate::{blobs::BlobCounts, model::unknown_field};
 
-/// A page of a list.
+/// One page of a list.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct List<T> {
-    /// The objects of this page.
+    /// The objects on this page.
     pub items: Vec<T>,
-    /// Give it as `?continue=` to get the next page; null on the last one. A page may hold fewer
-    /// items than the limit, also none, and still not be the last.
+    /// Pass this as `?continue=` to get the next page; null on the last page. A page may have fewer items than the limit, or
+    /// none, and still not be the last.
     #[serde(rename = "continue")]
     pub next: Option<String>,
-    /// The revision this page shows. Each page shows its own.
+    /// The revision at which this page was read. It can differ between pages.
     #[schema(value_type = u64)]
     pub revision: Revision,
 }
 
-/// The answer to a change that leaves nothing else to say.
+/// The response to a change that has no other result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Changed {
     /// The revision of the change.
@@ -68,14 +68,14 @@ pub struct Changed {
     pub revision: Revision,
 }
 
-/// A new object.
+/// A newly created object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Created {
-    /// Its id.
+    /// The object's id.
     pub id: String,
-    /// Its name.
+    /// The object's name.
     pub name: Name,
-    /// Its version.
+    /// The object's version.
     #[schema(value_type = u64)]
     pub version: Revision,
 }

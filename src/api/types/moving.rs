@@ -11,22 +11,22 @@ use crate::{
     state::State,
 };
 
-/// A saved state of a replica.
+/// A checkpoint: the saved state of a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CheckpointView {
-    /// Which replica's.
+    /// The replica's ordinal.
     pub replica: u32,
-    /// The revision that took it. The latest one's is the ETag.
+    /// The revision at which the checkpoint was saved. The version of the latest checkpoint is the ETag.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// Its size.
+    /// The size, in bytes.
     pub bytes: u64,
-    /// SHA-256 of its bytes, in 64 hexadecimal digits.
+    /// The SHA-256 of the data, as 64 hexadecimal digits.
     pub sha256: String,
-    /// The epoch that it was written under; null where an operator has put it.
+    /// The epoch under which the checkpoint was written; null if an operator uploaded it.
     #[schema(value_type = Option<u64>)]
     pub epoch: Option<Revision>,
-    /// When it was taken.
+    /// When the checkpoint was saved.
     pub saved_at: Millis,
 }
 
@@ -44,73 +44,74 @@ impl CheckpointView {
     }
 }
 
-/// How far an upload has come.
+/// The progress of an upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Received {
-    /// How many bytes this manager has: the `offset` of the next part.
+    /// The number of bytes that this manager has received. Use it as the `offset` of the next part.
     pub received: u64,
-    /// How large that part may be.
+    /// The maximum size of the next part, in bytes.
     pub max_part: usize,
 }
 
-/// What all checkpoints take.
+/// The storage used by all checkpoints.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BlobUsage {
-    /// Bytes that count against the quota.
+    /// The bytes that count against the quota.
     pub bytes: u64,
-    /// The quota, as the answering manager is configured.
+    /// The quota in bytes, as configured on the responding manager.
     pub quota: u64,
 }
 
-/// Moves a replica.
+/// A request to migrate a replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MigrateRequest {
-    /// Which one; the first when absent.
+    /// The replica's ordinal. Defaults to the first replica.
     pub replica: Option<u32>,
-    /// The name or id of a container; the best other one when absent.
+    /// The name or id of the target container. Defaults to the best container other than the current one.
     pub to: Option<Name>,
 }
 
-/// A migration that has begun.
+/// The response to starting a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MigrationBegun {
-    /// Its id.
+    /// The migration's id.
     pub id: MigrationId,
-    /// The revision at which it began.
+    /// The revision at which the migration started.
     #[schema(value_type = u64)]
     pub revision: Revision,
 }
 
-/// The move of one replica.
+/// A migration: the move of one replica to another container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MigrationView {
-    /// Its id.
+    /// The migration's id.
     pub id: MigrationId,
-    /// The revision of its last step; the ETag.
+    /// The revision of the migration's last step; also the ETag.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// The agent.
+    /// The agent's id.
     pub agent: AgentId,
-    /// Its name.
+    /// The agent's name.
     pub agent_name: Name,
-    /// Which of its replicas.
+    /// The replica's ordinal.
     pub replica: u32,
-    /// Who wants it.
+    /// The cause of the migration.
     pub cause: MigrationCause,
-    /// The name of the container that it leaves, or its id once that is forgotten.
+    /// The name of the source container, or its id if the container has been removed.
     pub from: String,
-    /// The same of the container that it goes to.
+    /// The name of the target container, or its id if the container has been removed.
     pub to: String,
-    /// Where it stands. Nothing follows `done`, `undone` and `failed`.
+    /// The current step. `done`, `undone` and `failed` are final.
     pub step: MigrationStep,
-    /// What it waits for, or what became of it.
+    /// What the migration is waiting for, or its outcome.
     pub reason: String,
-    /// When it began.
+    /// When the migration started.
     pub began_at: Millis,
-    /// When it came to its step.
+    /// When the migration reached its current step.
     pub stepped_at: Millis,
-    /// Milliseconds from the stop of the old process until the new one ran; null unless it is done, and where the two overlapped.
+    /// The time from stopping the old process until the new one was running, in milliseconds. Null unless the migration is done,
+    /// and null if the two processes overlapped.
     pub downtime_millis: Option<u64>,
 }
 
@@ -138,53 +139,53 @@ impl MigrationView {
     }
 }
 
-/// How containers are drained.
+/// The options of a drain.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct DrainRequest {
-    /// How long it may take; as long as it takes when absent.
+    /// The time allowed for the drain, in seconds. By default there is no deadline.
     #[schema(maximum = 4294967295u32)]
     pub deadline_seconds: Option<u32>,
-    /// What happens then.
+    /// The action to take at the deadline.
     pub on_deadline: OnDeadline,
 }
 
-/// Some containers: those of an engine, those with some labels, or those of which both holds.
+/// A selection of containers by engine, by labels, or by both.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ContainerSelection {
     /// The name or id of the engine.
     pub engine: Option<Name>,
-    /// What they have to match, such as `zone=a`.
+    /// A label selector that the containers must match, such as `zone=a`.
     pub selector: Constraints,
 }
 
-/// Drains several containers at once.
+/// A request to drain several containers at once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DrainManyRequest {
-    /// Which.
+    /// The containers to drain.
     pub containers: ContainerSelection,
-    /// How.
+    /// The options of the drain.
     #[serde(default)]
     pub drain: DrainRequest,
 }
 
-/// The containers that a change was about.
+/// The containers affected by a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Selected {
-    /// Their ids.
+    /// The containers' ids.
     pub containers: Vec<ContainerId>,
     /// The revision of the change.
     #[schema(value_type = u64)]
     pub revision: Revision,
 }
 
-/// Begins a rebalance.
+/// A request to start a rebalance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RebalanceRequest {
-    /// How many replicas it moves at most. With 0 the one that is under way ends.
+    /// The maximum number of replicas to move. 0 stops the rebalance in progress.
     #[schema(default = 10, maximum = 1000)]
     pub max_moves: u32,
 }
@@ -195,16 +196,17 @@ impl Default for RebalanceRequest {
     }
 }
 
-/// How even the load is, and what a rebalance would do about it.
+/// How evenly the load is distributed, and the moves that a rebalance would make.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RebalanceView {
-    /// The standard deviation of the loads of all containers that take agents, in percent of a container. The smaller the more even.
+    /// The standard deviation of the load across all containers that accept agents, in percent of a container's capacity. Lower
+    /// is more even.
     pub score: f64,
-    /// The same after the moves.
+    /// The score after the planned moves.
     pub score_after: f64,
-    /// The moves, in their order.
+    /// The planned moves, in order.
     pub moves: Vec<PlannedMove>,
-    /// Whether a rebalance is under way, or one of its migrations.
+    /// Whether a rebalance, or one of its migrations, is in progress.
     pub under_way: bool,
 }
 
@@ -213,10 +215,10 @@ pub struct RebalanceView {
 pub struct PlannedMove {
     /// The name of the agent.
     pub agent: Name,
-    /// Which of its replicas.
+    /// The replica's ordinal.
     pub replica: u32,
-    /// The name of the container that it would leave.
+    /// The name of the source container.
     pub from: String,
-    /// That of the one that it would go to.
+    /// The name of the target container.
     pub to: String,
 }

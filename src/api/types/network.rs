@@ -5,79 +5,79 @@ use utoipa::ToSchema;
 
 use crate::model::{Labels, Name, NetworkName};
 
-/// A network of an engine.
+/// A network on a Docker Engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkView {
-    /// The engine's own id of it.
+    /// The id that the engine assigned to the network.
     pub id: String,
-    /// Its name.
+    /// The network's name.
     pub name: String,
-    /// What makes it: `bridge`, `overlay`, …
+    /// The network driver, such as `bridge` or `overlay`.
     pub driver: String,
-    /// `local`, or `swarm` for one that spans machines.
+    /// `local`, or `swarm` for a network that spans machines.
     pub scope: String,
-    /// Whether it leads nowhere outside.
+    /// Whether the network is internal, with no external connectivity.
     pub internal: bool,
-    /// Its labels.
+    /// The network's labels.
     pub labels: Labels,
-    /// How many more it has, which are too large, too many or break the rule for labels.
+    /// The number of labels omitted because they are too large, too many or invalid.
     pub labels_left_out: u32,
-    /// The containers of the registry that are connected to it.
+    /// The registered containers that are connected to the network.
     pub containers: Vec<Name>,
 }
 
-/// Makes a network.
+/// A request to create a network.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkRequest {
-    /// Its name.
+    /// The network's name.
     pub name: NetworkName,
-    /// What makes it; by default the engine's own choice, `bridge`.
+    /// The network driver. Defaults to the engine's default, `bridge`.
     #[serde(default)]
     pub driver: Option<String>,
-    /// Whether it leads nowhere outside.
+    /// Whether the network is internal, with no external connectivity.
     #[serde(default)]
     pub internal: bool,
-    /// Its labels.
+    /// The network's labels.
     #[serde(default)]
     pub labels: Labels,
 }
 
-/// A name under which a container is reached on a network, as the description shows it.
+/// An alias by which a container can be reached on a network.
 #[derive(Debug, Clone, ToSchema)]
 #[schema(value_type = String, min_length = 1, max_length = 63, pattern = "^[A-Za-z0-9._-]+$")]
 pub struct Alias(pub String);
 
-/// Connects a container to a network.
+/// A request to connect a container to a network.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkConnect {
-    /// Its name or id.
+    /// The container's name or id.
     pub container: Name,
-    /// Names besides its own under which others on the network reach it; at most 16.
+    /// Additional names by which other containers on the network can reach the container; at most 16.
     #[serde(default)]
     #[schema(value_type = Vec<Alias>, max_items = 16)]
     pub aliases: Vec<String>,
 }
 
-/// Disconnects a container from a network.
+/// A request to disconnect a container from a network.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkDisconnect {
-    /// Its name or id.
+    /// The container's name or id.
     pub container: Name,
-    /// Even if the engine can't make the container let go.
+    /// Force the disconnect, even if the engine cannot detach the container cleanly.
     #[serde(default)]
     pub force: bool,
 }
 
-/// A network was changed.
+/// The result of changing a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkChanged {
-    /// On which engine.
+    /// The engine's name.
     pub engine: Name,
-    /// Which network.
+    /// The network that was changed.
     pub network: String,
-    /// Which container was connected or disconnected.
+    /// The container that was connected or disconnected.
     pub container: Option<Name>,
 }

@@ -10,45 +10,45 @@ use crate::{
     state::State,
 };
 
-/// What a pool is doing.
+/// The state of a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum PoolState {
-    /// All its containers have a runner.
+    /// All of the pool's containers have a runner.
     Steady,
-    /// Some are being made.
+    /// Containers are being created.
     Growing,
-    /// Some are being drained or removed.
+    /// Containers are being drained or removed.
     Shrinking,
-    /// Its last container did not get ready. It tries again, after pauses that grow.
+    /// The pool's most recent container did not become ready. The pool retries with increasing delays.
     Failing,
-    /// It removes its containers, and is forgotten then.
+    /// The pool is removing its containers, and will then be deleted.
     Deleting,
 }
 
-/// A pool.
+/// A pool and its current status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PoolView {
-    /// Its id, which its containers have in the label `quorate.pool`.
+    /// The pool's id. Its containers carry it in the label `quorate.pool`.
     pub id: PoolId,
-    /// Its name.
+    /// The pool's name.
     pub name: Name,
-    /// The revision of its last change; the ETag.
+    /// The revision of the pool's last change; also the ETag.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// What it is doing. That changes with its containers, without a new version.
+    /// The pool's state. It is derived from the containers, so it may change without a new version.
     pub state: PoolState,
-    /// Why it fails, or else why it last grew or shrank.
+    /// The reason why the pool is failing or, otherwise, why it last grew or shrank.
     pub reason: String,
-    /// How many containers it has, is making or is removing.
+    /// The number of containers, including those being created or removed.
     pub size: usize,
-    /// How many of them are ready.
+    /// The number of containers that are ready.
     pub ready: usize,
-    /// What its containers are made of; null until an engine has told.
+    /// The digest of the image that the containers are created from; null until an engine has reported it.
     pub digest: Option<String>,
-    /// When it was created.
+    /// When the pool was created.
     pub created_at: Millis,
-    /// What it is to keep. The values in `env` are `(hidden)` for who may not change pools.
+    /// The pool's spec. The values in `env` are `(hidden)` unless the caller may change pools.
     pub spec: Arc<PoolSpec>,
 }
 

@@ -15,80 +15,80 @@ use crate::model::{
     text::{is_plain, plain_pattern},
 };
 
-/// A container.
+/// A container and its current status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ContainerView {
-    /// Its id; it stays the same across addresses, sessions and restarts.
+    /// The container's id. It is stable across address changes, sessions and restarts.
     pub id: ContainerId,
-    /// Its name.
+    /// The container's name.
     pub name: Name,
-    /// The revision of its last change; the ETag.
+    /// The revision of the container's last change; also the ETag.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// `candidate`, `registered`, `ready`, `suspect`, `lost`, or `stopped` where it ended in order.
+    /// `candidate`, `registered`, `ready`, `suspect`, `lost`, or `stopped` after a clean shutdown.
     pub state: ContainerState,
-    /// Since when.
+    /// When the container entered this state.
     pub since: Millis,
-    /// Why it is in this state.
+    /// The reason for the state.
     pub reason: String,
-    /// Whether its agents are proven unable to act.
+    /// Whether the container is fenced: its agents are guaranteed to be unable to act.
     pub fenced: bool,
-    /// Why an operator wants no new agents in it, perhaps empty; null unless it is cordoned.
+    /// The reason why an operator cordoned the container, which may be empty; null if it is not cordoned.
     pub cordoned: Option<String>,
-    /// Its drain; null unless it is drained.
+    /// The status of the container's drain; null if there is none.
     #[serde(default)]
     pub drain: Option<Arc<Drain>>,
-    /// Why its runner's key is known to exist twice, and where the second one called from; null unless it is. It stays so
-    /// until a runner joins anew.
+    /// Set if a second runner is known to use this runner's key: the evidence, and the second runner's address. It remains set
+    /// until a runner joins again.
     pub cloned: Option<String>,
-    /// For what a manager has sent its runner away; null unless it has. It stays so until the runner starts anew.
+    /// The reason why a manager cut off the container's runner; null if none has. It remains set until the runner restarts.
     pub cut_off: Option<String>,
-    /// The engine it was found on.
+    /// The engine on which the container was found.
     pub engine: Option<EngineId>,
-    /// The engine's own id of it.
+    /// The id that the engine assigned to the container.
     pub engine_container: Option<String>,
-    /// In which container of an engine its runner says it is, and why no manager has found it there; null unless that is
-    /// so. Until then no command about the networks of that container goes by this record.
+    /// Set if the runner claims to be in an engine's container but no manager has verified this: the claimed container, and the
+    /// reason. Until the claim is verified, network commands for that container do not use this record.
     pub engine_claim: Option<String>,
-    /// Where its runner was last seen.
+    /// The runner's last known address.
     pub address: Option<String>,
-    /// The manager that holds its runner's session; null while there is none.
+    /// The manager that the runner is connected to; null if there is no session.
     #[schema(value_type = Option<u64>)]
     pub manager: Option<ManagerId>,
-    /// The key of a candidate that a scan found, which is what is approved: 64 hexadecimal digits.
+    /// For a candidate found by a scan, the fingerprint of its key as 64 hexadecimal digits. Approval applies to this key.
     pub fingerprint: Option<String>,
-    /// The image it was started from.
+    /// The image that the container was started from.
     pub image: Option<String>,
-    /// The networks of its engine that it is connected to; at most 16 are noted.
+    /// The engine networks that the container is connected to; at most 16 are recorded.
     pub networks: Networks,
-    /// What the engine's health check says: `unchecked`, `starting`, `healthy` or `unhealthy`. One that is
-    /// unhealthy keeps its agents and gets no new ones.
+    /// The result of the engine's health check: `unchecked`, `starting`, `healthy` or `unhealthy`. An unhealthy container keeps
+    /// its agents but gets no new ones.
     pub health: HealthStatus,
-    /// Its labels. Where several sources tell one, an operator's word counts before a join token's, that before its
-    /// engine's, and that before its runner's.
+    /// The container's labels. If several sources set the same key, the order of precedence is operator, join token, engine,
+    /// runner.
     pub labels: BTreeMap<String, String>,
-    /// Who tells each of them: `operator`, `token`, `engine` or `runner`.
+    /// The source of each label: `operator`, `token`, `engine` or `runner`.
     pub label_sources: BTreeMap<String, LabelSource>,
-    /// How many more its engine tells, which are too large, too many or break the rule for labels.
+    /// The number of labels from the engine that were omitted because they are too large, too many or invalid.
     pub labels_left_out: u32,
-    /// Whether its runner was brought in by a manager, not started by the container itself.
+    /// Whether the container was adopted: a manager installed and started its runner, rather than the container itself.
     pub adopted: bool,
-    /// What was last done to bring a runner in, or why that can't be done; null where none was missing.
+    /// The last action taken to adopt the container, or the reason why it cannot be adopted; null if it never lacked a runner.
     pub adoption: Option<String>,
-    /// What its runner found out.
+    /// The platform and version that the runner reported.
     pub capabilities: Capabilities,
-    /// What its runner found when it looked at it: processors, limits, disk, GPUs, interpreters, and what
-    /// its configuration declares. Null until it has looked.
+    /// The host information that the runner detected: CPUs, limits, disk, GPUs, interpreters, and the capabilities declared in
+    /// its configuration. Null until the runner has reported it.
     pub assessment: Option<Arc<Assessment>>,
-    /// What it can host in all: what its runner says, but no more than an operator and its join token say.
+    /// The container's total capacity: the value that its runner reports, capped by `bounds`.
     pub resources: Resources,
-    /// What they say; zero of something is no bound.
+    /// The capacity limits set by an operator and by the join token. Zero means no limit.
     pub bounds: CapacityBounds,
-    /// What the agents placed on it ask for together.
+    /// The total resources requested by the agents placed in the container.
     pub used: Resources,
-    /// How many agents are placed on it.
+    /// The number of agents placed in the container.
     pub agents: usize,
-    /// When it was registered.
+    /// When the container was registered.
     pub registered_at: Millis,
 }
 
@@ -112,7 +112,7 @@ impl ContainerView {
             engine_container: container.engine_container.clone(),
             engine_claim: container.engine_claim.as_ref().map(|claim| {
                 let short: String = claim.container.chars().take(12).collect();
-                format!("its runner says that it is in {short}: {}", claim.reason)
+                format!("the runner claims to be in container {short}: {}", claim.reason)
             }),
             address: container.address.clone(),
             manager: container.holder(),
@@ -136,30 +136,30 @@ impl ContainerView {
     }
 }
 
-/// Registers a container before its runner comes.
+/// A request to register a container before its runner joins.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ContainerRequest {
-    /// Its name; the runner joins under the same, with a join token that was made for it.
+    /// The container's name. The runner must join under the same name, with a join token created for that name.
     pub name: Name,
-    /// Its labels.
+    /// The container's labels.
     #[serde(default)]
     pub labels: Labels,
 }
 
-/// Labels a container.
+/// A request to set a container's labels.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LabelRequest {
-    /// All labels that operators give it.
+    /// The complete set of operator-assigned labels.
     pub labels: Labels,
 }
 
-/// Cordons a container.
+/// A request to cordon a container.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CordonRequest {
-    /// Why, for a person to read: one line, of which at most 512 characters are kept.
+    /// A human-readable reason on one line. Only the first 512 characters are stored.
     #[serde(default, deserialize_with = "line")]
     #[schema(schema_with = line_schema)]
     pub reason: String,
@@ -167,7 +167,7 @@ pub struct CordonRequest {
 
 fn line_schema() -> Object {
     let text = ObjectBuilder::new().schema_type(Type::String);
-    let about = "Why, for a person to read: one line, of which at most 512 characters are kept.";
+    let about = "A human-readable reason on one line. Only the first 512 characters are stored.";
     text.description(Some(about))
         .pattern(Some(plain_pattern()))
         .build()
@@ -180,48 +180,49 @@ fn line<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
         Ok(text)
     } else {
         Err(D::Error::custom(
-            "`reason` holds a line break, or another character that a terminal acts on instead of showing it: write one plain line",
+            "`reason` contains a line break or another control or invisible character: use a single line of plain text",
         ))
     }
 }
 
-/// Adds an engine to watch.
+/// A request to add a Docker Engine to watch.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EngineRequest {
-    /// Its name.
+    /// The engine's name.
     pub name: Name,
     /// `unix:///path/to/docker.sock`, `tls://host:port` or `tcp://host:port`.
     pub url: EngineUrl,
 }
 
-/// An engine.
+/// A Docker Engine that the cluster watches.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EngineView {
-    /// Its id.
+    /// The engine's id in the cluster.
     pub id: EngineId,
-    /// Its name.
+    /// The engine's name.
     pub name: Name,
-    /// The revision of its last change; the ETag.
+    /// The revision of the engine's last change; also the ETag.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// Where it is reached.
+    /// The address of the engine's API.
     pub url: EngineUrl,
-    /// The engine's own id, by which it is known again; absent until it was reached, or if it has none that lasts.
+    /// The id that the engine itself reports, used to recognize it on reconnection. Absent until the engine has been reached, or
+    /// if it has no stable id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub own_id: Option<String>,
-    /// The manager on whose machine its Unix socket is.
+    /// The manager on whose machine the engine's Unix socket is located.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub manager: Option<ManagerId>,
     /// `unknown`, `connected` or `unreachable`.
     pub state: EngineState,
-    /// Why it is in this state.
+    /// The reason for the state.
     pub reason: String,
-    /// What speaks against its address, such as that anyone may use it.
+    /// A warning about the engine's address, for example that it is unauthenticated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
-    /// When it was added.
+    /// When the engine was added.
     pub added_at: Millis,
 }
 

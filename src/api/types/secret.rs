@@ -8,19 +8,19 @@ use crate::{
     state::State,
 };
 
-/// A secret. No call shows its value.
+/// A secret's metadata. No API call returns its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SecretView {
-    /// Its name.
+    /// The secret's name.
     pub name: Name,
-    /// The revision of its last put; the ETag.
+    /// The revision of the last write; also the ETag.
     #[schema(value_type = u64)]
     pub version: Revision,
-    /// When that was.
+    /// When the secret was last written.
     pub updated_at: Millis,
-    /// The agents that name it; ten at most.
+    /// The agents that reference the secret; at most 10 are listed.
     pub agents: Vec<Name>,
-    /// Whether it is sealed with the cluster's latest key.
+    /// Whether the secret is encrypted with the cluster's latest key.
     pub latest_key: bool,
 }
 

@@ -5,34 +5,33 @@ use utoipa::ToSchema;
 
 use crate::model::{ContainerId, ManagerId, Millis, Name, Sample, Sampled};
 
-/// What was in use in a container.
+/// The recent resource usage of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ContainerStats {
-    /// The container.
+    /// The container's id.
     pub container: ContainerId,
-    /// Its name.
+    /// The container's name.
     pub name: Name,
-    /// Only samples from this moment on were asked for.
+    /// The start of the requested time range.
     pub since: Millis,
-    /// The samples of the last hour, the oldest first: `at`, `cpu_millis`, `memory_bytes`,
-    /// `disk_used_bytes`, and in bytes a second `disk_read_rate`, `disk_write_rate`, `receive_rate` and
-    /// `send_rate`.
+    /// The samples from the last hour, oldest first. Each has `at`, `cpu_millis`, `memory_bytes`, `disk_used_bytes` and, in bytes
+    /// per second, `disk_read_rate`, `disk_write_rate`, `receive_rate` and `send_rate`.
     pub samples: Vec<SampleView>,
-    /// The managers that had samples: each has those of the time when it held the container's session.
+    /// The managers that provided samples. Each stores the samples from the time when the container's runner was connected to it.
     #[schema(value_type = Vec<u64>)]
     pub managers: Vec<ManagerId>,
-    /// The managers that did not answer in time. What they have is missing. If the manager that holds
-    /// the session has held it for all the time that was asked for, no other is asked.
+    /// The managers that did not respond in time; their samples are missing. If the runner was connected to its current manager
+    /// for the whole time range, no other manager is queried.
     #[schema(value_type = Vec<u64>)]
     pub unanswered: Vec<ManagerId>,
 }
 
-/// What was in use at a moment.
+/// A container's resource usage at one point in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SampleView {
-    /// When a manager took it in.
+    /// When a manager received the sample.
     pub at: Millis,
-    /// What.
+    /// The measurements.
     #[serde(flatten)]
     pub sample: Sample,
 }

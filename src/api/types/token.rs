@@ -8,15 +8,15 @@ use crate::model::{
     TokenId,
 };
 
-/// Makes an API token.
+/// A request to create an API token.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
-    /// Its name, unique among tokens.
+    /// The token's name, which must be unique among tokens.
     pub name: Name,
     /// `admin`, `operator`, `viewer` or `agent`.
     pub role: Role,
-    /// Seconds until it is refused; never when absent.
+    /// Seconds until the token expires. By default it never expires.
     #[serde(default)]
     #[schema(minimum = 1, maximum = 316_224_000)]
     pub expires_in_seconds: Option<u64>,
@@ -25,15 +25,15 @@ pub struct TokenRequest {
 /// An API token, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TokenView {
-    /// Its id, the public half.
+    /// The token's id, which is its public part.
     pub id: TokenId,
-    /// Its name.
+    /// The token's name.
     pub name: Name,
-    /// What its holder may do.
+    /// The role that the token grants.
     pub role: Role,
-    /// When it is refused from.
+    /// When the token expires; null if never.
     pub expires_at: Option<Millis>,
-    /// The revision of its creation.
+    /// The revision at which the token was created.
     #[schema(value_type = u64)]
     pub version: Revision,
 }
@@ -50,14 +50,14 @@ impl From<&Token> for TokenView {
     }
 }
 
-/// A new token of either kind. The text is shown this once.
+/// A newly created API token or join token. The full token is shown only once.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct NewToken {
-    /// Its id, the public half.
+    /// The token's id, which is its public part.
     pub id: String,
-    /// The token as its holder needs it.
+    /// The full token, including its secret.
     pub token: String,
-    /// The revision of its creation.
+    /// The revision at which the token was created.
     #[schema(value_type = u64)]
     pub version: Revision,
 }
@@ -70,28 +70,29 @@ impl std::fmt::Debug for NewToken {
     }
 }
 
-/// Makes a join token.
+/// A request to create a join token.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinTokenRequest {
-    /// What may join with it: `runner` or `manager`.
+    /// The kind of node that may join with the token: `runner` or `manager`.
     pub role: JoinRole,
-    /// Seconds until it is refused. It is a day when absent, and null is never.
+    /// Seconds until the token expires. Defaults to one day; null means never.
     #[serde(default = "a_day")]
     #[schema(minimum = 1, maximum = 316_224_000)]
     pub expires_in_seconds: Option<u64>,
-    /// How often it may be used. It is once when absent, and null is without limit.
+    /// The number of times that the token may be used. Defaults to 1; null means unlimited.
     #[serde(default = "once")]
     #[schema(value_type = Option<u64>, minimum = 1, maximum = 4_294_967_295_u64)]
     pub uses: Option<u32>,
-    /// Labels of the containers whose runners join with it, which those can't change. Only for the role `runner`.
+    /// Labels for the containers whose runners join with the token. Runners cannot override them. Only for the role `runner`.
     #[serde(default)]
     pub labels: Labels,
-    /// The names that those runners may have. Who joins with such a token gets the record that was registered under its
-    /// name, or left by another runner; without one a name that is taken is made to differ. Only for the role `runner`.
+    /// The names that those runners may use. With this set, a joining runner takes over the container record that was registered
+    /// under its name or left by another runner. Without it, a name that is already taken is altered to be unique. Only for the
+    /// role `runner`.
     #[serde(default)]
     pub name: Option<NamePattern>,
-    /// What those containers host at most, whatever their runners say; zero of something is no bound. Only for the role
+    /// The maximum capacity of those containers, regardless of what their runners report. Zero means no limit. Only for the role
     /// `runner`.
     #[serde(default)]
     pub capacity: Resources,
@@ -108,21 +109,21 @@ fn once() -> Option<u32> {
 /// A join token, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct JoinTokenView {
-    /// Its id, the public half.
+    /// The token's id, which is its public part.
     pub id: JoinTokenId,
-    /// What may join with it.
+    /// The kind of node that may join with the token.
     pub role: JoinRole,
-    /// When it is refused from.
+    /// When the token expires; null if never.
     pub expires_at: Option<Millis>,
-    /// How often it may still be used; null is without limit.
+    /// The number of remaining uses; null means unlimited.
     pub uses_left: Option<u32>,
-    /// The labels of the containers whose runners join with it.
+    /// The labels for the containers whose runners join with the token.
     pub labels: Labels,
-    /// The names that those runners may have; null is any that is free.
+    /// The names that those runners may use; null allows any unused name.
     pub name: Option<NamePattern>,
-    /// What those containers host at most; zero of something is no bound.
+    /// The maximum capacity of those containers. Zero means no limit.
     pub capacity: Resources,
-    /// The revision of its last change.
+    /// The revision of the token's last change.
     #[schema(value_type = u64)]
     pub version: Revision,
 }

@@ -8,24 +8,24 @@ use crate::model::{
     Revision, RoundTrip,
 };
 
-/// Managers, engines, networks, containers and agents, and how they reach each other. What is registered is of one
-/// revision; round trips and sessions are what managers see just now. Of a manager that does not answer, the sessions
-/// are those that are registered.
+/// The managers, engines, networks, containers and agents, and the connections between them. Registered objects are read at a
+/// single revision; round-trip times and sessions are the managers' live view. For a manager that does not respond, the sessions
+/// recorded in the cluster state are shown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Topology {
-    /// The revision of what is registered.
+    /// The revision at which the registered objects were read.
     #[schema(value_type = u64)]
     pub revision: Revision,
-    /// Who leads, as far as the manager that was asked knows.
+    /// The leader, as far as the responding manager knows.
     #[schema(value_type = Option<u64>)]
     pub leader: Option<ManagerId>,
     /// The managers.
     pub managers: Vec<ManagerNode>,
-    /// The engines that are watched.
+    /// The watched engines.
     pub engines: Vec<EngineNode>,
     /// The containers.
     pub containers: Vec<ContainerNode>,
-    /// The managers that did not answer in time. Their round trips are missing.
+    /// The managers that did not respond in time. Their round-trip times are missing.
     #[schema(value_type = Vec<u64>)]
     pub unanswered: Vec<ManagerId>,
 }
@@ -33,88 +33,88 @@ pub struct Topology {
 /// A manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ManagerNode {
-    /// Its id.
+    /// The manager's id.
     #[schema(value_type = u64)]
     pub id: ManagerId,
-    /// Where its API is.
+    /// The API address.
     pub api: String,
-    /// Whether it votes.
+    /// Whether the manager is a voter.
     pub voter: bool,
-    /// Whether the leader hears it.
+    /// Whether the leader is in contact with the manager.
     pub healthy: bool,
-    /// How long each other manager takes to answer it.
+    /// The round-trip times from this manager to each of the others.
     pub reaches: Vec<ManagerEdge>,
 }
 
-/// The way from one manager to another.
+/// The connection from one manager to another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ManagerEdge {
-    /// The other one.
+    /// The other manager's id.
     #[schema(value_type = u64)]
     pub manager: ManagerId,
-    /// The last answer took so many microseconds; null when it did not answer.
+    /// The last round-trip time, in microseconds; null if the other manager did not respond.
     pub round_trip_micros: Option<RoundTrip>,
 }
 
 /// An engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EngineNode {
-    /// Its id.
+    /// The engine's id.
     pub id: EngineId,
-    /// Its name.
+    /// The engine's name.
     pub name: Name,
-    /// Where it is reached.
+    /// The address of the engine's API.
     pub url: EngineUrl,
     /// `unknown`, `connected` or `unreachable`.
     pub state: EngineState,
-    /// The manager that watches it: the leader.
+    /// The manager that watches the engine, which is the leader.
     #[schema(value_type = Option<u64>)]
     pub watched_by: Option<ManagerId>,
-    /// How long it took to answer that manager, in microseconds.
+    /// The round-trip time from that manager to the engine, in microseconds.
     pub round_trip_micros: Option<RoundTrip>,
-    /// Its networks that registered containers are connected to; all it has are at
-    /// `/api/v1/engines/{name}/networks`.
+    /// The engine's networks that have registered containers connected. `/api/v1/engines/{name}/networks` lists all of its
+    /// networks.
     pub networks: Vec<NetworkNode>,
 }
 
-/// A network of an engine.
+/// A network on an engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkNode {
-    /// Its name, one of a kind on its engine.
+    /// The network's name, unique on its engine.
     pub name: String,
-    /// Who is connected to it.
+    /// The containers connected to the network.
     pub containers: Vec<ContainerId>,
 }
 
 /// A container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ContainerNode {
-    /// Its id.
+    /// The container's id.
     pub id: ContainerId,
-    /// Its name.
+    /// The container's name.
     pub name: Name,
-    /// Where it stands in its life.
+    /// The container's lifecycle state.
     pub state: ContainerState,
-    /// The engine it is on.
+    /// The engine that the container runs on.
     pub engine: Option<EngineId>,
-    /// The manager that holds its runner's session.
+    /// The manager that the container's runner is connected to.
     #[schema(value_type = Option<u64>)]
     pub session: Option<ManagerId>,
-    /// How long its runner took to answer that manager, in microseconds; measured each 10 s.
+    /// The round-trip time from that manager to the runner, in microseconds; measured every 10 s.
     pub round_trip_micros: Option<RoundTrip>,
-    /// The agents that are placed in it.
+    /// The agents placed in the container.
     pub agents: Vec<AgentNode>,
 }
 
 /// An agent in a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgentNode {
-    /// Its id.
+    /// The agent's id.
     pub id: AgentId,
-    /// Its name.
+    /// The agent's name.
     pub name: Name,
-    /// Which of its replicas is here.
+    /// The ordinal of the replica in this container.
     pub replica: u32,
-    /// What was last observed.
+    /// The last observed state.
     pub state: AgentState,
 }
