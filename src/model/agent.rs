@@ -18,43 +18,43 @@ typed_id!(
     AgentId, "a", "an agent"
 );
 
-/// What the operator wants.
+/// The desired state of an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Desired {
-    /// It runs somewhere.
+    /// The agent should run.
     Running,
-    /// It runs nowhere and stays known.
+    /// The agent should not run, but stays registered.
     Stopped,
-    /// It runs nowhere and is forgotten once that is so.
+    /// The agent should stop, and is then deleted.
     Removed,
-    /// It runs nowhere for now, and is meant to go on.
+    /// The agent should not run until it is resumed.
     Paused,
 }
 
-/// What was last observed of a replica.
+/// The last observed state of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentState {
-    /// Waits for a container.
+    /// The replica is waiting for a container.
     Pending,
-    /// Has a container, whose runner has not answered yet.
+    /// The replica is assigned to a container whose runner has not responded yet.
     Assigned,
-    /// The runner starts it, waits for its health check, or waits before starting it again.
+    /// The runner is starting the process, waiting for its health check, or waiting to restart it.
     Starting,
-    /// Its process runs, and has passed its health check if it has one.
+    /// The process is running and has passed its health check, if it has one.
     Running,
-    /// The runner stops it.
+    /// The runner is stopping the process.
     Stopping,
-    /// Its process ended as wanted.
+    /// The process exited as intended.
     Stopped,
-    /// Its process ended and is not started again.
+    /// The process failed and will not be restarted.
     Failed,
-    /// It has no process, because its agent is paused.
+    /// The replica has no process because its agent is paused.
     Paused,
-    /// It crashed wherever it was tried. It waits for another spec or a restart.
+    /// The replica crashed in every container in which it was tried. It waits for a new spec or a restart.
     CrashLoop,
-    /// It has waited for a container for two minutes, and still does.
+    /// The replica has been waiting for a container for at least two minutes.
     Unschedulable,
 }
 

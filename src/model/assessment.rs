@@ -44,37 +44,37 @@ const MAX_DISK: u64 = 1 << 60;
 /// How much of a disk has to become free or full until it is worth telling: a twentieth.
 const DISK_STEPS: u64 = 20;
 
-/// What a container has, as far as its runner can tell from inside.
+/// The host information that a runner detects from inside its container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self")]
 pub struct Assessment {
-    /// Which look of this start of the runner it comes from; grows.
+    /// A sequence number that increases with each inspection by the same runner process.
     pub number: u64,
     /// The kernel's release, such as `6.1.0`.
     #[serde(default)]
     pub kernel: String,
-    /// Processors that the runner may run on.
+    /// The number of CPUs that the runner may use.
     pub cpus: u32,
-    /// The control group's quota, in thousandths of a processor; `None` without one.
+    /// The cgroup CPU quota, in thousandths of a CPU; null if there is none.
     pub cpu_limit_millis: Option<u64>,
-    /// Bytes of memory of the machine.
+    /// The machine's memory, in bytes.
     pub memory_bytes: u64,
-    /// The control group's limit, in bytes; `None` without one.
+    /// The cgroup memory limit, in bytes; null if there is none.
     pub memory_limit_bytes: Option<u64>,
-    /// Size of the disk that the runner's data directory is on, in bytes.
+    /// The size of the disk that holds the runner's data directory, in bytes.
     pub disk_bytes: u64,
-    /// What of it the runner may still fill, in bytes.
+    /// The free space available to the runner on that disk, in bytes.
     pub disk_free_bytes: u64,
-    /// The GPUs whose devices are there, in words. None is an answer too.
+    /// Descriptions of the GPUs whose devices are present. An empty list means that none were found.
     #[serde(default)]
     pub gpus: Vec<String>,
-    /// The interpreters on the runner's `PATH`, and their versions; empty where one does not tell.
+    /// The interpreters on the runner's `PATH` and their versions. The version is empty if the interpreter does not report one.
     #[serde(default)]
     pub interpreters: BTreeMap<String, String>,
-    /// What the runner's configuration says that the container can do.
+    /// The capabilities declared in the runner's configuration.
     #[serde(default)]
     pub declared: Vec<String>,
-    /// How far agents are kept apart from the runner and from each other.
+    /// How agents are isolated from the runner and from each other.
     #[serde(default)]
     pub separation: Separation,
 }

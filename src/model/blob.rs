@@ -14,7 +14,7 @@ pub struct BlobId(pub [u8; 32]);
 
 /// Why a text names no blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a SHA-256 is 64 characters of 0-9 and a-f")]
+#[error("a SHA-256 must be 64 characters of 0-9 and a-f")]
 pub struct BlobIdError;
 
 impl fmt::Display for BlobId {
@@ -60,9 +60,11 @@ impl Blob {
     pub fn check_size(bytes: u64) -> Result<(), &'static str> {
         match bytes {
             // It would take the place of a good one, and is what a failed write of the agent leaves.
-            0 => Err("a checkpoint of 0 bytes is not taken: write at least one"),
+            0 => Err("a checkpoint of 0 bytes is not accepted: write at least one byte"),
             1..=MAX_BLOB_BYTES => Ok(()),
-            _ => Err("a checkpoint is 64 MiB at most: keep what is larger elsewhere, and its name here"),
+            _ => Err(
+                "a checkpoint must be 64 MiB at most: store larger data elsewhere and save a reference to it",
+            ),
         }
     }
 }

@@ -5,14 +5,14 @@ use utoipa::ToSchema;
 
 use super::{Container, Resources, named::named};
 
-/// What others than its runner say that a container hosts at most. Zero of something is no bound.
+/// Limits on a container's capacity that apply regardless of what its runner reports. Zero means no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self")]
 pub struct CapacityBounds {
-    /// By an operator.
+    /// The limits set by an operator.
     #[serde(default)]
     pub operator: Resources,
-    /// By the join token that its runner has joined with.
+    /// The limits set by the join token that the runner joined with.
     #[serde(default)]
     pub token: Resources,
 }

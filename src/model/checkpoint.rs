@@ -22,20 +22,21 @@ pub struct Checkpoint {
 
 named!(Checkpoint, omit & ["epoch"]);
 
-/// When an agent is asked for checkpoints, and how many are kept. The latest one is always kept.
+/// When checkpoints are requested from an agent, and how many are retained. The latest checkpoint is always retained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields)]
 pub struct CheckpointPolicy {
-    /// How many are kept of each replica.
+    /// The number of checkpoints to retain for each replica.
     #[schema(minimum = 1, maximum = 100)]
     pub keep: u32,
-    /// A new one takes those away that are older than so many seconds; 0 for no such bound.
+    /// When a new checkpoint is saved, checkpoints older than this many seconds are deleted; 0 means no age limit.
     #[schema(maximum = 31536000)]
     pub keep_seconds: u32,
-    /// Seconds after which the agent is asked for the next one; 0 for never.
+    /// The interval between checkpoint requests, in seconds; 0 disables periodic requests.
     #[schema(maximum = 31536000)]
     pub every_seconds: u32,
-    /// The signal that asks for it. Without one only `GET /v1/checkpoint/wanted` of the local API does.
+    /// The signal that requests a checkpoint. Without one, the agent learns of requests only through `GET /v1/checkpoint/wanted`
+    /// on the local API.
     pub signal: Option<ProcessSignal>,
 }
 

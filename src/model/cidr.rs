@@ -11,11 +11,13 @@ use super::schema::text_schema;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CidrError {
     /// It is something else.
-    #[error("`{0}` is no network: write an address and a prefix, such as `10.1.0.0/24` or `fd00::/120`")]
+    #[error(
+        "`{0}` is not a network: use an address and a prefix length, such as `10.1.0.0/24` or `fd00::/120`"
+    )]
     Syntax(String),
     /// Bits behind the prefix are set.
     #[error(
-        "`{given}` names an address inside a network: write `{network}` for the network, or /{most} for that one address"
+        "`{given}` has host bits set: write `{network}` for the network, or use /{most} for the single address"
     )]
     HostBits {
         /// What was written.
@@ -66,12 +68,14 @@ impl Cidr {
 
     fn fit(self) -> Result<Self, CidrError> {
         let why = match self.0.addr() {
-            first if first.is_multicast() => "is for multicast, where no single container is",
+            first if first.is_multicast() => {
+                "is a multicast range, which cannot identify individual containers"
+            }
             IpAddr::V6(first) if first.is_unicast_link_local() => {
-                "is link-local and means something on one interface only: use a global or a unique local (fd00::/8) address"
+                "is link-local and only valid on one interface: use a global or a unique local (fd00::/8) address"
             }
             IpAddr::V6(first) if self.0.prefix_len() >= 96 && first.to_ipv4_mapped().is_some() => {
-                "holds IPv4 addresses: write them as such"
+                "contains IPv4-mapped addresses: use IPv4 notation"
             }
             _ => return Ok(self),
         };
@@ -113,7 +117,7 @@ impl FromStr for Cidr {
 
 text_schema!(
     Cidr,
-    "A network, such as `10.1.0.0/24` or `fd00::/120`.",
+    "A network in CIDR notation, such as `10.1.0.0/24` or `fd00::/120`.",
     "^[0-9a-fA-F.:]+(/[0-9]+)?$",
     // Eight groups of four digits, or the last two as IPv4, and the prefix.
     49
@@ -179,16 +183,16 @@ mod tests {
     #[test]
     fn what_is_no_network_is_told_with_what_to_write() {
         for (bad, why) in [
-            ("", "is no network"),
-            ("10.0.0.0/33", "is no network"),
-            ("10.0.0.0/-1", "is no network"),
-            ("10.0.0.0/+8", "is no network"),
-            ("10.0.0.0/", "is no network"),
-            ("10.0.0/8", "is no network"),
-            ("010.0.0.0/8", "is no network"),
-            ("10.0.0.0/8 ", "is no network"),
-            ("host/8", "is no network"),
-            ("::1/129", "is no network"),
+            ("", "is not a network"),
+            ("10.0.0.0/33", "is not a network"),
+            ("10.0.0.0/-1", "is not a network"),
+            ("10.0.0.0/+8", "is not a network"),
+            ("10.0.0.0/", "is not a network"),
+            ("10.0.0/8", "is not a network"),
+            ("010.0.0.0/8", "is not a network"),
+            ("10.0.0.0/8 ", "is not a network"),
+            ("host/8", "is not a network"),
+            ("::1/129", "is not a network"),
             ("10.0.0.5/24", "write `10.0.0.0/24`"),
             ("fd00::1/64", "write `fd00::/64`"),
             ("224.0.0.0/24", "multicast"),

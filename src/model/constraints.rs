@@ -17,7 +17,7 @@ pub struct Constraints(Option<Arc<Selector>>);
 impl Constraints {
     /// What is told first of a spec whose constraints are refused. They are refused while they are decoded,
     /// where an error is only a text.
-    pub const REFUSED: &str = "`constraints` is no label selector: ";
+    pub const REFUSED: &str = "`constraints` is not a valid label selector: ";
 
     /// The text as it was given.
     pub fn as_str(&self) -> &str {

@@ -11,27 +11,27 @@ use super::{
 };
 
 typed_id!(
-    /// A container's id; it stays the same across addresses, sessions and restarts.
+    /// A container's id. It is stable across address changes, sessions and restarts.
     ContainerId, "c", "a container"
 );
 
-/// Where a container stands in its life.
+/// The lifecycle state of a container.
 ///
-/// `candidate → registered → ready ⇄ suspect → lost`, or `stopped` where it ended in order.
+/// `candidate → registered → ready ⇄ suspect → lost`, or `stopped` after a clean shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ContainerState {
-    /// Found, not trusted: no runner has shown a join token yet.
+    /// Discovered but not trusted: no runner has presented a join token yet.
     Candidate,
-    /// Known and trusted; no session yet.
+    /// Known and trusted, but without a session yet.
     Registered,
-    /// Has a session and answers.
+    /// The runner has a session and is responsive.
     Ready,
-    /// Silent for a while: no new placement.
+    /// The runner has missed heartbeats. The container gets no new placements.
     Suspect,
-    /// Silent for too long, or its engine reports it dead.
+    /// The runner has been unresponsive for too long, or the engine reports the container as dead.
     Lost,
-    /// It ended in order: its runner said goodbye, or its engine stopped it. Nobody misses it.
+    /// Shut down cleanly: the runner announced its exit, or the engine stopped the container. This is not treated as a failure.
     Stopped,
 }
 
@@ -47,18 +47,18 @@ impl ContainerState {
     ];
 }
 
-/// CPU, memory and GPUs: what a container can host in all, or what an agent needs. The order is that of keys;
-/// [`Resources::fits`] says what is enough.
+// `Ord` is only for use as a key; `Resources::fits` compares amounts.
+/// CPU, memory and GPUs: the capacity of a container, or the requirements of an agent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct Resources {
-    /// Thousandths of a core.
+    /// CPU, in thousandths of a core.
     #[serde(default)]
     pub cpu_millis: u64,
-    /// Bytes of memory.
+    /// Memory, in bytes.
     #[serde(default)]
     pub memory_bytes: u64,
-    /// Whole GPUs. No two agents are given the same one.
+    /// The number of whole GPUs. A GPU is never shared between agents.
     #[serde(default)]
     pub gpus: u64,
 }
@@ -110,11 +110,11 @@ impl fmt::Display for Resources {
     }
 }
 
-/// What the runner found out about its container.
+/// The platform and version that a container's runner reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct Capabilities {
-    /// Operating system and architecture, such as `linux/x86_64`.
+    /// The operating system and architecture, such as `linux/x86_64`.
     #[serde(default)]
     pub platform: String,
     /// The runner's version.
@@ -142,18 +142,18 @@ pub struct EngineClaim {
     pub reason: String,
 }
 
-/// What the engine's own health check (Docker's `HEALTHCHECK`) says of a container.
+/// The result of the engine's own health check (Docker's `HEALTHCHECK`) for a container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum HealthStatus {
-    /// It has no check, or its engine has not told.
+    /// The container has no health check, or the engine has not reported a result.
     #[default]
     Unchecked,
-    /// It has just started, and its check may still fail.
+    /// The container has just started, and its health check is still allowed to fail.
     Starting,
-    /// Its check passes.
+    /// The health check passes.
     Healthy,
-    /// Its check fails: it keeps its agents and gets no new ones.
+    /// The health check fails. The container keeps its agents but gets no new ones.
     Unhealthy,
 }
 

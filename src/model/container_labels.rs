@@ -10,17 +10,17 @@ use utoipa::ToSchema;
 
 use super::{Labels, named::named};
 
-/// Who says a label of a container.
+/// The source of a container's label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LabelSource {
     /// An operator, through the API.
     Operator,
-    /// The join token that its runner has joined with.
+    /// The join token that the runner joined with.
     Token,
-    /// Its engine.
+    /// The container's engine.
     Engine,
-    /// The configuration of its runner.
+    /// The runner's configuration.
     Runner,
 }
 

@@ -31,14 +31,17 @@ typed_id!(
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ScanPlanError {
     /// Nothing to look at.
-    #[error("no network is named: name at least one, such as 10.1.0.0/24")]
+    #[error("no network given: name at least one, such as 10.1.0.0/24")]
     NoNetwork,
     /// Nowhere to look.
-    #[error("no port is named: leave ports out for the usual ones, {PROBE_PORT} and {OPEN_ENGINE_PORT}")]
+    #[error(
+        "no ports given: omit the list of ports to use the defaults, {PROBE_PORT} and {OPEN_ENGINE_PORT}"
+    )]
     NoPort,
     /// Too much for one scan.
     #[error(
-        "{what} {} addresses, and a scan looks at {MAX_SCANNED} at most: name the smaller networks where the containers are, a /16 or /112 at the largest",
+        "{what} {} addresses, but a scan is limited to {MAX_SCANNED}: specify the smaller networks that the containers are in, \
+         no larger than /16 or /112",
         counted(*.size)
     )]
     TooMany {
@@ -49,16 +52,17 @@ pub enum ScanPlanError {
     },
     /// Too many networks.
     #[error(
-        "{0} networks are named, and a scan looks at {MAX_SCAN_CIDRS} at most: name the larger ones that hold them, or scan again for the rest"
+        "{0} networks given, but a scan covers {MAX_SCAN_CIDRS} at most: combine them into larger networks, or split them \
+         across several scans"
     )]
     TooManyNetworks(usize),
     /// Too many ports.
     #[error(
-        "{0} ports are named, and a scan looks at {MAX_SCAN_PORTS} at most: name those where runners listen"
+        "{0} ports given, but a scan covers {MAX_SCAN_PORTS} at most: specify only the ports that runners listen on"
     )]
     TooManyPorts(usize),
     /// Nobody listens there.
-    #[error("port 0 is no port: name 1 to 65535")]
+    #[error("port 0 is not valid: use 1 to 65535")]
     PortZero,
 }
 
@@ -156,19 +160,19 @@ impl ScanPlan {
     }
 }
 
-/// Where a scan stands.
+/// The state of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ScanState {
-    /// Others are before it.
+    /// The scan is queued behind other scans.
     Waiting,
-    /// The leader looks.
+    /// The leader is running the scan.
     Running,
-    /// It looked everywhere.
+    /// The scan has probed all endpoints.
     Done,
-    /// An operator ended it.
+    /// An operator cancelled the scan.
     Cancelled,
-    /// What ran it on a leader is no more; what it had found stays.
+    /// The leader's task that ran the scan was interrupted. Results found so far are retained.
     Interrupted,
 }
 
@@ -243,15 +247,15 @@ pub struct Met {
 
 named!(Met, omit & []);
 
-/// What kind of thing a scan met that is neither a runner of ours nor nothing.
+/// The kind of a finding: something other than one of this cluster's runners that a scan found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingKind {
-    /// A Docker Engine that anybody may use, without TLS and without a password.
+    /// A Docker Engine that is open to anyone, without TLS or a password.
     OpenEngine,
-    /// A runner whose join token is not, or no longer, good for this cluster.
+    /// A runner whose join token is not, or is no longer, valid for this cluster.
     ForeignRunner,
-    /// Something that speaks as a runner does and breaks its rules, or does so in another version.
+    /// A service that looks like a runner but violates the protocol or uses another version of it.
     OddRunner,
 }
 
@@ -358,7 +362,7 @@ mod tests {
             (
                 &["0.0.0.0/0"][..],
                 &[7][..],
-                "holds 4294967296 addresses, and a scan looks at 65536",
+                "holds 4294967296 addresses, but a scan is limited to 65536",
             ),
             (&["::/0"], &[7], "holds more than 2^127 addresses"),
             (&["10.0.0.0/15"], &[7], "`10.0.0.0/15` holds 131072"),

@@ -44,7 +44,12 @@ pub(crate) async fn lookup(address: &str) -> io::Result<Vec<SocketAddr>> {
     let (host, port) = address
         .rsplit_once(':')
         .and_then(|(host, port)| Some((host, port.parse().ok()?)))
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the address is not `host:port`"))?;
+        .ok_or_else(|| {
+            io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "the address is not in the form `host:port`",
+            )
+        })?;
     resolve(host, port).await
 }
 
@@ -120,10 +125,10 @@ async fn query(host: &str) -> io::Result<Vec<IpAddr>> {
         failure = match timeout(per_server, resolver.lookup_ip(name.clone())).await {
             Ok(Ok(found)) => return Ok(found.iter().collect()),
             Ok(Err(error)) if error.is_no_records_found() => {
-                return Err(io::Error::other("it is neither in /etc/hosts nor in DNS"));
+                return Err(io::Error::other("the name is neither in /etc/hosts nor in DNS"));
             }
             Ok(Err(error)) => format!("name server {ip} of /etc/resolv.conf failed: {error}"),
-            Err(_) => format!("name server {ip} of /etc/resolv.conf does not answer"),
+            Err(_) => format!("name server {ip} of /etc/resolv.conf did not respond"),
         };
     }
     Err(io::Error::other(failure))

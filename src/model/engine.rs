@@ -20,7 +20,7 @@ typed_id!(
 /// Why a text is not an engine's address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is not an engine's address: write `unix:///path/to/docker.sock`, `tls://host:port` or `tcp://host:port`"
+    "`{0}` is not a valid engine address: use `unix:///path/to/docker.sock`, `tls://host:port` or `tcp://host:port`"
 )]
 pub struct EngineUrlError(String);
 
@@ -43,7 +43,7 @@ impl EngineUrl {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let here = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         (!here).then_some(
-            "unauthenticated: whoever reaches this address rules the engine and its machine; use tls://",
+            "unauthenticated: anyone who can reach this address controls the engine and its machine; use tls://",
         )
     }
 }
@@ -79,7 +79,7 @@ impl FromStr for EngineUrl {
 
 text_schema!(
     EngineUrl,
-    "Where an engine is reached: `unix:///path/to/docker.sock`, `tls://host:port` or `tcp://host:port`.",
+    "The address of an engine's API: `unix:///path/to/docker.sock`, `tls://host:port` or `tcp://host:port`.",
     // The last number of a port is 65535.
     r"^(unix:///[^\s\x00-\x1f\x7f-\x9f]*|(tls|tcp)://[^/\s\x00-\x1f\x7f-\x9f]+:(6553[0-5]|655[0-2][0-9]|65[0-4][0-9]{2}|6[0-4][0-9]{3}|[1-5][0-9]{4}|[0-9]{1,4}))$",
     MAX_URL
@@ -107,15 +107,15 @@ impl<'de> Deserialize<'de> for EngineUrl {
     }
 }
 
-/// Whether the engine answers. An engine that does not answer says nothing about its containers.
+/// The state of the connection to an engine. An unreachable engine implies nothing about the state of its containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EngineState {
-    /// Added, not yet tried.
+    /// The engine was added, but has not been contacted yet.
     Unknown,
-    /// Watched: its events arrive.
+    /// The engine is being watched, and its events are received.
     Connected,
-    /// Not answering; its containers are unknown, not stopped.
+    /// The engine does not respond. The state of its containers is unknown; they are not considered stopped.
     Unreachable,
 }
 

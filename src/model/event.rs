@@ -36,7 +36,7 @@ const LONGEST: usize = 31;
 
 /// Why a text is not an event's id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("an event's id is a revision, such as `17`, or a revision and a place in it, such as `17.2`")]
+#[error("an event id must be a revision, such as `17`, or a revision and an index within it, such as `17.2`")]
 pub struct EventIdError;
 
 impl fmt::Display for EventId {
@@ -82,7 +82,7 @@ impl Serialize for EventId {
 
 text_schema!(
     EventId,
-    "A revision and the place among its events; a revision alone is behind all of them.",
+    "An event's position: a revision and an index among its events. A revision alone is the position after all of its events.",
     "^[0-9]+(\\.[0-9]+)?$",
     LONGEST
 );
@@ -149,111 +149,112 @@ impl Subject {
     }
 }
 
-/// What happened. States go by their own names. Kept in snapshots: new ones are added at the end.
+// Stored in snapshots: add new variants at the end.
+/// The type of an event. A change of state is named after the new state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EventType {
-    /// It is gone from the registry.
+    /// The object was removed from the cluster.
     Removed,
-    /// A container was found, and is not trusted.
+    /// A container was discovered, and is not trusted yet.
     Candidate,
-    /// A container is known and trusted; no session yet.
+    /// A container is known and trusted, but has no session yet.
     Registered,
-    /// A container has a session and answers.
+    /// A container has a session and is responsive.
     Ready,
-    /// A container is silent for a while.
+    /// A container has missed heartbeats.
     Suspect,
-    /// A container is silent for too long, or dead.
+    /// A container has been unresponsive for too long, or is dead.
     Lost,
-    /// A lost container is proven unable to act: its exclusive agents may move.
+    /// A lost container is guaranteed to be unable to act, so its exclusive agents may be rescheduled.
     Fenced,
-    /// The runner of a container that is ready started anew.
+    /// The runner of a ready container restarted.
     Restarted,
-    /// The runner of a container dials from another host.
+    /// A container's runner connected from a different host.
     Moved,
-    /// An operator keeps new agents out of a container.
+    /// An operator cordoned a container, so it gets no new agents.
     Cordoned,
-    /// A container takes new agents again.
+    /// A container was uncordoned and accepts new agents again.
     Uncordoned,
-    /// The health check of a container's engine passes.
+    /// The engine's health check for a container passes.
     Healthy,
-    /// The health check of a container's engine fails.
+    /// The engine's health check for a container fails.
     Unhealthy,
-    /// How far managers have come with bringing a runner into a container.
+    /// The progress of an adoption: the managers installing a runner in a container.
     Adoption,
-    /// An agent waits for a container.
+    /// An agent is waiting for a container.
     Pending,
-    /// An agent has a container, whose runner has not answered yet.
+    /// An agent is assigned to a container whose runner has not responded yet.
     Assigned,
-    /// An agent is started, or waits to be started again.
+    /// An agent is starting, or waiting to be restarted.
     Starting,
-    /// An agent's process runs.
+    /// An agent's process is running.
     Running,
     /// An agent is being stopped.
     Stopping,
-    /// An agent's process ended as wanted, or a container in order.
+    /// An agent's process exited as intended, or a container shut down cleanly.
     Stopped,
-    /// An agent's process ended and is not started again, or a pool's container did not get ready.
+    /// An agent's process failed and will not be restarted, or a pool's container did not become ready.
     Failed,
     /// An engine or a pool was added.
     Added,
-    /// An engine is watched.
+    /// An engine is connected and being watched.
     Connected,
-    /// An engine does not answer; its containers are unknown, not stopped.
+    /// An engine does not respond. The state of its containers is unknown; they are not considered stopped.
     Unreachable,
-    /// Many containers fell silent at once: the breaker is open.
+    /// The circuit breaker opened because many containers became unresponsive at once.
     Opened,
-    /// Those who had fallen silent are back: the breaker has closed by itself.
+    /// The circuit breaker closed automatically because the unresponsive containers recovered.
     Closed,
-    /// An operator lifted the breaker.
+    /// An operator lifted the circuit breaker.
     Lifted,
-    /// The health check of a container's engine failed, and now does not say so.
+    /// The engine no longer reports a health check result for a container that was unhealthy.
     Unchecked,
-    /// A second runner came with the key of a container's runner, and was refused.
+    /// A second runner presented the key of a container's runner, and was rejected.
     Cloned,
-    /// A container goes by another name.
+    /// A container was renamed.
     Renamed,
-    /// A manager sent a container's runner away for what it did.
+    /// A manager cut off a container's runner because it misbehaved.
     CutOff,
-    /// A replica has no process, because its agent is paused.
+    /// A replica has no process because its agent is paused.
     Paused,
-    /// A replica crashed wherever it was tried.
+    /// A replica crashed in every container in which it was tried.
     CrashLoop,
-    /// A replica has waited for a container for long.
+    /// A replica has been waiting for a container for a long time.
     Unschedulable,
-    /// An agent or a pool has another spec.
+    /// The spec of an agent or a pool changed.
     Updated,
-    /// An agent's replicas are being replaced.
+    /// A rollout started replacing an agent's replicas.
     RolloutStarted,
-    /// All of an agent's replicas were replaced.
+    /// A rollout has replaced all of an agent's replicas.
     RolloutDone,
-    /// A roll-out has failed, and waits for an operator.
+    /// A rollout failed and is waiting for an operator.
     RolloutPaused,
-    /// A roll-out has failed, and the spec from before it is coming back.
+    /// A rollout failed, and the previous spec is being restored.
     RolloutReverting,
-    /// The spec from before a failed roll-out is back.
+    /// The previous spec was restored after a failed rollout.
     RolloutReverted,
-    /// A replica is to move to another container.
+    /// A replica started migrating to another container.
     MigrationStarted,
-    /// A replica has moved.
+    /// A replica finished migrating.
     MigrationDone,
-    /// A migration was given up before its cutover.
+    /// A migration was abandoned before its cutover.
     MigrationUndone,
-    /// A replica did not get to run after its cutover.
+    /// A replica failed to start after its migration's cutover.
     MigrationFailed,
-    /// A container's replicas are moved away.
+    /// A container's replicas are being moved to other containers.
     Draining,
-    /// A drain was not done at its deadline, and waits for an operator.
+    /// A drain missed its deadline and is waiting for an operator.
     DrainPaused,
-    /// A container that is drained has no replica left.
+    /// A drain is complete: the container has no replicas left.
     Drained,
-    /// A container that was drained takes agents again.
+    /// A drained container accepts agents again.
     Undrained,
-    /// A pool makes containers.
+    /// A pool is creating containers.
     Grown,
-    /// A pool gives containers up.
+    /// A pool is removing containers.
     Shrunk,
-    /// A mailbox that had no dead letters has one.
+    /// A mailbox that had no dead letters now has one.
     DeadLetters,
     /// No manager has an intact copy of a checkpoint or of a message's payload.
     DataLost,

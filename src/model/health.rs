@@ -5,52 +5,52 @@ use utoipa::ToSchema;
 
 use super::named::named;
 
-/// What shows that an agent is well.
+/// The kind of a health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CheckKind {
-    /// `command` exits with 0. It runs as the agent does.
+    /// Passes if `command` exits with code 0. The command runs with the same settings as the agent.
     Exec,
-    /// A `GET` of `path` at `port` on loopback is answered with 200 to 399.
+    /// Passes if a `GET` of `path` on loopback port `port` returns a status from 200 to 399.
     Http,
-    /// `port` on loopback takes a connection.
+    /// Passes if loopback port `port` accepts a connection.
     Tcp,
-    /// The agent has sent its local API a heartbeat since the last check, or has said that it is busy.
+    /// Passes if the agent has sent a heartbeat to its local API since the last check, or has reported that it is busy.
     Heartbeat,
-    /// The agent has told its local API once that it is ready.
+    /// Passes once the agent has reported to its local API that it is ready.
     Ready,
 }
 
-/// A health check. A replica is `starting` until the check passes, and is restarted when it fails too often.
+/// A health check. A replica is `starting` until the check passes, and is restarted if the check fails too many times in a row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct HealthCheck {
-    /// What is checked.
+    /// The kind of check.
     pub kind: CheckKind,
     /// For `exec`: the program and its arguments.
     #[serde(default)]
     #[schema(max_items = 256)]
     pub command: Vec<String>,
-    /// For `http` and `tcp`.
+    /// For `http` and `tcp`: the port to connect to.
     #[serde(default)]
     #[schema(maximum = 65535)]
     pub port: u16,
-    /// For `http`; `/` when absent.
+    /// For `http`: the path to request. Defaults to `/`.
     #[serde(default)]
     pub path: Option<String>,
-    /// Seconds between two checks.
+    /// The interval between checks, in seconds.
     #[serde(default = "number::<10>")]
     #[schema(default = 10, minimum = 1, maximum = 3600)]
     pub interval_seconds: u32,
-    /// Seconds after which one check has failed.
+    /// The timeout of a single check, in seconds.
     #[serde(default = "number::<5>")]
     #[schema(default = 5, minimum = 1, maximum = 3600)]
     pub timeout_seconds: u32,
-    /// How many checks in a row must fail.
+    /// The number of consecutive failures after which the replica is restarted.
     #[serde(default = "number::<3>")]
     #[schema(default = 3, minimum = 1, maximum = 100)]
     pub failures: u32,
-    /// Seconds after the start in which failures do not count, until the check first passes.
+    /// The startup period, in seconds, during which failures are ignored. It ends early when the check first passes.
     #[serde(default = "number::<60>")]
     #[schema(default = 60, maximum = 3600)]
     pub grace_seconds: u32,

@@ -11,29 +11,29 @@ use super::{Millis, Name, Revision, named::named};
 /// The largest secret, in bytes.
 pub const MAX_SECRET_BYTES: usize = 64 * 1024;
 
-/// What a change of an input does to a running agent.
+/// What happens to a running agent when one of its configs or secrets changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangePolicy {
-    /// Its file is replaced.
+    /// The file is replaced.
     File,
-    /// Its file is replaced, and the agent gets SIGHUP.
+    /// The file is replaced, and the agent receives SIGHUP.
     Signal,
-    /// The replicas are replaced, within the bounds of the update policy.
+    /// The replicas are replaced, within the limits of the update policy.
     Restart,
 }
 
-/// How an agent is given a config or a secret.
+/// How a config or a secret is passed to an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct Injection {
-    /// Which one.
+    /// The name of the config or secret.
     pub name: Name,
-    /// The environment variable that holds it. When absent it is a file of its name in `$QUORATE_CONFIGS` or
-    /// `$QUORATE_SECRETS`.
+    /// The environment variable that receives the value. If absent, the value is written to a file named after the config or
+    /// secret in `$QUORATE_CONFIGS` or `$QUORATE_SECRETS`.
     #[serde(default)]
     pub env: Option<String>,
-    /// What a change does; `restart` for a variable and `file` for a file when absent.
+    /// What happens when the value changes. Defaults to `restart` for an environment variable and `file` for a file.
     #[serde(default)]
     pub on_change: Option<ChangePolicy>,
 }

@@ -24,10 +24,10 @@ pub const OWN_PREFIX: &str = "quorate.";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LabelError {
     /// More labels than an object may carry.
-    #[error("{0} labels are too many: at most {MAX_LABELS}")]
+    #[error("too many labels: {0}, at most {MAX_LABELS}")]
     TooMany(usize),
     /// More bytes than the labels of an object may take together.
-    #[error("labels of {0} bytes are too large: at most {MAX_BYTES} together")]
+    #[error("the labels are too large: {0} bytes in total, at most {MAX_BYTES}")]
     TooLarge(usize),
     /// A key outside the rule.
     #[error(
@@ -35,7 +35,7 @@ pub enum LabelError {
     )]
     Key(String),
     /// A value outside the rule.
-    #[error("the value of label `{0}` is refused: at most {MAX_VALUE} bytes and no control characters")]
+    #[error("the value of label `{0}` is invalid: use at most {MAX_VALUE} bytes and no control characters")]
     Value(String),
     /// A selector term of no known form.
     #[error(
@@ -43,7 +43,7 @@ pub enum LabelError {
     )]
     Term(String),
     /// A selector that is longer than one may be.
-    #[error("a selector of {size} bytes is too long: at most {limit}")]
+    #[error("the selector is too long: {size} bytes, at most {limit}")]
     TooLong {
         /// Its bytes.
         size: usize,
@@ -173,7 +173,7 @@ impl PartialSchema for Labels {
             .min_length(Some(1))
             .pattern(Some("^[A-Za-z0-9._/-]+$"));
         ObjectBuilder::new()
-            .description(Some("Labels: values by key."))
+            .description(Some("Labels, as key-value pairs."))
             .property_names(Some(key.build()))
             .additional_properties(Some(text(MAX_VALUE).pattern(Some(plain_pattern()))))
             .max_properties(Some(MAX_LABELS))

@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 use super::{ContainerId, Millis, Name, PlacementId, ReplicaId, Revision, id::typed_id, named::named};
 
 typed_id!(
-    /// A migration's id. Later ones have greater numbers.
+    /// A migration's id. Later migrations have higher ids.
     MigrationId, "m", "a migration"
 );
 
@@ -17,45 +17,47 @@ pub enum Handover {
     /// The new process is started at the cutover.
     #[default]
     Cold,
-    /// The new process is started before, and waits in `GET /v1/active` of its local API until the cutover.
+    /// The new process is started in advance, and blocks in `GET /v1/active` on its local API until the cutover.
     Standby,
 }
 
-/// Who wants a replica moved.
+/// The cause of a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationCause {
-    /// An operator has asked for this very move.
+    /// An operator requested this migration.
     Operator,
-    /// Its container is drained.
+    /// The replica's container is being drained.
     Drain,
-    /// The cluster is rebalanced.
+    /// The cluster is being rebalanced.
     Rebalance,
-    /// A roll-out replaces it. Its target may be the container that it is in.
+    /// A rollout is replacing the replica. The target may be its current container.
     Update,
-    /// A more important replica has got its room.
+    /// The replica was preempted by one with a higher priority.
     Preemption,
 }
 
-/// Where a migration stands. `state/saga.rs` says what leads from one step to the next.
+// The transitions between steps are in `state/saga.rs`.
+/// The current step of a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationStep {
-    /// The target has room reserved, and fetches what the replica needs.
+    /// Capacity is reserved on the target, which is fetching what the replica needs.
     Prepare,
-    /// The source's process has its stop signal. It may save a last checkpoint, and ends.
+    /// The source process has been sent its stop signal. It may save a final checkpoint before it exits.
     Freeze,
-    /// The cutover is made, and the target's process starts.
+    /// The cutover has happened, and the target process is starting.
     Verify,
-    /// The target runs, and the source is given up.
+    /// The target process is running, and the source placement is being released.
     Release,
-    /// It was given up while the source stopped. The replica starts there again once that has ended.
+    /// The migration was abandoned while the source process was stopping. The replica restarts on the source once that process
+    /// has exited.
     Undo,
     /// The replica has moved.
     Done,
-    /// It was given up before the cutover.
+    /// The migration was abandoned before the cutover.
     Undone,
-    /// The replica did not get to run after the cutover. It goes on as after any crash, from its checkpoint.
+    /// The replica failed to start after the cutover. It recovers from its checkpoint, as after any crash.
     Failed,
 }
 
@@ -113,44 +115,45 @@ named!(
     omit & ["overlaps", "failure", "crowded_out", "frozen_at"]
 );
 
-/// What becomes of a drain that is not done at its deadline.
+/// What happens to a drain that misses its deadline.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OnDeadline {
-    /// No more replicas are moved. The container takes no new ones.
+    /// No more replicas are moved. The container still accepts no new ones.
     #[default]
     Pause,
-    /// The replicas that are left are stopped, whatever their budgets say, and wait for another container.
+    /// The remaining replicas are stopped regardless of their disruption budgets, and wait for another container.
     Force,
-    /// The drain ends, and the container takes agents again.
+    /// The drain is cancelled, and the container accepts agents again.
     Abort,
 }
 
-/// Where a drain stands.
+/// The state of a drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DrainState {
-    /// Replicas are moved away.
+    /// Replicas are being moved to other containers.
     Draining,
-    /// Its deadline has passed, and it waits for an operator.
+    /// The drain missed its deadline and is waiting for an operator.
     Paused,
-    /// No replica is left.
+    /// The container has no replicas left.
     Drained,
 }
 
-/// The emptying of a container. It takes no agents until it is undrained.
+/// A drain, which moves all replicas out of a container. The container accepts no agents until it is undrained.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self")]
 pub struct Drain {
-    /// Where it stands.
+    /// The state of the drain.
     pub state: DrainState,
-    /// What keeps a replica from moving; null while nothing does.
+    /// What is preventing a replica from moving; null if nothing is.
     pub obstacle: Option<String>,
-    /// When it is to be done; null for no such bound.
+    /// When the drain must be complete; null if there is no deadline.
     pub deadline: Option<Millis>,
-    /// What happens then.
+    /// The action to take at the deadline.
     pub on_deadline: OnDeadline,
-    /// Whether the container's runner has asked for it, because it is to end. The next runner ends such a drain.
+    /// Whether the container's runner requested the drain because it is shutting down. Such a drain ends when the next runner
+    /// process connects.
     #[serde(default)]
     pub by_runner: bool,
 }

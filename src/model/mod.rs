@@ -1,8 +1,7 @@
-//! The nouns of Quorate as plain data.
+//! Quorate's data model: typed ids, names, labels and the objects of the cluster state.
 //!
-//! Everything here is inert: typed ids, names, labels and the objects of the registry. Nothing
-//! reads a clock, a file or the network, and nothing imports any other module of ours, so that
-//! every layer (and every outside tool) can speak in the same words.
+//! These types are plain data and do not read a clock, a file or the network. Host name resolution is the only exception. The
+//! module imports no other layer of this crate, so every layer, and any external tool, can share the same types.
 
 mod adoption;
 mod agent;
@@ -133,7 +132,8 @@ pub use windows::*;
 /// The log index of an entry: versions, epochs and event numbers are all revisions.
 pub type Revision = u64;
 
-/// A kind of object. Kept in logs and snapshots: new ones are added at the end.
+// Stored in logs and snapshots: add new variants at the end.
+/// A kind of object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ObjectKind {
@@ -151,23 +151,23 @@ pub enum ObjectKind {
     JoinToken,
     /// The cluster itself: its identity and its managers.
     Cluster,
-    /// A network scan, and what it found.
+    /// A network scan and its findings.
     Scan,
-    /// The breaker.
+    /// The circuit breaker.
     Breaker,
-    /// A replica in a container.
+    /// The assignment of a replica to a container.
     Placement,
     /// A secret.
     Secret,
-    /// A saved state of a replica.
+    /// The saved state of a replica.
     Checkpoint,
-    /// The move of a replica.
+    /// The move of a replica to another container.
     Migration,
     /// A pool of containers.
     Pool,
-    /// A mailbox of the hub, and its dead letters.
+    /// A mailbox in the hub, and its dead letters.
     Mailbox,
-    /// A message that waits in a mailbox.
+    /// A message waiting in a mailbox.
     Message,
 }
 

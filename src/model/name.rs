@@ -12,7 +12,7 @@ const MAX: usize = 63;
 /// Why a text is not a name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is not a name: use 1 to 63 characters of a-z, 0-9, `.`, `_` and `-`, with a letter or digit at both ends"
+    "`{0}` is not a name: use 1 to 63 characters of a-z, 0-9, `.`, `_` and `-`, starting and ending with a letter or digit"
 )]
 pub struct NameError(String);
 
@@ -49,7 +49,7 @@ impl FromStr for Name {
 
 text_schema!(
     Name,
-    "A name: 1 to 63 characters of a-z, 0-9, `.`, `_` and `-`, with a letter or digit at both ends.",
+    "A name: 1 to 63 characters of a-z, 0-9, `.`, `_` and `-`, starting and ending with a letter or digit.",
     "^[a-z0-9]([a-z0-9._-]*[a-z0-9])?$",
     MAX
 );

@@ -12,8 +12,7 @@ const MAX: usize = 63;
 /// Why a text is no pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is not a pattern of names: use a name, or one with a `*` for any characters, such as `web-*`; 63 characters at \
-     most"
+    "`{0}` is not a name pattern: use a name of at most 63 characters, optionally with one `*` wildcard, such as `web-*`"
 )]
 pub struct NamePatternError(String);
 
@@ -52,7 +51,7 @@ impl FromStr for NamePattern {
 
 text_schema!(
     NamePattern,
-    "A name, or one in which a `*` stands for any characters: `web-*`.",
+    "A name, optionally with one `*` that matches any characters, such as `web-*`.",
     r"^([a-z0-9._-]+(\*[a-z0-9._-]*)?|\*[a-z0-9._-]*)$",
     MAX
 );

@@ -31,13 +31,13 @@ const EMPTY: &[u8] = &[0];
 #[derive(Debug, thiserror::Error)]
 pub enum NamedError {
     /// Only structs have named fields.
-    #[error("only a struct has fields with names")]
+    #[error("only a struct can be encoded with named fields")]
     Shape,
     /// A value has no postcard form, or bytes are none.
-    #[error("a field's value can't be written or read")]
+    #[error("cannot encode or decode a field's value")]
     Value(#[from] postcard::Error),
     /// The bytes end inside a field.
-    #[error("a field is cut off")]
+    #[error("a field is truncated")]
     Cut,
     /// What a type says.
     #[error("{0}")]

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use super::{ContainerId, EngineId, ManagerId};
 
-/// How long a question and its answer took, in microseconds.
+/// A round-trip time, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct RoundTrip(pub u64);

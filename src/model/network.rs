@@ -16,7 +16,8 @@ const MAX_NETWORKS: usize = 16;
 /// Why a text is not a network's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is not a network's name: use 1 to {MAX_NAME} characters of A-Z, a-z, 0-9, `.`, `_` and `-`, with a letter or digit in front"
+    "`{0}` is not a network name: use 1 to {MAX_NAME} characters of A-Z, a-z, 0-9, `.`, `_` and `-`, starting with a letter or \
+     digit"
 )]
 pub struct NetworkNameError(String);
 
@@ -54,7 +55,7 @@ impl fmt::Display for NetworkName {
 
 text_schema!(
     NetworkName,
-    "A network's name on its engine, or the engine's id of it.",
+    "A network's name, or the id that its engine assigned to it.",
     "^[A-Za-z0-9][A-Za-z0-9._-]*$",
     MAX_NAME
 );
@@ -65,7 +66,7 @@ impl<'de> Deserialize<'de> for NetworkName {
     }
 }
 
-/// The names of the networks that a container is connected to: sorted, each once, bounded.
+/// The names of the networks that a container is connected to: sorted, without duplicates, and at most 16.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct Networks(Vec<String>);

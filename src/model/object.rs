@@ -12,7 +12,7 @@ impl fmt::Display for ObjectKind {
 
 /// A text that is the word for no kind of object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("there is no such kind of object")]
+#[error("unknown kind of object")]
 pub struct ObjectKindError;
 
 impl FromStr for ObjectKind {

@@ -9,15 +9,15 @@ use super::{Millis, PlacementId};
 /// The largest frame of a stream of logs or of an exec, in bytes.
 pub const MAX_STREAM_FRAME_BYTES: usize = 128 << 10;
 
-/// Who wrote a line.
+/// The source of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OutputSource {
-    /// The agent, to standard output.
+    /// The agent's standard output.
     Stdout,
-    /// The agent, to standard error.
+    /// The agent's standard error.
     Stderr,
-    /// Quorate, about the agent: a start, an end, a move, output that is missing.
+    /// A note from Quorate about the agent: a start, an exit, a move, or missing output.
     Note,
 }
 

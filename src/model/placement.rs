@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{AgentId, AgentState, ContainerId, Millis, Revision, id::typed_id, named::named};
 
 typed_id!(
-    /// A placement's id. Apply counts them: none is given twice.
+    /// A placement's id. Ids are assigned sequentially and never reused.
     PlacementId, "p", "a placement"
 );
 

@@ -5,30 +5,30 @@ use utoipa::ToSchema;
 
 use super::{Container, ContainerId, EngineId, Name, named::named};
 
-/// Whether an agent is meant to end.
+/// Whether an agent runs indefinitely or to completion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentKind {
-    /// It runs until it is stopped.
+    /// The agent runs until it is stopped.
     #[default]
     Service,
-    /// It does its work and ends. Its exit code is kept.
+    /// The agent runs to completion. Its exit code is recorded.
     Job,
 }
 
-/// How a container is chosen among those that fit.
+/// The strategy for choosing among the containers that can host an agent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Strategy {
     /// The container with the smallest share of its resources in use.
     #[default]
     LeastLoaded,
-    /// The container with the largest share of its resources in use (bin packing): others stay free for
-    /// agents that need much.
+    /// The container with the largest share of its resources in use (bin packing). This keeps other containers free for large
+    /// agents.
     ResourceFit,
-    /// The container that was given an agent longest ago.
+    /// The container that least recently received an agent.
     RoundRobin,
-    /// The container with the fewest capabilities: special ones stay free for agents that need them.
+    /// The container with the fewest capabilities. This keeps specialized containers free for agents that need them.
     CapabilityMatch,
     /// The container closest to the agents in `affinity`, or to the agent's other replicas if that is empty.
     Affinity,
@@ -36,53 +36,53 @@ pub enum Strategy {
     Spread,
 }
 
-/// What the runner does when the agent's process ends by itself.
+/// What the runner does when the agent's process exits on its own.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RestartPolicy {
-    /// Start it again, with growing pauses. For a job this means `never`.
+    /// Restart the process, with increasing delays. For a job, this is the same as `never`.
     #[default]
     Always,
-    /// Start it again unless it exited with 0.
+    /// Restart the process unless it exited with code 0.
     OnFailure,
-    /// Leave it.
+    /// Do not restart the process.
     Never,
 }
 
-/// What may happen while the agent's container can't be reached.
+/// How an agent is replaced when its container is unreachable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DisconnectPolicy {
-    /// At no moment do two copies act: it is replaced only once the old copy is proven unable to.
+    /// Two copies never act at once: a replica is replaced only when the old copy is guaranteed to be unable to act.
     #[default]
     Exclusive,
-    /// Replaced as soon as its container is lost; two copies may overlap.
+    /// A replica is replaced as soon as its container is lost, so two copies may overlap.
     AtLeastOnce,
 }
 
-/// What happens to output that comes faster than it is kept.
+/// What happens when an agent writes output faster than it can be stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OutputPolicy {
-    /// The agent's writes wait. Nothing is lost.
+    /// The agent's writes block. No output is lost.
     #[default]
     Block,
-    /// It is dropped, and the log says how much.
+    /// The excess output is dropped, and the log records how much.
     Drop,
 }
 
-/// Where an agent reaches its local API.
+/// How an agent connects to its local API.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LocalApi {
-    /// At the Unix socket that `QUORATE_API_SOCKET` names.
+    /// Through the Unix socket in `QUORATE_API_SOCKET`.
     #[default]
     Socket,
-    /// At the address on loopback that `QUORATE_API_URL` names.
+    /// Through the loopback address in `QUORATE_API_URL`.
     Loopback,
 }
 
-/// A signal that a process can be sent.
+/// A signal that can be sent to a process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum ProcessSignal {
@@ -99,14 +99,14 @@ pub enum ProcessSignal {
     Usr1,
 }
 
-/// Replicas to be close to, or to keep away from.
+/// An affinity or anti-affinity rule: the replicas to be placed near to, or away from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct Affinity {
-    /// Whose replicas; the agent's own when absent.
+    /// The agent whose replicas the rule refers to. Defaults to this agent.
     #[serde(default)]
     pub agent: Option<Name>,
-    /// What counts as one place: `container`, `engine`, or the key of a label such as `zone`.
+    /// The topology domain that counts as one location: `container`, `engine`, or a label key such as `zone`.
     #[serde(default = "by_container")]
     #[schema(default = by_container, min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9._/-]+$")]
     pub by: String,

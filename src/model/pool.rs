@@ -10,7 +10,7 @@ use super::{
 };
 
 typed_id!(
-    /// A pool's id. It marks the pool's containers on their engines.
+    /// A pool's id. The pool's containers are labelled with it on their engines.
     PoolId, "o", "a pool"
 );
 
@@ -20,43 +20,43 @@ pub const POOL_LABEL: &str = "quorate.pool";
 /// Containers of one pool, at most.
 pub const MAX_POOL_SIZE: u32 = 1_000;
 
-/// What a pool's containers are, and how many.
+/// The spec of a pool: which containers it creates, and how many.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct PoolSpec {
-    /// Unique among pools.
+    /// The pool's name, which must be unique among pools.
     pub name: Name,
-    /// The engines that it makes containers on, in turn.
+    /// The engines on which containers are created, in round-robin order.
     #[schema(min_items = 1, max_items = 32)]
     pub engines: Vec<Name>,
-    /// The image. A tag is looked up once, and all containers are made of the digest that it had then.
+    /// The container image. A tag is resolved once, and all containers are created from the resulting digest.
     #[schema(min_length = 1, max_length = 256, pattern = "^[A-Za-z0-9][A-Za-z0-9._/:@-]*$")]
     pub image: String,
-    /// What keeps a container running, such as `sleep infinity`; the image's own command when empty.
+    /// The command that keeps a container running, such as `sleep infinity`. If empty, the image's default command is used.
     #[serde(default)]
     #[schema(max_items = 256)]
     pub command: Vec<String>,
-    /// So many containers are kept, also while they are idle.
+    /// The minimum number of containers, retained even when idle.
     #[serde(default)]
     #[schema(maximum = 1000)]
     pub min: u32,
-    /// It grows no further than this.
+    /// The maximum number of containers.
     #[schema(maximum = 1000)]
     pub max: u32,
-    /// The labels of its containers.
+    /// The labels of the pool's containers.
     #[serde(default)]
     pub labels: Labels,
-    /// The limits of each container; zero of something is no limit.
+    /// The resource limits of each container. Zero means no limit.
     #[serde(default)]
     pub resources: Resources,
     /// Seconds after which a container without agents is removed.
     #[serde(default = "default_idle")]
     #[schema(default = default_idle, maximum = 31536000)]
     pub idle_seconds: u32,
-    /// The network of its containers; the engine's default when absent.
+    /// The network that the containers are connected to. Defaults to the engine's default network.
     #[serde(default)]
     pub network: Option<NetworkName>,
-    /// The environment of its containers.
+    /// The environment variables of the containers.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
     /// The secret that holds `USER:PASSWORD` for the image's registry.

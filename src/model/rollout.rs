@@ -7,35 +7,36 @@ use utoipa::ToSchema;
 
 use super::{AgentSpec, Generation, Millis, Revision, named::named};
 
-/// What becomes of a roll-out that fails.
+/// What happens when a rollout fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FailurePolicy {
-    /// The spec from before the roll-out comes back.
+    /// The previous spec is restored.
     #[default]
     Revert,
-    /// Everything stays as it is until an operator acts.
+    /// The rollout pauses until an operator acts.
     Pause,
 }
 
-/// How replicas are replaced. Each one is stopped before its successor starts. The same bounds hold for migrations, and
-/// `min_healthy` for all that interrupts replicas on purpose, together.
+/// How replicas are replaced during a rollout. Each replica is stopped before its replacement starts. The same limits apply to
+/// migrations, and `min_healthy` is shared by all voluntary disruptions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields)]
 pub struct UpdatePolicy {
-    /// No healthy replica is stopped while this many are not healthy.
+    /// No healthy replica is stopped while this many replicas are unhealthy.
     #[schema(minimum = 1, maximum = 1000)]
     pub max_parallel: u32,
-    /// No healthy replica is stopped if fewer than this would be left. It counts for all but one at most.
+    /// No healthy replica is stopped if fewer than this many would remain. The effective value is at most the number of replicas
+    /// minus one.
     #[schema(maximum = 1000)]
     pub min_healthy: u32,
-    /// Seconds for which a replica must be running before it counts as healthy.
+    /// The time for which a replica must be running before it counts as healthy, in seconds.
     #[schema(maximum = 3600)]
     pub settle_seconds: u32,
-    /// Seconds without a step, beside the grace of a stop, after which the roll-out has failed.
+    /// The time without progress after which the rollout fails, in seconds. The stop grace period is added to it.
     #[schema(minimum = 1, maximum = 31536000)]
     pub deadline_seconds: u32,
-    /// What happens when it fails.
+    /// What happens when the rollout fails.
     pub on_failure: FailurePolicy,
 }
 
@@ -53,19 +54,19 @@ impl Default for UpdatePolicy {
     }
 }
 
-/// Where a roll-out stands.
+/// The state of a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RolloutState {
     /// Replicas are being replaced.
     Rolling,
-    /// All were replaced.
+    /// All replicas were replaced.
     Done,
-    /// It failed, and waits for an operator.
+    /// The rollout failed and is waiting for an operator.
     Paused,
-    /// It failed, and the spec from before it is coming back.
+    /// The rollout failed, and the previous spec is being restored.
     Reverting,
-    /// It failed, and the spec from before it is back.
+    /// The rollout failed, and the previous spec has been restored.
     Reverted,
 }
 
@@ -81,23 +82,24 @@ impl RolloutState {
     }
 }
 
-/// The replacing of an agent's outdated placements.
+/// A rollout, which replaces an agent's outdated replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self")]
 pub struct Rollout {
-    /// Where it stands.
+    /// The state of the rollout.
     pub state: RolloutState,
-    /// Why it began, or why it failed.
+    /// The reason why the rollout started or failed.
     pub reason: String,
-    /// The last generation that all replicas ran. A revert brings its spec back.
+    /// The last generation that all replicas ran. A revert restores its spec.
     #[schema(value_type = u64)]
     pub from: Generation,
-    /// The revision at which it began. Only replicas that were placed later can make it fail.
+    /// The revision at which the rollout started. Only replicas placed after it can fail the rollout.
     #[schema(value_type = u64)]
     pub began: Revision,
-    /// Log time of its last step.
+    /// When the rollout last made progress.
     pub stepped_at: Millis,
-    /// Why the next replica is left running: its successor could not start. Null if nothing is in the way.
+    /// The reason why the next replica is left running: its replacement would not be able to start. Null if the rollout is not
+    /// blocked.
     #[serde(default)]
     pub obstacle: Option<String>,
 }

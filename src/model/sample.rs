@@ -5,22 +5,22 @@ use utoipa::ToSchema;
 
 use super::Millis;
 
-/// What is in use in a container. Where its control group does not say, it is of the machine.
+/// A container's resource usage. Values that its cgroup does not provide are measured for the whole machine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Sample {
-    /// Processor time since the sample before, in thousandths of a processor.
+    /// The CPU usage since the previous sample, in thousandths of a CPU.
     pub cpu_millis: u64,
-    /// Bytes of memory, without what the kernel would give back first.
+    /// The memory in use, in bytes, excluding what the kernel would reclaim first.
     pub memory_bytes: u64,
-    /// Bytes in use on the disk that the runner's data directory is on.
+    /// The bytes used on the disk that holds the runner's data directory.
     pub disk_used_bytes: u64,
-    /// Bytes read from disks, a second.
+    /// Disk reads, in bytes per second.
     pub disk_read_rate: u64,
-    /// Bytes written to disks, a second.
+    /// Disk writes, in bytes per second.
     pub disk_write_rate: u64,
-    /// Bytes received from the network, a second.
+    /// Network traffic received, in bytes per second.
     pub receive_rate: u64,
-    /// Bytes sent to the network, a second.
+    /// Network traffic sent, in bytes per second.
     pub send_rate: u64,
 }
 

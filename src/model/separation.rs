@@ -5,20 +5,20 @@ use utoipa::ToSchema;
 
 use super::named::named;
 
-/// What keeps agents apart in a container, as its runner tells it.
+/// The isolation features in effect for the agents in a container, as reported by its runner.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self")]
 pub struct Separation {
-    /// Each agent has a user of its own: it can't read, signal or trace its runner or other agents.
+    /// Whether each agent runs as a separate user, so that it cannot read, signal or trace the runner or other agents.
     #[serde(default)]
     pub own_users: bool,
-    /// Agents have none of the privileges that their runner may have, and can't gain any.
+    /// Whether agents run without any of the runner's privileges, and cannot gain any.
     #[serde(default)]
     pub unprivileged: bool,
-    /// System calls that no agent needs are refused.
+    /// Whether system calls that agents do not need are blocked.
     #[serde(default)]
     pub filtered: bool,
-    /// Why it is not more; empty when all of this holds.
+    /// The reason why some features are not in effect; empty if all are.
     #[serde(default)]
     pub reason: String,
 }
@@ -32,7 +32,7 @@ impl Separation {
     /// What holds, in words.
     pub fn words(&self) -> Vec<&'static str> {
         let all = [
-            (self.own_users, "own users"),
+            (self.own_users, "separate users"),
             (self.unprivileged, "no privileges"),
             (self.filtered, "system calls filtered"),
         ];

@@ -16,136 +16,136 @@ use super::{
     named::named,
 };
 
-/// What to run, and how.
+/// An agent's spec: what to run, and how.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct AgentSpec {
-    /// Unique among agents.
+    /// The agent's name, which must be unique among agents.
     pub name: Name,
-    /// The program, as a path inside the container or a name on its `PATH`.
+    /// The program to run: a path inside the container, or a name on the container's `PATH`.
     #[schema(min_length = 1, max_length = 8192)]
     pub command: String,
-    /// Its arguments.
+    /// The program's arguments.
     #[serde(default)]
     #[schema(max_items = 256)]
     pub args: Vec<String>,
-    /// Its environment, added to that of its container.
+    /// Environment variables, added to those of the container.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
-    /// Its working directory; that of its container when absent, or else one of its own.
+    /// The working directory. Defaults to that of the container or, if it has none, to a directory of the agent's own.
     #[serde(default)]
     #[schema(max_length = 8192)]
     pub working_dir: Option<String>,
-    /// Whom it runs as in its container, by name or number; a user of its own when absent.
+    /// The user to run as, by name or numeric id. Defaults to a separate user for this agent.
     #[serde(default)]
     #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")]
     pub user: Option<String>,
-    /// Labels for selectors.
+    /// Labels, for use in selectors.
     #[serde(default)]
     pub labels: Labels,
-    /// What it needs; a container without that much free is not chosen. The memory is its limit, too, and so is
-    /// the CPU where its runner has a control group.
+    /// The resources that the agent needs. Only containers with this much free capacity are considered. The memory value is also
+    /// a limit, and so is the CPU value if the runner has a cgroup.
     #[serde(default)]
     pub resources: Resources,
-    /// Containers must match this label selector, such as `zone=a,gpu`. It may also ask for what a runner
-    /// declared or found: `capability/gpu`, `interpreter/python3>=3.11`, `cap.gpu>=1`.
+    /// A label selector that containers must match, such as `zone=a,gpu`. It can also refer to what a runner declares or detects:
+    /// `capability/gpu`, `interpreter/python3>=3.11`, `cap.gpu>=1`.
     #[serde(default)]
     pub constraints: Constraints,
-    /// How many copies of it there are. To have none, stop it.
+    /// The number of replicas. To run none, stop the agent.
     #[serde(default = "default_replicas")]
     #[schema(default = default_replicas, minimum = 1, maximum = 1000)]
     pub replicas: u32,
-    /// How a container is chosen.
+    /// The strategy for choosing a container.
     #[serde(default)]
     pub strategy: Strategy,
-    /// What happens when its process ends.
+    /// What happens when the process exits.
     #[serde(default)]
     pub restart: RestartPolicy,
-    /// What may happen while its container can't be reached.
+    /// How the agent is replaced when its container is unreachable.
     #[serde(default)]
     pub on_disconnect: DisconnectPolicy,
     /// Seconds between the stop signal and SIGKILL.
     #[serde(default = "default_grace")]
     #[schema(default = default_grace, maximum = 3600)]
     pub stop_grace_seconds: u64,
-    /// The signal that asks it to stop.
+    /// The signal that tells the process to stop.
     #[serde(default)]
     pub stop_signal: ProcessSignal,
-    /// Whether it is meant to end.
+    /// Whether the agent is a long-running service or a job that runs to completion.
     #[serde(default)]
     pub kind: AgentKind,
-    /// Seconds after which its process is stopped and has failed, with exit code 124; 0 for no such bound.
+    /// The time limit, in seconds. When it is reached, the process is stopped and fails with exit code 124. 0 means no limit.
     #[serde(default)]
     #[schema(maximum = 31536000)]
     pub timeout_seconds: u32,
-    /// Leaves out the environment of its container, but for `PATH`.
+    /// Do not inherit the container's environment variables, except `PATH`.
     #[serde(default)]
     pub clean_env: bool,
-    /// The configs that it is given.
+    /// The configs to pass to the agent.
     #[serde(default)]
     #[schema(max_items = 32)]
     pub configs: Vec<Injection>,
-    /// The secrets that it is given.
+    /// The secrets to pass to the agent.
     #[serde(default)]
     #[schema(max_items = 32)]
     pub secrets: Vec<Injection>,
-    /// Where it reaches its local API.
+    /// How the agent connects to its local API.
     #[serde(default)]
     pub local_api: LocalApi,
-    /// How its runner finds out whether it is well. Without a check it is well while its process runs.
+    /// The health check. Without one, the agent is healthy as long as its process is running.
     #[serde(default)]
     pub health: Option<Box<HealthCheck>>,
-    /// Seconds without output, a heartbeat or word that it is busy, after which it is stuck and is restarted; 0 for no
-    /// such bound.
+    /// The agent is considered stuck and is restarted after this many seconds without output, a heartbeat or a report that it is
+    /// busy. 0 disables this check.
     #[serde(default)]
     #[schema(maximum = 31536000)]
     pub progress_seconds: u32,
-    /// What happens to output beyond 1 MiB a second.
+    /// What happens to output in excess of 1 MiB per second.
     #[serde(default)]
     pub output: OutputPolicy,
-    /// The ports that it listens on. No two agents in a container have the same one.
+    /// The ports that the agent listens on. Agents that use the same port are never placed in the same container.
     #[serde(default)]
     #[schema(schema_with = ports_schema)]
     pub ports: Vec<u16>,
-    /// Replicas that it prefers to be close to.
+    /// The replicas that the agent should preferably be placed near.
     #[serde(default)]
     #[schema(max_items = 32)]
     pub affinity: Vec<Affinity>,
-    /// Replicas that it is never placed close to.
+    /// The replicas that the agent must never be placed near.
     #[serde(default)]
     #[schema(max_items = 32)]
     pub anti_affinity: Vec<Affinity>,
-    /// What its replicas are spread over evenly: `container`, `engine`, or the key of a label such as `zone`.
+    /// The topology domain across which replicas are spread evenly: `container`, `engine`, or a label key such as `zone`.
     #[serde(default)]
     #[schema(min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9._/-]+$")]
     pub spread: Option<String>,
-    /// Higher ones are placed first, and may displace lower ones.
+    /// The scheduling priority. Agents with a higher priority are placed first, and may preempt those with a lower one.
     #[serde(default)]
     #[schema(maximum = 65535)]
     pub priority: u16,
-    /// Whether it may be displaced although it is exclusive and has no checkpoint.
+    /// Whether the agent may be preempted even if it is exclusive and has no checkpoint.
     #[serde(default)]
     pub preemptible: bool,
-    /// How this spec replaces the one before it, and how many replicas are moved at a time.
+    /// How this spec is rolled out to replace the previous one, and how many replicas are moved at a time.
     #[serde(default)]
     pub update: Option<UpdatePolicy>,
-    /// When it is asked for checkpoints, and how many are kept.
+    /// When checkpoints are requested from the agent, and how many are retained.
     #[serde(default)]
     pub checkpoint: Option<CheckpointPolicy>,
-    /// How a replica is handed over when it is moved.
+    /// How a replica is handed over during a migration.
     #[serde(default)]
     pub handover: Handover,
-    /// Whether a rebalance may move it. When absent, it may move only an `at_least_once` agent.
+    /// Whether a rebalance may move the agent. By default, only `at_least_once` agents are moved.
     #[serde(default)]
     pub rebalance: Option<bool>,
-    /// The topics whose messages it gets.
+    /// The topics that the agent subscribes to.
     #[serde(default)]
     #[schema(max_items = 256)]
     pub subscribe: Vec<TopicPattern>,
-    /// What it may send to, call and read beyond its own prefix.
+    /// What the agent may send to, call and read outside its own name prefix.
     #[serde(default)]
     pub allow: Option<Box<Allow>>,
-    /// How its mailboxes behave.
+    /// The limits and retry settings of the agent's mailboxes.
     #[serde(default)]
     pub mailbox: Option<Box<MailboxPolicy>>,
     /// Only the next version knows it.
@@ -199,7 +199,7 @@ fn ports_schema() -> ArrayBuilder {
         .schema_type(Type::Integer)
         .minimum(Some(1))
         .maximum(Some(u16::MAX));
-    let about = "The ports that it listens on. No two agents in a container have the same one.";
+    let about = "The ports that the agent listens on. Agents that use the same port are never placed in the same container.";
     ArrayBuilder::new()
         .items(port)
         .max_items(Some(32))

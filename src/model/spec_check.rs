@@ -20,7 +20,7 @@ const YEAR: u64 = 365 * 24 * HOUR;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
     /// The command is empty.
-    #[error("`command` is empty: name the program the agent runs, such as `/usr/bin/python3`")]
+    #[error("`command` is empty: specify the program that the agent runs, such as `/usr/bin/python3`")]
     NoCommand,
     /// A field is over its bound.
     #[error("`{field}` is too large: {size}, at most {limit}")]
@@ -33,17 +33,17 @@ pub enum SpecError {
         limit: usize,
     },
     /// A text with a NUL byte can't be handed to a process.
-    #[error("`{0}` holds a NUL byte, which no process can be given")]
+    #[error("`{0}` contains a NUL byte, which cannot be passed to a process")]
     Nul(&'static str),
     /// What people are shown of an agent is one line, and nothing that their terminals act on.
-    #[error("`{0}` holds a line break, or another character that a terminal acts on instead of showing it")]
+    #[error("`{0}` contains a line break or another control or invisible character")]
     NotPlain(&'static str),
     /// An environment variable's name is outside the rule.
-    #[error("`{0}` is not a name of an environment variable")]
+    #[error("`{0}` is not a valid environment variable name")]
     Env(String),
     /// No user can be called so.
     #[error(
-        "`user` is {0:?}, which is no user: write a name or a number that the container has; 64 characters at most"
+        "`user` is {0:?}, which is not a valid user: use a user name or numeric id from the container, of at most 64 characters"
     )]
     User(String),
     /// A number is outside its range.
@@ -106,7 +106,7 @@ impl AgentSpec {
             variable(name)?;
             rule(
                 input.on_change() == ChangePolicy::Restart,
-                "only a restart changes an environment variable: leave `on_change` or `env` out",
+                "only a restart can change an environment variable: omit either `on_change` or `env`",
             )?;
         }
         Ok(())
@@ -116,7 +116,7 @@ impl AgentSpec {
         Self::check_replicas(self.replicas)?;
         rule(
             self.resources == self.resources.bounded(),
-            "`resources` asks for more than any machine has: CPU is in thousandths of a core, memory in bytes",
+            "`resources` requests more than any machine has: CPU is in thousandths of a core, memory in bytes",
         )?;
         bounded("ports", self.ports.len(), MAX_LISTED)?;
         self.ports
@@ -128,7 +128,7 @@ impl AgentSpec {
         let mut domains = affinities.map(|one| &one.by).chain(&self.spread);
         rule(
             domains.all(|by| check_key(by).is_ok()),
-            "`spread` and the `by` of an affinity are `container`, `engine` or the key of a label",
+            "`spread` and an affinity's `by` must be `container`, `engine` or the key of a label",
         )
     }
 
@@ -164,7 +164,7 @@ impl PoolSpec {
         let begins_well = self.image.starts_with(|c: char| c.is_ascii_alphanumeric());
         rule(
             begins_well && self.image.chars().all(fits) && !self.image.contains(".."),
-            "`image` names no image: write it as `python:3.13` or `registry.example/team/app@sha256:…`",
+            "`image` is not a valid image reference: use a form such as `python:3.13` or `registry.example/team/app@sha256:…`",
         )?;
         arguments("command", &self.command)?;
         environment(&self.env)?;
@@ -173,11 +173,12 @@ impl PoolSpec {
         within("idle_seconds", self.idle_seconds, 0..=YEAR)?;
         rule(
             self.resources == self.resources.bounded() && self.resources.gpus == 0,
-            "`resources` of a pool are CPU in thousandths of a core and memory in bytes, within what machines have; no GPUs",
+            "a pool's `resources` cannot include GPUs or exceed what any machine has: CPU is in thousandths of a core, memory \
+             in bytes",
         )?;
         rule(
             self.labels.iter().all(|(key, _)| !key.starts_with(OWN_PREFIX)),
-            "labels that begin with `quorate.` are set by the pool itself",
+            "labels that start with `quorate.` are reserved: the pool sets them itself",
         )
     }
 }
@@ -245,18 +246,18 @@ fn health(check: &HealthCheck) -> Result<(), SpecError> {
     let dials = matches!(check.kind, CheckKind::Http | CheckKind::Tcp);
     rule(
         (check.kind == CheckKind::Exec) != check.command.is_empty(),
-        "a health check of kind `exec` needs `command`, and no other kind takes it",
+        "a health check of kind `exec` needs `command`, and other kinds must not set it",
     )?;
     rule(
         dials == (check.port != 0),
-        "a health check of kind `http` or `tcp` needs `port`, and no other kind takes it",
+        "a health check of kind `http` or `tcp` needs `port`, and other kinds must not set it",
     )?;
     if let Some(path) = &check.path {
         text("health.path", path)?;
         let plain = path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
         rule(
             plain && check.kind == CheckKind::Http,
-            "`health.path` is for a check of kind `http`, begins with `/`, and is ASCII without spaces",
+            "`health.path` is only valid for a check of kind `http`, and must start with `/` and be ASCII without spaces",
         )?;
     }
     bounded("health.command", check.command.len(), MAX_ARGS)?;
@@ -293,7 +294,11 @@ mod tests {
                 json!({"kind": "http", "port": 1, "path": "/\r\nA: b"}),
                 "`health.path`",
             ),
-            ("secrets", json!([{"name": "s", "env": "A=B"}]), "not a name"),
+            (
+                "secrets",
+                json!([{"name": "s", "env": "A=B"}]),
+                "not a valid environment variable name",
+            ),
             (
                 "secrets",
                 json!([{"name": "s", "env": "A", "on_change": "file"}]),

@@ -16,7 +16,7 @@ const MAX_TEXT_FILE_BYTES: u64 = 32 << 20;
 
 /// Why bytes are no text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("it is not text in UTF-8")]
+#[error("the content is not valid UTF-8 text")]
 pub struct NotText;
 
 /// What a terminal acts on, or passes over, instead of showing it: controls, what has no width, what turns the order of
@@ -190,7 +190,9 @@ pub fn read_text(reader: impl Read) -> io::Result<String> {
     reader.take(MAX_TEXT_FILE_BYTES + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > MAX_TEXT_FILE_BYTES {
         let limit = MAX_TEXT_FILE_BYTES >> 20;
-        return Err(io::Error::other(format!("it is larger than {limit} MiB")));
+        return Err(io::Error::other(format!(
+            "the content is larger than {limit} MiB"
+        )));
     }
     written(bytes).map_err(io::Error::other)
 }

@@ -6,29 +6,29 @@ use utoipa::ToSchema;
 use super::{Labels, Millis, Name, NamePattern, Resources, Revision, id::typed_id, named::named};
 
 typed_id!(
-    /// An API token's id: the public half of the token.
+    /// An API token's id, which is the public part of the token.
     TokenId, "t", "a token"
 );
 
 typed_id!(
-    /// A join token's id: the public half of the token.
+    /// A join token's id, which is the public part of the token.
     JoinTokenId, "j", "a join token"
 );
 
 /// SHA-256 of a token's secret half.
 pub type SecretHash = [u8; 32];
 
-/// What the holder of an API token may do.
+/// The role of an API token, which determines its permissions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Everything, membership and tokens included.
+    /// Full access, including cluster membership and tokens.
     Admin,
-    /// Everything about containers, agents, configs and engines.
+    /// Full access to containers, agents, configs and engines.
     Operator,
-    /// Reads only.
+    /// Read-only access.
     Viewer,
-    /// What an agent may do from inside its container.
+    /// The permissions of an agent inside its container.
     Agent,
 }
 
@@ -52,24 +52,25 @@ pub struct Token {
 
 named!(Token, omit & ["expires_at"]);
 
-/// What may join with a join token.
+/// The kind of node that may join with a join token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum JoinRole {
     /// A container's runner.
     Runner,
-    /// A further manager.
+    /// An additional manager.
     Manager,
 }
 
-/// What a join token binds the containers to whose runners join with it, besides their labels.
+/// The restrictions, other than labels, that a join token places on the containers whose runners join with it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self")]
 pub struct JoinBounds {
-    /// Their names. Whoever may have a name takes the record that was registered, or left, under it.
+    /// The allowed names. A runner with an allowed name takes over the container record that was registered or left under that
+    /// name.
     #[serde(default)]
     pub name: Option<NamePattern>,
-    /// What they host at most; zero of something is no bound.
+    /// The maximum capacity of the containers. Zero means no limit.
     #[serde(default)]
     pub capacity: Resources,
 }

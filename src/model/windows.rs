@@ -89,7 +89,7 @@ impl Windows {
             (
                 suspect >= two,
                 "liveness.suspect",
-                "must be at least 2s: runners send a heartbeat a second".to_owned(),
+                "must be at least 2s, because runners send one heartbeat per second".to_owned(),
             ),
             (
                 lost > suspect,
@@ -105,7 +105,7 @@ impl Windows {
                 fence >= least,
                 "liveness.fence",
                 format!(
-                    "must be at least {least:?}, a quarter above `liveness.self_stop`, or an agent may run twice"
+                    "must be at least {least:?} (25% above `liveness.self_stop`), or an agent may run twice"
                 ),
             ),
             (
@@ -116,7 +116,7 @@ impl Windows {
             (
                 longest,
                 "liveness.fence",
-                "must be at most 24h, as `liveness.breaker_within`".to_owned(),
+                "must be at most 24h, and so must `liveness.breaker_within`".to_owned(),
             ),
             (
                 (1..=100).contains(&mass.share),
@@ -131,7 +131,7 @@ impl Windows {
             (
                 mass.within >= two,
                 "liveness.breaker_within",
-                "must be at least 2s: what falls silent at once is heard of over a heartbeat's time"
+                "must be at least 2s, because simultaneous failures are detected up to one heartbeat interval apart"
                     .to_owned(),
             ),
         ];

@@ -105,7 +105,8 @@ as_text!(Address);
 
 text_schema!(
     Address,
-    "An agent (`x`), a replica (`x/2`), `topic:market.eur`, `container:NAME`, `inbox:NAME` or `all`. `reply:NUMBER` answers a request.",
+    "A message's destination: an agent (`x`), a replica (`x/2`), `topic:market.eur`, `container:NAME`, `inbox:NAME` or `all`. \
+     Use `reply:NUMBER` to reply to a request.",
     r"^((agent:)?[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?(/([1-9][0-9]{0,2}|1000))?|(inbox|container):[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?|topic:([A-Za-z0-9_-]+\.){0,7}[A-Za-z0-9_-]+|reply:[0-9]{1,18})$",
     261
 );

@@ -112,13 +112,13 @@ impl HubCall {
         };
         let given = |numbers: &[u64]| {
             let fit = numbers.iter().all(|number| i64::try_from(*number).is_ok());
-            rule(fit, "the cluster gives no number or cursor above 2^63 - 1")
+            rule(fit, "a message number or cursor must not exceed 2^63 - 1")
         };
         let few = |numbers: &[u64]| {
             given(numbers)?;
             rule(
                 numbers.len() <= MAX_BATCH,
-                "one call settles 1000 messages at most",
+                "one call can settle at most 1000 messages",
             )
         };
         if let Some(wait) = self.wait_mut() {
@@ -128,7 +128,7 @@ impl HubCall {
             Self::Send(posts) => {
                 rule(
                     (1..=MAX_BATCH).contains(&posts.len()),
-                    "one call sends 1 to 1000 messages",
+                    "one call must send 1 to 1000 messages",
                 )?;
                 posts.iter_mut().try_for_each(|post| {
                     if let Address::Reply(request) = post.to {
@@ -140,14 +140,14 @@ impl HubCall {
             Self::Request(post, _) => {
                 rule(
                     !matches!(post.to, Address::Reply(_)),
-                    "a reply is no request: send it",
+                    "a reply cannot be sent as a request: send it as a plain message",
                 )?;
                 post.check()
             }
             Self::Receive(fetch, _) => {
                 rule(
                     (1..=MAX_BATCH).contains(&(fetch.max as usize)),
-                    "`max` is 1 to 1000",
+                    "`max` must be 1 to 1000",
                 )?;
                 given(fetch.after.as_slice())?;
                 few(&fetch.ack)
@@ -163,14 +163,14 @@ impl HubCall {
                 *reason = foreign(reason, 200).into();
                 rule(
                     *delay_seconds <= MAX_TTL_SECONDS,
-                    "`delay_seconds` is 2592000 at most, which is 30 days",
+                    "`delay_seconds` must be at most 2592000 (30 days)",
                 )?;
                 few(numbers)
             }
             Self::Settle(numbers, _) => few(numbers),
             Self::Subscribe { add, remove } if add.len() + remove.len() > MAX_SUBSCRIPTIONS => {
                 Err(HubErrorKind::Quota.because(format!(
-                    "a mailbox has {MAX_SUBSCRIPTIONS} subscriptions at most: use wildcards"
+                    "a mailbox can have {MAX_SUBSCRIPTIONS} subscriptions at most: use wildcards"
                 )))
             }
             Self::Subscribe { .. } => Ok(()),
@@ -195,19 +195,20 @@ impl HubCall {
     }
 }
 
-/// A message was accepted: a durable one is on the disks of a quorum.
+/// The acknowledgement of a sent message. A durable message has been written to disk on a quorum of managers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Accepted {
-    /// The id that it was sent with, or was given.
+    /// The message's id, as supplied by the sender or generated.
     #[schema(value_type = String)]
     pub id: SmolStr,
-    /// The cluster's number for it.
+    /// The number that the cluster assigned to the message.
     pub number: u64,
-    /// How many mailboxes have taken it.
+    /// The number of mailboxes that accepted the message.
     pub recipients: u32,
-    /// How many were full, and have not. Only a message to many is accepted with some of those.
+    /// The number of mailboxes that rejected the message because they were full. This can be nonzero only for a message with
+    /// several recipients.
     pub refused: u32,
-    /// Whether a message with this id was accepted before. The answer is that of the first one.
+    /// Whether a message with this id was already accepted. If so, this is the response to the original message.
     pub repeated: bool,
 }
 

@@ -30,42 +30,42 @@ impl MailboxId {
     pub const FIRST: Self = Self::Agent(AgentId(0));
 }
 
-/// What has become of letters so far. `accepted` and `resent` together are those that wait, the `acknowledged` and the
+/// Cumulative message counts, by outcome. `accepted` plus `resent` equals the waiting messages plus `acknowledged` plus
 /// `dead_lettered`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", default)]
 pub struct LetterCounts {
-    /// They were put into a mailbox.
+    /// Messages that were added to a mailbox.
     pub accepted: u64,
-    /// A full mailbox did not take them.
+    /// Messages that were rejected because the mailbox was full.
     pub refused: u64,
-    /// How often one was handed out a second time, or more.
+    /// Deliveries of a message after its first one.
     pub redelivered: u64,
-    /// Their receivers are done with them.
+    /// Messages that their receivers acknowledged.
     pub acknowledged: u64,
-    /// They became dead letters, or were purged from their mailbox.
+    /// Messages that became dead letters, or were purged from their mailbox.
     pub dead_lettered: u64,
-    /// Dead letters that were sent again.
+    /// Dead letters that were resent.
     pub resent: u64,
-    /// Dead letters that an operator has removed, or that were kept for 14 days, and messages that were purged from their mailbox.
+    /// Dead letters that an operator removed or that expired after 14 days, and messages that were purged from their mailbox.
     pub purged: u64,
 }
 
 named!(LetterCounts, omit & []);
 
-/// Why a letter is dead.
+/// The reason why a message became a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DeadReason {
-    /// Its time to live has passed.
+    /// The message's time to live expired.
     Expired,
-    /// As many attempts have failed as its mailbox allows.
+    /// The message reached its mailbox's limit of failed attempts.
     Attempts,
-    /// Its receiver has refused it for good.
+    /// The receiver rejected the message permanently.
     Rejected,
-    /// Its agent or its inbox was deleted.
+    /// The receiving agent or inbox was deleted.
     MailboxRemoved,
-    /// No manager has an intact copy of its payload.
+    /// No manager has an intact copy of the payload.
     PayloadLost,
 }
 

@@ -43,18 +43,18 @@ pub enum Sender {
     Operator(TokenId),
 }
 
-/// Which messages of a mailbox are handed out first.
+/// The priority of a message, which determines the order of delivery within a mailbox.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MessagePriority {
-    /// What a message has unless it says otherwise.
+    /// The default.
     #[default]
     Normal,
-    /// After all others.
+    /// Delivered after all other messages.
     Low,
-    /// Before normal ones.
+    /// Delivered before normal messages.
     High,
-    /// Before all others.
+    /// Delivered before all other messages.
     Critical,
 }
 
@@ -70,20 +70,20 @@ impl MessagePriority {
     }
 }
 
-/// What a message is for.
+/// The kind of a message.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MessageKind {
-    /// Nobody waits for an answer.
+    /// A message that expects no reply.
     #[default]
     Message,
-    /// Its sender waits for a reply.
+    /// A message whose sender is waiting for a reply.
     Request,
-    /// It answers a request.
+    /// The reply to a request.
     Reply,
-    /// It tells a sender what became of a message.
+    /// A notification to a sender about the outcome of a message.
     Receipt,
-    /// It tells an event of the cluster.
+    /// A cluster event.
     Event,
 }
 

@@ -1,9 +1,10 @@
-//! The nouns of the hub.
+//! The data model of the hub, Quorate's message broker.
 //!
-//! A sender **posts** a message to an **address**. The hub accepts it, numbers it, and puts a **letter** of it into each
-//! **mailbox** that the address stands for. An agent has one mailbox that its replicas share, and one for each replica. An
-//! **inbox** is the mailbox of an operator's program. A receiver **takes** letters and then **settles** them. A letter that
-//! can't be delivered becomes a **dead letter**. The letters that must stay in order are a **series**.
+//! A sender **posts** a message to an **address**. The hub accepts the message, numbers it, and adds an entry for it (a
+//! **letter**) to each **mailbox** that the address resolves to. An agent has one mailbox shared by its replicas, and one for
+//! each replica. An **inbox** is the mailbox of an operator's program. A receiver **takes** messages and then **settles** them,
+//! with an ack or a nack. A message that cannot be delivered becomes a **dead letter**. Messages that must be delivered in order
+//! form a **series**.
 
 mod address;
 mod call;

@@ -54,7 +54,7 @@ impl FromStr for AddressPattern {
         parsed.ok_or_else(|| {
             let text = shortened(text);
             format!(
-                "`{text}` names no addresses: use billing-*, topic:orders.>, container:*, inbox:NAME or all"
+                "`{text}` is not an address pattern: use billing-*, topic:orders.>, container:*, inbox:NAME or all"
             )
         })
     }
@@ -76,43 +76,44 @@ as_text!(AddressPattern);
 
 text_schema!(
     AddressPattern,
-    "Some addresses: `billing-*`, `topic:orders.>`, `container:*`, `inbox:NAME` or `all`.",
+    "An address pattern: `billing-*`, `topic:orders.>`, `container:*`, `inbox:NAME` or `all`.",
     r"^((agent:|inbox:|container:)?([a-z0-9._-]{1,31}(\*[a-z0-9._-]{0,31})?|\*[a-z0-9._-]{0,62}|[a-z0-9._-]{1,63})|topic:(([A-Za-z0-9_-]+|\*)\.){0,7}([A-Za-z0-9_-]+|\*|>))$",
     261
 );
 
-/// What an agent may do beyond what each one may. Each one may send to and call the agents whose names have its prefix, and
-/// send to and read the topics that begin with its prefix or that its spec subscribes to.
+/// An agent's permissions in addition to the defaults. By default, an agent may send to and call agents with the same name prefix
+/// (the name up to its first `-` or `.`), and may send to and read topics that start with that prefix or that its spec subscribes
+/// to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields)]
 pub struct Allow {
-    /// The addresses that it may send to.
+    /// The addresses that the agent may send to.
     #[schema(max_items = 256)]
     pub send: Vec<AddressPattern>,
-    /// The agents that it may call through the proxy.
+    /// The agents that the agent may call through the proxy.
     #[schema(max_items = 256)]
     pub call: Vec<NamePattern>,
-    /// The topics that it may subscribe to while it runs.
+    /// The topics that the agent may subscribe to at run time.
     #[schema(max_items = 256)]
     pub read: Vec<TopicPattern>,
 }
 
 named!(Allow, omit & ["send", "call", "read"]);
 
-/// How a mailbox behaves.
+/// The limits and retry settings of a mailbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields)]
 pub struct MailboxPolicy {
-    /// Seconds that a receiver has to acknowledge a message. After that the attempt has failed.
+    /// The time that a receiver has to acknowledge a message, in seconds. After that, the attempt counts as failed.
     #[schema(minimum = 1, maximum = 86400, default = 30)]
     pub ack_seconds: u32,
-    /// After so many failed attempts a message becomes a dead letter.
+    /// The number of failed attempts after which a message becomes a dead letter.
     #[schema(minimum = 1, maximum = 1000, default = 5)]
     pub max_attempts: u32,
-    /// How many messages it holds, with its dead letters.
+    /// The maximum number of messages in the mailbox, including dead letters.
     #[schema(minimum = 1, maximum = 1000000, default = 100000)]
     pub max_messages: u32,
-    /// How many bytes they may take.
+    /// The maximum total size of those messages, in bytes.
     #[schema(minimum = 1024, maximum = 268435456, default = 67108864)]
     pub max_bytes: u32,
 }

@@ -25,7 +25,8 @@ impl Post {
         if self.payload.len() > bound {
             let bytes = self.payload.len();
             return Err(HubErrorKind::TooLarge.because(format!(
-                "the payload has {bytes} bytes, and {of} has {bound} at most: it will never be accepted; keep the bytes elsewhere, and send their name"
+                "the payload has {bytes} bytes, but {of} is limited to {bound}, so it will never be accepted; store the data \
+                 elsewhere and send a reference to it"
             )));
         }
         self.check_rules()
@@ -37,18 +38,21 @@ impl Post {
         let is_word = |text: &str| {
             (1..=MAX_ID_BYTES).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
         };
-        rule(is_word(&self.id), "`id` is 1 to 128 visible ASCII characters")?;
+        rule(
+            is_word(&self.id),
+            "`id` must be 1 to 128 visible ASCII characters",
+        )?;
         rule(
             self.key.as_deref().is_none_or(is_word),
-            "`key` is 1 to 128 visible ASCII characters",
+            "`key` must be 1 to 128 visible ASCII characters",
         )?;
         let lives = self
             .ttl_seconds
             .is_none_or(|ttl| (1..=MAX_TTL_SECONDS).contains(&ttl));
-        rule(lives, "`ttl_seconds` is 1 to 2592000, which is 30 days")?;
+        rule(lives, "`ttl_seconds` must be 1 to 2592000 (30 days)")?;
         rule(
             self.delay_seconds <= MAX_TTL_SECONDS,
-            "`delay_seconds` is 2592000 at most, which is 30 days",
+            "`delay_seconds` must be at most 2592000 (30 days)",
         )?;
         let header_bytes: usize = self
             .headers
@@ -56,23 +60,24 @@ impl Post {
             .map(|(name, value)| name.len() + value.len())
             .sum();
         let few = self.headers.len() <= MAX_HEADERS && header_bytes <= MAX_HEADER_BYTES;
-        rule(few, "a message has 32 `headers` at most, of 8 KiB together")?;
+        rule(few, "a message can have at most 32 `headers`, of 8 KiB in total")?;
         let plain = self
             .headers
             .iter()
             .all(|(name, value)| is_word(name) && is_plain(value));
         rule(
             plain,
-            "in `headers`, a name is 1 to 128 visible ASCII characters, and a value has no control characters",
+            "in `headers`, a name must be 1 to 128 visible ASCII characters, and a value must not contain control characters",
         )?;
         rule(
             self.traceparent.as_deref().is_none_or(is_traceparent),
-            "`traceparent` is as W3C Trace Context says, such as 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
+            "`traceparent` must be in the W3C Trace Context format, such as \
+             00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
         )?;
         let waits = self.receipts || self.delay_seconds > 0;
         rule(
             !(self.transient && waits),
-            "a transient message has no `receipts` and no `delay_seconds`",
+            "a transient message cannot have `receipts` or `delay_seconds`",
         )?;
         let kind_fits = match self.to {
             Address::Reply(_) => self.kind == MessageKind::Reply && !waits,
@@ -80,15 +85,15 @@ impl Post {
         };
         rule(
             kind_fits,
-            "a reply is no request, and has no `receipts` and no `delay_seconds`",
+            "a reply cannot be a request, and cannot have `receipts` or `delay_seconds`",
         )?;
         rule(
             self.form != PayloadForm::Json || is_readable_everywhere(&self.payload),
-            "`json` is nested 100 deep at most, and a number has 400 digits in a row at most: send it as `text`",
+            "`json` is limited to 100 levels of nesting and 400 consecutive digits in a number: send the payload as `text`",
         )?;
         rule(
             self.blob.is_none() && self.is_of_its_form(),
-            "the payload is not what it says it is",
+            "the payload does not match its declared format",
         )
     }
 
@@ -155,7 +160,10 @@ mod tests {
                 "`traceparent`",
             ),
             (|post| post.kind = MessageKind::Event, "a reply"),
-            (|post| post.form = PayloadForm::Json, "not what it says"),
+            (
+                |post| post.form = PayloadForm::Json,
+                "does not match its declared format",
+            ),
             (|post| (post.transient, post.receipts) = (true, true), "transient"),
             (
                 |post| post.payload = vec![0; MAX_PAYLOAD_BYTES + 1].into(),

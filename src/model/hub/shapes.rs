@@ -15,20 +15,20 @@ use super::{
 };
 use crate::model::Millis;
 
-/// A message to send. Its payload is one of `text`, `json` and `base64`, or none.
+/// A message to send. Set at most one of `text`, `json` and `base64` as its payload.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewMessage {
-    /// Where it goes.
+    /// The destination.
     pub to: Address,
-    /// Another message of the same sender with this id is a repeat, and is not delivered. One is made up when it is absent.
+    /// The id for deduplication: a later message from the same sender with the same id is not delivered. Generated if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, pattern = "^[!-~]+$", min_length = 1, max_length = 128)]
     pub id: Option<SmolStr>,
-    /// A payload of text.
+    /// A text payload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
-    /// A payload of JSON.
+    /// A JSON payload.
     #[serde(
         default,
         deserialize_with = "even_null",
@@ -36,36 +36,38 @@ pub struct NewMessage {
     )]
     #[schema(value_type = Option<serde_json::Value>)]
     pub json: Option<Box<RawValue>>,
-    /// A payload of any bytes.
+    /// A binary payload, encoded in base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base64: Option<String>,
-    /// What is told beside the payload: 32 at most, of 8 KiB together.
+    /// Metadata sent with the payload: at most 32 headers, of 8 KiB in total.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, String>)]
     pub headers: BTreeMap<SmolStr, String>,
-    /// The trace that it belongs to. When it is absent, the HTTP header of that name is taken.
+    /// The W3C trace context of the message. Defaults to the request's `traceparent` HTTP header.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, pattern = "^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$")]
     pub traceparent: Option<SmolStr>,
-    /// Higher ones overtake lower ones.
+    /// The priority. Messages with a higher priority are delivered first.
     #[serde(default, skip_serializing_if = "is_default")]
     pub priority: MessagePriority,
-    /// Messages with different keys need not stay in order, so several replicas work on them at once.
+    /// The ordering key. Messages with different keys may be delivered in any order, so several replicas can process them
+    /// concurrently.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, pattern = "^[!-~]+$", min_length = 1, max_length = 128)]
     pub key: Option<SmolStr>,
-    /// Seconds that it may wait once it is due; 7 days when absent.
+    /// The time to live in seconds, counted from when the message is due. Defaults to 7 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 2592000)]
     pub ttl_seconds: Option<u64>,
-    /// Seconds until it is due.
+    /// The delay before the message is due for delivery, in seconds.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schema(maximum = 2592000)]
     pub delay_seconds: u64,
-    /// Whether it goes straight through the sessions, at most once and never in the log.
+    /// Whether the message is transient: forwarded directly over runner sessions, delivered at most once, and never written to
+    /// the log.
     #[serde(default, skip_serializing_if = "is_default")]
     pub transient: bool,
-    /// Whether the sender gets a message when this one is delivered, is acknowledged or has failed.
+    /// Whether the sender gets a receipt when the message is delivered, is acknowledged or fails.
     #[serde(default, skip_serializing_if = "is_default")]
     pub receipts: bool,
 }
@@ -111,12 +113,12 @@ impl NewMessage {
             (None, Some(json), None) => (PayloadForm::Json, json.get().replace(['\n', '\r'], " ").into()),
             (None, None, Some(encoded)) => {
                 let decoded = BASE64.decode(encoded.as_bytes());
-                let decoded = decoded.map_err(|_| invalid("`base64` is not Base64 with padding"))?;
+                let decoded = decoded.map_err(|_| invalid("`base64` is not valid padded Base64"))?;
                 (PayloadForm::Bytes, decoded.into())
             }
             _ => {
                 return Err(invalid(
-                    "a message has one of `text`, `json` and `base64` at most",
+                    "a message can have only one of `text`, `json` and `base64`",
                 ));
             }
         };
@@ -144,7 +146,7 @@ impl NewMessage {
     }
 }
 
-/// Messages to send in their order.
+/// A batch of messages to send in order.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewMessages {
@@ -153,57 +155,58 @@ pub struct NewMessages {
     pub messages: Vec<NewMessage>,
 }
 
-/// What came of several messages, of which the first one at least was accepted.
+/// The result of sending a batch of which at least the first message was accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AcceptedMessages {
-    /// The first ones, which were accepted.
+    /// The messages that were accepted, from the start of the batch.
     pub accepted: Vec<Accepted>,
-    /// Why the next one was not; null when all were. Send that one and those behind it again, with the same ids.
+    /// The reason why the next message was rejected; null if all were accepted. Resend that message and those after it, with the
+    /// same ids.
     pub refusal: Option<MessageRefusal>,
 }
 
-/// Why one of several messages was not accepted.
+/// The reason why a message in a batch was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MessageRefusal {
-    /// The code that it would have been refused with alone.
+    /// The error code that the message would have caused if sent alone.
     pub code: String,
-    /// What is wrong, and what to do.
+    /// The problem, and what to do about it.
     pub detail: String,
 }
 
-/// A message as it is received. Its payload is one of `text`, `json` and `base64`, or none.
+/// A received message. At most one of `text`, `json` and `base64` holds its payload.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct MessageView {
-    /// The cluster's number for it, by which it is acknowledged and answered.
+    /// The number that the cluster assigned to the message. Use it to acknowledge or reply.
     pub number: u64,
-    /// Its sender's id for it.
+    /// The sender's id for the message.
     #[schema(value_type = String)]
     pub id: SmolStr,
-    /// Who has sent it, as the cluster has checked: a replica such as `x/1`, `operator:NAME` or `cluster`.
+    /// The sender, as authenticated by the cluster: a replica such as `x/1`, `operator:NAME` or `cluster`.
     #[schema(value_type = String)]
     pub from: SmolStr,
-    /// Where it was sent.
+    /// The address that the message was sent to.
     pub to: Address,
-    /// What it is for.
+    /// The kind of message.
     pub kind: MessageKind,
-    /// When it was accepted.
+    /// When the message was accepted.
     pub at: Millis,
-    /// Messages of one series are to be handled in order.
+    /// The ordering group. Messages with the same `series` must be processed in order.
     pub series: String,
-    /// Which attempt this is, from 1.
+    /// The number of this delivery attempt, starting at 1.
     pub attempt: u32,
-    /// Whether it may have reached a receiver before.
+    /// Whether the message may have been delivered before.
     pub duplicate: bool,
-    /// Whether it is transient. It needs no acknowledgement then.
+    /// Whether the message is transient. Transient messages need no acknowledgement.
     pub transient: bool,
-    /// Its priority.
+    /// The message's priority.
     pub priority: MessagePriority,
-    /// The size of its payload. Lists and watches leave a payload out that is over 64 KiB.
+    /// The size of the payload, in bytes. Lists and watches omit payloads larger than 64 KiB.
     pub bytes: u64,
-    /// A payload of text.
+    /// A text payload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
-    /// A payload of JSON.
+    /// A JSON payload.
     #[serde(
         default,
         deserialize_with = "even_null",
@@ -211,18 +214,18 @@ pub struct MessageView {
     )]
     #[schema(value_type = Option<serde_json::Value>)]
     pub json: Option<Box<RawValue>>,
-    /// A payload of any bytes.
+    /// A binary payload, encoded in base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base64: Option<String>,
-    /// What its sender tells beside the payload.
+    /// Metadata sent with the payload.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, String>)]
     pub headers: BTreeMap<SmolStr, String>,
-    /// The trace that it belongs to.
+    /// The W3C trace context of the message.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub traceparent: Option<SmolStr>,
-    /// Its key.
+    /// The ordering key that the sender set.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub key: Option<SmolStr>,
@@ -267,73 +270,75 @@ impl From<&Delivery> for MessageView {
     }
 }
 
-/// What a receiver asks for.
+/// A request to receive messages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ReceiveRequest {
-    /// The numbers of the messages that it is done with. They are acknowledged first.
+    /// The numbers of the messages to acknowledge before receiving.
     #[schema(max_items = 1000)]
     pub ack: Vec<u64>,
-    /// How many messages it takes at most; 1 when absent.
+    /// The maximum number of messages to receive. Defaults to 1.
     #[schema(minimum = 1, maximum = 1000)]
     pub max: Option<u32>,
-    /// Seconds that it waits for the first one.
+    /// The time to wait for the first message, in seconds.
     #[schema(maximum = 30)]
     pub wait_seconds: u32,
-    /// The `cursor` of the last answer that has reached it, or 0. What it was handed later is handed out again at once.
+    /// The `cursor` of the last response that the caller received, or 0. Messages delivered after that response are redelivered
+    /// immediately.
     pub after: Option<u64>,
 }
 
-/// What a receiver gets.
+/// A batch of received messages.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct ReceivedMessages {
-    /// The messages, in the order in which they are to be handled.
+    /// The messages, in the order in which they must be processed.
     pub messages: Vec<MessageView>,
-    /// For `after` of the next call.
+    /// The value to pass as `after` in the next request.
     pub cursor: u64,
-    /// The numbers in `ack` that it does not hold: it never got them, or has acknowledged them before.
+    /// The numbers in `ack` that the caller does not hold, because it never received them or has already acknowledged them.
     pub unknown: Vec<u64>,
 }
 
-/// Messages that a receiver has got.
+/// A list of received messages, by number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MessageNumbers {
-    /// Their numbers.
+    /// The message numbers.
     #[schema(max_items = 1000)]
     pub numbers: Vec<u64>,
 }
 
-/// Messages whose attempt has failed.
+/// A negative acknowledgement: the receiver failed to process these messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NackRequest {
-    /// Their numbers. What the receiver still holds of their series goes back, too.
+    /// The message numbers. Other messages of the same series that the receiver still holds also return to the mailbox.
     #[schema(max_items = 1000)]
     pub numbers: Vec<u64>,
-    /// Seconds until they are handed out again.
+    /// The delay before redelivery, in seconds.
     #[serde(default)]
     #[schema(maximum = 2592000)]
     pub delay_seconds: u32,
-    /// Whether no attempt will help, so that they are dead letters at once.
+    /// Whether to turn the messages into dead letters immediately, because retrying will not help.
     #[serde(default)]
     pub dead: bool,
-    /// Why, for whoever looks at the dead letter. The first 200 characters are kept.
+    /// The reason for the failure, shown with the dead letter. Only the first 200 characters are stored.
     #[serde(default)]
     pub reason: String,
 }
 
-/// What came of settling messages.
+/// The result of settling messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SettledMessages {
-    /// The numbers that the caller does not hold: it never got them, or has settled them before. The others are settled.
+    /// The numbers that the caller does not hold, because it never received them or has already settled them. All other messages
+    /// were settled.
     pub unknown: Vec<u64>,
 }
 
-/// Topics that somebody subscribes to.
+/// A list of topic subscriptions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Subscriptions {
-    /// Their patterns.
+    /// The topic patterns.
     pub topics: Vec<TopicPattern>,
 }

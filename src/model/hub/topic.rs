@@ -19,16 +19,17 @@ pub const CLUSTER_TOKEN: &str = "cluster";
 pub enum TopicError {
     /// It is outside the rule.
     #[error(
-        "`{0}` is not a topic: use 1 to {MAX_TOKENS} tokens of letters, digits, `_` and `-` with dots between them, and {MAX_BYTES} characters at most"
+        "`{0}` is not a topic: use 1 to {MAX_TOKENS} dot-separated tokens of letters, digits, `_` and `-`, and at most \
+         {MAX_BYTES} characters in total"
     )]
     Form(String),
     /// It has a wildcard where none may be.
     #[error(
-        "`{0}` has a wildcard: only subscriptions may have them, `*` for one token and `>` at the end for the rest"
+        "`{0}` contains a wildcard: only subscriptions may use wildcards (`*` for one token, a final `>` for the rest)"
     )]
     Wildcard(String),
     /// Something follows its `>`.
-    #[error("`{0}` goes on after `>`, which stands for all the rest: use `*` for one token")]
+    #[error("`{0}` has tokens after `>`, which must come last: use `*` to match a single token")]
     Rest(String),
 }
 
@@ -135,7 +136,7 @@ as_text!(TopicPattern);
 
 text_schema!(
     TopicPattern,
-    "Some topics: `*` stands for one token, and `>` at the end for the rest, as in `market.>`.",
+    "A topic pattern, such as `market.>`: `*` matches one token, and a final `>` matches all remaining tokens.",
     r"^(([A-Za-z0-9_-]+|\*)\.){0,7}([A-Za-z0-9_-]+|\*|>)$",
     MAX_BYTES
 );
