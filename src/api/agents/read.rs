@@ -100,8 +100,10 @@ impl Named for Agent {
     }
 }
 
-/// Lists agents by name. Viewers see the names of environment variables, and `(hidden)` for their values
-/// and for output in reasons.
+/// List agents
+///
+/// Sorted by name. Viewers see the names of environment variables, but `(hidden)` in place of their values and of any process
+/// output quoted in reasons.
 #[utoipa::path(get, path = "/api/v1/agents", tag = "agents",
     operation_id = "agents.list",
     params(
@@ -114,8 +116,10 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
     cached::list::<Agent>(&app, request).await
 }
 
-/// Reads an agent by name or id. Viewers see the names of environment variables, and `(hidden)` for their values
-/// and for output in reasons.
+/// Get an agent
+///
+/// Viewers see the names of environment variables, but `(hidden)` in place of their values and of any process output quoted
+/// in reasons.
 #[utoipa::path(get, path = "/api/v1/agents/{name}", tag = "agents",
     operation_id = "agents.get",
     params(
@@ -123,13 +127,16 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         Fresh,
         UnlessKnown,
     ),
-    responses((status = 200, body = AgentView), (status = 304, description = "The version is the one of `If-None-Match`"), (status = 404, description = "`not_found`: there is no such agent")))]
+    responses((status = 200, body = AgentView), (status = 304, description = "The version matches \
+        `If-None-Match`"), (status = 404, description = "`not_found`: there is no such agent")))]
 pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     cached::get::<Agent>(&app, request).await
 }
 
-/// Says of containers why each would or would not get the agent now: the one that has it first, then
-/// those that could, the best first, then the others.
+/// Explain an agent's placement
+///
+/// Reports why each container could or could not take the agent now. The container that hosts the agent comes first, then the
+/// eligible containers, best first, then the rest.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/explain", tag = "agents",
     operation_id = "agents.explain",
     params(
@@ -164,7 +171,9 @@ pub(super) fn explanation(state: &state::State, agent: &Agent, limit: usize) -> 
     explained.collect()
 }
 
-/// Lists an agent's spec and the ten before it, oldest first.
+/// List an agent's spec history
+///
+/// Returns the current spec and the ten before it, oldest first.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/history", tag = "agents",
     operation_id = "agents.history",
     params(("name" = Name, Path, description = "name or id"), Fresh),
@@ -220,7 +229,7 @@ pub(in crate::api) fn replica_named(
         let count = agent.replicas.len();
         Problem::new(
             Code::NotFound,
-            format!("agent `{name}` has no replica {asked}: it has 1 to {count}"),
+            format!("agent `{name}` has no replica {asked}: its replicas are numbered 1 to {count}"),
         )
     })
 }

@@ -16,11 +16,11 @@ use crate::{
 /// What can be done with the CA.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Has another CA take the place of this one, without a connection lost
+    /// Replace the CA with a new one, without dropping connections
     Rotate,
-    /// Writes the CA's certificate to a file, for clients that check managers by it
+    /// Write the CA certificate to a file, for clients to verify the managers with
     Save {
-        /// The file; `-` is standard output
+        /// Output file, or `-` for standard output
         file: PathBuf,
     },
 }
@@ -53,7 +53,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: Option<Verb>) -> Result
                 return Ok(());
             }
             let sentence = format!(
-                "the certificate of CA {} is in {}",
+                "saved the certificate of CA {} to {}",
                 shown.ca.fingerprint,
                 file.display()
             );
@@ -62,7 +62,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: Option<Verb>) -> Result
         Some(Verb::Rotate) => {
             let changed = client.rotate_ca().await?;
             output.changed(
-                "another CA is about to take over; `quorate cluster status` shows when it has",
+                "CA rotation requested; `quorate cluster status` shows its progress",
                 &changed,
             )
         }
@@ -72,10 +72,10 @@ pub(in crate::cli) async fn run(context: &Context, verb: Option<Verb>) -> Result
 /// Tells of a CA that is being replaced, above the managers.
 pub(in crate::cli) fn tell(ca: &CaView) -> Result<(), Failure> {
     let line = match (&ca.replacing, ca.earlier) {
-        (Some(why), _) => format!("another CA is about to take over, because {why}\n\n"),
+        (Some(why), _) => format!("a CA rotation is pending: {why}\n\n"),
         (None, 0) => return Ok(()),
         (None, _) => format!(
-            "another CA has taken over; runners that have no certificate of it yet: {}\n\n",
+            "the CA was rotated; runners without a certificate from the new CA yet: {}\n\n",
             ca.runners_to_renew
         ),
     };

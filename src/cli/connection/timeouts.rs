@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(in crate::cli) fn timeout(text: &str) -> Result<Duration, String> {
     match lifetime(text)? {
         seconds @ ..=LONGEST => Ok(Duration::from_secs(seconds)),
-        _ => Err("it is 24h at most".into()),
+        _ => Err("the timeout must be at most 24h".into()),
     }
 }
 

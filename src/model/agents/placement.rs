@@ -9,7 +9,7 @@ use crate::model::{
 };
 
 typed_id!(
-    /// A placement's id. Apply counts them: none is given twice.
+    /// A placement's id. Ids are assigned sequentially and never reused.
     PlacementId, "p", "a placement"
 );
 

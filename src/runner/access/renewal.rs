@@ -72,7 +72,9 @@ impl Renewal {
             };
             match self.issued.take() {
                 Some((issued, _)) if is_trusted => return Due::Issued(issued),
-                _ => tracing::warn!("this manager offers another CA than most have; asking again"),
+                _ => tracing::warn!(
+                    "this manager offered a CA that differs from that of most managers; retrying"
+                ),
             }
         }
     }
@@ -103,7 +105,7 @@ impl Renewal {
         chain: String,
     ) -> Result<(), SessionError> {
         if !std::mem::take(&mut self.asked) {
-            return Err(SessionError::Unexpected("a certificate nobody asked for"));
+            return Err(SessionError::Unexpected("a certificate that was not requested"));
         }
         // Another CA may sign by now.
         let ca = Trust::of_chain(&chain)?;

@@ -37,7 +37,7 @@ pub(in crate::state) fn room(count: usize, limit: usize, kind: ObjectKind) -> Re
         return Ok(());
     }
     Err(Rejection::Quota(format!(
-        "the cluster holds {count} {}, its bound: remove some first",
+        "the cluster has reached its limit of {count} {}: remove some first",
         kind.plural()
     )))
 }
@@ -71,7 +71,8 @@ impl State {
             return Ok(());
         }
         Err(Rejection::Quota(format!(
-            "the records of all containers together hold {total} bytes, over the bound of {MAX_CONTAINER_TOTAL_BYTES}: remove some first, or give them fewer labels"
+            "container records use {total} bytes in total, over the limit of {MAX_CONTAINER_TOTAL_BYTES}: \
+             remove some containers first, or give them fewer labels"
         )))
     }
 
@@ -79,10 +80,10 @@ impl State {
     pub(in crate::state) fn room_for_replicas(&self, old: usize, new: u32) -> Result<(), Rejection> {
         let total = self.index.replicas - old + new as usize;
         Err(Rejection::Quota(if !(1..=MAX_REPLICAS).contains(&new) {
-            format!("an agent has 1 to {MAX_REPLICAS} replicas, not {new}")
+            format!("an agent must have 1 to {MAX_REPLICAS} replicas, not {new}")
         } else if total > MAX_AGENTS {
             format!(
-                "all agents together would have {total} replicas, over the bound of {MAX_AGENTS}: scale some down first"
+                "the cluster would have {total} replicas, over the limit of {MAX_AGENTS}: scale some agents down first"
             )
         } else {
             return Ok(());
@@ -96,7 +97,8 @@ impl State {
             return Ok(());
         }
         Err(Rejection::Quota(format!(
-            "the specs of all agents together would hold {total} bytes, over the bound of {MAX_SPEC_TOTAL_BYTES}: delete agents first, or make specs smaller"
+            "agent specs would use {total} bytes in total, over the limit of {MAX_SPEC_TOTAL_BYTES}: \
+             delete agents first, or make specs smaller"
         )))
     }
 
@@ -107,7 +109,7 @@ impl State {
             return Ok(total);
         }
         Err(Rejection::Quota(format!(
-            "all configs together would hold {total} bytes, over the bound of {MAX_CONFIG_TOTAL_BYTES}: delete some first"
+            "configs would use {total} bytes in total, over the limit of {MAX_CONFIG_TOTAL_BYTES}: delete some first"
         )))
     }
 }

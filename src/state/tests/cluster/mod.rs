@@ -2,3 +2,4 @@
 
 pub(super) mod events;
 mod managers;
+mod reasons;
