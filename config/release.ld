@@ -24,7 +24,7 @@ SECTIONS {
     .text.engine : { *(.text.*7bollard* .text.*13bollard_stubs* .text.*7quorate6engine*) }
     .text.schemas : { *(.text.*6utoipa*) }
     .text.json : { *(.text.*10serde_json*) }
-    .text.api : { *(.text.*7quorate3api* .text.*_3api[0-9]*) }
+    .text.api : { *(.text.*7quorate3api* .text.*_3api[0-9]* .text.*9api_types*) }
     .text.http : { *(.text.*_2h2* .text.*5hyper* .text.*hyper_util* .text.*4axum* .text.*4http*) }
     .text.manager : {
         *(.text.*8openraft* .text.*4sled* .text.*4imbl* .text.*metrics_exporter* .text.*12metrics_util*)

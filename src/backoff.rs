@@ -26,11 +26,11 @@ impl Backoff {
 
     /// Notes a failure and draws the pause that follows it.
     pub fn pause(&mut self) -> Duration {
-        self.whole().mul_f64(rand::random::<f64>())
+        self.next_max_delay().mul_f64(rand::random::<f64>())
     }
 
     /// Notes a failure and gives the bound of the pause that follows it.
-    pub fn whole(&mut self) -> Duration {
+    pub fn next_max_delay(&mut self) -> Duration {
         let doubled = self.first.saturating_mul(2u32.saturating_pow(self.failures));
         self.failures = self.failures.saturating_add(1);
         doubled.min(self.most)
@@ -39,6 +39,14 @@ impl Backoff {
     /// Begins again with short pauses.
     pub fn reset(&mut self) {
         self.failures = 0;
+    }
+}
+
+impl Backoff {
+    /// The former name of [`Self::next_max_delay`].
+    #[deprecated(note = "use `next_max_delay`")]
+    pub fn whole(&mut self) -> Duration {
+        self.next_max_delay()
     }
 }
 
@@ -52,14 +60,14 @@ mod tests {
         let bounds: Vec<u64> = (0..8)
             .map(|_| {
                 let drawn = backoff.clone().pause();
-                let bound = backoff.whole();
+                let bound = backoff.next_max_delay();
                 assert!(drawn <= bound, "{drawn:?}");
                 bound.as_secs()
             })
             .collect();
         assert_eq!(bounds, [1, 2, 4, 8, 16, 32, 60, 60]);
         backoff.reset();
-        assert_eq!(backoff.whole(), Duration::from_secs(1));
+        assert_eq!(backoff.next_max_delay(), Duration::from_secs(1));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Quorate: a replicated control plane for agents that run inside containers.
+//! Quorate is a replicated control plane for agents that run inside containers.
 //!
 //! ```text
 //!  client ──HTTP──> api ──Command──> proposer ──> consensus (openraft, log on sled)
@@ -11,78 +11,89 @@
 //!  container: runner <── session (any manager) ───────┘
 //! ```
 //!
-//! One direction: requests become commands, commands become state, state drives control loops
-//! and sessions; what runners observe comes back as commands.
+//! Data flows in one direction. API requests become commands in the Raft log, and every manager applies them to its copy of the
+//! state. The state drives the control loops and the sessions with runners. Runners' reports come back as further commands.
 //!
-//! # Words
+//! # Glossary
 //!
-//! A **manager** is one replica of the control plane. A **container** hosts **agents**, long-running
-//! workloads; the **runner** is the process inside it that starts and stops them, and its **session**
-//! is the one connection it keeps to a manager. An **engine** is a Docker Engine whose containers are
-//! watched. An agent has numbered copies, its **replicas**. A **placement** is a replica in
-//! a container; its **epoch**, the log index of the entry that made it the one that acts, is the fencing token: it
-//! grows with each placement of a replica, for ever. A **generation** counts the changes of an agent's spec, and a
-//! placement runs one of them. The **revision** is the log index of the entry that made a
-//! change; an object's **version** is that of its last one. A **candidate** is a container that was found and
-//! is not trusted yet. A **config** is a named, versioned value. A **secret** is one that only the
-//! runners of agents that name it are given; both are **inputs** of agents. A **roll-out** replaces outdated placements.
-//! A **checkpoint** is the saved state of a replica; its bytes are a **blob**, which managers keep as a file. A **migration** moves a
-//! replica to another container, and can be undone until its **cutover**. A **drain** moves all replicas out of a container, and a
-//! **rebalance** evens the load out. A **pool** makes containers for replicas that fit nowhere.
-//! The **hub** carries **messages** to the **mailboxes** of agents, and to the **inboxes** of operators; `model::hub` has its other words.
-//! An **event** is a fact about one object, told
-//! with the revision that made it true.
-//! The **breaker** is open while too many containers are silent for silence to mean anything.
+//! | term | meaning |
+//! |---|---|
+//! | manager | one server of the control plane, and a member of the Raft group |
+//! | agent | a workload: a long-running program or a job, described by a spec |
+//! | container | a place where agents run |
+//! | runner | the process inside a container that starts and stops agents |
+//! | session | a runner's connection to one manager |
+//! | engine | a Docker Engine whose containers the managers watch |
+//! | candidate | a container that was discovered and is not trusted yet |
+//! | replica | one numbered copy of an agent |
+//! | placement | the assignment of a replica to a container |
+//! | epoch | a placement's fencing token: the log index at which it became active; it grows with each placement of a replica |
+//! | generation | a version of an agent's spec; each placement runs one generation |
+//! | rollout | the gradual replacement of placements that run an outdated generation |
+//! | revision | the log index of a change; an object's *version* is the revision of its last change |
+//! | event | a record of one change to an object, with the revision of that change |
+//! | config, secret | named, versioned values, together called *inputs*; a secret is sent only to the runners of agents that use it |
+//! | checkpoint | the saved state of a replica |
+//! | blob | the bytes of a checkpoint or a large message, which managers store as a file outside the log |
+//! | migration | a move of a replica to another container; it can be cancelled until its *cutover* |
+//! | drain, rebalance | migrations that empty a container, or that even out the load |
+//! | pool | a set of containers that Quorate creates for replicas that fit nowhere else |
+//! | hub | the message broker; it delivers to agents' *mailboxes* and operators' *inboxes* (see [`model::hub`]) |
+//! | circuit breaker | suspends failure detection while too many containers miss heartbeats at once |
 //!
-//! # Map
+//! # Modules
 //!
-//! Every module, and what it may import of the others. `tests/layout.rs` holds the code against this
-//! table; a row that is added here needs a reason that is stronger than convenience.
+//! The top-level modules are layers. Within a layer, code is grouped by subject, and a subject has the same name in every layer:
+//! `agents`, `containers`, `engines`, `liveness`, `migrations`, `checkpoints`, `configs`, `cluster`, `access`, `hub` and `streams`.
+//! For example, a change to rollouts starts in `state/agents`, and its endpoint is in `api/agents`.
 //!
-//! | module | what it is | may import |
+//! `tests/layout.rs` checks the imports of each module against this table. Allow a further import only if the design requires it.
+//!
+//! | module | purpose | may import |
 //! |---|---|---|
-//! | `failpoints` | where tests let a manager die; nothing without the feature | |
-//! | `planted` | bugs on purpose, to test the tests; nothing without the feature | |
-//! | `backoff` | pauses that grow from failure to failure | |
-//! | `budget` | what somebody else may cause: so much a second | |
-//! | `destinations` | where a manager may dial for somebody else | `model` |
-//! | `machine` | what the machine gives this process: open files, threads, memory, disk | |
+//! | `failpoints` | crash points for tests; empty without the `failpoints` feature | |
+//! | `injected_bugs` | deliberate bugs that the tests must catch; empty without the `planted` feature | |
+//! | `backoff` | exponential backoff with jitter | |
+//! | `rate_limit` | token-bucket rate limits | |
+//! | `destinations` | checks which addresses a manager may connect to on a user's behalf | `model` |
+//! | `machine` | the resource limits of this process: open files, threads, memory and disk | |
 //! | `task` | spawns boxed tasks, to save compile time | |
-//! | `model` | typed ids and the objects; host name resolution | |
-//! | `wire` | frames over a connection, and many streams over one | |
-//! | `command` | commands, outcomes, rejections | `model` |
-//! | `state` | pure: apply, the filters of placement, indexes, events, invariants | `model` `command` |
-//! | `plan` | pure: placement, strategies, verdicts on health, mass silence | `model` `command` `state` |
-//! | `config` | layers of configuration | `model` |
-//! | `security` | CA, certificates, tokens, roles, sealed backups | `model` `wire` |
-//! | `telemetry` | logs, and every metric's name | `model` `config` |
-//! | `admission` | who gets a place at a port, and whose turn it is, before anybody knows who calls | `budget` |
-//! | `peers` | connections between managers: questions and answers, lanes | `task` `model` `wire` |
-//! | `consensus` | raft, log, snapshots; the only user of openraft and sled | `task` `model` `wire` `command` `state` `peers` `telemetry` |
+//! | `model` | the data types of all objects, and host name resolution | |
+//! | `wire` | length-prefixed frames, and stream multiplexing over one connection | |
+//! | `command` | the commands of the Raft log, with their outcomes and rejections | `model` |
+//! | `state` | the replicated state machine: applies commands and records events; does no I/O | `model` `command` |
+//! | `plan` | scheduling and failure detection decisions, computed from a state; does no I/O | `model` `command` `state` |
+//! | `config` | loads the configuration of managers and runners from files, the environment and flags | `model` |
+//! | `security` | the certificate authority, TLS, tokens, roles and encrypted backups | `model` `wire` |
+//! | `telemetry` | logging, and the names of all metrics | `model` `config` |
+//! | `admission` | connection limits and fair queuing before authentication | `rate_limit` |
+//! | `peers` | connections and RPCs between managers | `task` `model` `wire` |
+//! | `consensus` | Raft, its log and its snapshots; the only user of openraft and sled | `task` `model` `wire` `command` `state` `peers` `telemetry` |
 //! | `legacy` | reads the data directories of release `0d13ebb`, with that release's state machine | `model` `command` `state` `security` `consensus` |
-//! | `blobs` | bytes that are too large for the log: stored on a quorum, fetched, verified, collected | `task` `backoff` `model` `command` `state` `peers` `consensus` `telemetry` |
-//! | `hub` | messages: batches for the log, waiting receivers, transient ones, watchers, topics in JetStream; the only user of async-nats | `task` `model` `command` `state` `peers` `consensus` `blobs` `telemetry` |
-//! | `probe` | what a scan and a runner that has not joined say to each other | `destinations` `model` `wire` `security` |
-//! | `engine` | the only user of bollard | `task` `backoff` `budget` `destinations` `model` `wire` `security` |
-//! | `cache` | the projection to Redis, and reads from it; the only user of redis | `task` `backoff` `model` `command` `state` `consensus` `telemetry` |
-//! | `control` | the leader's loops | `task` `backoff` `budget` `model` `command` `state` `plan` `peers` `consensus` `engine` `probe` `telemetry` |
-//! | `session` | runners' sessions, the manager's side | `task` `backoff` `budget` `model` `wire` `command` `state` `peers` `consensus` `blobs` `hub` `control` `security` `telemetry` `admission` `http` |
-//! | `http` | serving HTTP, whatever is served: listeners, bounds, bodies, problems, preconditions, pages, rates, the proxy | `model` |
-//! | `api` | the HTTP API; with `http` the only user of axum | `task` `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` |
-//! | `node` | a manager process, put together | `task` `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `legacy` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `api` |
-//! | `runner` | the process in a container | `task` `backoff` `budget` `machine` `model` `wire` `config` `probe` `security` `admission` `http` |
-//! | `client` | typed HTTP client | `model` `api` |
-//! | `cli` | nouns and verbs of the command line | `model` `client` `security` |
-//! | `process` | from arguments to a running process and its exit code | `task` `machine` `model` `config` `security` `telemetry` `consensus` `node` `runner` |
-//! | `dev` | a cluster on one machine, and its demonstration | `task` `backoff` `model` `config` `security` `engine` `client` `process` |
+//! | `blobs` | replicated file storage for data that is too large for the log | `task` `backoff` `model` `command` `state` `peers` `consensus` `telemetry` |
+//! | `hub` | the message broker: sends, receives and relays messages; the only user of async-nats | `task` `model` `command` `state` `peers` `consensus` `blobs` `telemetry` |
+//! | `probe` | the handshake between a network scan and a runner that has not joined yet | `destinations` `model` `wire` `security` |
+//! | `engine` | the Docker Engine client; the only user of bollard | `task` `backoff` `rate_limit` `destinations` `model` `wire` `security` |
+//! | `cache` | the read cache in Redis; the only user of redis | `task` `backoff` `model` `command` `state` `consensus` `telemetry` |
+//! | `control` | the control loops that run on the leader | `task` `backoff` `rate_limit` `model` `command` `state` `plan` `peers` `consensus` `engine` `probe` `telemetry` |
+//! | `session` | the manager's side of runner connections | `task` `backoff` `rate_limit` `model` `wire` `command` `state` `peers` `consensus` `blobs` `hub` `control` `security` `telemetry` `admission` `http` |
+//! | `http` | generic HTTP serving: listeners, limits, request parsing, error responses and the reverse proxy | `model` |
+//! | `api_types` | the JSON request and response types, shared by `api` and `client` | `model` |
+//! | `api` | the handlers of the HTTP API; with `http`, the only user of axum | `task` `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` `api_types` |
+//! | `node` | assembles and runs a manager process | `task` `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `legacy` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `api` |
+//! | `runner` | the process that runs agents inside a container | `task` `backoff` `rate_limit` `machine` `model` `wire` `config` `probe` `security` `admission` `http` |
+//! | `client` | the typed HTTP client | `model` `api_types` |
+//! | `cli` | the commands of the command line | `model` `client` `security` |
+//! | `process` | the entry points of the manager and the runner: arguments, signals and exit codes | `task` `machine` `model` `config` `security` `telemetry` `consensus` `node` `runner` |
+//! | `dev` | `quorate dev` and `quorate demo`: a cluster on one machine | `task` `backoff` `model` `config` `security` `engine` `client` `process` |
 
 #![forbid(unsafe_code)]
 
-// Their macros are used in what follows.
+// These come first because the other modules use their macros.
 #[macro_use]
 pub mod failpoints;
 #[macro_use]
-pub mod planted;
+pub mod injected_bugs;
 
 pub mod backoff;
 pub mod command;
@@ -97,7 +108,7 @@ pub mod task;
 pub mod telemetry;
 pub mod wire;
 
-// What the simulation does without.
+// The simulation is built without these modules.
 #[cfg(feature = "program")]
 pub mod admission;
 #[cfg(feature = "program")]
@@ -106,8 +117,6 @@ pub mod api;
 pub mod api_types;
 #[cfg(feature = "program")]
 pub mod blobs;
-#[cfg(feature = "program")]
-pub mod budget;
 #[cfg(feature = "program")]
 pub mod cache;
 #[cfg(feature = "program")]
@@ -135,8 +144,18 @@ pub mod probe;
 #[cfg(feature = "program")]
 pub mod process;
 #[cfg(feature = "program")]
+pub mod rate_limit;
+#[cfg(feature = "program")]
 pub mod runner;
 #[cfg(feature = "program")]
 pub mod security;
 #[cfg(feature = "program")]
 pub mod session;
+
+/// The former name of [`injected_bugs`].
+#[deprecated(note = "use `injected_bugs`")]
+pub use injected_bugs as planted;
+/// The former name of [`rate_limit`].
+#[cfg(feature = "program")]
+#[deprecated(note = "use `rate_limit`")]
+pub use rate_limit as budget;

@@ -6,9 +6,9 @@ use std::{ffi::OsStr, process::ExitCode};
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate::{
-    cli::{self, Global, Noun},
+    cli::{self, CliCommand, Global},
     dev::{self, DevArgs, demo::DemoArgs},
-    failpoints, machine, planted,
+    failpoints, injected_bugs, machine,
     process::{
         self, ManagerArgs, RunnerArgs, end,
         example_agent::{self, ExampleAgentArgs},
@@ -49,7 +49,7 @@ enum What {
     #[command(hide = true)]
     ExampleAgent(ExampleAgentArgs),
     #[command(flatten)]
-    Noun(Box<Noun>),
+    Noun(Box<CliCommand>),
 }
 
 fn main() -> ExitCode {
@@ -140,7 +140,7 @@ fn run_process(first: &OsStr) -> Option<u8> {
 
 /// What the environment asks for in a build for tests; nothing in any other.
 fn faults_of_tests() -> Result<failpoints::Armed, String> {
-    if let Some(bug) = planted::chosen()? {
+    if let Some(bug) = injected_bugs::chosen()? {
         eprintln!("planted bug: {}: {}", bug.name, bug.breaks);
     }
     failpoints::arm()

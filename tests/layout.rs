@@ -20,12 +20,7 @@ const OWNED: [(&str, &[&str]); 9] = [
     ("clap", &["cli", "dev", "process", "main"]),
 ];
 
-/// Imports that the map allows for one part of a module only.
-const NARROW: [(&str, &str, &str); 1] = [
-    // The shapes of requests and answers, which client and API share.
-    ("client", "api", "api::types"),
-];
-
+const LARGEST_FOLDER: usize = 19;
 const LONGEST_FILE: usize = 450;
 /// Tables of cases are long, and read one by one.
 const LONGEST_TEST_FILE: usize = 550;
@@ -186,14 +181,6 @@ fn modules_import_only_what_the_map_allows() {
                     path.display()
                 ));
             }
-            for (from, to, part) in NARROW {
-                if (from, to) == (module.as_str(), target) && !import.starts_with(part) {
-                    wrong.push(format!(
-                        "{}: of `{to}`, `{from}` may import `{part}` only",
-                        path.display()
-                    ));
-                }
-            }
         }
     }
     complain(wrong);
@@ -249,7 +236,8 @@ fn the_map_keeps_what_must_not_change() {
     assert_eq!(imports("command"), ["model"]);
     assert_eq!(imports("state"), ["command", "model"]);
     assert_eq!(imports("plan"), ["command", "model", "state"]);
-    assert_eq!(imports("client"), ["api", "model"]);
+    assert_eq!(imports("client"), ["api_types", "model"]);
+    assert_eq!(imports("api_types"), ["model"]);
     assert_eq!(imports("cli"), ["client", "model", "security"]);
     assert_eq!(imports("http"), ["model"]);
     assert!(!map["consensus"].contains("api") && !map["consensus"].contains("control"));
@@ -304,7 +292,7 @@ fn nothing_is_looked_up_through_nss() {
     for Source { path, code, .. } in sources() {
         for call in banned.iter().filter(|call| code.contains(**call)) {
             wrong.push(format!(
-                "{}: `{call}` uses NSS; use `model::dns` or `runner::account`",
+                "{}: `{call}` uses NSS; use `model::dns` or `runner::isolation::account`",
                 path.display()
             ));
         }
@@ -353,6 +341,21 @@ fn files_are_short_documented_and_say_what_they_are() {
         }
     }
     complain(wrong);
+}
+
+/// `src` itself is exempt: its entries are the public modules.
+#[test]
+fn folders_are_small_enough_to_scan() {
+    let folders: BTreeSet<_> = sources()
+        .into_iter()
+        .map(|source| source.path.with_file_name(""))
+        .collect();
+    let wrong = folders.into_iter().filter_map(|folder| {
+        let entries = fs::read_dir(root().join(&folder)).unwrap().count();
+        let is_large = entries > LARGEST_FOLDER && folder != Path::new("src");
+        is_large.then(|| format!("{}: {entries} entries; group them by subject", folder.display()))
+    });
+    complain(wrong.collect());
 }
 
 #[test]

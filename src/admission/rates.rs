@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::connections::source;
-use crate::budget::{Budget, Pace};
+use crate::rate_limit::{RateLimit, TokenBucket};
 
 /// Nobody can choose an address that shares its budget with somebody else's.
 const BUDGETS: usize = 1024;
@@ -16,16 +16,18 @@ const BUDGETS: usize = 1024;
 #[derive(Debug)]
 pub struct SourceRates {
     places: RandomState,
-    budgets: Box<[Mutex<Budget>]>,
+    budgets: Box<[Mutex<TokenBucket>]>,
 }
 
 impl SourceRates {
     /// Each source may do it so often a second, after so many times at once.
     pub fn new(per_second: u64, saved: u64) -> Self {
-        let pace = Pace { per_second, saved };
+        let pace = RateLimit { per_second, saved };
         Self {
             places: RandomState::new(),
-            budgets: (0..BUDGETS).map(|_| Mutex::new(Budget::whole(pace))).collect(),
+            budgets: (0..BUDGETS)
+                .map(|_| Mutex::new(TokenBucket::full(pace)))
+                .collect(),
         }
     }
 

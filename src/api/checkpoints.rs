@@ -13,7 +13,7 @@ use super::{
     App, Routes,
     openapi::parameters::{Expecting, Fresh, FromOffset, InParts, Keyed, OfReplica, OnlyCreate, Paged},
     request::{
-        context::{self, Call, Origin},
+        context::{self, Origin, RequestContext},
         freshness::LIST,
         resource::{self, Named},
     },
@@ -21,7 +21,7 @@ use super::{
 use crate::{
     api_types::{Changed, CheckpointView, ConfigBytes, List, Received},
     blobs::{BlobError, Uploader},
-    command::{CheckpointCommand, Command, Condition, Outcome, Stored},
+    command::{CheckpointCommand, Command, Outcome, Precondition, Stored},
     http::{
         Code, Problem, body,
         params::{Paging, Params, refused},
@@ -68,7 +68,7 @@ fn all_of(state: &state::State, agent: AgentId) -> Vec<Arc<CheckpointView>> {
 }
 
 /// The version at the end of the path.
-fn version_in(call: &Call) -> Result<Revision, Problem> {
+fn version_in(call: &RequestContext) -> Result<Revision, Problem> {
     let last = call.parts.uri.path().rsplit('/').next().unwrap_or_default();
     let wrong = |_| {
         Problem::new(
@@ -242,7 +242,7 @@ async fn commit(
     origin: Origin,
     replica: ReplicaId,
     stored: Stored,
-    condition: Condition,
+    condition: Precondition,
 ) -> Result<Response, Problem> {
     let put = CheckpointCommand::Put {
         replica,

@@ -6,7 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     configs::values,
     request::{
-        context::Call,
+        context::RequestContext,
         freshness::{Freshness, LABELLED_LIST, only_local},
         headers::IDEMPOTENCY_KEY,
     },
@@ -15,15 +15,15 @@ use crate::{
     api_types::{
         ApproveRequest, ContainerRequest, EngineRequest, JoinTokenRequest, ScanRequest, TokenRequest,
     },
-    command::{AgentCommand, Command, Condition, ContainerCommand, DiscoveryCommand, Proposal},
+    command::{AgentCommand, Command, ContainerCommand, DiscoveryCommand, Precondition, Proposal},
     http::{
         body,
         params::{Paging, Params, write_continue},
         precondition,
     },
     model::{
-        AgentId, AgentSpec, ContainerId, MAX_SCAN_CIDRS, MAX_SCAN_PORTS, MAX_SCANNED, Millis, Name, ScanId,
-        ScanPlan, Selector,
+        AgentId, AgentSpec, ContainerId, MAX_SCAN_CIDRS, MAX_SCAN_PORTS, MAX_SCANNED, Name, ScanId, ScanPlan,
+        Selector, Timestamp,
         hub::{Address, AddressPattern, Delivery, Message, MessageView, NewMessage, TopicPattern},
     },
     security::{ApiToken, JoinToken},
@@ -103,7 +103,7 @@ fn posted(asked: NewMessage) {
     let Ok(post) = asked.into_post(|| "1".into()) else {
         return;
     };
-    let message = Message::of_cluster(1, Millis(1), post);
+    let message = Message::of_cluster(1, Timestamp(1), post);
     let bytes = postcard::to_stdvec(&message).expect("a message can be written");
     assert_eq!(
         postcard::from_bytes::<Message>(&bytes).expect("and read"),
@@ -158,7 +158,7 @@ fn scanned(asked: ScanRequest) {
 
 fn applied(command: Command) {
     let proposal = Proposal {
-        at: Millis(1),
+        at: Timestamp(1),
         by: crate::command::Principal::Manager,
         key: None,
         command,
@@ -208,7 +208,7 @@ pub fn api_params(data: &[u8]) {
             }
         }
     }
-    let call = Call::of(parts);
+    let call = RequestContext::of(parts);
     if let Ok(name) = call.name_in::<Name>("/api/v1/configs/") {
         assert_eq!(name.parse::<Name>().ok(), Some(name));
     }
@@ -225,14 +225,14 @@ fn conditions(headers: &HeaderMap) {
     let _ = precondition::none(headers);
     let _ = precondition::for_change(headers);
     let _ = precondition::for_read(headers);
-    if let Ok(Condition::Version(versions)) = precondition::for_write(headers) {
+    if let Ok(Precondition::Version(versions)) = precondition::for_write(headers) {
         let mut again = HeaderMap::new();
         for version in &versions {
             again.append(header::IF_MATCH, precondition::etag(*version));
         }
         if !versions.is_empty() {
             let read = precondition::for_write(&again).expect("our own ETags are read");
-            assert_eq!(read, Condition::Version(versions));
+            assert_eq!(read, Precondition::Version(versions));
         }
     }
 }

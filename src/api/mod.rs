@@ -37,6 +37,7 @@ mod openapi;
 mod released;
 mod request;
 mod streams;
+mod views;
 
 use std::{fmt, sync::Arc};
 
@@ -46,8 +47,8 @@ use utoipa_axum::router::OpenApiRouter;
 
 pub use self::deprecated::*;
 use self::{
-    access::{auth::Confirm, token_cache::Verified},
-    cluster::member_status::RollCall,
+    access::{auth::SharedRead, token_cache::TokenCache},
+    cluster::member_status::MemberStatusPoller,
     request::{metrics::ReadMetrics, quotas::Quotas},
 };
 pub use self::{
@@ -120,10 +121,10 @@ struct Shared {
     consensus: Consensus,
     cache: Option<Reader>,
     /// For tokens that are unknown here.
-    confirm: Confirm,
+    confirm: SharedRead,
     /// For those who ask how the cluster is; strangers with bad tokens must not be in their way.
-    probe: Confirm,
-    verified: Verified,
+    probe: SharedRead,
+    verified: TokenCache,
     rates: Rates,
     keyring: Arc<Keyring>,
     credentials: Arc<Credentials>,
@@ -132,7 +133,7 @@ struct Shared {
     engines: EngineAccess,
     metrics: RenderMetrics,
     peer_queries: Arc<dyn PeerQueries>,
-    roll_call: Arc<RollCall>,
+    roll_call: Arc<MemberStatusPoller>,
     streams: Arc<Streams>,
     blobs: Arc<Blobs>,
     hub: Arc<Hub>,
@@ -154,12 +155,12 @@ impl fmt::Debug for App {
 impl App {
     fn new(deps: Deps, limits: Limits, is_secure: bool, openapi: Bytes, stopping: CancellationToken) -> Self {
         Self(Arc::new(Shared {
-            roll_call: RollCall::start(deps.clone()),
+            roll_call: MemberStatusPoller::start(deps.clone()),
             consensus: deps.consensus,
             cache: deps.cache,
-            confirm: Confirm::default(),
-            probe: Confirm::default(),
-            verified: Verified::default(),
+            confirm: SharedRead::default(),
+            probe: SharedRead::default(),
+            verified: TokenCache::default(),
             rates: Rates::new(limits.rate),
             keyring: deps.keyring,
             credentials: deps.credentials,
@@ -187,11 +188,11 @@ impl App {
         self.0.cache.as_ref()
     }
 
-    fn confirm(&self) -> &Confirm {
+    fn confirm(&self) -> &SharedRead {
         &self.0.confirm
     }
 
-    fn probe(&self) -> &Confirm {
+    fn probe(&self) -> &SharedRead {
         &self.0.probe
     }
 
@@ -211,7 +212,7 @@ impl App {
         &self.0.prober
     }
 
-    fn verified(&self) -> &Verified {
+    fn verified(&self) -> &TokenCache {
         &self.0.verified
     }
 
@@ -243,7 +244,7 @@ impl App {
         &*self.0.peer_queries
     }
 
-    fn roll_call(&self) -> &RollCall {
+    fn roll_call(&self) -> &MemberStatusPoller {
         &self.0.roll_call
     }
 

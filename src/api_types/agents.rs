@@ -6,13 +6,10 @@ use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{
-    model::{
-        Agent, AgentId, AgentSpec, AgentState, ContainerId, Desired, Generation, Millis, Name, OutputSource,
-        PlacementId, PlacementRole, Revision, Rollout,
-        text::{LAST_WORDS, without_output},
-    },
-    state::{ReplicaStatus, State},
+use crate::model::{
+    AgentId, AgentSpec, AgentState, ContainerId, Desired, Generation, Name, OutputSource, PlacementId,
+    Revision, Rollout, Timestamp,
+    text::{LAST_WORDS, without_output},
 };
 
 /// What stands in place of a value that is not shown.
@@ -54,46 +51,12 @@ pub struct AgentView {
     /// The replicas, ordered by ordinal.
     pub replicas: Vec<ReplicaView>,
     /// When the agent was deployed.
-    pub deployed_at: Millis,
+    pub deployed_at: Timestamp,
     /// The agent's spec. The values in `env` are `(hidden)` unless the caller may change agents.
     pub spec: Arc<AgentSpec>,
 }
 
 impl AgentView {
-    /// An agent with where its replicas are.
-    pub fn new(agent: &Agent, state: &State) -> Self {
-        let replicas: Vec<_> = state
-            .replicas(agent)
-            .into_iter()
-            .map(|status| ReplicaView::new(status, state))
-            .collect();
-        // An agent has at least one; without, it would be one that waits.
-        let first = replicas.first();
-        let telling = ReplicaView::telling(&replicas);
-        let reason = telling.map(|replica| replica.as_reason_of(replicas.len()));
-        Self {
-            id: agent.id,
-            name: agent.spec.name.clone(),
-            version: agent.version,
-            state: telling.map_or(AgentState::Pending, |replica| replica.state),
-            reason: reason.unwrap_or_default(),
-            desired: agent.desired,
-            generation: agent.generation,
-            container: first.and_then(|first| first.container),
-            container_name: first.and_then(|first| first.container_name.clone()),
-            epoch: first.map_or(0, |first| first.epoch),
-            restarts: replicas
-                .iter()
-                .map(|replica| replica.restarts)
-                .fold(0, u32::saturating_add),
-            counts: ReplicaCounts::of(agent, state, &replicas),
-            rollout: agent.rollout.clone(),
-            replicas,
-            deployed_at: agent.deployed_at,
-            spec: agent.spec.clone(),
-        }
-    }
-
     /// Leaves of its environment only the names: values may be secrets.
     pub fn hide_environment(&mut self) {
         hide_environment(&mut self.spec);
@@ -153,40 +116,6 @@ pub struct ReplicaView {
     pub exit_code: Option<u8>,
 }
 
-impl ReplicaView {
-    /// The first of those that need attention most.
-    pub(crate) fn telling(replicas: &[Self]) -> Option<&Self> {
-        replicas.iter().min_by_key(|replica| urgency(replica.state))
-    }
-
-    /// Its reason as that of an agent with so many replicas.
-    pub(crate) fn as_reason_of(&self, replicas: usize) -> String {
-        match replicas {
-            1 => self.reason.clone(),
-            _ => format!("replica {}: {}", self.ordinal, self.reason),
-        }
-    }
-
-    fn new(status: ReplicaStatus, state: &State) -> Self {
-        let container = status.container();
-        let active = status.active.as_ref();
-        Self {
-            ordinal: status.id.ordinal,
-            placement: active.map(|placement| placement.id),
-            container,
-            container_name: container
-                .and_then(|id| state.container(id))
-                .map(|container| container.name.clone()),
-            epoch: status.epoch,
-            generation: active.map(|placement| placement.generation),
-            state: status.state,
-            reason: status.reason.to_string(),
-            restarts: status.restarts(),
-            exit_code: status.exit_code,
-        }
-    }
-}
-
 /// Where an agent is placed, as the cache has it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementView {
@@ -206,7 +135,8 @@ pub struct PlacementView {
 
 /// The reason why an agent can or cannot be placed in a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Explained {
+#[schema(as = Explained)]
+pub struct PlacementExplanation {
     /// The container's id.
     pub container: ContainerId,
     /// The container's name.
@@ -236,34 +166,6 @@ pub struct ReplicaCounts {
     pub unschedulable: usize,
 }
 
-impl ReplicaCounts {
-    fn of(agent: &Agent, state: &State, replicas: &[ReplicaView]) -> Self {
-        let count = |state| replicas.iter().filter(|replica| replica.state == state).count();
-        Self {
-            pending: count(AgentState::Pending),
-            running: count(AgentState::Running),
-            updated: state
-                .placements_of(agent.id)
-                .filter(|one| one.role == PlacementRole::Active && !agent.is_outdated(one))
-                .count(),
-            crash_loop: count(AgentState::CrashLoop),
-            unschedulable: count(AgentState::Unschedulable),
-        }
-    }
-}
-
-/// How much a state asks for an operator's attention; the smaller the more.
-fn urgency(state: AgentState) -> u8 {
-    use AgentState as S;
-    match state {
-        S::CrashLoop | S::Failed => 0,
-        S::Unschedulable => 1,
-        S::Pending | S::Assigned | S::Starting | S::Stopping => 2,
-        S::Running => 3,
-        S::Paused | S::Stopped => 4,
-    }
-}
-
 /// One generation of an agent's spec.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GenerationView {
@@ -271,7 +173,7 @@ pub struct GenerationView {
     #[schema(value_type = u64)]
     pub generation: Generation,
     /// When the next generation replaced this one; null for the current spec.
-    pub until: Option<Millis>,
+    pub until: Option<Timestamp>,
     /// The number of replicas that are placed with this generation.
     pub placed: usize,
     /// The spec. The values in `env` are `(hidden)` unless the caller may change agents.
@@ -314,14 +216,14 @@ pub struct DryRun {
     /// The number of processes that would be stopped, immediately or during a rollout.
     pub stops: usize,
     /// The reasons why the agent can or cannot be placed in each container, for the first 100 containers.
-    pub explanation: Vec<Explained>,
+    pub explanation: Vec<PlacementExplanation>,
 }
 
 /// A line of a replica's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LogLine {
     /// When the line was written.
-    pub at: Millis,
+    pub at: Timestamp,
     /// The source of the line.
     pub source: OutputSource,
     /// The text, without the line terminator. Bytes that are not valid UTF-8 are replaced.
@@ -336,7 +238,7 @@ pub struct LogLine {
 
 impl LogLine {
     /// The line with these bytes.
-    pub fn new(at: Millis, source: OutputSource, partial: bool, bytes: &[u8]) -> Self {
+    pub fn new(at: Timestamp, source: OutputSource, partial: bool, bytes: &[u8]) -> Self {
         let base64 = str::from_utf8(bytes).is_err().then(|| BASE64.encode(bytes));
         Self {
             at,

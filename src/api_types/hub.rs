@@ -3,15 +3,11 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{
-    model::{
-        Millis, Name,
-        hub::{
-            Address, DeadLetter, DeadReason, Delivery, LetterCounts, MailboxId, MailboxPolicy, MessageView,
-            TopicPattern,
-        },
+use crate::model::{
+    Name, Timestamp,
+    hub::{
+        Address, DeadLetter, DeadReason, Delivery, LetterCounts, MailboxPolicy, MessageView, TopicPattern,
     },
-    state::{MAX_HUB_BYTES, Mailbox, State},
 };
 
 /// The settings of an inbox. Omitted fields are reset to their defaults, even if the inbox had other values.
@@ -39,7 +35,7 @@ pub struct MailboxView {
     /// The number of dead letters.
     pub dead_letters: u64,
     /// When the oldest waiting message was accepted; null if no message is waiting.
-    pub oldest_at: Option<Millis>,
+    pub oldest_at: Option<Timestamp>,
     /// The age of the oldest waiting message, in seconds.
     pub oldest_age_seconds: Option<u64>,
     /// The topics that the mailbox subscribes to.
@@ -50,27 +46,7 @@ pub struct MailboxView {
     pub counts: LetterCounts,
 }
 
-impl MailboxView {
-    /// A mailbox as it is `now`. One that keeps replies has no address, and is not shown.
-    pub fn new(id: &MailboxId, mailbox: &Mailbox, state: &State, now: Millis) -> Option<Self> {
-        let (usage, dead) = (mailbox.usage(), state.dead_letters_of(id));
-        let oldest_at = mailbox.messages().next().map(|oldest| oldest.at);
-        Some(Self {
-            address: state.address_of(id)?,
-            waiting: usage.messages,
-            in_flight: mailbox.taken(),
-            bytes: usage.bytes + dead.bytes,
-            dead_letters: dead.messages,
-            oldest_at,
-            oldest_age_seconds: oldest_at.map(|at| age(at, now)),
-            subscriptions: mailbox.subscriptions().cloned().collect(),
-            policy: mailbox.policy,
-            counts: mailbox.counts,
-        })
-    }
-}
-
-fn age(at: Millis, now: Millis) -> u64 {
+fn age(at: Timestamp, now: Timestamp) -> u64 {
     now.since(at).as_secs()
 }
 
@@ -91,21 +67,6 @@ pub struct HubStats {
     pub inboxes: u64,
     /// Cumulative counts of durable messages, by outcome. A message with several recipients counts once for each mailbox.
     pub counts: LetterCounts,
-}
-
-impl From<&State> for HubStats {
-    fn from(state: &State) -> Self {
-        let totals = state.hub_totals();
-        Self {
-            waiting: totals.waiting.messages,
-            dead_letters: totals.dead.messages,
-            bytes: totals.bytes,
-            max_bytes: MAX_HUB_BYTES,
-            subscriptions: totals.subscriptions as u64,
-            inboxes: totals.inboxes as u64,
-            counts: totals.counts,
-        }
-    }
 }
 
 /// A topic pattern, and the subscribers that use exactly this pattern.
@@ -132,7 +93,7 @@ pub struct DeadLetterView {
     /// The error of the last delivery attempt; empty if no attempt failed.
     pub detail: String,
     /// When the message became a dead letter.
-    pub died_at: Millis,
+    pub died_at: Timestamp,
     /// The time since `died_at`, in seconds.
     pub age_seconds: u64,
     /// The number of failed delivery attempts.
@@ -146,7 +107,7 @@ pub struct DeadLetterView {
 
 impl DeadLetterView {
     /// A dead letter as it is `now`.
-    pub fn new(dead: &DeadLetter, now: Millis) -> Self {
+    pub fn new(dead: &DeadLetter, now: Timestamp) -> Self {
         let last = Delivery {
             message: dead.message.clone(),
             deliveries: dead.deliveries,

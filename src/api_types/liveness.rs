@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Liveness, Mass, Revision, Windows, whole_millis};
+use crate::model::{BreakerThreshold, Liveness, LivenessTimeouts, Revision, whole_millis};
 
 /// The liveness timeouts: how long runners may miss heartbeats before the cluster acts. They apply to all managers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -50,7 +50,7 @@ pub struct LivenessWindows {
 
 impl From<&Liveness> for LivenessView {
     fn from(liveness: &Liveness) -> Self {
-        let Windows {
+        let LivenessTimeouts {
             suspect,
             lost,
             self_stop,
@@ -73,14 +73,14 @@ impl From<&Liveness> for LivenessView {
     }
 }
 
-impl From<&LivenessWindows> for Windows {
+impl From<&LivenessWindows> for LivenessTimeouts {
     fn from(asked: &LivenessWindows) -> Self {
         Self {
             suspect: Duration::from_millis(asked.suspect_millis),
             lost: Duration::from_millis(asked.lost_millis),
             self_stop: Duration::from_millis(asked.self_stop_millis),
             fence: Duration::from_millis(asked.fence_millis),
-            mass: Mass {
+            mass: BreakerThreshold {
                 share: asked.breaker_share,
                 least: asked.breaker_least,
                 within: Duration::from_millis(asked.breaker_within_millis),

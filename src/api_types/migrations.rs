@@ -3,12 +3,9 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{
-    model::{
-        AgentId, Checkpoint, Constraints, ContainerId, Migration, MigrationCause, MigrationId, MigrationStep,
-        Millis, Name, OnDeadline, Revision, whole_millis,
-    },
-    state::State,
+use crate::model::{
+    AgentId, Checkpoint, Constraints, ContainerId, MigrationCause, MigrationId, MigrationStep, Name,
+    OnDeadline, Revision, Timestamp,
 };
 
 /// A checkpoint: the saved state of a replica.
@@ -27,7 +24,7 @@ pub struct CheckpointView {
     #[schema(value_type = Option<u64>)]
     pub epoch: Option<Revision>,
     /// When the checkpoint was saved.
-    pub saved_at: Millis,
+    pub saved_at: Timestamp,
 }
 
 impl CheckpointView {
@@ -74,7 +71,8 @@ pub struct MigrateRequest {
 
 /// The response to starting a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct MigrationBegun {
+#[schema(as = MigrationBegun)]
+pub struct StartMigrationResponse {
     /// The migration's id.
     pub id: MigrationId,
     /// The revision at which the migration started.
@@ -107,36 +105,12 @@ pub struct MigrationView {
     /// What the migration is waiting for, or its outcome.
     pub reason: String,
     /// When the migration started.
-    pub began_at: Millis,
+    pub began_at: Timestamp,
     /// When the migration reached its current step.
-    pub stepped_at: Millis,
+    pub stepped_at: Timestamp,
     /// The time from stopping the old process until the new one was running, in milliseconds. Null unless the migration is done,
     /// and null if the two processes overlapped.
     pub downtime_millis: Option<u64>,
-}
-
-impl MigrationView {
-    /// With the names of now.
-    pub fn new(migration: &Migration, state: &State) -> Self {
-        let frozen_at = migration
-            .frozen_at
-            .filter(|_| migration.step == MigrationStep::Done);
-        Self {
-            id: migration.id,
-            version: migration.version,
-            agent: migration.replica.agent,
-            agent_name: migration.agent.clone(),
-            replica: migration.replica.ordinal,
-            cause: migration.cause,
-            from: state.container_name(migration.from),
-            to: state.container_name(migration.to),
-            step: migration.step,
-            reason: state.awaited(migration),
-            began_at: migration.began_at,
-            stepped_at: migration.stepped_at,
-            downtime_millis: frozen_at.map(|at| whole_millis(migration.stepped_at.since(at))),
-        }
-    }
 }
 
 /// The options of a drain.

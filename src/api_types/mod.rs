@@ -35,8 +35,8 @@ pub use hub::*;
 pub use liveness::*;
 pub use migrations::*;
 
+pub use crate::model::{BlobCounts, unknown_field};
 use crate::model::{Name, Revision};
-pub use crate::{blobs::BlobCounts, model::unknown_field};
 
 /// One page of a list.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

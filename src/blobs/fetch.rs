@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{BlobError, Blobs, Upload, Uploader};
 use crate::{
-    consensus::AskFetching,
-    model::{Blob, ManagerId, Revision, with_causes},
-    peers::{Lane, Question, QuestionId},
+    consensus::FetchStatusRequest,
+    model::{Blob, ManagerId, Revision, error_chain},
+    peers::{ConnectionKind, PeerRequest, QuestionId},
     task::spawn_boxed,
 };
 
@@ -28,47 +28,48 @@ const SLOWEST: u64 = 512 << 10;
 
 /// Asks a manager to fetch a blob from the one that asks. It is answered once the blob is synced there.
 #[derive(Debug, Serialize, Deserialize)]
-struct Keep {
+struct ReplicateRequest {
     blob: Blob,
     as_of: Revision,
 }
 
-impl Question for Keep {
+impl PeerRequest for ReplicateRequest {
     const ID: QuestionId = QuestionId(70);
     type Answer = ();
 }
 
 /// Asks for the next bytes of a blob. Who has not got it answers with nothing.
 #[derive(Debug, Serialize, Deserialize)]
-struct AskPart {
+struct PartRequest {
     blob: Blob,
     offset: u64,
 }
 
-impl Question for AskPart {
+impl PeerRequest for PartRequest {
     const ID: QuestionId = QuestionId(71);
     type Answer = Option<Bytes>;
 }
 
 impl Blobs {
     pub(super) fn answer_peers(self: &Arc<Self>) {
-        self.peers
-            .answer(Lane::BLOB_PARTS, self, |blobs, _, AskFetching| async move {
-                blobs.is_fetching().await
-            });
         self.peers.answer(
-            Lane::BLOBS,
+            ConnectionKind::BLOB_PARTS,
             self,
-            |blobs, from, Keep { blob, as_of }| async move {
+            |blobs, _, FetchStatusRequest| async move { blobs.is_fetching().await },
+        );
+        self.peers.answer(
+            ConnectionKind::BLOBS,
+            self,
+            |blobs, from, ReplicateRequest { blob, as_of }| async move {
                 Blob::check_size(blob.bytes)?;
                 let kept = blobs.fetch_from(&[from], blob, as_of).await;
-                kept.map_err(|error| with_causes(&error))
+                kept.map_err(|error| error_chain(&error))
             },
         );
         self.peers.answer(
-            Lane::BLOB_PARTS,
+            ConnectionKind::BLOB_PARTS,
             self,
-            |blobs, _, AskPart { blob, offset }| async move {
+            |blobs, _, PartRequest { blob, offset }| async move {
                 blobs
                     .store
                     .part(blob, offset)
@@ -102,7 +103,14 @@ impl Blobs {
             spawn_boxed(async move {
                 (
                     id,
-                    peers.ask_on(Lane::BLOBS, id, &Keep { blob, as_of }, limit).await,
+                    peers
+                        .ask_on(
+                            ConnectionKind::BLOBS,
+                            id,
+                            &ReplicateRequest { blob, as_of },
+                            limit,
+                        )
+                        .await,
                 )
             })
         };
@@ -154,8 +162,11 @@ impl Blobs {
 
     /// Whether another manager has an intact copy of a blob; `None` if it does not answer.
     pub(super) async fn has_copy(&self, manager: ManagerId, blob: Blob) -> Option<bool> {
-        let first = AskPart { blob, offset: 0 };
-        let answer = self.peers.ask_on(Lane::BLOB_PARTS, manager, &first, ANSWER).await;
+        let first = PartRequest { blob, offset: 0 };
+        let answer = self
+            .peers
+            .ask_on(ConnectionKind::BLOB_PARTS, manager, &first, ANSWER)
+            .await;
         answer.ok().map(|part| part.is_some())
     }
 
@@ -165,7 +176,12 @@ impl Blobs {
             let offset = upload.received();
             match self
                 .peers
-                .ask_on(Lane::BLOB_PARTS, manager, &AskPart { blob, offset }, ANSWER)
+                .ask_on(
+                    ConnectionKind::BLOB_PARTS,
+                    manager,
+                    &PartRequest { blob, offset },
+                    ANSWER,
+                )
                 .await
             {
                 Ok(Some(part)) if (1..=upload.left()).contains(&(part.len() as u64)) => {

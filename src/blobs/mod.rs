@@ -38,15 +38,14 @@ use std::{
     },
 };
 
-use serde::{Deserialize, Serialize};
 use tokio::{fs::File, sync::Semaphore};
-use utoipa::ToSchema;
 
 pub use self::{
     removal::RemovalCheck,
     upload::{Upload, Uploader},
 };
 use self::{removal::RemovalChecks, store::Store};
+pub use crate::model::BlobCounts;
 use crate::{
     command::Stored,
     consensus::Consensus,
@@ -76,17 +75,6 @@ pub enum BlobError {
     /// The disk.
     #[error("cannot access a blob's file")]
     Io(#[from] io::Error),
-}
-
-/// Blob storage statistics of one manager.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct BlobCounts {
-    /// Bytes of blobs on the manager's disk, including blobs that await garbage collection.
-    pub bytes: u64,
-    /// Blobs that the cluster state references but the manager does not have, as of its last check.
-    pub missing: u64,
-    /// Damaged files that the manager has found and deleted since it started. Each counts as missing until it is fetched again.
-    pub damaged: u64,
 }
 
 /// This manager's blobs, and the way to those of the others.

@@ -13,7 +13,7 @@ use super::{Blobs, store::blocking};
 use crate::{
     backoff::Backoff,
     command::{CheckpointCommand, Command, Principal},
-    model::{Blob, ObjectKind, Revision, Tables, with_causes},
+    model::{Blob, ObjectKind, Revision, Tables, error_chain},
     telemetry::{BLOBS_DAMAGED, BLOBS_LOST, BLOBS_MISSING},
 };
 
@@ -84,7 +84,7 @@ impl Blobs {
             let is_stuck = failed > 0 && failed == batch.len();
             self.stuck.store(is_stuck, Ordering::Relaxed);
             if is_stuck {
-                rest = rest.max(backoff.whole());
+                rest = rest.max(backoff.next_max_delay());
             } else {
                 backoff.reset();
             }
@@ -163,7 +163,7 @@ impl Blobs {
         if let Some((_, first)) = failures.first() {
             tracing::warn!(
                 blobs = failures.len(),
-                error = with_causes(first),
+                error = error_chain(first),
                 "cannot fetch some blobs"
             );
         }

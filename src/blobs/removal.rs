@@ -17,8 +17,8 @@ use tokio::{
 
 use super::{Blobs, store::blocking};
 use crate::{
-    model::{Blob, ManagerId, with_causes},
-    peers::{Lane, Question, QuestionId},
+    model::{Blob, ManagerId, error_chain},
+    peers::{ConnectionKind, PeerRequest, QuestionId},
     task::spawn_boxed,
 };
 
@@ -53,7 +53,7 @@ pub enum RemovalCheck {
 #[derive(Debug, Serialize, Deserialize)]
 struct CheckRemoval;
 
-impl Question for CheckRemoval {
+impl PeerRequest for CheckRemoval {
     const ID: QuestionId = QuestionId(73);
     type Answer = RemovalCheck;
 }
@@ -70,10 +70,11 @@ impl RemovalChecks {
 
 impl Blobs {
     pub(super) fn answer_removal_checks(self: &Arc<Self>) {
-        self.peers
-            .answer(Lane::BLOBS, self, |blobs, from, CheckRemoval| async move {
-                Ok(blobs.poll_check(from).await)
-            });
+        self.peers.answer(
+            ConnectionKind::BLOBS,
+            self,
+            |blobs, from, CheckRemoval| async move { Ok(blobs.poll_check(from).await) },
+        );
     }
 
     /// Starts or continues the check for a manager, and waits briefly for its result.
@@ -90,7 +91,11 @@ impl Blobs {
             return RemovalCheck::Safe;
         }
         for id in others.into_keys() {
-            if let Ok(check) = self.peers.ask_on(Lane::BLOBS, id, &CheckRemoval, WAIT * 2).await {
+            if let Ok(check) = self
+                .peers
+                .ask_on(ConnectionKind::BLOBS, id, &CheckRemoval, WAIT * 2)
+                .await
+            {
                 return check;
             }
         }
@@ -147,7 +152,7 @@ impl Blobs {
         if !is_needed || self.store.is_intact_on_disk(blob).await.unwrap_or(false) {
             return None;
         }
-        let cause = with_causes(&self.fetch(blob).await.err()?);
+        let cause = error_chain(&self.fetch(blob).await.err()?);
         if self.has_copy(leaving, blob).await == Some(false) {
             return None;
         }

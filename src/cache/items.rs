@@ -196,7 +196,7 @@ fn is_placed(state: &State, agent: &Agent) -> bool {
 /// Whether a key below the prefix is that of an object of the state; where it is not, what takes it away.
 pub(super) fn orphan(state: &State, key: &str) -> Option<Item> {
     let (kind, id) = key.split_once(':')?;
-    let kind = SHOWN.into_iter().find(|known| known.word() == kind)?;
+    let kind = SHOWN.into_iter().find(|known| known.as_str() == kind)?;
     let there = match kind {
         ObjectKind::Container => id.parse().is_ok_and(|id| state.container(id).is_some()),
         ObjectKind::Engine => id.parse().is_ok_and(|id| state.engine(id).is_some()),

@@ -86,7 +86,7 @@ pub enum Phase {
 
 impl Phase {
     /// In one word.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Following => "following",
             Self::Connecting => "connecting",

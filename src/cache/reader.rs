@@ -71,7 +71,7 @@ pub enum Miss {
 
 impl Miss {
     /// In one word.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Off => "off",
             Self::Down => "down",
@@ -202,8 +202,8 @@ impl Reader {
     /// # Errors
     /// [`Miss`].
     pub async fn get(&self, cluster: &str, kind: ObjectKind, id: &str) -> Result<Found, Miss> {
-        self.ask(cluster, kind.word(), |call| {
-            call.arg("get").arg(format!("{}:{id}", kind.word()));
+        self.ask(cluster, kind.as_str(), |call| {
+            call.arg("get").arg(format!("{}:{id}", kind.as_str()));
         })
         .await
     }
@@ -230,7 +230,7 @@ impl Reader {
         order: Option<&str>,
         limit: usize,
     ) -> Result<Found, Miss> {
-        self.ask(cluster, kind.word(), |call| {
+        self.ask(cluster, kind.as_str(), |call| {
             call.arg("list").arg(after(order)).arg(limit);
         })
         .await

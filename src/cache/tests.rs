@@ -19,9 +19,9 @@ use super::{
     writer::{WriteError, Writer},
 };
 use crate::{
-    command::{Command, Condition, ContainerCommand, Proposal},
+    command::{Command, ContainerCommand, Precondition, Proposal},
     consensus::Status,
-    model::{Agent, Container, ContainerId, Engine, Millis, Revision, hub::MailboxId},
+    model::{Agent, Container, ContainerId, Engine, Revision, Timestamp, hub::MailboxId},
     state::State,
 };
 
@@ -85,15 +85,15 @@ fn history(deeds: &[(u64, Deed)]) -> Vec<Arc<State>> {
             Deed::Cordon => ContainerCommand::Cordon {
                 id,
                 reason: format!("at {revision}"),
-                condition: Condition::Any,
+                condition: Precondition::Any,
             },
             Deed::Remove => ContainerCommand::Remove {
                 id,
-                condition: Condition::Any,
+                condition: Precondition::Any,
             },
         };
         let proposal = Proposal {
-            at: Millis::default(),
+            at: Timestamp::default(),
             by: crate::command::Principal::Manager,
             key: None,
             command: Command::Container(command),

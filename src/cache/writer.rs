@@ -138,7 +138,7 @@ impl Writer {
             .arg(stamp(revision))
             .arg(if self.force { "1" } else { "" });
         for item in items {
-            call.arg(item.kind.word()).arg(&item.id).arg(&item.member);
+            call.arg(item.kind.as_str()).arg(&item.id).arg(&item.member);
             match &item.content {
                 Content::Json(json) => call.arg(json),
                 Content::Absent => call.arg(""),
@@ -174,7 +174,7 @@ impl Writer {
             .arg(health)
             .arg(&self.keys.cluster);
         for (kind, count) in SHOWN.iter().zip(counts) {
-            call.arg(kind.word()).arg(count);
+            call.arg(kind.as_str()).arg(count);
         }
         self.run(&call).await.map(|_| ())
     }

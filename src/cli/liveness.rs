@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::{
-    Context, Failure,
+    CliError, Context,
     access::token::lifetime,
     output::{Row, or_dash},
 };
@@ -19,7 +19,7 @@ use crate::{
 
 /// What can be done with it.
 #[derive(Debug, Clone, Subcommand)]
-pub enum Verb {
+pub enum LivenessCommand {
     /// Change liveness timeouts for all managers and runners at once; omitted settings are not changed
     Set(Set),
 }
@@ -111,10 +111,10 @@ impl Row for LivenessView {
     }
 }
 
-pub(super) async fn run(context: &Context, verb: Option<Verb>) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, verb: Option<LivenessCommand>) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     let known = client.liveness().await?;
-    let Some(Verb::Set(set)) = verb else {
+    let Some(LivenessCommand::Set(set)) = verb else {
         return output.one(&known);
     };
     let windows = set.on(&known.windows);
@@ -140,7 +140,7 @@ pub(super) async fn run(context: &Context, verb: Option<Verb>) -> Result<(), Fai
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Liveness, Windows};
+    use crate::model::{Liveness, LivenessTimeouts};
 
     #[test]
     fn what_is_not_named_stays() {
@@ -154,11 +154,11 @@ mod tests {
             breaker_least: None,
             breaker_within: None,
         };
-        let expected = Windows {
+        let expected = LivenessTimeouts {
             self_stop: Duration::from_secs(20),
             fence: Duration::from_secs(30),
-            ..Windows::default()
+            ..LivenessTimeouts::default()
         };
-        assert_eq!(Windows::from(&set.on(&known)), expected);
+        assert_eq!(LivenessTimeouts::from(&set.on(&known)), expected);
     }
 }

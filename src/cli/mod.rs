@@ -11,6 +11,7 @@ mod cluster;
 mod configs;
 mod connection;
 mod containers;
+mod deprecated;
 mod engines;
 mod hub;
 mod interrupt;
@@ -23,7 +24,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use self::output::{Format, Output, error::Failure};
+pub use self::deprecated::*;
+use self::output::{Format, Output, error::CliError};
 pub use self::{args::help::with_examples, cluster::snapshot::Restore, connection::connect::Connect};
 use crate::{client::Client, model::text::escaped};
 
@@ -72,7 +74,7 @@ pub struct Global {
 
 impl Global {
     /// A client for a cluster, as the options want it.
-    fn client(&self, target: &connection::connect::Target) -> Result<Client, Failure> {
+    fn client(&self, target: &connection::connect::Target) -> Result<Client, CliError> {
         let mut builder = target.builder()?.timeout(self.timeout);
         if self.verbose {
             builder = builder.trace(|line| eprintln!("> {}", escaped(line)));
@@ -83,60 +85,60 @@ impl Global {
 
 /// The nouns.
 #[derive(Debug, Subcommand)]
-pub enum Noun {
+pub enum CliCommand {
     /// Manage the cluster: status, health, managers, backups, join tokens and bootstrap
     #[command(subcommand, visible_alias = "clusters")]
-    Cluster(cluster::commands::Verb),
+    Cluster(cluster::commands::ClusterCommand),
     /// Manage configs: named, versioned values that agents read and watch
     #[command(subcommand, visible_alias = "configs")]
-    Config(configs::config::Verb),
+    Config(configs::config::ConfigCommand),
     /// Manage the containers that host agents
     #[command(subcommand, visible_alias = "containers")]
-    Container(containers::container::Verb),
+    Container(containers::container::ContainerCommand),
     /// Scan networks for unregistered containers, and list those awaiting approval
     #[command(subcommand)]
-    Discovery(engines::discovery::Verb),
+    Discovery(engines::discovery::DiscoveryCommand),
     /// Manage agents: deploy, run, update, scale and read logs
     #[command(subcommand, visible_alias = "agents")]
-    Agent(agents::Verb),
+    Agent(agents::AgentCommand),
     /// List, show and cancel migrations (moves of replicas between containers)
     #[command(subcommand, visible_alias = "migrations")]
-    Migration(migrations::migration::Verb),
+    Migration(migrations::migration::MigrationCommand),
     /// Manage pools, which create containers from an image when agents need capacity
     #[command(subcommand, visible_alias = "pools")]
-    Pool(engines::pool::Verb),
+    Pool(engines::pool::PoolCommand),
     /// Send and receive messages, and manage mailboxes and dead letters
     #[command(subcommand)]
-    Hub(hub::Verb),
+    Hub(hub::HubCommand),
     /// Create or update agents and configs from files
     Apply(agents::apply::Apply),
     /// Show what `apply` would change, field by field; exits with 1 if anything differs
     Diff(agents::apply::Files),
     /// Manage secrets: values that are given only to the agents that reference them
     #[command(subcommand, visible_alias = "secrets")]
-    Secret(configs::secret::Verb),
+    Secret(configs::secret::SecretCommand),
     /// Print the reference for the local API that agents call
     AgentApi,
     /// Manage the Docker Engines whose containers the cluster watches
     #[command(subcommand, visible_alias = "engines")]
-    Engine(engines::engine::Verb),
+    Engine(engines::engine::EngineCommand),
     /// Show or follow events of containers, agents, engines, pools, mailboxes and the circuit breaker
     #[command(visible_alias = "event")]
-    Events(cluster::events::Asked),
+    Events(cluster::events::EventsArgs),
     /// Manage API tokens
     #[command(subcommand, visible_alias = "tokens")]
-    Token(access::token::Verb),
+    Token(access::token::TokenCommand),
     /// Log in to a cluster: save its endpoints, its CA certificate and your API token as the current context
-    Login(access::login::Asked),
+    Login(access::login::LoginArgs),
     /// Manage contexts: the clusters that you have logged in to
     #[command(subcommand, visible_alias = "contexts")]
-    Context(access::login::Verb),
+    Context(access::login::ContextCommand),
     /// Print a shell script that completes commands, flags and object names
-    Completion(args::completion::Asked),
+    Completion(args::completion::CompletionArgs),
     /// Write a man page for each command
     Man(args::help::Manual),
     /// Show the version of this program and of each manager
-    Version(cluster::version::Asked),
+    Version(cluster::version::VersionArgs),
 }
 
 /// The verbs that work on a manager's data, and so are not for [`run`].
@@ -150,15 +152,17 @@ pub enum OnData<'a> {
     Upgrade(&'a cluster::commands::UpgradeData),
 }
 
-impl Noun {
+impl CliCommand {
     /// The arguments of a verb that works on a manager's data.
     pub fn on_data(&self) -> Option<OnData<'_>> {
         match self {
-            Self::Cluster(cluster::commands::Verb::Recover(asked)) => Some(OnData::Recover(asked)),
-            Self::Cluster(cluster::commands::Verb::UpgradeData(asked)) => Some(OnData::Upgrade(asked)),
-            Self::Cluster(cluster::commands::Verb::Snapshot(cluster::snapshot::Verb::Restore(asked))) => {
-                Some(OnData::Restore(asked))
+            Self::Cluster(cluster::commands::ClusterCommand::Recover(asked)) => Some(OnData::Recover(asked)),
+            Self::Cluster(cluster::commands::ClusterCommand::UpgradeData(asked)) => {
+                Some(OnData::Upgrade(asked))
             }
+            Self::Cluster(cluster::commands::ClusterCommand::Snapshot(
+                cluster::snapshot::SnapshotCommand::Restore(asked),
+            )) => Some(OnData::Restore(asked)),
             _ => None,
         }
     }
@@ -166,19 +170,19 @@ impl Noun {
     /// The command that lists its objects.
     fn list(&self) -> Option<&'static str> {
         Some(match self {
-            Self::Cluster(cluster::commands::Verb::JoinToken(_)) => "cluster join-token ls",
+            Self::Cluster(cluster::commands::ClusterCommand::JoinToken(_)) => "cluster join-token ls",
             Self::Cluster(_) => "cluster managers",
             Self::Config(_) => "config ls",
             Self::Container(_) => "container ls",
             Self::Discovery(_) => "discovery status",
-            Self::Agent(agents::Verb::Checkpoint(_)) => "agent checkpoint ls AGENT",
+            Self::Agent(agents::AgentCommand::Checkpoint(_)) => "agent checkpoint ls AGENT",
             Self::Agent(_) => "agent ls",
             Self::Migration(_) => "migration ls",
             Self::Pool(_) => "pool ls",
-            Self::Hub(hub::Verb::DeadLetters(_)) => "hub dead-letters ls",
-            Self::Hub(hub::Verb::Inbox(_) | hub::Verb::Subscribe(_)) => "hub mailbox",
+            Self::Hub(hub::HubCommand::DeadLetters(_)) => "hub dead-letters ls",
+            Self::Hub(hub::HubCommand::Inbox(_) | hub::HubCommand::Subscribe(_)) => "hub mailbox",
             Self::Secret(_) => "secret ls",
-            Self::Engine(engines::engine::Verb::Network(_)) => "engine network ls ENGINE",
+            Self::Engine(engines::engine::EngineCommand::Network(_)) => "engine network ls ENGINE",
             Self::Engine(_) => "engine ls",
             Self::Token(_) => "token ls",
             _ => return None,
@@ -195,7 +199,7 @@ struct Context {
 
 /// Does what a noun says, and returns the process's exit code (see [`EXIT_CODES`]). `command` is the
 /// whole command line, for completion.
-pub async fn run(global: Global, noun: Noun, command: &mut clap::Command) -> u8 {
+pub async fn run(global: Global, noun: CliCommand, command: &mut clap::Command) -> u8 {
     match dispatch(global, noun, command).await {
         Ok(()) => 0,
         Err(failure) => {
@@ -205,7 +209,7 @@ pub async fn run(global: Global, noun: Noun, command: &mut clap::Command) -> u8 
     }
 }
 
-async fn dispatch(global: Global, noun: Noun, command: &mut clap::Command) -> Result<(), Failure> {
+async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command) -> Result<(), CliError> {
     let format = if global.quiet {
         Format::Name
     } else {
@@ -213,18 +217,20 @@ async fn dispatch(global: Global, noun: Noun, command: &mut clap::Command) -> Re
     };
     let output = Output::new(format).headers(!global.no_headers);
     let noun = match noun {
-        Noun::Completion(asked) => return args::completion::run(&asked, command).await,
-        Noun::Cluster(cluster::commands::Verb::Init(asked)) => {
+        CliCommand::Completion(asked) => return args::completion::run(&asked, command).await,
+        CliCommand::Cluster(cluster::commands::ClusterCommand::Init(asked)) => {
             return cluster::commands::init(&asked, &output);
         }
-        Noun::Cluster(cluster::commands::Verb::Snapshot(cluster::snapshot::Verb::Inspect(asked))) => {
+        CliCommand::Cluster(cluster::commands::ClusterCommand::Snapshot(
+            cluster::snapshot::SnapshotCommand::Inspect(asked),
+        )) => {
             return cluster::snapshot::inspect(&asked, &output);
         }
-        Noun::AgentApi => return output::print(include_bytes!("../../docs/local-api.md")),
-        Noun::Login(asked) => return access::login::login(&global, asked, &output).await,
-        Noun::Context(verb) => return access::login::run(verb, &output).await,
-        Noun::Man(asked) => return args::help::manual(&asked, command, &output),
-        Noun::Version(asked) => return cluster::version::run(&global, &asked, &output).await,
+        CliCommand::AgentApi => return output::print(include_bytes!("../../docs/local-api.md")),
+        CliCommand::Login(asked) => return access::login::login(&global, asked, &output).await,
+        CliCommand::Context(verb) => return access::login::run(verb, &output).await,
+        CliCommand::Man(asked) => return args::help::manual(&asked, command, &output),
+        CliCommand::Version(asked) => return cluster::version::run(&global, &asked, &output).await,
         noun => noun,
     };
     let target = global.connect.target()?;
@@ -238,29 +244,29 @@ async fn dispatch(global: Global, noun: Noun, command: &mut clap::Command) -> Re
 }
 
 /// Does what is done by asking the managers.
-async fn ask(context: &Context, noun: Noun) -> Result<(), Failure> {
+async fn ask(context: &Context, noun: CliCommand) -> Result<(), CliError> {
     match noun {
-        Noun::Cluster(verb) => cluster::commands::run(context, verb).await,
-        Noun::Config(verb) => configs::config::run(context, verb).await,
-        Noun::Container(verb) => containers::container::run(context, verb).await,
-        Noun::Discovery(verb) => engines::discovery::run(context, verb).await,
-        Noun::Agent(verb) => agents::run(context, verb).await,
-        Noun::Migration(verb) => migrations::migration::run(context, verb).await,
-        Noun::Pool(verb) => engines::pool::run(context, verb).await,
-        Noun::Hub(verb) => hub::run(context, verb).await,
-        Noun::Apply(asked) => agents::apply::apply(context, asked).await,
-        Noun::Diff(files) => agents::apply::diff(context, files).await,
-        Noun::Secret(verb) => configs::secret::run(context, verb).await,
-        Noun::Engine(verb) => engines::engine::run(context, verb).await,
-        Noun::Events(asked) => cluster::events::run(context, asked).await,
-        Noun::Token(verb) => access::token::run(context, verb).await,
+        CliCommand::Cluster(verb) => cluster::commands::run(context, verb).await,
+        CliCommand::Config(verb) => configs::config::run(context, verb).await,
+        CliCommand::Container(verb) => containers::container::run(context, verb).await,
+        CliCommand::Discovery(verb) => engines::discovery::run(context, verb).await,
+        CliCommand::Agent(verb) => agents::run(context, verb).await,
+        CliCommand::Migration(verb) => migrations::migration::run(context, verb).await,
+        CliCommand::Pool(verb) => engines::pool::run(context, verb).await,
+        CliCommand::Hub(verb) => hub::run(context, verb).await,
+        CliCommand::Apply(asked) => agents::apply::apply(context, asked).await,
+        CliCommand::Diff(files) => agents::apply::diff(context, files).await,
+        CliCommand::Secret(verb) => configs::secret::run(context, verb).await,
+        CliCommand::Engine(verb) => engines::engine::run(context, verb).await,
+        CliCommand::Events(asked) => cluster::events::run(context, asked).await,
+        CliCommand::Token(verb) => access::token::run(context, verb).await,
         // They are done before a client is made.
-        Noun::AgentApi
-        | Noun::Login(_)
-        | Noun::Context(_)
-        | Noun::Completion(_)
-        | Noun::Man(_)
-        | Noun::Version(_) => Ok(()),
+        CliCommand::AgentApi
+        | CliCommand::Login(_)
+        | CliCommand::Context(_)
+        | CliCommand::Completion(_)
+        | CliCommand::Man(_)
+        | CliCommand::Version(_) => Ok(()),
     }
 }
 
@@ -277,7 +283,7 @@ mod tests {
         #[allow(dead_code)]
         global: Global,
         #[command(subcommand)]
-        noun: Noun,
+        noun: CliCommand,
     }
 
     #[test]
@@ -366,6 +372,6 @@ mod tests {
         let script = String::from_utf8(script).unwrap();
         assert!(script.contains("join-token") && script.contains("container"));
         let parsed = Whole::try_parse_from(["quorate", "completion", "zsh"]).unwrap();
-        assert!(matches!(parsed.noun, Noun::Completion(_)));
+        assert!(matches!(parsed.noun, CliCommand::Completion(_)));
     }
 }

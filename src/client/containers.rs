@@ -13,7 +13,7 @@ use super::{
         EchoView, LabelRequest, List,
     },
 };
-use crate::model::{Millis, Resources};
+use crate::model::{Resources, Timestamp};
 
 /// For an echo to come back; managers give it up before.
 const ECHO: Duration = Duration::from_secs(60);
@@ -39,7 +39,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`].
-    pub async fn container_stats(&self, name: &str, since: Millis) -> Result<ContainerStats, ClientError> {
+    pub async fn container_stats(&self, name: &str, since: Timestamp) -> Result<ContainerStats, ClientError> {
         let path = format!("{}/stats?since={}", at("containers", name), since.0);
         self.json(Outgoing::read(path)).await
     }

@@ -20,8 +20,8 @@ use super::{
 use crate::model::{
     Name,
     hub::{
-        Accepted, AcceptedMessages, Address, MessageNumbers, MessageView, NackRequest, NewMessage,
-        NewMessages, ReceiveRequest, ReceivedMessages, SettledMessages, TopicPattern, is_transient,
+        AcceptedMessages, Address, MessageNumbers, MessageView, NackRequest, NewMessage, NewMessages,
+        ReceiveRequest, ReceivedMessages, SendAck, SettledMessages, TopicPattern, is_transient,
     },
 };
 
@@ -91,11 +91,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`].
-    pub async fn hub_send(
-        &self,
-        message: &NewMessage,
-        inbox: Option<&Name>,
-    ) -> Result<Accepted, ClientError> {
+    pub async fn hub_send(&self, message: &NewMessage, inbox: Option<&Name>) -> Result<SendAck, ClientError> {
         let request = sending("send", std::slice::from_ref(message));
         self.json(request.query("inbox", inbox).json(message)?).await
     }

@@ -10,7 +10,7 @@ use super::{
     resources::at,
     types::{
         Changed, ContainerSelection, Created, DrainManyRequest, DrainRequest, List, MigrateRequest,
-        MigrationBegun, MigrationView, PoolView, RebalanceRequest, RebalanceView, Selected,
+        MigrationView, PoolView, RebalanceRequest, RebalanceView, Selected, StartMigrationResponse,
     },
 };
 use crate::model::PoolSpec;
@@ -26,7 +26,11 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`].
-    pub async fn migrate(&self, agent: &str, asked: &MigrateRequest) -> Result<MigrationBegun, ClientError> {
+    pub async fn migrate(
+        &self,
+        agent: &str,
+        asked: &MigrateRequest,
+    ) -> Result<StartMigrationResponse, ClientError> {
         self.json(post("agents", agent, "migrate").json(asked)?).await
     }
 

@@ -10,8 +10,11 @@
 //!
 //! The client trusts only the CA that it is given. Plain `http://` is allowed only for loopback addresses.
 
+mod access;
 mod agents;
 mod checkpoints;
+mod cluster;
+mod configs;
 mod containers;
 mod engines;
 mod error;
@@ -31,8 +34,8 @@ use reqwest::header::HeaderMap;
 
 pub(crate) use self::request::originals;
 pub use self::{
-    agents::calls::*, checkpoints::Download, error::*, hub::*, request::options::*, resources::*, setup::*,
-    streams::exec::*, watch::*,
+    agents::calls::*, checkpoints::Download, configs::ConfigRead, error::*, hub::*, request::options::*,
+    setup::*, streams::exec::*, watch::*,
 };
 pub use crate::api_types as types;
 use crate::model::Revision;

@@ -19,7 +19,7 @@ use super::{
     },
     types::{ConfigValue, EventView, LogLine},
 };
-use crate::model::{Millis, OutputLine, OutputSource};
+use crate::model::{OutputLine, OutputSource, Timestamp};
 
 /// A manager sends something at least every 15 s; after this silence the connection is given up.
 const SILENCE: Duration = Duration::from_secs(40);
@@ -57,7 +57,7 @@ pub struct LogFilter {
     /// The log of the last placement that has ended.
     pub previous: bool,
     /// Only from this time on.
-    pub since: Option<Millis>,
+    pub since: Option<Timestamp>,
     /// Only so many of the lines that are there already.
     pub tail: Option<u64>,
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Condition;
+use super::Precondition;
 use crate::model::{
     AgentId, AgentSpec, ContainerId, Desired, Generation, PlacementId, ReplicaId, Revision,
     session::PlacementReport,
@@ -27,7 +27,7 @@ pub enum AgentCommand {
         /// What is wanted.
         desired: Desired,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// Places replicas, as planned on an earlier state.
     Place(Vec<Binding>),
@@ -47,7 +47,7 @@ pub enum AgentCommand {
         /// How.
         change: AgentEdit,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// Takes the steps that are due for these agents: of their roll-outs, and moves of replicas that crash. Like any
     /// entry it lets log time pass for migrations and drains.

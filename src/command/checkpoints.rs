@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Condition;
+use super::Precondition;
 use crate::model::{Blob, BlobId, BlobOwner, PlacementId, ReplicaId, Revision};
 
 /// A change of a replica's checkpoints.
@@ -17,7 +17,7 @@ pub enum CheckpointCommand {
         /// Its bytes.
         stored: Stored,
         /// What must hold of the latest checkpoint before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// An operator removes a checkpoint.
     Remove {

@@ -3,10 +3,12 @@
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use super::Condition;
+use super::Precondition;
 #[cfg(doc)]
 use crate::model::{Authority, Liveness};
-use crate::model::{JoinToken, JoinTokenId, KeyPrint, ManagerId, Revision, Token, TokenId, Windows};
+use crate::model::{
+    JoinToken, JoinTokenId, KeyFingerprint, LivenessTimeouts, ManagerId, Revision, Token, TokenId,
+};
 
 /// A change of the cluster itself.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -67,7 +69,7 @@ pub enum ClusterCommand {
     /// An operator has it that those who are silent are gone: they are judged as usual.
     LiftBreaker {
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// All managers speak this cluster version: from here on what came with it is used. A manager that does not know
     /// it ends at this entry. An earlier version than the present one changes nothing.
@@ -78,9 +80,9 @@ pub enum ClusterCommand {
     /// Changes how long runners may be silent. Leases that were given before stay good: see [`Liveness`].
     SetWindows {
         /// The windows from here on.
-        windows: Windows,
+        windows: LivenessTimeouts,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// All leases that were given under longer windows have ended.
     DropEarlierFence {
@@ -102,7 +104,7 @@ pub enum ClusterCommand {
         /// Which manager.
         id: ManagerId,
         /// Its key.
-        key: KeyPrint,
+        key: KeyFingerprint,
     },
     /// Another CA is to take over.
     AskForCa {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Condition;
+use super::Precondition;
 use crate::model::{
-    Assessment, Capabilities, ContainerId, ContainerState, EngineId, Found, JoinToken, JoinTokenId, KeyPrint,
-    Labels, ManagerId, Name, Resources, Revision, Start,
+    Capabilities, ContainerId, ContainerState, EngineId, HostInfo, IncarnationClaim, JoinToken, JoinTokenId,
+    KeyFingerprint, Labels, ManagerId, Name, ObservedContainer, Resources, Revision,
 };
 
 /// A change of a container.
@@ -52,7 +52,7 @@ pub enum ContainerCommand {
         /// What it can host.
         resources: Resources,
         /// Which start this is, and which one it follows.
-        start: Start,
+        start: IncarnationClaim,
         /// A revision that was applied where the runner asked, when it did. If its last start was proven unable to
         /// act after that, or another one was admitted, this is refused: it may have been on its way since before.
         as_of: Revision,
@@ -88,14 +88,14 @@ pub enum ContainerCommand {
         /// after it may be younger than the news, so its container is not declared dead by it.
         as_of: Revision,
         /// What it told; what is not in it is left alone.
-        found: Vec<Found>,
+        found: Vec<ObservedContainer>,
     },
     /// Forgets a container.
     Remove {
         /// Which.
         id: ContainerId,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// No new agents go there; those that are there stay.
     Cordon {
@@ -104,14 +104,14 @@ pub enum ContainerCommand {
         /// Why, for a person to read.
         reason: String,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// New agents may go there again.
     Uncordon {
         /// Which.
         id: ContainerId,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// A runner looked at its container and found something else than before. Of a start's looks the
     /// latest counts, however often and in whichever order they arrive.
@@ -121,7 +121,7 @@ pub enum ContainerCommand {
         /// The start of the runner that looked; another one refuses it.
         boot: u64,
         /// What it found.
-        assessment: Assessment,
+        assessment: HostInfo,
     },
     /// An operator lets a candidate in that a scan found: its runner is handed this join token, which
     /// is good for this record alone.
@@ -133,7 +133,7 @@ pub enum ContainerCommand {
         /// The join token.
         token: JoinToken,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// What the leader has done, or could not do, to bring a runner into a container that has none.
     Adopt {
@@ -166,7 +166,7 @@ pub enum ContainerCommand {
         /// The labels.
         labels: Labels,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// Containers that were stopped in order and have not come back since are forgotten.
     Forget {
@@ -184,7 +184,7 @@ pub enum ContainerCommand {
         /// The engine's own id of the container.
         engine_container: String,
         /// What came of it.
-        answer: EngineAnswer,
+        answer: LocateResult,
     },
     /// An operator says what a container hosts at most, in place of what operators said before.
     Limit {
@@ -193,7 +193,7 @@ pub enum ContainerCommand {
         /// The most; zero of something is no bound.
         capacity: Resources,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// A manager has sent a runner away for what it did.
     CutOff {
@@ -209,7 +209,7 @@ pub enum ContainerCommand {
         /// Which container.
         id: ContainerId,
         /// The key.
-        key: KeyPrint,
+        key: KeyFingerprint,
         /// SHA-256 of the certificate of the CA that has signed.
         ca: [u8; 32],
     },
@@ -222,7 +222,7 @@ pub enum ContainerCommand {
 
 /// What came of looking for a runner in a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum EngineAnswer {
+pub enum LocateResult {
     /// It is there.
     There,
     /// The engine has answered, and it was not found there, because of this.

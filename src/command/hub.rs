@@ -6,8 +6,8 @@ use smol_str::SmolStr;
 use crate::model::{
     Name, PlacementId, Revision,
     hub::{
-        Address, Fetch, HubAnswer, HubError, MailboxId, MailboxPolicy, NatsReading, Party, Post,
-        TopicPattern, Verdict,
+        Address, Disposition, Fetch, HubCaller, HubError, HubResponse, MailboxId, MailboxPolicy, NatsReading,
+        OutgoingMessage, TopicPattern,
     },
 };
 
@@ -15,7 +15,7 @@ use crate::model::{
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum HubCommand {
     /// Calls of agents and operators, decided in their order.
-    Batch(Vec<(Party, Errand)>),
+    Batch(Vec<(HubCaller, HubOp)>),
     /// Lets log time pass, so that what is due happens: deadlines, delays and times to live end.
     Tick,
     /// Makes an inbox, or changes it.
@@ -38,7 +38,7 @@ pub enum HubCommand {
         /// The placement that it spoke for.
         placement: PlacementId,
         /// What it was refused for.
-        offence: Offence,
+        offence: DenialReason,
         /// What it wanted to reach.
         target: Option<SmolStr>,
     },
@@ -48,18 +48,18 @@ pub enum HubCommand {
 
 /// One call in a batch.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Errand {
+pub enum HubOp {
     /// Sends durable messages in their order, up to the first one that is refused.
     Send {
         /// The messages.
-        posts: Vec<Post>,
+        posts: Vec<OutgoingMessage>,
         /// Managers keep their blobs until a `Collect` has passed this revision, which then refuses them.
         stored: Revision,
     },
     /// Takes messages.
     Fetch(Fetch),
     /// Settles messages.
-    Settle(Vec<u64>, Verdict),
+    Settle(Vec<u64>, Disposition),
     /// Changes the subscriptions of an agent.
     Subscribe {
         /// What it subscribes to.
@@ -89,11 +89,11 @@ pub enum Errand {
     },
 }
 
-impl Errand {
+impl HubOp {
     /// How many bytes it takes in the log, about.
     pub fn bytes(&self) -> usize {
         match self {
-            Self::Send { posts, .. } => posts.iter().map(Post::bytes).sum(),
+            Self::Send { posts, .. } => posts.iter().map(OutgoingMessage::bytes).sum(),
             // What has no form can't be proposed either.
             other => postcard::experimental::serialized_size(other).unwrap_or(usize::MAX / 2),
         }
@@ -102,11 +102,11 @@ impl Errand {
 
 /// What came of an errand. It is `None` where the entry had done as much work as one may: nothing was changed. For the same reason
 /// fewer messages may be accepted than were sent, without a refusal.
-pub type ErrandAnswer = Option<Result<HubAnswer, HubError>>;
+pub type HubOpResult = Option<Result<HubResponse, HubError>>;
 
 /// What a runner is refused for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Offence {
+pub enum DenialReason {
     /// It spoke for a placement of another container.
     ForgedSender,
     /// It spoke under an epoch that is over.
@@ -117,7 +117,7 @@ pub enum Offence {
     OutsidePolicy,
 }
 
-impl Offence {
+impl DenialReason {
     /// Its name in the audit.
     pub fn operation(self) -> &'static str {
         match self {

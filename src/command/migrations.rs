@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Condition;
+use super::Precondition;
 use crate::model::{
     Constraints, ContainerId, EngineId, MigrationCause, MigrationId, OnDeadline, PlacementId, ReplicaId,
 };
@@ -67,7 +67,7 @@ pub struct Move {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Selection {
     /// One, of which this must hold.
-    One(ContainerId, Condition),
+    One(ContainerId, Precondition),
     /// All that match.
     Matching {
         /// Only those of this engine.

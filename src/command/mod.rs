@@ -33,21 +33,21 @@ pub use engines::pool::*;
 pub use hub::*;
 pub use migrations::*;
 
-pub use crate::model::Condition;
+pub use crate::model::Precondition;
 use crate::model::{
-    AgentId, Checkpoint, ContainerId, EngineId, JoinTokenId, ManagerId, MigrationId, Millis, ObjectKind,
-    PoolId, Revision, ScanId, TokenId,
+    AgentId, Checkpoint, ContainerId, EngineId, JoinTokenId, ManagerId, MigrationId, ObjectKind, PoolId,
+    Revision, ScanId, Timestamp, TokenId,
 };
 
 /// One change, as it stands in the log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Proposal {
     /// The proposer's clock; apply makes it monotonic.
-    pub at: Millis,
+    pub at: Timestamp,
     /// Who is behind it, and from where.
     pub by: Principal,
     /// Makes a retry of the same request have one effect and one answer.
-    pub key: Option<RequestKey>,
+    pub key: Option<IdempotencyKey>,
     /// What to do.
     pub command: Command,
 }
@@ -69,7 +69,7 @@ impl std::fmt::Display for Proposal {
 
 /// An idempotency key with the scope and content it was used for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RequestKey {
+pub struct IdempotencyKey {
     /// Keys of different principals never meet.
     pub principal: TokenId,
     /// The `Idempotency-Key` header, at most 128 bytes.
@@ -131,10 +131,8 @@ impl Command {
 
     /// Whether it adds what somebody outside wants to be kept. Where there is no room it is refused; all else goes on.
     pub fn adds(&self) -> bool {
-        if let Self::Hub(HubCommand::Batch(errands)) = self {
-            return errands
-                .iter()
-                .any(|(_, errand)| matches!(errand, Errand::Send { .. }));
+        if let Self::Hub(HubCommand::Batch(ops)) = self {
+            return ops.iter().any(|(_, op)| matches!(op, HubOp::Send { .. }));
         }
         matches!(
             self,
@@ -166,10 +164,8 @@ impl Command {
                 },
             ) => spec.since(),
             Self::Hub(HubCommand::PurgeMailbox(_)) => 2,
-            Self::Hub(HubCommand::Batch(errands))
-                if errands
-                    .iter()
-                    .any(|(_, errand)| matches!(errand, Errand::Withdraw { .. })) =>
+            Self::Hub(HubCommand::Batch(ops))
+                if ops.iter().any(|(_, op)| matches!(op, HubOp::Withdraw { .. })) =>
             {
                 2
             }
@@ -238,7 +234,7 @@ pub enum Outcome {
     /// A pool was accepted.
     PoolCreated(PoolId),
     /// What came of each errand of a batch, in their order.
-    Errands(Vec<ErrandAnswer>),
+    Errands(Vec<HubOpResult>),
     /// An inbox was written.
     InboxPut {
         /// Whether it did not exist before.

@@ -1,9 +1,9 @@
 //! Preconditions of a write: `If-Match` and `If-None-Match`.
 
 use super::Rejection;
-use crate::model::{Condition, Revision};
+use crate::model::{Precondition, Revision};
 
-impl Condition {
+impl Precondition {
     /// Checks the condition against the object's version now.
     ///
     /// # Errors

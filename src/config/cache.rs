@@ -4,13 +4,13 @@ use std::{path::PathBuf, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Hidden, Problems, values::duration};
+use super::{Problems, SecretString, values::duration};
 
 /// The read cache. Without `url` there is none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RedisConfig {
     /// Hidden, since it may hold a password.
-    pub url: Option<Hidden>,
+    pub url: Option<SecretString>,
     /// Whom to believe that it is Redis, for `rediss://`.
     pub ca_file: Option<PathBuf>,
     /// What all keys begin with, before the cluster's id.
@@ -38,14 +38,14 @@ impl Default for RedisConfig {
 impl RedisConfig {
     pub(super) fn complete() -> Self {
         Self {
-            url: Some(Hidden::new("redis://127.0.0.1:6379")),
+            url: Some(SecretString::new("redis://127.0.0.1:6379")),
             ca_file: Some("redis-ca.pem".into()),
             ..Self::default()
         }
     }
 
     pub(super) fn check(&self, problems: &mut Problems) {
-        let url = self.url.as_ref().map(Hidden::expose);
+        let url = self.url.as_ref().map(SecretString::expose);
         let known = |url: &str| {
             ["redis://", "rediss://"]
                 .iter()

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Cidr, Mass, OPEN_ENGINE_PORT, PROBE_PORT, ScanPlan, ScanPlanError, Selector, Windows};
+use crate::model::{
+    BreakerThreshold, Cidr, LivenessTimeouts, OPEN_ENGINE_PORT, PROBE_PORT, ScanPlan, ScanPlanError, Selector,
+};
 
 use super::values::{duration, selector};
 use super::{
@@ -150,13 +152,13 @@ pub struct LivenessConfig {
 
 impl LivenessConfig {
     /// The same as the cluster keeps it.
-    pub fn windows(&self) -> Windows {
-        Windows {
+    pub fn windows(&self) -> LivenessTimeouts {
+        LivenessTimeouts {
             suspect: self.suspect,
             lost: self.lost,
             self_stop: self.self_stop,
             fence: self.fence,
-            mass: Mass {
+            mass: BreakerThreshold {
                 share: self.breaker_share,
                 least: self.breaker_least,
                 within: self.breaker_within,
@@ -165,8 +167,8 @@ impl LivenessConfig {
     }
 }
 
-impl From<Windows> for LivenessConfig {
-    fn from(windows: Windows) -> Self {
+impl From<LivenessTimeouts> for LivenessConfig {
+    fn from(windows: LivenessTimeouts) -> Self {
         Self {
             suspect: windows.suspect,
             lost: windows.lost,
@@ -292,7 +294,7 @@ impl Default for ManagerConfig {
                 snapshot_every: 200_000,
                 keep_logs: 50_000,
             },
-            liveness: Windows::default().into(),
+            liveness: LivenessTimeouts::default().into(),
             discovery: DiscoveryConfig {
                 cidrs: Vec::new(),
                 ports: vec![PROBE_PORT, OPEN_ENGINE_PORT],

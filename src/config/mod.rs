@@ -14,6 +14,7 @@
 mod addresses;
 mod cache;
 mod check;
+mod deprecated;
 mod error;
 mod file;
 #[cfg(feature = "fuzzing")]
@@ -29,6 +30,7 @@ mod tests;
 mod text;
 mod values;
 
+pub use self::deprecated::*;
 pub use addresses::{Port, advertised};
 pub use cache::RedisConfig;
 pub use error::{ConfigError, Origin, Problem, Problems};
@@ -40,7 +42,7 @@ pub use manager::{
     EnginesConfig, LivenessConfig, ManagerConfig, PortConfig, RaftConfig,
 };
 pub use runner::{AgentsConfig, CapacityConfig, ProbeConfig, RunnerConfig, SeparationLevel};
-pub use values::{Address, Hidden, Size, ValueError};
+pub use values::{Address, SecretString, Size, ValueError};
 
 use crate::model::Name;
 

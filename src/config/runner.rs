@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Assessment, Labels, MAX_DECLARED, OWN_PREFIX, PROBE_PORT};
+use crate::model::{HostInfo, Labels, MAX_DECLARED, OWN_PREFIX, PROBE_PORT};
 
 use super::values::duration;
-use super::{Address, Hidden, Layered, LogsConfig, Problems, Size, machine_name};
+use super::{Address, Layered, LogsConfig, Problems, SecretString, Size, machine_name};
 
 /// Between looks at the container, at least.
 const SHORTEST_LOOK: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ pub struct RunnerConfig {
     /// Session addresses of managers; the runner uses one that answers.
     pub managers: Vec<Address>,
     /// A join token for runners, needed until the runner has joined.
-    pub join_token: Option<Hidden>,
+    pub join_token: Option<SecretString>,
     /// A file with it.
     pub join_token_file: Option<PathBuf>,
     /// What the container can do that the runner can't find out.
@@ -169,7 +169,7 @@ impl Default for RunnerConfig {
 impl Layered for RunnerConfig {
     fn complete() -> Self {
         RunnerConfig {
-            join_token: Some(Hidden::new("qjt_")),
+            join_token: Some(SecretString::new("qjt_")),
             join_token_file: Some("join.token".into()),
             capabilities: vec!["camera".to_owned()],
             adopted: Some("0123456789ab".into()),
@@ -226,7 +226,7 @@ impl Layered for RunnerConfig {
         for name in self
             .capabilities
             .iter()
-            .filter(|name| !Assessment::is_capability(name))
+            .filter(|name| !HostInfo::is_capability(name))
         {
             let name: String = name.chars().take(80).collect();
             let rule = "use 1 to 64 characters of A-Z, a-z, 0-9, `.`, `_` and `-`";

@@ -196,18 +196,18 @@ impl<'de> Deserialize<'de> for Size {
 /// A text that is never shown: `Debug` and `Serialize` hide it, and its memory is zeroed when it goes.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
-pub struct Hidden(String);
+pub struct SecretString(String);
 
-impl Drop for Hidden {
+impl Drop for SecretString {
     fn drop(&mut self) {
         self.0.zeroize();
     }
 }
 
-impl Hidden {
+impl SecretString {
     /// Hides a text.
     pub fn new(text: impl Into<String>) -> Self {
-        Hidden(text.into())
+        SecretString(text.into())
     }
 
     /// The text.
@@ -216,13 +216,13 @@ impl Hidden {
     }
 }
 
-impl fmt::Debug for Hidden {
+impl fmt::Debug for SecretString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("(hidden)")
     }
 }
 
-impl Serialize for Hidden {
+impl Serialize for SecretString {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str("(hidden)")
     }
@@ -391,7 +391,7 @@ mod tests {
 
     #[test]
     fn a_hidden_text_is_not_shown() {
-        let hidden = Hidden::new("swordfish");
+        let hidden = SecretString::new("swordfish");
         assert!(!format!("{hidden:?}{}", serde_json::to_string(&hidden).unwrap()).contains("swordfish"));
         assert_eq!(hidden.expose(), "swordfish");
     }

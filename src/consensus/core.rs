@@ -29,21 +29,21 @@ use super::{
     replication::{
         append, proposer, reads,
         requests::{
-            AskStanding, AskStatus, Change, ForwardError, Join, Probe, Probed, Propose, ReadIndex,
-            SnapshotTurn,
+            Change, ForwardError, Join, MembershipStatusRequest, Probe, ProbeResponse, Propose, ReadIndex,
+            SnapshotPermitRequest, StatusRequest,
         },
         runtime::blocking,
         snapshot_lane,
         terms::Terms,
     },
     snapshot_store::{Incoming, SnapshotFile, SnapshotStore},
-    storage::{pressure::Rooms, snapshot_scheduler::Turns},
+    storage::{pressure::PressureTable, snapshot_scheduler::SnapshotScheduler},
     types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote},
 };
 use crate::{
     command::{Proposal, Reply},
     model::{ManagerId, Member, Revision, whole_millis},
-    peers::{Lane, Link, Me, Members, Peers, Standing},
+    peers::{ConnectionKind, Link, LocalNode, Members, MembershipStatus, Peers},
 };
 
 /// How long one round of a quorum may take before it is given up.
@@ -58,7 +58,7 @@ const OUT_OF_TOUCH: Duration = Duration::from_secs(2);
 
 /// Shared by the tasks of one manager.
 pub(super) struct Core {
-    pub me: Me,
+    pub me: LocalNode,
     pub raft: Raft,
     pub shared: Arc<Shared>,
     pub snapshots: Arc<SnapshotStore>,
@@ -67,11 +67,11 @@ pub(super) struct Core {
     pub leader_links: Mutex<Option<LeaderLinks>>,
     /// One change of the managers at a time.
     pub changing: Semaphore,
-    pub rooms: Rooms,
+    pub rooms: PressureTable,
     pub clocks: Clocks,
     pub log: LogStore<TypeConfig>,
     /// Who writes a snapshot now, while this manager leads.
-    pub turns: Turns,
+    pub turns: SnapshotScheduler,
     /// Which terms may be heard of.
     pub terms: Arc<Terms>,
     pub began: Instant,
@@ -131,7 +131,7 @@ impl Core {
         if let Some(links) = kept.as_ref().filter(|links| links.leader == leader) {
             return Route::There(links.clone());
         }
-        let link = || Arc::new(self.peers.link(Lane::FORWARD, leader, member.clone()));
+        let link = || Arc::new(self.peers.link(ConnectionKind::FORWARD, leader, member.clone()));
         let links = LeaderLinks {
             leader,
             proposals: link(),
@@ -250,13 +250,13 @@ impl Core {
         wait.await.unwrap_or_else(|_| Err(stopping()))
     }
 
-    fn probed(&self, from: ManagerId) -> Probed {
+    fn probed(&self, from: ManagerId) -> ProbeResponse {
         let (initialized, knows) = match self.standing(from) {
-            Standing::Unformed => (false, None),
-            Standing::Member { incarnation } => (true, Some(incarnation)),
-            Standing::Stranger | Standing::Removed => (true, None),
+            MembershipStatus::Unformed => (false, None),
+            MembershipStatus::Member { incarnation } => (true, Some(incarnation)),
+            MembershipStatus::Stranger | MembershipStatus::Removed => (true, None),
         };
-        Probed {
+        ProbeResponse {
             id: self.me.id,
             initialized,
             knows,
@@ -306,29 +306,29 @@ impl Core {
 }
 
 impl Members for Core {
-    fn standing(&self, id: ManagerId) -> Standing {
+    fn standing(&self, id: ManagerId) -> MembershipStatus {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         if membership.nodes().next().is_none() {
-            return Standing::Unformed;
+            return MembershipStatus::Unformed;
         }
         match membership.get_node(&id) {
-            Some(member) => Standing::Member {
+            Some(member) => MembershipStatus::Member {
                 incarnation: member.incarnation,
             },
-            None if self.shared.published.load().manager_pin(id).retired => Standing::Removed,
-            None => Standing::Stranger,
+            None if self.shared.published.load().manager_pin(id).retired => MembershipStatus::Removed,
+            None => MembershipStatus::Stranger,
         }
     }
 
     fn is_vouched_for(&self, id: ManagerId) -> BoxFuture<'_, bool> {
         async move {
-            let is_member = matches!(self.standing(id), Standing::Member { .. });
+            let is_member = matches!(self.standing(id), MembershipStatus::Member { .. });
             if is_member && !self.is_out_of_touch() {
                 return true;
             }
-            let question = &AskStanding(id);
+            let question = &MembershipStatusRequest(id);
             let others: Vec<_> = self.others().into_keys().filter(|other| *other != id).collect();
             let half = others.len() / 2;
             let asked = others
@@ -338,9 +338,9 @@ impl Members for Core {
             let (mut removed, mut unknown) = (0, 0);
             while let Some(answer) = answers.next().await {
                 match answer {
-                    Ok(Standing::Member { .. }) => return true,
-                    Ok(Standing::Removed) => removed += 1,
-                    Ok(Standing::Stranger | Standing::Unformed) => unknown += 1,
+                    Ok(MembershipStatus::Member { .. }) => return true,
+                    Ok(MembershipStatus::Removed) => removed += 1,
+                    Ok(MembershipStatus::Stranger | MembershipStatus::Unformed) => unknown += 1,
                     Err(_) => {}
                 }
             }
@@ -371,34 +371,52 @@ impl Members for Core {
 pub(super) fn register(core: &Arc<Core>) {
     let peers = &core.peers;
     peers.set_members(core);
-    peers.take(Lane::APPEND, core, |core, _, stream| append::serve(core, stream));
-    peers.take(Lane::SNAPSHOT, core, |core, _, stream| {
+    peers.take(ConnectionKind::APPEND, core, |core, _, stream| {
+        append::serve(core, stream)
+    });
+    peers.take(ConnectionKind::SNAPSHOT, core, |core, _, stream| {
         snapshot_lane::serve(core, stream)
     });
     super::replication::rpc::register(core);
-    peers.answer(Lane::FORWARD, core, |core, _, Propose(proposals)| async move {
-        Ok(core.answer_proposals(proposals).await)
-    });
-    peers.answer(Lane::FORWARD, core, |core, from, ReadIndex(vote)| async move {
-        core.leads()?;
-        core.answer_read_index(from, vote).await
-    });
-    peers.answer(Lane::FORWARD, core, |core, from, AskStatus(room)| async move {
-        core.leads()?;
-        core.rooms.hear(from, room);
-        Ok(core.shared.status.borrow().clone())
-    });
-    peers.answer(Lane::FORWARD, core, |core, _, AskStanding(id)| async move {
-        Ok(core.standing(id))
-    });
-    peers.answer(Lane::FORWARD, core, |core, _, Change(request)| async move {
-        core.leads()?;
-        Ok(core.change(request).await)
-    });
     peers.answer(
-        Lane::FORWARD,
+        ConnectionKind::FORWARD,
         core,
-        |core, from, SnapshotTurn { wanted }| async move {
+        |core, _, Propose(proposals)| async move { Ok(core.answer_proposals(proposals).await) },
+    );
+    peers.answer(
+        ConnectionKind::FORWARD,
+        core,
+        |core, from, ReadIndex(vote)| async move {
+            core.leads()?;
+            core.answer_read_index(from, vote).await
+        },
+    );
+    peers.answer(
+        ConnectionKind::FORWARD,
+        core,
+        |core, from, StatusRequest(room)| async move {
+            core.leads()?;
+            core.rooms.hear(from, room);
+            Ok(core.shared.status.borrow().clone())
+        },
+    );
+    peers.answer(
+        ConnectionKind::FORWARD,
+        core,
+        |core, _, MembershipStatusRequest(id)| async move { Ok(core.standing(id)) },
+    );
+    peers.answer(
+        ConnectionKind::FORWARD,
+        core,
+        |core, _, Change(request)| async move {
+            core.leads()?;
+            Ok(core.change(request).await)
+        },
+    );
+    peers.answer(
+        ConnectionKind::FORWARD,
+        core,
+        |core, from, SnapshotPermitRequest { wanted }| async move {
             core.leads()?;
             if !wanted {
                 core.turns.end(from);
@@ -406,10 +424,12 @@ pub(super) fn register(core: &Arc<Core>) {
             Ok(wanted && core.turns.take(from, false))
         },
     );
-    peers.answer(Lane::JOIN, core, |core, from, Probe| async move {
+    peers.answer(ConnectionKind::JOIN, core, |core, from, Probe| async move {
         Ok(core.probed(from))
     });
-    peers.answer(Lane::JOIN, core, |core, from, Join { member }| async move {
-        Ok(core.answer_join(from, member).await)
-    });
+    peers.answer(
+        ConnectionKind::JOIN,
+        core,
+        |core, from, Join { member }| async move { Ok(core.answer_join(from, member).await) },
+    );
 }

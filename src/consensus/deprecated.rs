@@ -26,3 +26,15 @@ impl Consensus {
         self.watch(Tables::OBJECTS)
     }
 }
+
+/// The former name of [`FetchStatusRequest`](super::FetchStatusRequest).
+#[deprecated(note = "use `consensus::FetchStatusRequest`")]
+pub use super::FetchStatusRequest as AskFetching;
+
+/// The former name of [`ResourceProbe`](super::ResourceProbe).
+#[deprecated(note = "use `consensus::ResourceProbe`")]
+pub type Gauge = super::ResourceProbe;
+
+/// The former name of [`RecoveredState`](super::RecoveredState).
+#[deprecated(note = "use `consensus::RecoveredState`")]
+pub type Remains = super::RecoveredState;

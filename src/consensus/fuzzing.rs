@@ -13,8 +13,8 @@ pub use super::log_store::fuzzing::{log_rows, log_seeds};
 use super::{
     handle::MembershipRequest,
     replication::{
-        requests::{AskVote, Change, Probe, Propose, ReadIndex},
-        snapshot_lane::{Piece, Taken},
+        requests::{Change, Probe, Propose, ReadIndex, VoteRpc},
+        snapshot_lane::{ChunkAck, SnapshotChunk},
     },
     snapshot_store::{SnapshotFile, format},
     storage::state_machine::{decode_meta, read_state},
@@ -22,14 +22,14 @@ use super::{
 };
 use crate::{
     command::{
-        ClusterCommand, Command, Condition, ConfigCommand, ContainerCommand, DiscoveryCommand, Proposal,
-        RequestKey,
+        ClusterCommand, Command, ConfigCommand, ContainerCommand, DiscoveryCommand, IdempotencyKey,
+        Precondition, Proposal,
     },
     model::{
-        ContainerId, JoinRole, JoinToken, JoinTokenId, Labels, Met, Millis, ScanCount, ScanId, ScanPlan,
-        ScanState, TokenId,
+        ContainerId, DiscoveredRunner, JoinRole, JoinToken, JoinTokenId, Labels, ScanCount, ScanId, ScanPlan,
+        ScanState, Timestamp, TokenId,
     },
-    peers::{Answered, Asked, Hello, Lane, MAX_FRAME_BYTES, Question, Welcome},
+    peers::{ConnectionKind, Hello, MAX_FRAME_BYTES, PeerRequest, RequestFrame, ResponseFrame, Welcome},
     state::State,
     wire::fuzzing::{frame, frames},
 };
@@ -50,16 +50,16 @@ pub fn peer_frames(data: &[u8]) {
     match kind % 8 {
         0 => frames::<Hello>(rest, 1024, |_| {}),
         1 => frames::<Welcome>(rest, 4096, |_| {}),
-        2 => frames::<Asked>(rest, MAX_FRAME_BYTES, |asked| {
+        2 => frames::<RequestFrame>(rest, MAX_FRAME_BYTES, |asked| {
             if asked.id == Propose::ID
                 && let Ok(Propose(proposals)) = postcard::from_bytes(&asked.body)
             {
                 proposals.iter().for_each(&mut apply);
             }
         }),
-        3 => frames::<(u64, Answered)>(rest, MAX_FRAME_BYTES, |_| {}),
-        5 => frames::<Piece>(rest, MAX_FRAME_BYTES, |_| {}),
-        6 => frames::<Taken>(rest, MAX_FRAME_BYTES, |_| {}),
+        3 => frames::<(u64, ResponseFrame)>(rest, MAX_FRAME_BYTES, |_| {}),
+        5 => frames::<SnapshotChunk>(rest, MAX_FRAME_BYTES, |_| {}),
+        6 => frames::<ChunkAck>(rest, MAX_FRAME_BYTES, |_| {}),
         4 => frames::<AppendEntriesRequest<TypeConfig>>(rest, MAX_FRAME_BYTES, |request| {
             for entry in request.entries {
                 if let EntryPayload::Normal(proposal) = entry.payload {
@@ -85,7 +85,7 @@ pub(super) fn log_id(term: u64, index: u64) -> LogId {
 fn scanned() -> Vec<Command> {
     let (id, term) = (ScanId(4), 1);
     let plan = ScanPlan::new(vec!["10.0.0.0/28".parse().expect("a network")], None);
-    let met = Met {
+    let met = DiscoveredRunner {
         id: ContainerId(6),
         name: "box".parse().expect("a name"),
         address: ([10, 0, 0, 1], 7997).into(),
@@ -125,7 +125,7 @@ fn scanned() -> Vec<Command> {
             id: ContainerId(6),
             fingerprint: "aa".into(),
             token,
-            condition: Condition::Any,
+            condition: Precondition::Any,
         }),
         Command::Container(ContainerCommand::Adopt {
             id: ContainerId(6),
@@ -144,7 +144,7 @@ pub(super) fn proposals() -> Vec<Proposal> {
         name: "a".parse().expect("a name"),
         content_type: "text/plain".into(),
         value: vec![1, 2, 3].into(),
-        condition: Condition::Version(vec![7]),
+        condition: Precondition::Version(vec![7]),
     };
     let commands = [
         Command::Config(put),
@@ -156,9 +156,9 @@ pub(super) fn proposals() -> Vec<Proposal> {
     ];
     let commands = commands.into_iter().chain(scanned());
     let keyed = |command| Proposal {
-        at: Millis(5),
+        at: Timestamp(5),
         by: crate::command::Principal::Manager,
-        key: Some(RequestKey {
+        key: Some(IdempotencyKey {
             principal: TokenId(1),
             key: "k".into(),
             fingerprint: 9,
@@ -168,8 +168,8 @@ pub(super) fn proposals() -> Vec<Proposal> {
     commands.map(keyed).collect()
 }
 
-fn asked<Q: Question>(question: &Q) -> Asked {
-    Asked {
+fn asked<Q: PeerRequest>(question: &Q) -> RequestFrame {
+    RequestFrame {
         number: 1,
         id: Q::ID,
         body: postcard::to_stdvec(question).expect("a question encodes").into(),
@@ -182,11 +182,11 @@ fn asked<Q: Question>(question: &Q) -> Asked {
 pub fn peer_seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for lane in [
-        Lane::APPEND,
-        Lane::CONTROL,
-        Lane::SNAPSHOT,
-        Lane::FORWARD,
-        Lane::JOIN,
+        ConnectionKind::APPEND,
+        ConnectionKind::CONTROL,
+        ConnectionKind::SNAPSHOT,
+        ConnectionKind::FORWARD,
+        ConnectionKind::JOIN,
     ] {
         seeds.push([&[0], &frame(&Hello::sample(lane))[..]].concat());
     }
@@ -199,7 +199,7 @@ pub fn peer_seeds() -> Vec<Vec<u8>> {
     let asked = [
         asked(&Propose(proposals())),
         asked(&ReadIndex(vote)),
-        asked(&AskVote(
+        asked(&VoteRpc(
             openraft::raft::VoteRequest::new(vote, Some(log_id(2, 9))).into(),
         )),
         asked(&Change(MembershipRequest::Transfer { to: Some(2) })),
@@ -207,9 +207,9 @@ pub fn peer_seeds() -> Vec<Vec<u8>> {
     ];
     seeds.extend(asked.iter().map(|asked| [&[2], &frame(asked)[..]].concat()));
     let answers = [
-        Answered::Done(vec![4].into()),
-        Answered::Refused("x".into()),
-        Answered::Lost("x".into()),
+        ResponseFrame::Done(vec![4].into()),
+        ResponseFrame::Refused("x".into()),
+        ResponseFrame::Lost("x".into()),
     ];
     seeds.extend(
         answers
@@ -217,13 +217,13 @@ pub fn peer_seeds() -> Vec<Vec<u8>> {
             .map(|answer| [&[3], &frame(&(1_u64, answer))[..]].concat()),
     );
     let pieces = [
-        Piece::Begin { vote, meta: meta() },
-        Piece::Part(vec![1; 20].into()),
-        Piece::End,
+        SnapshotChunk::Begin { vote, meta: meta() },
+        SnapshotChunk::Part(vec![1; 20].into()),
+        SnapshotChunk::End,
     ];
     seeds.extend(pieces.iter().map(|piece| [&[5], &frame(piece)[..]].concat()));
     seeds.extend(
-        [Taken::More, Taken::Failed("x".into())]
+        [ChunkAck::More, ChunkAck::Failed("x".into())]
             .iter()
             .map(|taken| [&[6], &frame(taken)[..]].concat()),
     );

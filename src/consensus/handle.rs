@@ -23,8 +23,8 @@ use super::{
     storage::tables::TableWatches,
 };
 use crate::{
-    command::{Command, Principal, Proposal, Reply, RequestKey},
-    model::{ManagerId, Member, Millis, PeerInfo, Revision, Tables},
+    command::{Command, IdempotencyKey, Principal, Proposal, Reply},
+    model::{ManagerId, Member, PeerInfo, Revision, Tables, Timestamp},
     peers::MAX_FRAME_BYTES,
     state::State,
 };
@@ -212,13 +212,13 @@ impl Consensus {
     pub async fn propose(
         &self,
         by: Principal,
-        key: Option<RequestKey>,
+        key: Option<IdempotencyKey>,
         command: Command,
     ) -> Result<Reply, ProposeError> {
         self.check_finalized(command.since()).await?;
         let (answer, wait) = oneshot::channel();
         let proposal = Proposal {
-            at: Millis::default(), // stamped by the leader
+            at: Timestamp::default(), // stamped by the leader
             by,
             key,
             command,

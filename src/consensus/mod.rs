@@ -32,15 +32,15 @@ pub use self::{
     cluster::{
         bootstrap::BootstrapMode,
         clocks::Clock,
-        recovery::Remains,
+        recovery::RecoveredState,
         status::{Fatal, Halt},
         vitals::Vitals,
     },
     deprecated::*,
     error::{MembershipError, ProposeError, ReadError},
     handle::{Consensus, DEADLINE, Leadership, MAX_PROPOSAL_BYTES, ManagerStatus, Status},
-    replication::{requests::AskFetching, runtime::Runtime},
+    replication::{requests::FetchStatusRequest, runtime::Runtime},
     start::{Options, RaftSettings, Running, StartError, Stores},
-    storage::pressure::{Gauge, Level, Levels},
+    storage::pressure::{Level, Levels, ResourceProbe},
     types::TypeConfig,
 };

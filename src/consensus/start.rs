@@ -27,8 +27,8 @@ use super::{
     replication::{network::Network, proposer, reads, runtime::blocking, terms::Terms},
     snapshot_store::{SnapshotError, SnapshotStore},
     storage::{
-        pressure::{self, Gauge, Rooms},
-        snapshot_scheduler::Turns,
+        pressure::{self, PressureTable, ResourceProbe},
+        snapshot_scheduler::SnapshotScheduler,
         state_machine::{SnapshotFiles, StateMachine},
         trim,
     },
@@ -169,7 +169,7 @@ impl Running {
     }
 
     /// Minds from now on what `gauge` shows to be left of disk and memory. `data_dir` is that of the stores.
-    pub fn mind_room(&mut self, data_dir: PathBuf, gauge: Gauge) {
+    pub fn mind_room(&mut self, data_dir: PathBuf, gauge: ResourceProbe) {
         let minding = pressure::run(self.core.clone(), data_dir, gauge);
         self.tasks.push(spawn_boxed(minding));
     }
@@ -233,10 +233,10 @@ impl Consensus {
             peers: peers.clone(),
             leader_links: Mutex::new(None),
             changing: Semaphore::new(1),
-            rooms: Rooms::default(),
+            rooms: PressureTable::default(),
             clocks: Clocks::new(clock),
             log,
-            turns: Turns::default(),
+            turns: SnapshotScheduler::default(),
             terms,
             began: Instant::now(),
             silent_since: AtomicU64::new(0),

@@ -7,10 +7,10 @@ use std::{
 
 use tokio::time::sleep;
 
-use super::Replica;
+use super::StateHandle;
 use crate::{
-    command::{Command, ContainerCommand, Loop},
-    model::{Container, ContainerId, ContainerState, Millis},
+    command::{Command, ContainerCommand, ControllerKind},
+    model::{Container, ContainerId, ContainerState, Timestamp},
     state::State,
 };
 
@@ -20,7 +20,7 @@ const BATCH: usize = 1_000;
 /// Between two looks, at least.
 const PAUSE: Duration = Duration::from_secs(1);
 
-pub(super) async fn run<R: Replica>(replica: R, after: Duration) {
+pub(super) async fn run<R: StateHandle>(replica: R, after: Duration) {
     loop {
         let now = SystemTime::now().into();
         let (due, next) = look(&replica.state(), now, after);
@@ -34,7 +34,7 @@ pub(super) async fn run<R: Replica>(replica: R, after: Duration) {
 
 /// The containers to forget now, and how long nobody will be due: no time, if some are. By log time, which apply goes
 /// by, they may be due a little later.
-fn look(state: &State, now: Millis, after: Duration) -> (Vec<ContainerId>, Duration) {
+fn look(state: &State, now: Timestamp, after: Duration) -> (Vec<ContainerId>, Duration) {
     if state.by_state().containers(ContainerState::Stopped) == 0 {
         return (Vec::new(), after);
     }
@@ -48,13 +48,13 @@ fn look(state: &State, now: Millis, after: Duration) -> (Vec<ContainerId>, Durat
     (Vec::new(), next.unwrap_or(after))
 }
 
-async fn propose<R: Replica>(replica: &R, ids: Vec<ContainerId>, after: Duration) {
+async fn propose<R: StateHandle>(replica: &R, ids: Vec<ContainerId>, after: Duration) {
     tracing::info!(
         containers = ids.len(),
         "removing the records of containers that stopped long ago"
     );
     let command = Command::Container(ContainerCommand::Forget { ids, after });
-    if let Err(error) = replica.propose(Loop::Forget, command).await {
+    if let Err(error) = replica.propose(ControllerKind::Forget, command).await {
         tracing::warn!(%error, "the removal of stopped containers' records was not confirmed");
     }
 }
@@ -62,9 +62,9 @@ async fn propose<R: Replica>(replica: &R, ids: Vec<ContainerId>, after: Duration
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::fixture::Alone;
+    use crate::control::fixture::SingleNode;
 
-    fn leave(alone: &Alone, id: ContainerId) {
+    fn leave(alone: &SingleNode, id: ContainerId) {
         alone.ready(id, 1);
         let leave = ContainerCommand::Leave { id, boot: 1 };
         alone.apply(Command::Container(leave)).result.unwrap();
@@ -72,8 +72,8 @@ mod tests {
 
     #[test]
     fn it_looks_again_when_the_next_one_is_due() {
-        let (alone, after) = (Alone::new(), Duration::from_millis(50));
-        let looked = |now| look(&alone.state(), Millis(now), after);
+        let (alone, after) = (SingleNode::new(), Duration::from_millis(50));
+        let looked = |now| look(&alone.state(), Timestamp(now), after);
         assert_eq!(looked(1_000), (vec![], after));
         for id in 1..=3 {
             leave(&alone, ContainerId(id));
@@ -88,7 +88,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_container_that_was_stopped_long_ago_is_forgotten() {
-        let alone = Alone::new();
+        let alone = SingleNode::new();
         leave(&alone, ContainerId(1));
         alone.ready(ContainerId(2), 1);
         let loops = tokio::spawn(run(alone.clone(), Duration::from_millis(1)));

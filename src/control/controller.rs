@@ -9,7 +9,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    EngineTrips, LivenessTable, Rebalancing, Replica, Scanning, Unseal, agent_loops, containers,
+    EngineTrips, LivenessTable, Rebalancing, Scanning, StateHandle, Unseal, agent_loops, containers,
     engines::{
         adopt::{self, Adopter},
         adopt_sightings::Sightings,
@@ -55,7 +55,7 @@ pub struct Controller {
 
 impl Controller {
     /// Follows the leadership of `replica` until `shutdown`.
-    pub fn start<R: Replica>(replica: R, deps: Deps, shutdown: CancellationToken) -> Self {
+    pub fn start<R: StateHandle>(replica: R, deps: Deps, shutdown: CancellationToken) -> Self {
         let follow = follow(replica, deps);
         let task = spawn_boxed(async move {
             shutdown.run_until_cancelled(follow).await;
@@ -73,7 +73,7 @@ impl Controller {
     }
 }
 
-async fn follow<R: Replica>(replica: R, deps: Deps) {
+async fn follow<R: StateHandle>(replica: R, deps: Deps) {
     let mut leadership = replica.watch_leadership();
     loop {
         let led = *leadership.borrow_and_update();

@@ -4,14 +4,14 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
 
-use super::{Deps, LivenessTable, Replica, Scanning};
+use super::{Deps, LivenessTable, Scanning, StateHandle};
 use crate::{
-    command::{Command, Loop, Reply},
+    command::{Command, ControllerKind, Reply},
     consensus::{Leadership, ProposeError, TableWatches},
     engine::EngineAccess,
-    model::{ContainerId, FoundState, Revision, Tables},
+    model::{ContainerId, ObservedState, Revision, Tables},
     probe::Prober,
-    state::{State, fixture::StateBench},
+    state::{State, fixture::StateFixture},
 };
 
 pub(super) use crate::state::fixture::TERM;
@@ -27,12 +27,12 @@ pub(super) fn scanning() -> Scanning {
 }
 
 #[derive(Clone)]
-pub(super) struct Alone {
+pub(super) struct SingleNode {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    bench: Mutex<StateBench>,
+    bench: Mutex<StateFixture>,
     proposed: Mutex<Vec<Command>>,
     applied: watch::Sender<Revision>,
     tables: TableWatches,
@@ -40,7 +40,7 @@ struct Inner {
     failing: watch::Sender<bool>,
 }
 
-impl Alone {
+impl SingleNode {
     pub(super) fn new() -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -70,7 +70,7 @@ impl Alone {
     }
 
     /// Changes the state at once.
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut StateBench) -> T) -> T {
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut StateFixture) -> T) -> T {
         let mut bench = self.inner.bench.lock().unwrap();
         let before = *bench.state.tables();
         let changed = change(&mut bench);
@@ -111,7 +111,7 @@ impl Alone {
 
     /// Its engine reports it paused.
     pub(super) fn pause(&self, id: ContainerId) {
-        self.change(|bench| bench.observe_known(id.0, FoundState::Paused, None));
+        self.change(|bench| bench.observe_known(id.0, ObservedState::Paused, None));
     }
 
     pub(super) fn deploy(&self, id: u64, constraints: &str) {
@@ -119,8 +119,8 @@ impl Alone {
     }
 }
 
-impl Replica for Alone {
-    async fn propose(&self, _: Loop, command: Command) -> Result<Reply, ProposeError> {
+impl StateHandle for SingleNode {
+    async fn propose(&self, _: ControllerKind, command: Command) -> Result<Reply, ProposeError> {
         tokio::task::yield_now().await;
         self.inner.proposed.lock().unwrap().push(command.clone());
         if *self.inner.failing.borrow() {

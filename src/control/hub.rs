@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::{Replica, log_clock::LogClock};
+use super::{StateHandle, log_clock::LogClock};
 use crate::{
-    command::{Command, HubCommand, Loop},
+    command::{Command, ControllerKind, HubCommand},
     model::{ObjectKind, Tables, hub::OUTAGE_DELAY},
 };
 
@@ -16,7 +16,7 @@ const PERIOD: Duration = Duration::from_millis(50);
 /// At most: the wall clock may leap meanwhile.
 const LONGEST: Duration = Duration::from_secs(10);
 
-pub(super) async fn run<R: Replica>(replica: R) {
+pub(super) async fn run<R: StateHandle>(replica: R) {
     let mut changes = replica.watch(Tables::of(&[ObjectKind::Message, ObjectKind::Mailbox]));
     let mut clock = LogClock::new();
     loop {
@@ -33,7 +33,7 @@ pub(super) async fn run<R: Replica>(replica: R) {
             // A tick that is appended now would commit after the outage with a punctual timestamp, and cost attempts.
             sleep(OUTAGE_DELAY).await;
         } else if let Err(error) = replica
-            .propose(Loop::Expire, Command::Hub(HubCommand::Tick))
+            .propose(ControllerKind::Expire, Command::Hub(HubCommand::Tick))
             .await
         {
             tracing::warn!(%error, "the expiry of a message deadline was not confirmed");

@@ -2,25 +2,25 @@
 
 use tokio::time::Instant;
 
-use crate::{model::Millis, state::State};
+use crate::{model::Timestamp, state::State};
 
 /// Log time stands still between entries, and the wall clock may be far behind it: the monotonic one carries it on.
 #[derive(Debug)]
 pub(super) struct LogClock {
-    reached: Millis,
+    reached: Timestamp,
     seen: Instant,
 }
 
 impl LogClock {
     pub(super) fn new() -> Self {
         Self {
-            reached: Millis::default(),
+            reached: Timestamp::default(),
             seen: Instant::now(),
         }
     }
 
     /// Where the wall clock is ahead this is too late, and apply finds nothing due yet.
-    pub(super) fn now(&mut self, state: &State, wall: Millis) -> Millis {
+    pub(super) fn now(&mut self, state: &State, wall: Timestamp) -> Timestamp {
         if state.now() != self.reached || planted!(StepsWaitForWallClock) {
             (self.reached, self.seen) = (state.now(), Instant::now());
         }

@@ -8,9 +8,9 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::{Replica, log_clock::LogClock};
+use super::{StateHandle, log_clock::LogClock};
 use crate::{
-    command::{AgentCommand, Command, Loop, MigrationCommand},
+    command::{AgentCommand, Command, ControllerKind, MigrationCommand},
     model::{MigrationCause, ObjectKind, Rebalance, Tables},
     plan,
     state::State,
@@ -31,7 +31,7 @@ pub struct Rebalancing {
     pub max_moves: u32,
 }
 
-pub(super) async fn run<R: Replica>(replica: R, rebalancing: Rebalancing) {
+pub(super) async fn run<R: StateHandle>(replica: R, rebalancing: Rebalancing) {
     let mut applied = replica.watch(Tables::of(&[
         ObjectKind::Container,
         ObjectKind::Migration,
@@ -63,7 +63,7 @@ pub(super) async fn run<R: Replica>(replica: R, rebalancing: Rebalancing) {
         rest = PERIOD.max(began.elapsed() * 9);
         let proposed = commands
             .into_iter()
-            .map(|command| replica.propose(Loop::Migrate, command));
+            .map(|command| replica.propose(ControllerKind::Migrate, command));
         if let Some(error) = join_all(proposed).await.into_iter().find_map(Result::err) {
             tracing::warn!(%error, "a migration step was not confirmed");
         }
@@ -98,6 +98,6 @@ fn go_on(state: &State, rebalance: Rebalance) -> Vec<MigrationCommand> {
     let mut supposed = state.clone();
     let begins = moves.into_iter().map(MigrationCommand::Begin);
     begins
-        .filter(|begin| supposed.suppose(&Command::Migration(begin.clone())).is_ok())
+        .filter(|begin| supposed.simulate(&Command::Migration(begin.clone())).is_ok())
         .collect()
 }

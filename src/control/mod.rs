@@ -9,6 +9,7 @@
 //! pools act on containers directly. The other loops change the desired state, and runners converge on it.
 
 mod agents;
+mod deprecated;
 mod engines;
 mod hub;
 pub mod liveness;
@@ -27,6 +28,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
+pub use self::deprecated::*;
 #[cfg(feature = "program")]
 pub use self::engines::adopt;
 #[cfg(feature = "program")]
@@ -35,11 +37,11 @@ pub use self::{
     engines::{pool_work::Unseal, round_trips::EngineTrips, scan::Scanning},
     migrations::Rebalancing,
 };
-pub use self::{liveness::LivenessTable, state_handle::Replica};
+pub use self::{liveness::LivenessTable, state_handle::StateHandle};
 
 /// The loops that keep agents running, for the leader of `term`: they place, roll out, end the deadlines of messages, and judge containers. They need
 /// nothing but the state and the heartbeats, so the simulation runs them, too.
-pub fn agent_loops<R: Replica>(
+pub fn agent_loops<R: StateHandle>(
     replica: &R,
     table: &Arc<LivenessTable>,
     term: u64,

@@ -5,17 +5,20 @@ use std::{future::Future, sync::Arc, time::SystemTime};
 use tokio::sync::watch;
 
 use crate::{
-    command::{Command, Loop, Principal, Reply},
+    command::{Command, ControllerKind, Principal, Reply},
     consensus::{Consensus, Leadership, ProposeError},
-    model::{Millis, Revision, Tables},
+    model::{Revision, Tables, Timestamp},
     state::State,
 };
 
 /// Proposes, and shows the state as it is here. [`Consensus`] in life, one process in tests.
-pub trait Replica: Clone + Send + Sync + 'static {
+pub trait StateHandle: Clone + Send + Sync + 'static {
     /// Proposes a command for a loop and waits for its answer.
-    fn propose(&self, by: Loop, command: Command)
-    -> impl Future<Output = Result<Reply, ProposeError>> + Send;
+    fn propose(
+        &self,
+        by: ControllerKind,
+        command: Command,
+    ) -> impl Future<Output = Result<Reply, ProposeError>> + Send;
 
     /// The state as it is here, perhaps without the latest writes of configs.
     fn state(&self) -> Arc<State>;
@@ -35,13 +38,13 @@ pub trait Replica: Clone + Send + Sync + 'static {
     }
 
     /// This manager's wall clock.
-    fn wall(&self) -> Millis {
+    fn wall(&self) -> Timestamp {
         SystemTime::now().into()
     }
 }
 
-impl Replica for Consensus {
-    async fn propose(&self, by: Loop, command: Command) -> Result<Reply, ProposeError> {
+impl StateHandle for Consensus {
+    async fn propose(&self, by: ControllerKind, command: Command) -> Result<Reply, ProposeError> {
         Self::propose(self, Principal::Loop(by), None, command).await
     }
 

@@ -4,22 +4,22 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Controller, LivenessTable, Replica as _,
-    fixture::{Alone, deps},
+    Controller, LivenessTable, StateHandle as _,
+    fixture::{SingleNode, deps},
 };
 use crate::{
-    command::{AgentCommand, ClusterCommand, Command, Condition, ContainerCommand, EngineCommand},
-    model::{ContainerId, ContainerState, EngineId, EngineState, Windows},
+    command::{AgentCommand, ClusterCommand, Command, ContainerCommand, EngineCommand, Precondition},
+    model::{ContainerId, ContainerState, EngineId, EngineState, LivenessTimeouts},
 };
 
-fn start(alone: &Alone) -> (CancellationToken, Controller) {
+fn start(alone: &SingleNode) -> (CancellationToken, Controller) {
     let stop = CancellationToken::new();
     let table = Arc::new(LivenessTable::default());
     let controller = Controller::start(alone.clone(), deps(table), stop.clone());
     (stop, controller)
 }
 
-fn batches(alone: &Alone) -> Vec<usize> {
+fn batches(alone: &SingleNode) -> Vec<usize> {
     let of = |command: &Command| match command {
         Command::Agent(AgentCommand::Place(placements)) => Some(placements.len()),
         _ => None,
@@ -29,7 +29,7 @@ fn batches(alone: &Alone) -> Vec<usize> {
 
 #[tokio::test]
 async fn agents_are_placed_while_leading_and_only_then() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     for n in 1..=3 {
         alone.ready(ContainerId(n), 1);
     }
@@ -53,7 +53,7 @@ async fn agents_are_placed_while_leading_and_only_then() {
 
 #[tokio::test]
 async fn leadership_that_is_lost_ends_the_loops() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     alone.lead(true);
     let (stop, controller) = start(&alone);
     alone.ready(ContainerId(1), 1);
@@ -77,7 +77,7 @@ async fn leadership_that_is_lost_ends_the_loops() {
 
 #[tokio::test]
 async fn an_agent_that_fits_nowhere_does_not_stand_in_the_way() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     alone.ready(ContainerId(1), 1);
     alone.deploy(1, "zone=nowhere");
     alone.lead(true);
@@ -92,7 +92,7 @@ async fn an_agent_that_fits_nowhere_does_not_stand_in_the_way() {
 
 #[tokio::test]
 async fn a_proposal_that_fails_is_not_repeated_at_once() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     alone.ready(ContainerId(1), 1);
     alone.fail(true);
     alone.deploy(1, "");
@@ -110,10 +110,10 @@ async fn a_proposal_that_fails_is_not_repeated_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_container_is_lost_and_its_agents_leave_when_it_is_fenced() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     alone.ready(ContainerId(1), 7);
     alone.deploy(1, "");
-    let windows = Windows::default();
+    let windows = LivenessTimeouts::default();
     let started = Instant::now();
     alone.lead(true);
     let (stop, controller) = start(&alone);
@@ -142,14 +142,14 @@ async fn a_silent_container_is_lost_and_its_agents_leave_when_it_is_fenced() {
 
 #[tokio::test(start_paused = true)]
 async fn the_leader_ends_an_earlier_fence_once_the_leases_of_before_have_ended() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     let set = |seconds| {
-        let windows = Windows {
+        let windows = LivenessTimeouts {
             self_stop: Duration::from_secs(seconds),
             fence: Duration::from_secs(seconds + 4),
-            ..Windows::default()
+            ..LivenessTimeouts::default()
         };
-        let condition = Condition::Any;
+        let condition = Precondition::Any;
         let set = ClusterCommand::SetWindows { windows, condition };
         alone.apply(Command::Cluster(set)).result.unwrap();
     };
@@ -171,7 +171,7 @@ async fn the_leader_ends_an_earlier_fence_once_the_leases_of_before_have_ended()
 async fn an_engine_that_hangs_is_unreachable_and_its_containers_are_left_alone() {
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("tcp://{}", silent.local_addr().unwrap()).parse().unwrap();
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     alone.apply(Command::Engine(EngineCommand::Add {
         id: EngineId(1),
         name: "hung".parse().unwrap(),

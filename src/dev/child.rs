@@ -115,7 +115,7 @@ impl Child {
                 say!("{name} {how}; it stays down");
                 return;
             }
-            let (log, pause) = (self.files.log.display(), backoff.whole());
+            let (log, pause) = (self.files.log.display(), backoff.next_max_delay());
             say!("{name} {how} (see {log}); restarting in {pause:?}");
             tokio::select! {
                 () = sleep(pause) => {}

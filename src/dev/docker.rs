@@ -12,7 +12,7 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
-use crate::{model::text::foreign, process::end::while_doing};
+use crate::{model::text::sanitize, process::end::while_doing};
 
 /// Where the engine listens.
 const HOST: &str = "unix:///var/run/docker.sock";
@@ -58,7 +58,7 @@ fn printed(output: io::Result<Output>, args: &[&str]) -> io::Result<String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
-    let words = foreign(&String::from_utf8_lossy(&output.stderr), 1000);
+    let words = sanitize(&String::from_utf8_lossy(&output.stderr), 1000);
     Err(io::Error::other(format!("`docker {what}` failed: {words}")))
 }
 

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     client::ClientError,
-    model::{PoolSpec, with_causes},
+    model::{PoolSpec, error_chain},
 };
 
 const IMAGE: &str = "quorate-dev-pool";
@@ -37,7 +37,7 @@ pub(super) async fn create(dir: &DataDir) -> io::Result<()> {
             "idle_seconds": 30,
         }))?;
         let failed =
-            |error: ClientError| io::Error::other(format!("cannot create the pool: {}", with_causes(&error)));
+            |error: ClientError| io::Error::other(format!("cannot create the pool: {}", error_chain(&error)));
         client.create_pool(&spec).await.map_err(failed)?;
     }
     say!(

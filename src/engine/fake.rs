@@ -24,13 +24,13 @@ const OTHERWISE: [Answer; 4] = [
     ("", 404, r#"{"message":"there is no such thing"}"#),
 ];
 
-pub(crate) struct Pretended {
+pub(crate) struct FakeEngine {
     pub(crate) url: String,
     asked: Arc<Mutex<Vec<String>>>,
     _serving: JoinSet<()>,
 }
 
-impl Pretended {
+impl FakeEngine {
     pub(crate) async fn new(answers: &[Answer]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("tcp://{}", listener.local_addr().unwrap());

@@ -12,11 +12,12 @@ use tokio::{
 };
 
 use super::{
-    Endpoint, EngineAccess, EngineNews, Relay, Stream, connection::calls::Connection, fake::Pretended, watch,
+    Endpoint, EngineAccess, EngineEvent, Relay, Stream, connection::calls::Connection, fake::FakeEngine,
+    watch,
 };
 use crate::{
     destinations::Destinations,
-    model::{Engine, EngineId, EngineState, FoundState, ManagerId, Millis},
+    model::{Engine, EngineId, EngineState, ManagerId, ObservedState, Timestamp},
 };
 
 const INFO: &str = "GET /info";
@@ -26,14 +27,14 @@ const LIST: &str = "GET /containers/json";
 const PATIENCE: Duration = Duration::from_secs(30);
 
 struct Watched {
-    news: mpsc::Receiver<EngineNews>,
+    news: mpsc::Receiver<EngineEvent>,
     _asks: mpsc::Sender<String>,
     _task: JoinSet<()>,
 }
 
 impl Watched {
     /// Watches what answers there as the engine that has this id of its own.
-    fn as_the_one(engine: &Pretended, own_id: Option<&str>) -> Self {
+    fn as_the_one(engine: &FakeEngine, own_id: Option<&str>) -> Self {
         let (tell, news) = mpsc::channel(64);
         let (_asks, asked) = mpsc::channel(64);
         let mut task = JoinSet::new();
@@ -49,7 +50,7 @@ impl Watched {
         }
     }
 
-    async fn next(&mut self) -> EngineNews {
+    async fn next(&mut self) -> EngineEvent {
         timeout(PATIENCE, self.news.recv())
             .await
             .expect("no news")
@@ -60,10 +61,10 @@ impl Watched {
 /// It was taken for the one that was there before, whose containers were all dead then.
 #[tokio::test]
 async fn another_engine_under_the_same_address_is_asked_for_nothing_but_who_it_is() {
-    let engine = Pretended::new(&[(INFO, 200, r#"{"ID":"BBBB"}"#), (LIST, 200, "[]")]).await;
+    let engine = FakeEngine::new(&[(INFO, 200, r#"{"ID":"BBBB"}"#), (LIST, 200, "[]")]).await;
     let mut watched = Watched::as_the_one(&engine, Some("AAAA"));
     match watched.next().await {
-        EngineNews::Unreachable { reason } => {
+        EngineEvent::Unreachable { reason } => {
             assert!(reason.contains("AAAA") && reason.contains("BBBB"), "{reason}");
         }
         other => panic!("{other:?}"),
@@ -72,18 +73,18 @@ async fn another_engine_under_the_same_address_is_asked_for_nothing_but_who_it_i
     assert!(!engine.asked().iter().any(more), "{:?}", engine.asked());
 
     // Who does not say is not the one either.
-    let engine = Pretended::new(&[(LIST, 200, "[]")]).await;
+    let engine = FakeEngine::new(&[(LIST, 200, "[]")]).await;
     let mut watched = Watched::as_the_one(&engine, Some("AAAA"));
-    assert!(matches!(watched.next().await, EngineNews::Unreachable { .. }));
+    assert!(matches!(watched.next().await, EngineEvent::Unreachable { .. }));
 }
 
 #[tokio::test]
 async fn an_engine_that_is_replaced_while_it_lists_its_containers_tells_none() {
-    let engine = Pretended::new(&[(INFO, 200, r#"{"ID":"E{count}"}"#), (LIST, 200, "[]")]).await;
+    let engine = FakeEngine::new(&[(INFO, 200, r#"{"ID":"E{count}"}"#), (LIST, 200, "[]")]).await;
     // The second question, after that for its version; the next answer is another one's.
     let mut watched = Watched::as_the_one(&engine, Some("E2"));
     match watched.next().await {
-        EngineNews::Unreachable { reason } => assert!(reason.contains("E2"), "{reason}"),
+        EngineEvent::Unreachable { reason } => assert!(reason.contains("E2"), "{reason}"),
         other => panic!("{other:?}"),
     }
     assert!(engine.asked().iter().any(|asked| asked.starts_with(LIST)));
@@ -92,19 +93,19 @@ async fn an_engine_that_is_replaced_while_it_lists_its_containers_tells_none() {
 /// Podman makes one up for each answer, and would never be the same engine again.
 #[tokio::test]
 async fn an_engine_says_who_it_is_first_unless_its_id_does_not_last() {
-    let engine = Pretended::new(&[(INFO, 200, r#"{"ID":"AAAA"}"#), (LIST, 200, "[]")]).await;
+    let engine = FakeEngine::new(&[(INFO, 200, r#"{"ID":"AAAA"}"#), (LIST, 200, "[]")]).await;
     let mut watched = Watched::as_the_one(&engine, None);
     let first = watched.next().await;
     assert!(
-        matches!(&first, EngineNews::Met { own_id } if own_id == "AAAA"),
+        matches!(&first, EngineEvent::Met { own_id } if own_id == "AAAA"),
         "{first:?}"
     );
-    assert!(matches!(watched.next().await, EngineNews::Listed { .. }));
+    assert!(matches!(watched.next().await, EngineEvent::Listed { .. }));
 
-    let engine = Pretended::new(&[(INFO, 200, r#"{"ID":"E{count}"}"#), (LIST, 200, "[]")]).await;
+    let engine = FakeEngine::new(&[(INFO, 200, r#"{"ID":"E{count}"}"#), (LIST, 200, "[]")]).await;
     let mut watched = Watched::as_the_one(&engine, None);
     let first = watched.next().await;
-    assert!(matches!(first, EngineNews::Listed { .. }), "{first:?}");
+    assert!(matches!(first, EngineEvent::Listed { .. }), "{first:?}");
 }
 
 /// The container had been started again by then, and the new start of its runner was buried.
@@ -119,15 +120,15 @@ async fn a_death_that_is_heard_late_is_none_of_what_runs_now() {
         ("GET /containers/ab12/json", 200, RUNS),
         (LIST, 200, "[]"),
     ];
-    let engine = Pretended::new(&answers).await;
+    let engine = FakeEngine::new(&answers).await;
     let mut watched = Watched::as_the_one(&engine, None);
     loop {
         match watched.next().await {
-            EngineNews::Told { found, .. } => {
-                assert_eq!(found.state, FoundState::Running, "{found:?}");
+            EngineEvent::Told { found, .. } => {
+                assert_eq!(found.state, ObservedState::Running, "{found:?}");
                 return;
             }
-            EngineNews::Listed { .. } => {}
+            EngineEvent::Listed { .. } => {}
             other => panic!("{other:?}"),
         }
     }
@@ -146,13 +147,13 @@ async fn a_crash_after_a_restart_is_not_taken_for_the_stop_before_it() {
         ("GET /containers/ab12/json", 200, CRASHED),
         (LIST, 200, "[]"),
     ];
-    let engine = Pretended::new(&answers).await;
+    let engine = FakeEngine::new(&answers).await;
     let mut watched = Watched::as_the_one(&engine, None);
     // It is asked about once more for what happened while it was asked about.
     let mut told = 0;
     while told < 2 {
-        if let EngineNews::Told { found, .. } = watched.next().await {
-            assert!(found.state == FoundState::Dead && !found.in_order, "{found:?}");
+        if let EngineEvent::Told { found, .. } = watched.next().await {
+            assert!(found.state == ObservedState::Dead && !found.in_order, "{found:?}");
             told += 1;
         }
     }
@@ -163,9 +164,9 @@ async fn a_crash_after_a_restart_is_not_taken_for_the_stop_before_it() {
 async fn a_state_that_is_not_known_here_hides_no_other_container_and_is_no_end() {
     const TWO: &str = r#"[{"Id":"a1","State":"running","Labels":{"quorate.enable":"true"}},
         {"Id":"b2","State":"hibernating","Labels":{"quorate.enable":"true"}}]"#;
-    let engine = Pretended::new(&[(LIST, 200, TWO)]).await;
+    let engine = FakeEngine::new(&[(LIST, 200, TWO)]).await;
     match Watched::as_the_one(&engine, None).next().await {
-        EngineNews::Listed { found, untold, .. } => {
+        EngineEvent::Listed { found, untold, .. } => {
             let found: Vec<_> = found.iter().map(|one| one.container.as_str()).collect();
             assert_eq!(found, ["a1"]);
             assert!(untold.contains("b2"), "{untold:?}");
@@ -188,9 +189,9 @@ impl Relay for Through {
 /// `/var/run/docker.sock` was whichever engine the leader's machine had.
 #[tokio::test]
 async fn a_socket_belongs_to_the_manager_that_added_it() {
-    let theirs = Pretended::new(&[(INFO, 200, r#"{"ID":"THEIRS"}"#)]).await;
-    let ours = Pretended::new(&[(INFO, 200, r#"{"ID":"OURS"}"#)]).await;
-    let address = |engine: &Pretended| engine.url.strip_prefix("tcp://").unwrap().to_owned();
+    let theirs = FakeEngine::new(&[(INFO, 200, r#"{"ID":"THEIRS"}"#)]).await;
+    let ours = FakeEngine::new(&[(INFO, 200, r#"{"ID":"OURS"}"#)]).await;
+    let address = |engine: &FakeEngine| engine.url.strip_prefix("tcp://").unwrap().to_owned();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("docker.sock");
     let (listener, behind) = (UnixListener::bind(&path).unwrap(), address(&ours));
@@ -213,7 +214,7 @@ async fn a_socket_belongs_to_the_manager_that_added_it() {
             state: EngineState::Unknown,
             reason: String::new(),
             version: 1,
-            added_at: Millis(0),
+            added_at: Timestamp(0),
         };
         let connection = Connection::open(&access.to(&engine)).await.unwrap();
         connection.own_id().await.unwrap().unwrap()

@@ -26,13 +26,13 @@ pub(super) struct Note {
 
 /// The looks at one engine.
 #[derive(Debug)]
-pub(super) struct Looks {
+pub(super) struct PollHistory {
     note: Option<Note>,
     /// How many processes one after the other have ended so.
     ended: u32,
 }
 
-impl Looks {
+impl PollHistory {
     /// With what an earlier process left in `note`; without one nothing is noted.
     pub(super) fn noted_in(note: Option<Note>) -> Self {
         let ended = note.as_ref().map_or(0, Note::ended);
@@ -43,21 +43,21 @@ impl Looks {
     pub(super) fn pause(&self) -> Option<Duration> {
         let mut pauses = PAUSES;
         // The longest is reached before.
-        let again = (1..self.ended.min(10)).fold(FIRST_PAUSE, |_, _| pauses.whole());
+        let again = (1..self.ended.min(10)).fold(FIRST_PAUSE, |_, _| pauses.next_max_delay());
         (self.ended > 0).then_some(again)
     }
 
     /// Begins a look, which lasts until the result is dropped.
-    pub(super) fn begin(&self) -> Look {
+    pub(super) fn begin(&self) -> PollInProgress {
         let Some(Note { file, process }) = &self.note else {
-            return Look(None);
+            return PollInProgress(None);
         };
         let ended = self.ended.saturating_add(1);
         let text = format!("{process} {ended} {:016x}\n", rand::random::<u64>());
         if let Err(error) = fs::write(file, &text) {
             tracing::warn!(%error, file = %file.display(), "cannot write the crash marker file for an engine check");
         }
-        Look(Some((file.clone(), text)))
+        PollInProgress(Some((file.clone(), text)))
     }
 
     /// A look has come to its end, and this process lives.
@@ -83,9 +83,9 @@ impl Note {
 
 /// A look that is under way: its file, and what it has written there.
 #[derive(Debug)]
-pub(super) struct Look(Option<(PathBuf, String)>);
+pub(super) struct PollInProgress(Option<(PathBuf, String)>);
 
-impl Drop for Look {
+impl Drop for PollInProgress {
     fn drop(&mut self) {
         if let Some((file, text)) = &self.0
             // Whoever watches this engine anew may have begun before the last one was done.
@@ -107,7 +107,7 @@ mod tests {
         let file = dir.path().join("e1");
         let looks = |process| {
             let file = file.clone();
-            Looks::noted_in(Some(Note { file, process }))
+            PollHistory::noted_in(Some(Note { file, process }))
         };
         let mut waited = Vec::new();
         for process in 0..10 {
@@ -128,6 +128,6 @@ mod tests {
         last.went_well();
         drop(look);
         assert!(!file.exists() && last.pause().is_none());
-        assert!(Looks::noted_in(None).pause().is_none());
+        assert!(PollHistory::noted_in(None).pause().is_none());
     }
 }

@@ -19,6 +19,7 @@
 
 mod adoption;
 mod connection;
+mod deprecated;
 mod last_poll;
 mod networks;
 mod observed;
@@ -30,6 +31,7 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
 
 pub use self::adoption::adopt;
+pub use self::deprecated::*;
 pub use self::{
     adoption::{
         program::{Program, ProgramError},
@@ -43,11 +45,11 @@ pub use self::{
     pools::{PoolEngine, PoolError, RegistryLogin},
     watch::watch,
 };
-use crate::model::Found;
+use crate::model::ObservedContainer;
 
 /// What the watcher of one engine has to tell.
 #[derive(Debug, Clone)]
-pub enum EngineNews {
+pub enum EngineEvent {
     /// It was not known which engine this is, and it has said so. All that follows is told by the engine with
     /// this id.
     Met {
@@ -61,7 +63,7 @@ pub enum EngineNews {
         /// How long the engine took to answer nothing at all, before that.
         round_trip: Duration,
         /// The containers, without those of `untold`.
-        found: Vec<Found>,
+        found: Vec<ObservedContainer>,
         /// The engine's ids of containers of which the list says nothing, in particular not that they are gone:
         /// something happened to them since, or they are in a state that is not known here.
         untold: BTreeSet<String>,
@@ -71,12 +73,12 @@ pub enum EngineNews {
         /// Before it was asked: the answer shows this moment or a later one.
         asked_at: Instant,
         /// The container then.
-        found: Found,
+        found: ObservedContainer,
     },
     /// A labelled container was removed, and never runs again.
     Removed {
         /// As it was.
-        found: Found,
+        found: ObservedContainer,
     },
     /// The engine does not answer, or nothing that makes sense. Its containers are unknown.
     Unreachable {

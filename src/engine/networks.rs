@@ -20,7 +20,7 @@ use super::{
     },
 };
 use crate::{
-    model::{Labels, NetworkName, text::foreign},
+    model::{Labels, NetworkName, text::sanitize},
     task::spawn_boxed,
 };
 
@@ -54,7 +54,7 @@ pub struct EngineNetwork {
 
 impl From<Network> for EngineNetwork {
     fn from(network: Network) -> Self {
-        let text = |text: Option<String>| foreign(&text.unwrap_or_default(), MAX_TEXT);
+        let text = |text: Option<String>| sanitize(&text.unwrap_or_default(), MAX_TEXT);
         let (labels, labels_left_out) = Labels::lenient(network.labels.unwrap_or_default());
         Self {
             id: text(network.id),

@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use super::connection::responses::{Event, Inspection, NetworkSettings, Summary};
-use crate::model::{ContainerId, Found, FoundState, HealthStatus, Labels, Name, Networks, text::foreign};
+use crate::model::{
+    ContainerId, HealthStatus, Labels, Name, Networks, ObservedContainer, ObservedState, text::sanitize,
+};
 
 /// The label of containers that are to be watched.
 pub(super) const ENABLED: &str = "quorate.enable=true";
@@ -46,7 +48,7 @@ pub(super) enum Meaning {
     /// As [`Self::Happened`]; and if it has ended, that was wanted.
     Stopped(String),
     /// The container was removed, and never runs again.
-    Removed(Found),
+    Removed(ObservedContainer),
     /// It was connected to a network, or disconnected from one; it may be none of ours.
     Moved(String),
 }
@@ -81,15 +83,22 @@ pub(super) fn of_event(event: Event) -> Option<Meaning> {
     let name = told.remove("name").unwrap_or_default();
     let image = told.remove("image").unwrap_or_default();
     told.retain(|key, _| !NOT_LABELS.contains(&key.as_str()));
-    let found = found(container, &name, image, told, FoundState::Dead, "removed".into());
+    let found = found(
+        container,
+        &name,
+        image,
+        told,
+        ObservedState::Dead,
+        "removed".into(),
+    );
     Some(Meaning::Removed(found))
 }
 
 /// What an engine's word for a container's state stands for, if it is known: `ended` for what has no process.
-fn state_of(word: &str, ended: FoundState) -> Option<FoundState> {
+fn state_of(word: &str, ended: ObservedState) -> Option<ObservedState> {
     match word {
-        "running" => Some(FoundState::Running),
-        "paused" => Some(FoundState::Paused),
+        "running" => Some(ObservedState::Running),
+        "paused" => Some(ObservedState::Paused),
         // The last one is Podman's; its `stopping` and `initialized` are none of these.
         "created" | "restarting" | "removing" | "exited" | "dead" | "stopped" => Some(ended),
         _ => None,
@@ -97,21 +106,21 @@ fn state_of(word: &str, ended: FoundState) -> Option<FoundState> {
 }
 
 /// A container of a list: its id, and what is known of it. `None` when it is none of ours.
-pub(super) fn of_summary(summary: Summary) -> Option<(String, Option<Found>)> {
+pub(super) fn of_summary(summary: Summary) -> Option<(String, Option<ObservedContainer>)> {
     let container = summary.id.filter(|id| is_id(id))?;
     let labels = summary.labels.filter(is_enabled)?;
     let word = summary.state.unwrap_or_default();
-    let Some(state) = state_of(&word, FoundState::NotRunning) else {
+    let Some(state) = state_of(&word, ObservedState::NotRunning) else {
         return Some((container, None));
     };
     let name = own_name(summary.names);
     let detail = summary.status.filter(|status| !status.is_empty()).unwrap_or(word);
     let image = summary.image.unwrap_or_default();
     // A paused container's words leave its health out.
-    let health = (state == FoundState::Running).then(|| health_in(&detail));
+    let health = (state == ObservedState::Running).then(|| health_in(&detail));
     let in_order = exit_code_in(&detail).is_some_and(ended_in_order);
     let found = found(container.clone(), &name, image, labels, state, detail);
-    let found = Found {
+    let found = ObservedContainer {
         in_order,
         networks: found.networks.or(names(summary.network_settings)),
         health: found.health.or(health),
@@ -121,13 +130,13 @@ pub(super) fn of_summary(summary: Summary) -> Option<(String, Option<Found>)> {
 }
 
 /// An inspected container; `None` when it is none of ours, or in a state that is not known here.
-pub(super) fn of_inspection(inspection: Inspection) -> Option<Found> {
+pub(super) fn of_inspection(inspection: Inspection) -> Option<ObservedContainer> {
     let container = inspection.id.filter(|id| is_id(id))?;
     let config = inspection.config?;
     let labels = config.labels.filter(is_enabled)?;
     let told = inspection.state?;
     let word = told.status?;
-    let state = state_of(&word, FoundState::Dead)?;
+    let state = state_of(&word, ObservedState::Dead)?;
     let health = told.health.and_then(|health| health.status).unwrap_or_default();
     let status = match health.as_str() {
         "starting" => HealthStatus::Starting,
@@ -137,14 +146,14 @@ pub(super) fn of_inspection(inspection: Inspection) -> Option<Found> {
     };
     let exited = word == "exited";
     let detail = match (state, status, told.exit_code) {
-        (FoundState::Dead, _, Some(code)) => format!("{word} ({code})"),
-        (FoundState::Dead, ..) | (_, HealthStatus::Unchecked, _) => word,
+        (ObservedState::Dead, _, Some(code)) => format!("{word} ({code})"),
+        (ObservedState::Dead, ..) | (_, HealthStatus::Unchecked, _) => word,
         _ => format!("{word} ({health})"),
     };
     let name = inspection.name.unwrap_or_default();
     let image = config.image.unwrap_or_default();
     let found = found(container, &name, image, labels, state, detail);
-    Some(Found {
+    Some(ObservedContainer {
         in_order: exited && told.exit_code.is_some_and(ended_in_order),
         networks: found.networks.or(names(inspection.network_settings)),
         health: found.health.or(Some(status)),
@@ -185,14 +194,14 @@ fn found(
     name: &str,
     image: String,
     labels: BTreeMap<String, String>,
-    state: FoundState,
+    state: ObservedState,
     detail: String,
-) -> Found {
+) -> ObservedContainer {
     let name = fitting(name, &container);
-    let ended = matches!(state, FoundState::Dead | FoundState::NotRunning);
+    let ended = matches!(state, ObservedState::Dead | ObservedState::NotRunning);
     let (labels, labels_left_out) = Labels::lenient(labels);
-    let short = |text: &str| foreign(text, MAX_TEXT);
-    Found {
+    let short = |text: &str| sanitize(text, MAX_TEXT);
+    ObservedContainer {
         id: ContainerId(rand::random()),
         container,
         name,
@@ -298,7 +307,7 @@ mod tests {
         };
         assert_eq!(
             (found.state, found.detail.as_str()),
-            (FoundState::Dead, "removed")
+            (ObservedState::Dead, "removed")
         );
         assert_eq!(found.name.as_str(), "web");
         let labels: Vec<_> = found.labels.iter().collect();
@@ -395,7 +404,7 @@ mod tests {
     /// One unknown word made the whole engine unreadable; others were taken for an end.
     #[test]
     fn only_what_is_known_to_be_an_end_is_one() {
-        use FoundState::{Dead, NotRunning, Paused, Running};
+        use ObservedState::{Dead, NotRunning, Paused, Running};
         for (word, in_a_list, asked) in [
             ("running", Some(Running), Some(Running)),
             ("paused", Some(Paused), Some(Paused)),

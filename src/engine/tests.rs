@@ -14,8 +14,8 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{Endpoint, EngineNews, watch};
-use crate::model::{EngineUrl, Found, FoundState};
+use super::{Endpoint, EngineEvent, watch};
+use crate::model::{EngineUrl, ObservedContainer, ObservedState};
 
 const SOCKET: &str = "/var/run/docker.sock";
 
@@ -109,7 +109,7 @@ impl Drop for Yard {
 }
 
 struct Watched {
-    news: mpsc::Receiver<EngineNews>,
+    news: mpsc::Receiver<EngineEvent>,
     asks: mpsc::Sender<String>,
     _task: JoinSet<()>,
 }
@@ -131,7 +131,7 @@ impl Watched {
         }
     }
 
-    async fn next(&mut self) -> EngineNews {
+    async fn next(&mut self) -> EngineEvent {
         timeout(PATIENCE, self.news.recv())
             .await
             .expect("no news")
@@ -139,13 +139,13 @@ impl Watched {
     }
 
     /// The next word about one container, be it by an event or a list.
-    async fn about(&mut self, container: &str) -> Found {
+    async fn about(&mut self, container: &str) -> ObservedContainer {
         loop {
             let told = match self.next().await {
-                EngineNews::Told { found, .. } | EngineNews::Removed { found } => vec![found],
-                EngineNews::Listed { found, .. } => found,
-                EngineNews::Met { .. } => Vec::new(),
-                EngineNews::Unreachable { reason } => panic!("{reason}"),
+                EngineEvent::Told { found, .. } | EngineEvent::Removed { found } => vec![found],
+                EngineEvent::Listed { found, .. } => found,
+                EngineEvent::Met { .. } => Vec::new(),
+                EngineEvent::Unreachable { reason } => panic!("{reason}"),
             };
             if let Some(found) = told.into_iter().find(|f| f.container == container) {
                 return found;
@@ -153,7 +153,7 @@ impl Watched {
         }
     }
 
-    async fn until(&mut self, container: &str, state: FoundState) -> Found {
+    async fn until(&mut self, container: &str, state: ObservedState) -> ObservedContainer {
         loop {
             let found = self.about(container).await;
             if found.state == state {
@@ -163,10 +163,10 @@ impl Watched {
     }
 
     /// The same by an event alone: a list would show it too, up to half a minute later.
-    async fn as_it_happens(&mut self, container: &str, state: FoundState) -> Found {
+    async fn as_it_happens(&mut self, container: &str, state: ObservedState) -> ObservedContainer {
         let told = async {
             loop {
-                if let EngineNews::Told { found, .. } = self.next().await
+                if let EngineEvent::Told { found, .. } = self.next().await
                     && (found.container.as_str(), found.state) == (container, state)
                 {
                     return found;
@@ -176,9 +176,9 @@ impl Watched {
         timeout(PATIENCE, told).await.expect("no event tells of it")
     }
 
-    async fn listed(&mut self) -> Vec<Found> {
+    async fn listed(&mut self) -> Vec<ObservedContainer> {
         loop {
-            if let EngineNews::Listed { found, .. } = self.next().await {
+            if let EngineEvent::Listed { found, .. } = self.next().await {
                 return found;
             }
         }
@@ -204,42 +204,42 @@ async fn the_life_of_a_container_is_told_as_it_happens() {
 
     let id = yard.run(&["quorate.enable=true", "zone=a"]);
     let begun = Instant::now();
-    let found = watched.as_it_happens(&id, FoundState::Running).await;
+    let found = watched.as_it_happens(&id, ObservedState::Running).await;
     measured("container started: told by its engine", begun);
     assert!(found.name.starts_with("quorate_test-"), "{}", found.name);
     assert_eq!(found.labels.get("zone"), Some("a"));
     assert_eq!(found.labels.iter().count(), 2, "{:?}", found.labels);
 
     docker(&["pause", &id]).unwrap();
-    watched.as_it_happens(&id, FoundState::Paused).await;
+    watched.as_it_happens(&id, ObservedState::Paused).await;
     docker(&["unpause", &id]).unwrap();
-    watched.as_it_happens(&id, FoundState::Running).await;
+    watched.as_it_happens(&id, ObservedState::Running).await;
 
     docker(&["kill", &id]).unwrap();
     let begun = Instant::now();
-    let found = watched.as_it_happens(&id, FoundState::Dead).await;
+    let found = watched.as_it_happens(&id, ObservedState::Dead).await;
     measured("container killed: told by its engine", begun);
     assert_eq!(found.detail, "exited (137)");
 
     // Whoever has missed it can ask.
     watched.asks.send(id.clone()).await.unwrap();
-    watched.as_it_happens(&id, FoundState::Dead).await;
+    watched.as_it_happens(&id, ObservedState::Dead).await;
 
     docker(&["start", &id]).unwrap();
-    watched.as_it_happens(&id, FoundState::Running).await;
+    watched.as_it_happens(&id, ObservedState::Running).await;
     let other = format!("{}-renamed", found.name);
     docker(&["rename", &id, &other]).unwrap();
     yard.made.borrow_mut().push(other.clone());
-    while *watched.as_it_happens(&id, FoundState::Running).await.name != *other {}
+    while *watched.as_it_happens(&id, ObservedState::Running).await.name != *other {}
     // It does not heed the signal, and is killed. That this was wanted is told last; its network may have a word before.
     docker(&["stop", "--time", "1", &id]).unwrap();
-    assert!(!watched.as_it_happens(&id, FoundState::Dead).await.in_order);
-    while !watched.as_it_happens(&id, FoundState::Dead).await.in_order {}
+    assert!(!watched.as_it_happens(&id, ObservedState::Dead).await.in_order);
+    while !watched.as_it_happens(&id, ObservedState::Dead).await.in_order {}
 
     docker(&["start", &id]).unwrap();
-    watched.as_it_happens(&id, FoundState::Running).await;
+    watched.as_it_happens(&id, ObservedState::Running).await;
     docker(&["rm", "-f", &id]).unwrap();
-    while watched.until(&id, FoundState::Dead).await.detail != "removed" {}
+    while watched.until(&id, ObservedState::Dead).await.detail != "removed" {}
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -250,7 +250,7 @@ async fn a_container_without_the_label_is_never_told_of() {
     let there = yard.run(&["quorate.enable=true"]);
     let mut watched = here();
     // Of what was just started its event tells, not the list.
-    watched.until(&there, FoundState::Running).await;
+    watched.until(&there, ObservedState::Running).await;
     let listed = watched.listed().await;
     assert!(
         !listed
@@ -264,7 +264,7 @@ async fn a_container_without_the_label_is_never_told_of() {
     // Events come in order: whatever was to be told of the other two would have been told before.
     loop {
         match watched.next().await {
-            EngineNews::Told { found, .. } | EngineNews::Removed { found } => {
+            EngineEvent::Told { found, .. } | EngineEvent::Removed { found } => {
                 // Others' containers are here too.
                 assert!(
                     found.container != before && found.container != refused,
@@ -274,8 +274,8 @@ async fn a_container_without_the_label_is_never_told_of() {
                     return;
                 }
             }
-            EngineNews::Listed { .. } | EngineNews::Met { .. } => {}
-            EngineNews::Unreachable { reason } => panic!("{reason}"),
+            EngineEvent::Listed { .. } | EngineEvent::Met { .. } => {}
+            EngineEvent::Unreachable { reason } => panic!("{reason}"),
         }
     }
 }
@@ -301,7 +301,7 @@ async fn is_unreachable(answer: Option<&'static [u8]>) -> String {
     let mut reasons = Vec::new();
     while reasons.len() < 2 {
         match watched.next().await {
-            EngineNews::Unreachable { reason } => reasons.push(reason),
+            EngineEvent::Unreachable { reason } => reasons.push(reason),
             other => panic!("{other:?}"),
         }
     }
@@ -328,7 +328,7 @@ async fn nonsense_is_no_answer() {
 #[tokio::test]
 async fn a_socket_that_is_not_there_is_named() {
     let mut watched = Watched::new(EngineUrl::Unix("/nowhere/docker.sock".into()));
-    let EngineNews::Unreachable { reason } = watched.next().await else {
+    let EngineEvent::Unreachable { reason } = watched.next().await else {
         panic!()
     };
     assert!(reason.contains("/nowhere/docker.sock"), "{reason}");

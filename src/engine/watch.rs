@@ -18,19 +18,19 @@ use tokio::{
 };
 
 use super::{
-    Endpoint, EngineNews,
+    Endpoint, EngineEvent,
     connection::{
         calls::{Connection, MOST},
-        error::{CallError, Excess},
+        error::{CallError, ResponseTooLarge},
         responses::{Event, Inspection},
-        transport::Heard,
+        transport::ReceivedBytes,
     },
-    last_poll::{Look, Looks},
+    last_poll::{PollHistory, PollInProgress},
     observed::{self, Meaning},
 };
 use crate::{
     backoff::Backoff,
-    model::{Found, FoundState},
+    model::{ObservedContainer, ObservedState},
 };
 
 /// A full list this often.
@@ -56,13 +56,13 @@ const INSPECTIONS: usize = 16;
 const BEHIND: Duration = Duration::from_millis(100);
 
 /// Nobody listens any more.
-struct Unheard;
+struct ReceiverClosed;
 
 /// Watches one engine and tells `on`, until nobody listens there. It is asked about each container that `asks` names.
-pub async fn watch(mut endpoint: Endpoint, on: mpsc::Sender<EngineNews>, mut asks: mpsc::Receiver<String>) {
-    endpoint.heard = Some(Heard::nothing());
+pub async fn watch(mut endpoint: Endpoint, on: mpsc::Sender<EngineEvent>, mut asks: mpsc::Receiver<String>) {
+    endpoint.heard = Some(ReceivedBytes::nothing());
     let (mut backoff, mut long) = (PAUSES, LONG_PAUSES);
-    let mut looks = Looks::noted_in(endpoint.look.clone());
+    let mut looks = PollHistory::noted_in(endpoint.look.clone());
     if let Some(pause) = looks.pause() {
         let why =
             format!("this manager exited while querying the engine, and waits {pause:?} before retrying");
@@ -85,7 +85,7 @@ pub async fn watch(mut endpoint: Endpoint, on: mpsc::Sender<EngineNews>, mut ask
             long.reset();
         }
         let pause = match error {
-            CallError::Excess(_) => long.whole(),
+            CallError::Excess(_) => long.next_max_delay(),
             _ => backoff.pause(),
         };
         if unreachable(&endpoint, &on, &error.to_string(), pause)
@@ -100,15 +100,15 @@ pub async fn watch(mut endpoint: Endpoint, on: mpsc::Sender<EngineNews>, mut ask
 /// Says why an engine is not looked at, and waits.
 async fn unreachable(
     endpoint: &Endpoint,
-    on: &mpsc::Sender<EngineNews>,
+    on: &mpsc::Sender<EngineEvent>,
     why: &str,
     pause: Duration,
-) -> Result<(), Unheard> {
+) -> Result<(), ReceiverClosed> {
     let reason = format!("{}: {why}", endpoint.url);
-    let told = on.send(EngineNews::Unreachable { reason }).await;
-    told.map_err(|_| Unheard)?;
+    let told = on.send(EngineEvent::Unreachable { reason }).await;
+    told.map_err(|_| ReceiverClosed)?;
     tokio::select! {
-        () = on.closed() => Err(Unheard),
+        () = on.closed() => Err(ReceiverClosed),
         () = sleep(pause) => Ok(()),
     }
 }
@@ -116,18 +116,20 @@ async fn unreachable(
 /// Connects and follows until the engine fails, and says how it did.
 async fn follow(
     endpoint: &mut Endpoint,
-    on: &mpsc::Sender<EngineNews>,
+    on: &mpsc::Sender<EngineEvent>,
     asks: &mut mpsc::Receiver<String>,
-    looks: &mut Looks,
+    looks: &mut PollHistory,
     watched: &mut bool,
-) -> Result<CallError, Unheard> {
+) -> Result<CallError, ReceiverClosed> {
     let look = looks.begin();
     if endpoint.own_id.is_none() {
         let met = async { Connection::open(endpoint).await?.own_id().await };
         match met.await {
             Ok(Some(own_id)) => {
                 endpoint.own_id = Some(own_id.clone());
-                on.send(EngineNews::Met { own_id }).await.map_err(|_| Unheard)?;
+                on.send(EngineEvent::Met { own_id })
+                    .await
+                    .map_err(|_| ReceiverClosed)?;
             }
             Ok(None) => {}
             Err(error) => return Ok(error),
@@ -143,7 +145,7 @@ async fn follow(
 }
 
 /// The containers of a list, by the engine's ids, and what is known of each.
-type List = Vec<(String, Option<Found>)>;
+type List = Vec<(String, Option<ObservedContainer>)>;
 /// When a list was asked for, and how long the engine took to answer a ping before, and what was in it.
 type Listed = (Instant, Result<(Duration, List), CallError>);
 type Listing<'a> = BoxFuture<'a, Listed>;
@@ -158,10 +160,10 @@ struct Inspected {
 /// One connection being followed.
 struct Follower<'a> {
     connection: &'a Connection,
-    on: &'a mpsc::Sender<EngineNews>,
-    looks: &'a mut Looks,
+    on: &'a mpsc::Sender<EngineEvent>,
+    looks: &'a mut PollHistory,
     /// While the first list, or the next one, is under way.
-    look: Option<Look>,
+    look: Option<PollInProgress>,
     listing: Option<Listing<'a>>,
     inspections: FuturesUnordered<BoxFuture<'a, Inspected>>,
     places: Arc<Semaphore>,
@@ -182,9 +184,9 @@ struct Follower<'a> {
 impl<'a> Follower<'a> {
     fn new(
         connection: &'a Connection,
-        on: &'a mpsc::Sender<EngineNews>,
-        looks: &'a mut Looks,
-        look: Look,
+        on: &'a mpsc::Sender<EngineEvent>,
+        looks: &'a mut PollHistory,
+        look: PollInProgress,
     ) -> Self {
         Self {
             connection,
@@ -209,21 +211,21 @@ impl<'a> Follower<'a> {
         mut self,
         asks: &mut mpsc::Receiver<String>,
         watched: &mut bool,
-    ) -> Result<CallError, Unheard> {
+    ) -> Result<CallError, ReceiverClosed> {
         let mut events = self.connection.events();
         loop {
             if self.heard > EVENTS {
-                return Ok(Excess::Things(EVENTS).into());
+                return Ok(ResponseTooLarge::Things(EVENTS).into());
             }
             // Of each container it tells of is kept that it did.
             if self.newer.len().max(self.inspecting.len()) > MOST {
-                return Ok(Excess::Things(MOST).into());
+                return Ok(ResponseTooLarge::Things(MOST).into());
             }
             let idle = self.listing.is_none();
             tokio::select! {
                 // Events first: a death among them should not wait for anything.
                 biased;
-                () = self.on.closed() => return Err(Unheard),
+                () = self.on.closed() => return Err(ReceiverClosed),
                 event = events.next() => match event {
                     Some(Ok(event)) => self.hear(event).await?,
                     Some(Err(error)) => return Ok(error),
@@ -243,7 +245,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    async fn hear(&mut self, event: Event) -> Result<(), Unheard> {
+    async fn hear(&mut self, event: Event) -> Result<(), ReceiverClosed> {
         self.heard += 1;
         match observed::of_event(event) {
             Some(Meaning::Happened(container)) => self.inspect(container),
@@ -264,7 +266,7 @@ impl<'a> Follower<'a> {
                 if let Some(again) = self.inspecting.get_mut(&found.container) {
                     *again = true;
                 }
-                return self.tell(EngineNews::Removed { found }).await;
+                return self.tell(EngineEvent::Removed { found }).await;
             }
             Some(Meaning::Moved(_)) | None => {}
         }
@@ -294,7 +296,7 @@ impl<'a> Follower<'a> {
         self.inspections.push(inspect.boxed());
     }
 
-    async fn inspected(&mut self, inspected: Inspected) -> Result<(), Unheard> {
+    async fn inspected(&mut self, inspected: Inspected) -> Result<(), ReceiverClosed> {
         let Inspected {
             container,
             asked_at,
@@ -308,7 +310,7 @@ impl<'a> Follower<'a> {
         }
         match answer.map(observed::of_inspection) {
             Ok(Some(mut found)) => {
-                if found.state == FoundState::Dead {
+                if found.state == ObservedState::Dead {
                     found.in_order |= stopped;
                     // A start brings it back; meanwhile its end takes it off its networks, one by one.
                     self.ours.remove(&found.container);
@@ -318,7 +320,7 @@ impl<'a> Follower<'a> {
                 } else {
                     self.ours.insert(found.container.clone());
                 }
-                self.tell(EngineNews::Told { asked_at, found }).await
+                self.tell(EngineEvent::Told { asked_at, found }).await
             }
             Ok(None) => Ok(()),
             // Its removal has an event of its own. By itself this proves no more than a list without it.
@@ -352,7 +354,12 @@ impl<'a> Follower<'a> {
         self.listing = Some(ask.map(move |answer| (asked_at, answer)).boxed());
     }
 
-    async fn listed(&mut self, asked_at: Instant, round_trip: Duration, list: List) -> Result<(), Unheard> {
+    async fn listed(
+        &mut self,
+        asked_at: Instant,
+        round_trip: Duration,
+        list: List,
+    ) -> Result<(), ReceiverClosed> {
         self.look = None;
         self.looks.went_well();
         let (mut untold, mut found) = (self.newer.clone(), Vec::new());
@@ -363,9 +370,9 @@ impl<'a> Follower<'a> {
             }
         }
         self.ours.retain(|container| untold.contains(container));
-        let alive = found.iter().filter(|one| one.state != FoundState::NotRunning);
+        let alive = found.iter().filter(|one| one.state != ObservedState::NotRunning);
         self.ours.extend(alive.map(|one| one.container.clone()));
-        self.tell(EngineNews::Listed {
+        self.tell(EngineEvent::Listed {
             asked_at,
             round_trip,
             found,
@@ -374,8 +381,8 @@ impl<'a> Follower<'a> {
         .await
     }
 
-    async fn tell(&mut self, news: EngineNews) -> Result<(), Unheard> {
-        self.on.send(news).await.map_err(|_| Unheard)
+    async fn tell(&mut self, news: EngineEvent) -> Result<(), ReceiverClosed> {
+        self.on.send(news).await.map_err(|_| ReceiverClosed)
     }
 }
 

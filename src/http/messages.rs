@@ -11,9 +11,10 @@ use super::{
     request::{body, params::Params},
 };
 use crate::model::hub::{
-    AcceptedMessages, Fetch, HubAnswer, HubCall, HubError, HubErrorKind, MAX_HUB_WAIT, MAX_PAYLOAD_BYTES,
-    MessageKind, MessageNumbers, MessageRefusal, MessageView, NackRequest, NewMessage, NewMessages, Post,
-    ReceiveRequest, ReceivedMessages, SettledMessages, Subscriptions, Verdict, is_traceparent,
+    AcceptedMessages, Disposition, Fetch, HubCall, HubError, HubErrorKind, HubResponse, MAX_HUB_WAIT,
+    MAX_PAYLOAD_BYTES, MessageKind, MessageNumbers, MessageRefusal, MessageView, NackRequest, NewMessage,
+    NewMessages, OutgoingMessage, ReceiveRequest, ReceivedMessages, SettledMessages, Subscriptions,
+    is_traceparent,
 };
 
 /// The largest body of a call, in bytes: the largest payload in Base64, and some more.
@@ -93,8 +94,8 @@ impl HubVerb {
             Self::Request => request(one_post(headers, json)?, params)?,
             Self::Receive if json.is_empty() => receive(ReceiveRequest::default())?,
             Self::Receive => receive(body::parse::<Option<_>>(json)?.unwrap_or_default())?,
-            Self::Ack => HubCall::Settle(numbers()?, Verdict::Ack),
-            Self::Extend => HubCall::Settle(numbers()?, Verdict::Extend),
+            Self::Ack => HubCall::Settle(numbers()?, Disposition::Ack),
+            Self::Extend => HubCall::Settle(numbers()?, Disposition::Extend),
             Self::Nack => {
                 let NackRequest {
                     numbers,
@@ -105,7 +106,7 @@ impl HubVerb {
                 let reason = reason.into();
                 HubCall::Settle(
                     numbers,
-                    Verdict::Nack {
+                    Disposition::Nack {
                         delay_seconds,
                         dead,
                         reason,
@@ -127,10 +128,10 @@ impl HubVerb {
     ///
     /// # Errors
     /// `no_reply`.
-    pub fn response(self, answer: HubAnswer) -> Result<Response, Problem> {
+    pub fn response(self, answer: HubResponse) -> Result<Response, Problem> {
         Ok(match answer {
-            HubAnswer::Sent(sent) if self == Self::Send => Json(sent.accepted.first()).into_response(),
-            HubAnswer::Sent(sent) => {
+            HubResponse::Sent(sent) if self == Self::Send => Json(sent.accepted.first()).into_response(),
+            HubResponse::Sent(sent) => {
                 let refusal = sent.refusal.map(|why| MessageRefusal {
                     code: code_of(why.kind).as_str().into(),
                     detail: why.detail,
@@ -141,27 +142,27 @@ impl HubVerb {
                 })
                 .into_response()
             }
-            HubAnswer::Replied(Some(reply)) => Json(MessageView::from(&reply)).into_response(),
-            HubAnswer::Replied(None) => {
+            HubResponse::Replied(Some(reply)) => Json(MessageView::from(&reply)).into_response(),
+            HubResponse::Replied(None) => {
                 let detail = "no reply arrived in time, but the request may still be handled. If it was sent with a longer `ttl_seconds`, repeat it with the same `id` to keep waiting. Otherwise it has expired unless a receiver has taken it, and only a new `id` sends it again";
                 return Err(Problem::new(Code::NoReply, detail));
             }
-            HubAnswer::Fetched(fetched) if self == Self::Receive => Json(ReceivedMessages {
+            HubResponse::Fetched(fetched) if self == Self::Receive => Json(ReceivedMessages {
                 messages: fetched.deliveries.iter().map(MessageView::from).collect(),
                 cursor: fetched.cursor.unwrap_or_default(),
                 unknown: fetched.unknown,
             })
             .into_response(),
-            HubAnswer::Fetched(settled) => Json(SettledMessages {
+            HubResponse::Fetched(settled) => Json(SettledMessages {
                 unknown: settled.unknown,
             })
             .into_response(),
-            HubAnswer::Subscribed(topics) => Json(Subscriptions { topics }).into_response(),
+            HubResponse::Subscribed(topics) => Json(Subscriptions { topics }).into_response(),
         })
     }
 }
 
-fn one_post(headers: &HeaderMap, json: &[u8]) -> Result<Post, Problem> {
+fn one_post(headers: &HeaderMap, json: &[u8]) -> Result<OutgoingMessage, Problem> {
     let key = headers
         .get("idempotency-key")
         .map(|key| String::from_utf8_lossy(key.as_bytes()).into());
@@ -172,7 +173,11 @@ fn one_post(headers: &HeaderMap, json: &[u8]) -> Result<Post, Problem> {
 }
 
 /// Gives each message an id if it has none, so that it can be sent again on its way. Those of one call stand side by side.
-fn posts(headers: &HeaderMap, messages: Vec<NewMessage>, key: Option<SmolStr>) -> Result<Vec<Post>, Problem> {
+fn posts(
+    headers: &HeaderMap,
+    messages: Vec<NewMessage>,
+    key: Option<SmolStr>,
+) -> Result<Vec<OutgoingMessage>, Problem> {
     // A header that is not understood is passed over, as W3C Trace Context asks.
     let trace = headers.get("traceparent").and_then(|value| value.to_str().ok());
     let trace = trace.filter(|trace| is_traceparent(trace)).map(SmolStr::from);
@@ -191,7 +196,7 @@ fn posts(headers: &HeaderMap, messages: Vec<NewMessage>, key: Option<SmolStr>) -
     Ok(each.collect::<Result<_, _>>()?)
 }
 
-fn request(mut post: Post, params: &Params) -> Result<HubCall, Problem> {
+fn request(mut post: OutgoingMessage, params: &Params) -> Result<HubCall, Problem> {
     let longest = MAX_HUB_WAIT.as_secs();
     let seconds = params
         .parse("timeout", "a number of seconds")?

@@ -24,7 +24,7 @@ pub struct Quota {
 
 /// What one holder of a token has of it, until this is dropped.
 #[derive(Debug)]
-pub struct Share {
+pub struct QuotaPermit {
     quota: Arc<Quota>,
     bucket: usize,
     /// Above so much taken in all this holder gets no more.
@@ -56,13 +56,13 @@ impl Quota {
     }
 
     /// Nothing yet, for the holder of a token.
-    pub fn share(self: &Arc<Self>, token: TokenId, role: Role) -> Share {
+    pub fn share(self: &Arc<Self>, token: TokenId, role: Role) -> QuotaPermit {
         let kept = match role {
             Role::Admin => 0,
             Role::Operator => self.most / 8,
             Role::Viewer | Role::Agent => self.most / 4,
         };
-        Share {
+        QuotaPermit {
             quota: Arc::clone(self),
             // The remainder is below `BUCKETS`.
             bucket: usize::try_from(token.0 % BUCKETS as u64).unwrap_or_default(),
@@ -72,13 +72,13 @@ impl Quota {
     }
 
     /// So much of it for the holder of a token, if there is as much left.
-    pub fn take(self: &Arc<Self>, token: TokenId, role: Role, amount: u64) -> Option<Share> {
+    pub fn take(self: &Arc<Self>, token: TokenId, role: Role, amount: u64) -> Option<QuotaPermit> {
         let mut share = self.share(token, role);
         share.take(amount).then_some(share)
     }
 }
 
-impl Share {
+impl QuotaPermit {
     fn mine(&self) -> Option<&AtomicU64> {
         self.quota.by_token.get(self.bucket)
     }
@@ -109,7 +109,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for QuotaPermit {
     fn drop(&mut self) {
         if let Some(mine) = self.mine() {
             mine.fetch_sub(self.taken, Ordering::Relaxed);
@@ -118,12 +118,16 @@ impl Drop for Share {
     }
 }
 
+/// The former name of [`QuotaPermit`].
+#[deprecated(note = "use `http::quota::QuotaPermit`")]
+pub type Share = QuotaPermit;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// How many shares of one each these tokens get, one after the other.
-    fn greedy(quota: &Arc<Quota>, role: Role, tokens: std::ops::Range<u64>) -> Vec<Share> {
+    fn greedy(quota: &Arc<Quota>, role: Role, tokens: std::ops::Range<u64>) -> Vec<QuotaPermit> {
         let of_one = |token| std::iter::from_fn(move || quota.take(TokenId(token), role, 1));
         tokens.flat_map(of_one).collect()
     }

@@ -12,11 +12,14 @@ use tokio::{
 
 use super::{lock, misunderstood};
 use crate::{
-    command::{Command, Errand, ErrandAnswer, HubCommand, Outcome, Principal},
+    command::{Command, HubCommand, HubOp, HubOpResult, Outcome, Principal},
     consensus::{Consensus, DEADLINE, ProposeError},
     model::{
         ContainerId, Revision, TokenId,
-        hub::{HubAnswer, HubError, HubErrorKind, Party},
+        hub::{
+            HubCaller, HubError, HubErrorKind, HubResponse,
+            request::{FromHubResponse, HubRequest},
+        },
     },
 };
 
@@ -29,15 +32,15 @@ const QUEUE_BYTES: usize = 32 << 20;
 const SOURCE_BYTES: usize = QUEUE_BYTES / 8;
 
 /// What an errand counts beside its own bytes: its party, and the work that even the smallest one is.
-const ERRAND_BYTES: usize = 128;
+const OP_BYTES: usize = 128;
 
 /// What came of an errand, and the revision of its entry.
-type Answer = Result<(HubAnswer, Revision), HubError>;
+type Answer = Result<(HubResponse, Revision), HubError>;
 
 #[derive(Debug)]
 struct Job {
-    party: Party,
-    errand: Errand,
+    caller: HubCaller,
+    op: HubOp,
     bytes: usize,
     deadline: Instant,
     answer: oneshot::Sender<Answer>,
@@ -45,17 +48,17 @@ struct Job {
 
 impl Job {
     fn source(&self) -> Source {
-        match self.party {
-            Party::Replica { container, .. } => Source::Runner(container),
-            Party::Operator { token, .. } => Source::Operator(token),
+        match self.caller {
+            HubCaller::Replica { container, .. } => Source::Runner(container),
+            HubCaller::Operator { token, .. } => Source::Operator(token),
         }
     }
 
     /// Letters that are taken for nobody would wait for their deadline.
     fn is_wanted(&self) -> bool {
-        let only_takes = match &self.errand {
-            Errand::Fetch(fetch) => fetch.ack.is_empty(),
-            Errand::TakeFromNats(reading) => reading.max > 0,
+        let only_takes = match &self.op {
+            HubOp::Fetch(fetch) => fetch.ack.is_empty(),
+            HubOp::TakeFromNats(reading) => reading.max > 0,
             _ => false,
         };
         !self.answer.is_closed() || !only_takes
@@ -131,13 +134,22 @@ fn busy() -> HubError {
 }
 
 impl Batcher {
-    /// Has an errand decided with the next entry that has room for it.
-    pub(super) async fn run_errand(&self, party: &Party, errand: Errand) -> Answer {
+    /// Adds a request to the next log entry that has space for it. Returns the response and the revision of that entry.
+    pub(super) async fn submit<R: HubRequest<HubOp>>(
+        &self,
+        caller: &HubCaller,
+        request: R,
+    ) -> Result<(R::Response, Revision), HubError> {
+        let (response, revision) = self.run_op(caller, request.encode()).await?;
+        Ok((R::Response::decode(response)?, revision))
+    }
+
+    async fn run_op(&self, caller: &HubCaller, op: HubOp) -> Answer {
         let (answer, answered) = oneshot::channel();
         let job = Job {
-            party: party.clone(),
-            bytes: errand.bytes() + ERRAND_BYTES,
-            errand,
+            caller: caller.clone(),
+            bytes: op.bytes() + OP_BYTES,
+            op,
             deadline: Instant::now() + DEADLINE,
             answer,
         };
@@ -160,8 +172,8 @@ impl Batcher {
                 self.filled.notified().await;
                 continue;
             }
-            let errands = jobs.iter().map(|job| (job.party.clone(), job.errand.clone()));
-            match propose(consensus, errands.collect()).await {
+            let ops = jobs.iter().map(|job| (job.caller.clone(), job.op.clone()));
+            match propose(consensus, ops.collect()).await {
                 Ok((answers, revision)) => self.hand_back(jobs, answers, revision),
                 Err(error) => jobs.into_iter().for_each(|job| job.answer(Err(error.clone()))),
             }
@@ -188,7 +200,7 @@ impl Batcher {
 
     /// Answers the callers. What the entry has not got to goes first with the next one. An errand that had the whole entry and
     /// is still unfinished goes last, or it would take the next entries too.
-    fn hand_back(&self, jobs: Vec<Job>, answers: Vec<ErrandAnswer>, revision: Revision) {
+    fn hand_back(&self, jobs: Vec<Job>, answers: Vec<HubOpResult>, revision: Revision) {
         let (mut left, first_took_all) = (Vec::new(), matches!(answers.first(), Some(None)));
         for (job, answer) in jobs.into_iter().zip(answers) {
             match answer {
@@ -205,9 +217,9 @@ impl Batcher {
 
 async fn propose(
     consensus: &Consensus,
-    errands: Vec<(Party, Errand)>,
-) -> Result<(Vec<ErrandAnswer>, Revision), HubError> {
-    let reply = consensus.propose(Principal::Manager, None, Command::Hub(HubCommand::Batch(errands)));
+    ops: Vec<(HubCaller, HubOp)>,
+) -> Result<(Vec<HubOpResult>, Revision), HubError> {
+    let reply = consensus.propose(Principal::Manager, None, Command::Hub(HubCommand::Batch(ops)));
     let reply = reply.await.map_err(|error| match error {
         ProposeError::Unknown(why) => HubErrorKind::Unknown.because(format!(
             "the outcome is unknown: {why}; retry the request, using the same `id` for a message"
@@ -225,19 +237,19 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::model::hub::{Address, Fetch, Post};
+    use crate::model::hub::{Address, Fetch, OutgoingMessage};
 
     #[tokio::test]
     async fn an_errand_that_takes_a_whole_entry_lets_the_others_go_first() {
         let batcher = Batcher::default();
         for token in [1, 2, 3].map(TokenId) {
-            let (party, ack) = (Party::Operator { token, inbox: None }, vec![1]);
-            let fetch = Errand::Fetch(Fetch {
+            let (caller, ack) = (HubCaller::Operator { token, inbox: None }, vec![1]);
+            let fetch = HubOp::Fetch(Fetch {
                 ack,
                 max: 1,
                 after: None,
             });
-            assert!(batcher.run_errand(&party, fetch).now_or_never().is_none());
+            assert!(batcher.run_op(&caller, fetch).now_or_never().is_none());
         }
         batcher.hand_back(batcher.next_batch(), vec![None; 3], 1);
         let sources: Vec<_> = batcher.next_batch().iter().map(Job::source).collect();
@@ -249,13 +261,13 @@ mod tests {
     async fn one_source_neither_fills_the_queue_nor_keeps_another_waiting() {
         let batcher = Batcher::default();
         let send = |token| {
-            let party = Party::Operator {
+            let caller = HubCaller::Operator {
                 token: TokenId(token),
                 inbox: None,
             };
-            let posts = vec![Post::new("1", Address::All, vec![0; 50 << 10])];
+            let posts = vec![OutgoingMessage::new("1", Address::All, vec![0; 50 << 10])];
             batcher
-                .run_errand(&party, Errand::Send { posts, stored: 0 })
+                .run_op(&caller, HubOp::Send { posts, stored: 0 })
                 .now_or_never()
         };
         let queued = (0..1000).take_while(|_| send(1).is_none()).count();

@@ -18,6 +18,7 @@
 
 mod batch;
 mod jetstream;
+mod ops;
 mod payload;
 mod receive;
 mod relay;
@@ -47,11 +48,10 @@ pub use self::{
 };
 use crate::{
     blobs::Blobs,
-    command::Errand,
     consensus::{Consensus, ReadError},
     model::{
         EventId, ObjectKind, Subject, Tables,
-        hub::{Delivery, HubAnswer, HubCall, HubError, HubErrorKind, Party},
+        hub::{Delivery, HubCall, HubCaller, HubError, HubErrorKind, HubResponse},
     },
     peers::Peers,
     state::State,
@@ -113,41 +113,43 @@ impl Hub {
     ///
     /// # Errors
     /// [`HubError`]. Only `Unknown` may have had an effect, and a receive may have acknowledged before it fails.
-    pub async fn call(&self, party: &Party, call: HubCall) -> Result<HubAnswer, HubError> {
-        self.call_with_permit(party, call, Box::new(())).await
+    pub async fn call(&self, caller: &HubCaller, call: HubCall) -> Result<HubResponse, HubError> {
+        self.call_with_permit(caller, call, Box::new(())).await
     }
 
     /// Like [`Self::call`]. `permit` accounts for the memory of the call. A request drops it together with its payload once it is
     /// accepted, and does not hold it while it waits for the reply.
     pub(crate) async fn call_with_permit(
         &self,
-        party: &Party,
+        caller: &HubCaller,
         mut call: HubCall,
         permit: Box<dyn Send>,
-    ) -> Result<HubAnswer, HubError> {
+    ) -> Result<HubResponse, HubError> {
         call.check()?;
         match call {
-            HubCall::Send(posts) => self.send(party, posts).await.map(HubAnswer::Sent),
+            HubCall::Send(posts) => self.send(caller, posts).await.map(HubResponse::Sent),
             HubCall::Request(post, wait) => self
-                .request(party, *post, wait, permit)
+                .request(caller, *post, wait, permit)
                 .await
-                .map(HubAnswer::Replied),
-            HubCall::Receive(fetch, wait) => self.receive(party, fetch, wait).await.map(HubAnswer::Fetched),
+                .map(HubResponse::Replied),
+            HubCall::Receive(fetch, wait) => {
+                self.receive(caller, fetch, wait).await.map(HubResponse::Fetched)
+            }
             HubCall::Settle(numbers, verdict) => {
-                self.settle(party, numbers, verdict).await.map(HubAnswer::Fetched)
+                self.settle(caller, numbers, verdict).await.map(HubResponse::from)
             }
             HubCall::Subscribe { add, remove } if add.is_empty() && remove.is_empty() => {
                 let state = self.consensus.read().await?;
-                Ok(HubAnswer::Subscribed(
-                    state.subscriptions_of(&state.correspondent(party)?),
+                Ok(HubResponse::Subscribed(
+                    state.subscriptions_of(&state.resolve_caller(caller)?),
                 ))
             }
             HubCall::Subscribe { add, remove } => {
-                let (answer, _) = self
+                let (topics, _) = self
                     .receives
-                    .run_errand(party, Errand::Subscribe { add, remove })
+                    .submit(caller, ops::Subscribe { add, remove })
                     .await?;
-                Ok(answer)
+                Ok(HubResponse::Subscribed(topics))
             }
         }
     }

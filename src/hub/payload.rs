@@ -19,9 +19,8 @@ use super::lock;
 use crate::{
     blobs::{BlobError, Blobs, Uploader},
     model::{
-        Blob, BlobId, Revision, digest,
-        hub::{Delivery, HubError, HubErrorKind, MAX_PAYLOAD_BYTES, Post},
-        with_causes,
+        Blob, BlobId, Revision, digest, error_chain,
+        hub::{Delivery, HubError, HubErrorKind, MAX_PAYLOAD_BYTES, OutgoingMessage},
     },
     task::spawn_boxed,
 };
@@ -73,7 +72,7 @@ pub(super) struct Payloads {
 }
 
 fn failed(error: impl std::error::Error + 'static) -> HubError {
-    let why = with_causes(&error);
+    let why = error_chain(&error);
     HubErrorKind::Unavailable.because(format!("cannot store or read a large payload right now: {why}"))
 }
 
@@ -88,7 +87,7 @@ impl Payloads {
     }
 
     /// Puts the payload on a quorum of disks, and its name into the post. Gives the revision as of which it is kept.
-    pub(super) async fn store(&self, post: &mut Post) -> Result<Revision, HubError> {
+    pub(super) async fn store(&self, post: &mut OutgoingMessage) -> Result<Revision, HubError> {
         let bytes = post.payload.clone();
         let blob = spawn_blocking(move || digest::of(&*bytes))
             .await

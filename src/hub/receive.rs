@@ -7,42 +7,43 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{
     Hub, misunderstood,
+    ops::Withdraw,
     payload::{LOAD_TIMEOUT, LoadError},
 };
 use crate::{
-    command::Errand,
     consensus::DEADLINE,
     model::hub::{
-        Address, Delivery, FIRST_IN_NATS, Fetch, Fetched, HubAnswer, HubError, HubErrorKind, Party, Sender,
-        Series, Verdict, is_transient,
+        Address, Delivery, Disposition, FIRST_IN_NATS, Fetch, FetchResult, HubCaller, HubError, HubErrorKind,
+        OrderingKey, Sender, is_transient,
+        request::{Settle, SettleResult},
     },
-    state::Correspondent,
+    state::ResolvedCaller,
 };
 
 impl Hub {
     /// Waits until there are messages, and takes them. An empty answer is linearizable: what was accepted before the call is not there.
     pub(super) async fn receive(
         &self,
-        party: &Party,
+        caller: &HubCaller,
         mut fetch: Fetch,
         wait: Duration,
-    ) -> Result<Fetched, HubError> {
+    ) -> Result<FetchResult, HubError> {
         let began = Instant::now();
         let deadline = began + wait;
         fetch.ack.retain(|number| !is_transient(*number));
-        let mailboxes = self.look(|state| state.correspondent(party)).await?.mailboxes;
+        let mailboxes = self.look(|state| state.resolve_caller(caller)).await?.mailboxes;
         let waiter = self.waiters.enter(mailboxes);
         let (mut unknown, mut is_fresh) = (Vec::new(), false);
         loop {
             let looked = self.look(|state| {
-                let who = state.correspondent(party)?;
+                let who = state.resolve_caller(caller)?;
                 Ok((state.has_mail(&who, fetch.after), who))
             });
             let (has_mail, who) = looked.await?;
-            let mut fetched = Fetched::default();
+            let mut fetched = FetchResult::default();
             if has_mail || !fetch.ack.is_empty() {
                 let ack = std::mem::take(&mut fetch.ack);
-                fetched = self.fetch(party, Fetch { ack, ..fetch }).await?;
+                fetched = self.fetch(caller, Fetch { ack, ..fetch }).await?;
                 unknown.append(&mut fetched.unknown);
                 is_fresh = true;
             }
@@ -51,7 +52,7 @@ impl Hub {
                 .iter()
                 .any(|one| one.message.post.blob.is_some())
             {
-                Box::pin(self.load_payloads(party, &who, &mut fetched)).await?;
+                Box::pin(self.load_payloads(caller, &who, &mut fetched)).await?;
                 if fetched.deliveries.is_empty() && Instant::now() < deadline + DEADLINE {
                     // Other messages may wait behind those that were withdrawn.
                     continue;
@@ -64,13 +65,13 @@ impl Hub {
             let mut look_again = None;
             if fetched.deliveries.is_empty() && !self.streams.is_empty() {
                 look_again =
-                    Box::pin(self.receive_from_nats((party, &who), &fetch, began, &mut fetched)).await?;
+                    Box::pin(self.receive_from_nats((caller, &who), &fetch, began, &mut fetched)).await?;
             }
             let is_over = Instant::now() >= deadline;
             if !fetched.deliveries.is_empty() || is_over && is_fresh {
                 self.consensus.objects().mark_recovered(&mut fetched.deliveries);
                 let cursor = fetched.cursor.or(fetch.after);
-                return Ok(Fetched {
+                return Ok(FetchResult {
                     cursor,
                     unknown,
                     ..fetched
@@ -89,12 +90,8 @@ impl Hub {
         }
     }
 
-    async fn fetch(&self, party: &Party, fetch: Fetch) -> Result<Fetched, HubError> {
-        let (HubAnswer::Fetched(fetched), revision) =
-            self.receives.run_errand(party, Errand::Fetch(fetch)).await?
-        else {
-            return Err(misunderstood());
-        };
+    async fn fetch(&self, caller: &HubCaller, fetch: Fetch) -> Result<FetchResult, HubError> {
+        let (fetched, revision) = self.receives.submit(caller, fetch).await?;
         if fetched.deliveries.is_empty() {
             // Before that, this manager's state may show mail that is gone.
             let _ = self.consensus.at_least(revision, Instant::now() + DEADLINE).await;
@@ -106,9 +103,9 @@ impl Hub {
     /// counts as lost, and the receiver's next call gets the same letters.
     async fn load_payloads(
         &self,
-        party: &Party,
-        who: &Correspondent,
-        fetched: &mut Fetched,
+        caller: &HubCaller,
+        who: &ResolvedCaller,
+        fetched: &mut FetchResult,
     ) -> Result<(), HubError> {
         let within = self.load_timeout(who);
         let loads: Vec<_> = fetched
@@ -138,11 +135,11 @@ impl Hub {
             }
         }
         let cursor = fetched.cursor.ok_or_else(misunderstood)?;
-        let (_, revision) = self
+        let ((), revision) = self
             .receives
-            .run_errand(
-                party,
-                Errand::Withdraw {
+            .submit(
+                caller,
+                Withdraw {
                     cursor,
                     lost,
                     deferred,
@@ -155,7 +152,7 @@ impl Hub {
     }
 
     /// The acknowledgement deadline runs while payloads are loaded, so loading may use half of it at most.
-    fn load_timeout(&self, who: &Correspondent) -> Duration {
+    fn load_timeout(&self, who: &ResolvedCaller) -> Duration {
         let state = self.consensus.objects();
         let mailboxes = who.mailboxes.iter().filter_map(|id| state.mailbox(id));
         mailboxes.fold(LOAD_TIMEOUT, |shortest, one| {
@@ -165,36 +162,30 @@ impl Hub {
 
     pub(super) async fn settle(
         &self,
-        party: &Party,
+        caller: &HubCaller,
         mut numbers: Vec<u64>,
-        verdict: Verdict,
-    ) -> Result<Fetched, HubError> {
+        verdict: Disposition,
+    ) -> Result<SettleResult, HubError> {
         // A receiver need not tell the two kinds apart.
         numbers.retain(|number| !is_transient(*number));
         if numbers.is_empty() {
             return self
-                .look(|state| state.correspondent(party))
+                .look(|state| state.resolve_caller(caller))
                 .await
-                .map(|_| Fetched::default());
+                .map(|_| SettleResult::default());
         }
-        let may_bury =
-            matches!(verdict, Verdict::Nack { .. }) && numbers.iter().any(|number| *number >= FIRST_IN_NATS);
-        let (HubAnswer::Fetched(settled), revision) = self
-            .receives
-            .run_errand(party, Errand::Settle(numbers, verdict))
-            .await?
-        else {
-            return Err(misunderstood());
-        };
+        let may_bury = matches!(verdict, Disposition::Nack { .. })
+            && numbers.iter().any(|number| *number >= FIRST_IN_NATS);
+        let (settled, revision) = self.receives.submit(caller, Settle(numbers, verdict)).await?;
         if may_bury {
-            Box::pin(self.bury_from_nats(party, revision)).await;
+            Box::pin(self.bury_from_nats(caller, revision)).await;
         }
         Ok(settled)
     }
 }
 
 /// Messages of one answer must stay in order if they have the same series and come from the same mailbox.
-fn queue_of(delivery: &Delivery) -> (Series, bool) {
+fn queue_of(delivery: &Delivery) -> (OrderingKey, bool) {
     let message = &delivery.message;
     let is_for_replica = matches!(
         message.post.to,

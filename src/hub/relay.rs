@@ -23,7 +23,7 @@ use crate::{
         ManagerId, ReplicaId,
         hub::{Address, MailboxId, Message},
     },
-    peers::{Lane, Peers, Question, QuestionId},
+    peers::{ConnectionKind, PeerRequest, Peers, QuestionId},
     task::spawn_boxed,
     telemetry::HUB_TRANSIENT_DROPPED,
 };
@@ -39,12 +39,12 @@ const WATCHED: Duration = Duration::from_secs(5);
 
 /// A message, and those of its receivers whose sessions the other manager holds.
 #[derive(Debug, Serialize, Deserialize)]
-struct Parcel(Arc<Message>, Vec<ReplicaId>);
+struct RelayedMessage(Arc<Message>, Vec<ReplicaId>);
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Parcels(Vec<Parcel>);
+struct RelayBatch(Vec<RelayedMessage>);
 
-impl Question for Parcels {
+impl PeerRequest for RelayBatch {
     const ID: QuestionId = QuestionId(80);
     type Answer = ();
 }
@@ -53,14 +53,14 @@ impl Question for Parcels {
 #[derive(Debug, Serialize, Deserialize)]
 struct HasWatchers;
 
-impl Question for HasWatchers {
+impl PeerRequest for HasWatchers {
     const ID: QuestionId = QuestionId(81);
     type Answer = ();
 }
 
 #[derive(Debug)]
 struct Relay {
-    parcels: mpsc::UnboundedSender<(Parcel, OwnedSemaphorePermit)>,
+    parcels: mpsc::UnboundedSender<(RelayedMessage, OwnedSemaphorePermit)>,
     /// Bounds them.
     room: Arc<Semaphore>,
 }
@@ -82,7 +82,11 @@ impl Relays {
     /// Tells the others that there are watchers here. One that does not answer in a moment is told the next time.
     pub(super) async fn announce_watchers(&self) {
         let others = self.peers.others().into_keys();
-        join_all(others.map(|id| self.peers.ask_on(Lane::HUB, id, &HasWatchers, ANSWER / 2))).await;
+        join_all(others.map(|id| {
+            self.peers
+                .ask_on(ConnectionKind::HUB, id, &HasWatchers, ANSWER / 2)
+        }))
+        .await;
     }
 
     fn watching(&self) -> Vec<ManagerId> {
@@ -91,7 +95,7 @@ impl Relays {
         watched.keys().copied().collect()
     }
 
-    fn pass(&self, to: ManagerId, parcel: Parcel) {
+    fn pass(&self, to: ManagerId, parcel: RelayedMessage) {
         let mut all = lock(&self.to);
         if !all.contains_key(&to) {
             let members = self.peers.others();
@@ -116,13 +120,16 @@ impl Relays {
 async fn carry(
     peers: Peers,
     to: ManagerId,
-    mut queue: mpsc::UnboundedReceiver<(Parcel, OwnedSemaphorePermit)>,
+    mut queue: mpsc::UnboundedReceiver<(RelayedMessage, OwnedSemaphorePermit)>,
 ) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, TOGETHER).await > 0 {
         let (parcels, _shares): (Vec<_>, Vec<_>) = waiting.drain(..).unzip();
         let receivers: usize = parcels.iter().map(|parcel| parcel.1.len()).sum();
-        if let Err(error) = peers.ask_on(Lane::HUB, to, &Parcels(parcels), ANSWER).await {
+        if let Err(error) = peers
+            .ask_on(ConnectionKind::HUB, to, &RelayBatch(parcels), ANSWER)
+            .await
+        {
             tracing::debug!(manager = to, %error, "transient messages may be lost");
             counter!(HUB_TRANSIENT_DROPPED).increment(receivers as u64);
         }
@@ -132,13 +139,13 @@ async fn carry(
 impl Hub {
     pub(super) fn answer_peers(self: &Arc<Self>) {
         let peers = &self.relays.peers;
-        peers.answer(Lane::HUB, self, async |hub, _, Parcels(parcels)| {
+        peers.answer(ConnectionKind::HUB, self, async |hub, _, RelayBatch(parcels)| {
             parcels
                 .iter()
-                .for_each(|Parcel(message, replicas)| hub.arrive(message, replicas));
+                .for_each(|RelayedMessage(message, replicas)| hub.arrive(message, replicas));
             Ok(())
         });
-        peers.answer(Lane::HUB, self, async |hub, from, HasWatchers| {
+        peers.answer(ConnectionKind::HUB, self, async |hub, from, HasWatchers| {
             lock(&hub.relays.watched).insert(from, Instant::now() + WATCHED);
             Ok(())
         });
@@ -163,7 +170,8 @@ impl Hub {
         }
         self.arrive(message, &parcels.remove(&self.consensus.id()).unwrap_or_default());
         for (manager, replicas) in parcels {
-            self.relays.pass(manager, Parcel(message.clone(), replicas));
+            self.relays
+                .pass(manager, RelayedMessage(message.clone(), replicas));
         }
     }
 

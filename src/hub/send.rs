@@ -4,42 +4,43 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{Hub, batch::ENTRY_BYTES, misunderstood, transient};
-use crate::{
-    command::Errand,
-    model::{
-        Millis, Revision,
-        hub::{
-            Accepted, Address, Delivery, HubAnswer, HubError, HubErrorKind, MAX_INLINE_BYTES, MailboxId,
-            Message, Party, Post, Sent,
-        },
+use super::{Hub, batch::ENTRY_BYTES, misunderstood, ops::SendDurable, transient};
+use crate::model::{
+    Revision, Timestamp,
+    hub::{
+        Address, Delivery, HubCaller, HubError, HubErrorKind, MAX_INLINE_BYTES, MailboxId, Message,
+        OutgoingMessage, SendAck, SendResult,
     },
 };
 
 impl Hub {
     /// Sends piece by piece, each once the one before it is accepted, so that they stay in order.
-    pub(super) async fn send(&self, party: &Party, posts: Vec<Post>) -> Result<Sent, HubError> {
+    pub(super) async fn send(
+        &self,
+        caller: &HubCaller,
+        posts: Vec<OutgoingMessage>,
+    ) -> Result<SendResult, HubError> {
         let mut accepted = Vec::with_capacity(posts.len());
         while let Some(next) = posts.get(accepted.len()) {
             let piece = if next.transient {
-                let sent = self.send_transient(party, next, transient::number()).await;
+                let sent = self.send_transient(caller, next, transient::number()).await;
                 sent.map(|one| accepted.push(one))
             } else {
-                self.send_durable(party, first_piece(&posts[accepted.len()..]), &mut accepted)
+                self.send_durable(caller, first_piece(&posts[accepted.len()..]), &mut accepted)
                     .await
             };
             match piece {
                 Ok(()) => {}
                 Err(refusal) if accepted.is_empty() => return Err(refusal),
                 Err(refusal) => {
-                    return Ok(Sent {
+                    return Ok(SendResult {
                         accepted,
                         refusal: Some(refusal),
                     });
                 }
             }
         }
-        Ok(Sent {
+        Ok(SendResult {
             accepted,
             refusal: None,
         })
@@ -48,14 +49,14 @@ impl Hub {
     /// Sends some of these with one entry, and one at least unless it fails.
     async fn send_durable(
         &self,
-        party: &Party,
-        piece: &[Post],
-        accepted: &mut Vec<Accepted>,
+        caller: &HubCaller,
+        piece: &[OutgoingMessage],
+        accepted: &mut Vec<SendAck>,
     ) -> Result<(), HubError> {
         let (piece, stream) = self.streams.way_of(piece);
         if let Some(stream) = stream {
             // Boxed, so that no other call is the larger for it.
-            return Box::pin(self.send_to_nats(stream, party, piece, accepted)).await;
+            return Box::pin(self.send_to_nats(stream, caller, piece, accepted)).await;
         }
         let (mut posts, mut stored) = (piece.to_vec(), Revision::MAX);
         for post in posts
@@ -63,38 +64,37 @@ impl Hub {
             .filter(|post| post.payload.len() > MAX_INLINE_BYTES)
         {
             // What the log would refuse is not written to three disks first.
-            self.look(|state| state.would_accept(party, post)).await?;
+            self.look(|state| state.would_accept(caller, post)).await?;
             stored = self.payloads.store(post).await?;
         }
-        planted!(AcceptedBeforeCommit => if let Some(early) = self.accepted_early(party, &posts, stored).await {
+        planted!(AcceptedBeforeCommit => if let Some(early) = self.accepted_early(caller, &posts, stored).await {
             accepted.extend(early);
             return Ok(());
         });
-        let (HubAnswer::Sent(sent), _) = self
-            .sends
-            .run_errand(party, Errand::Send { posts, stored })
-            .await?
-        else {
-            return Err(misunderstood());
-        };
-        self.show_durable(party, piece, &sent.accepted);
+        let (sent, _) = self.sends.submit(caller, SendDurable { posts, stored }).await?;
+        self.show_durable(caller, piece, &sent.accepted);
         accepted.extend(sent.accepted);
         sent.refusal.map_or(Ok(()), Err)
     }
 
     /// Gives what is on its way to the log a moment, and calls it accepted then.
     #[cfg(feature = "planted")]
-    async fn accepted_early(&self, party: &Party, posts: &[Post], stored: Revision) -> Option<Vec<Accepted>> {
-        let errand = Errand::Send {
+    async fn accepted_early(
+        &self,
+        caller: &HubCaller,
+        posts: &[OutgoingMessage],
+        stored: Revision,
+    ) -> Option<Vec<SendAck>> {
+        let send = SendDurable {
             posts: posts.to_vec(),
             stored,
         };
-        let answer = timeout(Duration::from_millis(100), self.sends.run_errand(party, errand)).await;
-        if let Ok(Ok((HubAnswer::Sent(sent), _))) = answer {
+        let answer = timeout(Duration::from_millis(100), self.sends.submit(caller, send)).await;
+        if let Ok(Ok((sent, _))) = answer {
             return sent.refusal.is_none().then_some(sent.accepted);
         }
         let (number, recipients, refused, repeated) = (0, 1, 0, false);
-        let early = posts.iter().map(|post| Accepted {
+        let early = posts.iter().map(|post| SendAck {
             id: post.id.clone(),
             number,
             recipients,
@@ -105,18 +105,18 @@ impl Hub {
     }
 
     /// Shows what was accepted on topics to watchers, if there are any.
-    pub(super) fn show_durable(&self, party: &Party, posts: &[Post], accepted: &[Accepted]) {
-        let is_news = |(post, accepted): &(&Post, &Accepted)| {
+    pub(super) fn show_durable(&self, caller: &HubCaller, posts: &[OutgoingMessage], accepted: &[SendAck]) {
+        let is_news = |(post, accepted): &(&OutgoingMessage, &SendAck)| {
             matches!(post.to, Address::Topic(_)) && !accepted.repeated
         };
         let mut news = posts.iter().zip(accepted).filter(is_news).peekable();
         if news.peek().is_none() || !self.is_watched() {
             return;
         }
-        let Ok(who) = self.consensus.objects().correspondent(party) else {
+        let Ok(who) = self.consensus.objects().resolve_caller(caller) else {
             return;
         };
-        let now = Millis::from(std::time::SystemTime::now());
+        let now = Timestamp::from(std::time::SystemTime::now());
         for (post, accepted) in news {
             let message = Message::new(
                 accepted.number,
@@ -131,18 +131,18 @@ impl Hub {
     /// Sends a request, and waits for the first reply. A durable one that is made again finds the same reply.
     pub(super) async fn request(
         &self,
-        party: &Party,
-        post: Post,
+        caller: &HubCaller,
+        post: OutgoingMessage,
         wait: Duration,
         permit: Box<dyn Send>,
     ) -> Result<Option<Delivery>, HubError> {
-        let reaches_somebody = |accepted: &Accepted| match accepted.recipients {
+        let reaches_somebody = |accepted: &SendAck| match accepted.recipients {
             0 => Err(HubErrorKind::NotListening.because(format!("`{}` has no recipients", post.to))),
             _ => Ok(accepted.number),
         };
         if post.transient {
             let mut awaited = self.transients.await_reply();
-            reaches_somebody(&self.send_transient(party, &post, awaited.number).await?)?;
+            reaches_somebody(&self.send_transient(caller, &post, awaited.number).await?)?;
             let traceparent = post.traceparent.clone();
             drop((post, permit));
             let reply = timeout(wait, awaited.reply()).await.ok().flatten();
@@ -153,12 +153,12 @@ impl Hub {
             }));
         }
         let (deadline, mut accepted) = (Instant::now() + wait, Vec::new());
-        self.send_durable(party, std::slice::from_ref(&post), &mut accepted)
+        self.send_durable(caller, std::slice::from_ref(&post), &mut accepted)
             .await?;
         let request = reaches_somebody(accepted.first().ok_or_else(misunderstood)?)?;
         drop((post, permit));
         let sender = self
-            .look(|state| state.correspondent(party))
+            .look(|state| state.resolve_caller(caller))
             .await
             .map_err(|_| {
                 HubErrorKind::Unknown
@@ -185,8 +185,8 @@ impl Hub {
 }
 
 /// The first durable ones that fit into an entry. One with a large payload goes alone.
-fn first_piece(posts: &[Post]) -> &[Post] {
-    let is_large = |post: &Post| post.payload.len() > MAX_INLINE_BYTES;
+fn first_piece(posts: &[OutgoingMessage]) -> &[OutgoingMessage] {
+    let is_large = |post: &OutgoingMessage| post.payload.len() > MAX_INLINE_BYTES;
     let mut bytes = 0;
     let fitting = posts.iter().take_while(|post| {
         bytes += post.bytes();

@@ -14,7 +14,10 @@ use super::{Hub, lock};
 use crate::{
     model::{
         ManagerId, Placement, ReplicaId,
-        hub::{Accepted, Delivery, FIRST_TRANSIENT, HubError, HubErrorKind, MailboxId, Message, Party, Post},
+        hub::{
+            Delivery, FIRST_TRANSIENT, HubCaller, HubError, HubErrorKind, MailboxId, Message,
+            OutgoingMessage, SendAck,
+        },
     },
     state::State,
     telemetry::{HUB_TRANSIENT, HUB_TRANSIENT_DROPPED},
@@ -157,12 +160,12 @@ impl Hub {
     /// Goes by this manager's state, which may be a moment old. An exclusive agent is held to its lease by its runner meanwhile.
     pub(super) async fn send_transient(
         &self,
-        party: &Party,
-        post: &Post,
+        caller: &HubCaller,
+        post: &OutgoingMessage,
         number: u64,
-    ) -> Result<Accepted, HubError> {
+    ) -> Result<SendAck, HubError> {
         let routed = self.look(|state| {
-            let who = state.correspondent(party)?;
+            let who = state.resolve_caller(caller)?;
             who.may_send(&post.to)?;
             let mailboxes = state.recipients(&post.to)?;
             let ways: Vec<_> = mailboxes.iter().filter_map(|id| way(state, id)).collect();
@@ -175,7 +178,7 @@ impl Hub {
             Ok((who, ways))
         });
         let (who, ways) = routed.await?;
-        let accepted = Accepted {
+        let accepted = SendAck {
             id: post.id.clone(),
             number,
             // There is a bound on them.
@@ -198,7 +201,7 @@ impl Hub {
 /// The replica that gets a transient message for a mailbox, and the manager that holds its session.
 fn way(state: &State, id: &MailboxId) -> Option<(ManagerId, ReplicaId)> {
     let reach = |placement: &Arc<Placement>| {
-        let runs = state.shall_run(placement) && !placement.is_over();
+        let runs = state.shall_run(placement) && !placement.is_terminal();
         let container = state.container(placement.container).filter(|_| runs)?;
         Some((container.manager?, placement.replica))
     };
@@ -215,7 +218,7 @@ fn way(state: &State, id: &MailboxId) -> Option<(ManagerId, ReplicaId)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{AgentId, Millis, hub::Address};
+    use crate::model::{AgentId, Timestamp, hub::Address};
 
     #[test]
     fn replicas_that_never_read_leave_room_for_one_that_does() {
@@ -224,8 +227,8 @@ mod tests {
             agent: AgentId(1),
             ordinal,
         };
-        let post = Post::new("1", Address::All, vec![0; 60 << 10]);
-        let message = Arc::new(Message::of_cluster(1, Millis(0), post));
+        let post = OutgoingMessage::new("1", Address::All, vec![0; 60 << 10]);
+        let message = Arc::new(Message::of_cluster(1, Timestamp(0), post));
         for _ in 0..20 {
             (1..=600).for_each(|ordinal| transients.put(replica(ordinal), &message));
         }

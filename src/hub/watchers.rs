@@ -139,14 +139,14 @@ impl Hub {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Millis, hub::Post};
+    use crate::model::{Timestamp, hub::OutgoingMessage};
 
     #[tokio::test]
     async fn a_slow_watcher_is_dropped_with_a_last_word_and_the_others_go_on() {
         let watchers = Watchers::default();
         let [slow, quick, other] = ["a.>", "a.*", "b.*"].map(|topics| watchers.add(topics.parse().unwrap()));
-        let post = Post::new("1", "topic:a.b".parse().unwrap(), vec![0; 48 << 10]);
-        let message = Arc::new(Message::of_cluster(1, Millis(0), post));
+        let post = OutgoingMessage::new("1", "topic:a.b".parse().unwrap(), vec![0; 48 << 10]);
+        let message = Arc::new(Message::of_cluster(1, Timestamp(0), post));
         for _ in 0..40 {
             watchers.show(&message);
             assert!(quick.next().await.unwrap().starts_with(b"data: {\"number\":1,"));

@@ -4,18 +4,18 @@ use serde::Deserialize;
 
 use super::model::{
     AgentId, AgentReport, AgentSpec, Assessment, Capabilities, ContainerId, ContainerState, Desired,
-    EngineId, EngineState, EngineUrl, Finding, Found, JoinToken, JoinTokenId, Labels, ManagerId, Met, Millis,
-    Name, Resources, Revision, ScanCount, ScanId, ScanPlan, ScanState, Token, TokenId,
+    EngineId, EngineState, EngineUrl, Finding, Found, JoinToken, JoinTokenId, Labels, ManagerId, Met, Name,
+    Resources, Revision, ScanCount, ScanId, ScanPlan, ScanState, Timestamp, Token, TokenId,
 };
 pub use crate::{
-    command::{Condition, ConfigCommand, Outcome, Rejection, Reply, RequestKey},
+    command::{ConfigCommand, IdempotencyKey, Outcome, Precondition, Rejection, Reply},
     model::ObjectKind as Kind,
 };
 
 #[derive(Deserialize)]
 pub struct Proposal {
-    pub at: Millis,
-    pub key: Option<RequestKey>,
+    pub at: Timestamp,
+    pub key: Option<IdempotencyKey>,
     pub command: Command,
 }
 
@@ -59,7 +59,7 @@ pub enum ClusterCommand {
         version: Revision,
     },
     LiftBreaker {
-        condition: Condition,
+        condition: Precondition,
     },
 }
 
@@ -104,16 +104,16 @@ pub enum ContainerCommand {
     },
     Remove {
         id: ContainerId,
-        condition: Condition,
+        condition: Precondition,
     },
     Cordon {
         id: ContainerId,
         reason: String,
-        condition: Condition,
+        condition: Precondition,
     },
     Uncordon {
         id: ContainerId,
-        condition: Condition,
+        condition: Precondition,
     },
     Assess {
         id: ContainerId,
@@ -124,7 +124,7 @@ pub enum ContainerCommand {
         id: ContainerId,
         fingerprint: String,
         token: JoinToken,
-        condition: Condition,
+        condition: Precondition,
     },
     Adopt {
         id: ContainerId,
@@ -145,7 +145,7 @@ pub enum AgentCommand {
     SetDesired {
         id: AgentId,
         desired: Desired,
-        condition: Condition,
+        condition: Precondition,
     },
     Place(Vec<Placement>),
     Report {
@@ -171,7 +171,7 @@ pub enum EngineCommand {
     },
     Remove {
         id: EngineId,
-        condition: Condition,
+        condition: Precondition,
     },
     SetState {
         id: EngineId,

@@ -6,9 +6,9 @@ use super::{apply, invalid, model as old};
 use crate::{
     model::{
         Adoption, Agent, AgentSpec, Breaker, Capabilities, CapacityBounds, Config, Container,
-        ContainerLabels, ContainerState, Engine, Finding, JoinBounds, JoinToken, Labels, ManagerId,
-        MassSilence, Member, Millis, OWN_PREFIX, PeerInfo, Placement, PlacementId, PlacementRole, Replica,
-        ReplicaId, Resources, Scan, Starts, Token,
+        ContainerLabels, ContainerState, Engine, Finding, IncarnationRecord, JoinBounds, JoinToken, Labels,
+        ManagerId, MassSilence, Member, OWN_PREFIX, PeerInfo, Placement, PlacementId, PlacementRole, Replica,
+        ReplicaId, Resources, Scan, Timestamp, Token,
     },
     state::Import,
 };
@@ -100,7 +100,7 @@ fn resources(old: old::Resources) -> Resources {
 }
 
 /// The result has no runner key and no start on record. See [`Container::is_imported`].
-fn container(old: &old::Container, manager: ManagerId, now: Millis) -> Container {
+fn container(old: &old::Container, manager: ManagerId, now: Timestamp) -> Container {
     let capabilities = &old.capabilities;
     let adoption = |it: &old::Adoption| carry!(it => Adoption { adopted, reason, token });
     carry!(old => Container {
@@ -113,7 +113,7 @@ fn container(old: &old::Container, manager: ManagerId, now: Millis) -> Container
         adoption: old.adoption.as_ref().map(adoption),
         manager: (old.boot != 0).then_some(manager),
         since: now,
-        starts: Starts::default(),
+        starts: IncarnationRecord::default(),
         bounds: CapacityBounds::default(),
         drain: None,
         engine_claim: None,
@@ -141,7 +141,7 @@ fn container_labels(old: &old::Container) -> ContainerLabels {
 }
 
 /// An old agent is an agent with one replica.
-fn agent(old: &old::Agent, now: Millis) -> io::Result<Agent> {
+fn agent(old: &old::Agent, now: Timestamp) -> io::Result<Agent> {
     let spec = spec(&old.spec).map_err(|why| {
         let name = &old.spec.name;
         invalid(format!(
@@ -153,7 +153,7 @@ fn agent(old: &old::Agent, now: Millis) -> io::Result<Agent> {
         epoch: old.epoch,
         reason: (!placed).then(|| old.reason.as_str().into()),
         waiting_since: now,
-        ended: (placed && old.state.is_over()).then_some(old.state),
+        ended: (placed && old.state.is_terminal()).then_some(old.state),
         ..Replica::default()
     };
     Ok(carry!(old => Agent {
@@ -187,7 +187,7 @@ fn spec(old: &old::AgentSpec) -> serde_json::Result<AgentSpec> {
     }))
 }
 
-fn placement(old: &old::Agent, id: PlacementId, now: Millis) -> Option<Placement> {
+fn placement(old: &old::Agent, id: PlacementId, now: Timestamp) -> Option<Placement> {
     Some(carry!(old => Placement {
         epoch, state, reason, restarts, version;
         id: id,

@@ -10,9 +10,9 @@ pub use super::labels::{Labels, Selector};
 use crate::model as today;
 pub use crate::model::{
     AgentId, AgentState, ContainerId, ContainerState, Desired, DisconnectPolicy, EngineId, EngineRef,
-    EngineState, Event, EventId, EventType, FindingKind, FoundState, HealthStatus, JoinRole, JoinTokenId,
-    ManagerId, Millis, Name, Networks, RestartPolicy, Revision, Role, ScanCount, ScanId, ScanPlan, ScanState,
-    SecretHash, Strategy, Subject, TokenId,
+    EngineState, Event, EventId, EventType, FindingKind, HealthStatus, JoinRole, JoinTokenId, ManagerId,
+    Name, Networks, ObservedState, RestartPolicy, Revision, Role, ScanCount, ScanId, ScanPlan, ScanState,
+    SecretHash, Strategy, Subject, Timestamp, TokenId,
 };
 
 #[derive(Deserialize)]
@@ -34,7 +34,7 @@ pub struct Token {
     pub name: Name,
     pub role: Role,
     pub hash: SecretHash,
-    pub expires_at: Option<Millis>,
+    pub expires_at: Option<Timestamp>,
     pub version: Revision,
 }
 
@@ -43,7 +43,7 @@ pub struct JoinToken {
     pub id: JoinTokenId,
     pub role: JoinRole,
     pub hash: SecretHash,
-    pub expires_at: Option<Millis>,
+    pub expires_at: Option<Timestamp>,
     pub uses_left: Option<u32>,
     pub version: Revision,
 }
@@ -55,7 +55,7 @@ pub struct Config {
     pub value: bytes::Bytes,
     pub version: Revision,
     pub created: Revision,
-    pub updated_at: Millis,
+    pub updated_at: Timestamp,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -71,7 +71,7 @@ pub struct MassSilence {
     pub fleet: u32,
     pub since: Revision,
     pub reason: String,
-    pub at: Millis,
+    pub at: Timestamp,
 }
 
 /// Not validated, because the old release accepted more characters. It compared the addresses of sockets as paths.
@@ -86,7 +86,7 @@ pub struct Engine {
     pub state: EngineState,
     pub reason: String,
     pub version: Revision,
-    pub added_at: Millis,
+    pub added_at: Timestamp,
 }
 
 #[derive(Clone, PartialEq, Deserialize)]
@@ -116,7 +116,7 @@ pub struct Agent {
     pub epoch: Revision,
     pub restarts: u32,
     pub version: Revision,
-    pub deployed_at: Millis,
+    pub deployed_at: Timestamp,
 }
 
 #[derive(Deserialize)]
@@ -183,11 +183,11 @@ struct StoredAssessment {
 /// An assessment in today's form, within its bounds, which have not changed.
 #[derive(Clone, PartialEq, Deserialize)]
 #[serde(from = "StoredAssessment")]
-pub struct Assessment(pub today::Assessment);
+pub struct Assessment(pub today::HostInfo);
 
 impl From<StoredAssessment> for Assessment {
     fn from(old: StoredAssessment) -> Self {
-        let assessment = today::Assessment {
+        let assessment = today::HostInfo {
             number: old.number,
             kernel: old.kernel,
             cpus: old.cpus,
@@ -199,7 +199,7 @@ impl From<StoredAssessment> for Assessment {
             gpus: old.gpus,
             interpreters: old.interpreters,
             declared: old.declared,
-            separation: today::Separation::default(),
+            separation: today::Isolation::default(),
         };
         Self(assessment.bounded().0)
     }
@@ -243,7 +243,7 @@ pub struct Container {
     pub started: Revision,
     pub connected: Revision,
     pub version: Revision,
-    pub registered_at: Millis,
+    pub registered_at: Timestamp,
 }
 
 impl Container {
@@ -276,7 +276,7 @@ pub struct Found {
     pub labels: Labels,
     pub networks: Option<Networks>,
     pub health: Option<HealthStatus>,
-    pub state: FoundState,
+    pub state: ObservedState,
     pub detail: String,
 }
 
@@ -292,8 +292,8 @@ pub struct Scan {
     pub seen: Vec<ContainerId>,
     pub asked: Revision,
     pub version: Revision,
-    pub asked_at: Millis,
-    pub ended_at: Option<Millis>,
+    pub asked_at: Timestamp,
+    pub ended_at: Option<Timestamp>,
 }
 
 #[derive(Deserialize)]
@@ -310,5 +310,5 @@ pub struct Finding {
     pub kind: FindingKind,
     pub detail: String,
     pub scan: ScanId,
-    pub seen_at: Millis,
+    pub seen_at: Timestamp,
 }

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     consensus::log_store::{LogDisk, OpenError, SledDisk},
-    model::with_causes,
+    model::error_chain,
 };
 
 const SNAPSHOT_START: &[u8] = b"QRSNAPSH\x06\0\0\0";
@@ -84,7 +84,7 @@ impl Replayed {
         let disk = SledDisk::open(log).map_err(|error| match error {
             // Its own message is about the copy, and advises a manager.
             OpenError::Damaged { source, .. } => invalid(format!("the log is damaged: {source}")),
-            other => io::Error::other(with_causes(&other)),
+            other => io::Error::other(error_chain(&other)),
         })?;
         let (votes, durable): (u64, Option<LogId>) = decode(&disk.read_mark()?, "the watermark")?;
         let (mut scan, mut outcome) = (Scan::default(), Ok(()));

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    ContainerId, Millis, Name, PlacementId, ReplicaId, Revision, encoding::named::named,
+    ContainerId, Name, PlacementId, ReplicaId, Revision, Timestamp, encoding::named::named,
     primitives::id::typed_id,
 };
 
@@ -66,7 +66,7 @@ pub enum MigrationStep {
 
 impl MigrationStep {
     /// Whether nothing follows it.
-    pub fn is_over(self) -> bool {
+    pub fn is_terminal(self) -> bool {
         matches!(self, Self::Done | Self::Undone | Self::Failed)
     }
 }
@@ -104,11 +104,11 @@ pub struct Migration {
     /// The revision at which it began.
     pub began: Revision,
     /// Log time at which it began.
-    pub began_at: Millis,
+    pub began_at: Timestamp,
     /// Log time of its last step.
-    pub stepped_at: Millis,
+    pub stepped_at: Timestamp,
     /// Log time at which the source was told to stop.
-    pub frozen_at: Option<Millis>,
+    pub frozen_at: Option<Timestamp>,
     /// The revision of its last change.
     pub version: Revision,
 }
@@ -152,7 +152,7 @@ pub struct Drain {
     /// What is preventing a replica from moving; null if nothing is.
     pub obstacle: Option<String>,
     /// When the drain must be complete; null if there is no deadline.
-    pub deadline: Option<Millis>,
+    pub deadline: Option<Timestamp>,
     /// The action to take at the deadline.
     pub on_deadline: OnDeadline,
     /// Whether the container's runner requested the drain because it is shutting down. Such a drain ends when the next runner
@@ -173,7 +173,7 @@ pub struct Rebalance {
     /// How many more migrations it may begin.
     pub moves_left: u32,
     /// Log time at which it began, or last began a migration.
-    pub stepped_at: Millis,
+    pub stepped_at: Timestamp,
 }
 
 named!(Rebalance, omit & []);

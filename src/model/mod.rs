@@ -152,7 +152,7 @@ impl ObjectKind {
     ];
 
     /// The word for one of them.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         self.words().0
     }
 

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     NodeError,
     access::{authority, identity::Identity, keys::KnownKeys},
-    connection_limits::Bounds,
+    connection_limits::ConnectionLimits,
     engines::sockets::EngineSockets,
     peer_port::TlsDial,
     peer_queries::Local,
@@ -19,14 +19,16 @@ use super::{
 use crate::{
     blobs::Blobs,
     config::{ManagerConfig, RaftConfig},
-    consensus::{Clock, Consensus, Fatal, Gauge, Level, Levels, Options, RaftSettings, Running, Stores},
+    consensus::{
+        Clock, Consensus, Fatal, Level, Levels, Options, RaftSettings, ResourceProbe, Running, Stores,
+    },
     control::LivenessTable,
     destinations::Destinations,
     engine::EngineAccess,
     hub::Hub,
     machine,
     model::{ManagerId, PeerInfo},
-    peers::{Me, Peers},
+    peers::{LocalNode, Peers},
     probe::Prober,
     security::{Credentials, KeyPins, files},
 };
@@ -37,7 +39,7 @@ pub(super) const BLOBS: &str = "blobs";
 /// The base. Its methods in [`start`](super::start) start what stands on it.
 pub(super) struct Base {
     pub config: ManagerConfig,
-    pub bounds: Bounds,
+    pub bounds: ConnectionLimits,
     pub identity: Identity,
     /// What this manager shows, and whom it trusts.
     pub credentials: Arc<Credentials>,
@@ -65,7 +67,7 @@ impl Base {
     /// [`NodeError`] when certificates, stores or consensus can't be used.
     pub async fn start(
         config: ManagerConfig,
-        bounds: Bounds,
+        bounds: ConnectionLimits,
         mut identity: Identity,
         ports: &Ports,
         fatal: Fatal,
@@ -77,7 +79,7 @@ impl Base {
         let known = Arc::new(KnownKeys::default());
         let pins: Arc<dyn KeyPins> = known.clone();
         let dial = TlsDial::new(credentials.peer_client(&pins)?);
-        let me = Me {
+        let me = LocalNode {
             id: identity.id,
             incarnation: identity.incarnation,
         };
@@ -160,7 +162,7 @@ fn raft_settings(config: &RaftConfig) -> RaftSettings {
 }
 
 /// What is left for a manager that keeps its data in `dir`.
-fn gauge(dir: PathBuf) -> Gauge {
+fn gauge(dir: PathBuf) -> ResourceProbe {
     let root = Path::new("/");
     let memory = machine::memory_limit(root);
     Arc::new(move || {

@@ -20,13 +20,13 @@ const PEERS: u64 = 256;
 
 /// Connections at a time, by port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Bounds {
+pub(super) struct ConnectionLimits {
     pub api: usize,
     pub sessions: usize,
     pub peers: usize,
 }
 
-impl Bounds {
+impl ConnectionLimits {
     /// What this machine has room for, when `clients` are to be let in.
     ///
     /// # Errors
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn connections_leave_a_manager_the_files_that_it_needs_itself() {
         let of = |files, memory| {
-            let Bounds { api, sessions, peers } = Bounds::of(8192, files, memory);
+            let ConnectionLimits { api, sessions, peers } = ConnectionLimits::of(8192, files, memory);
             (api, sessions, peers)
         };
         assert_eq!(of(1 << 20, None), (8192, 20_000, 256));

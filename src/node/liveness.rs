@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     config::LivenessConfig,
     consensus::Consensus,
-    model::{Liveness, Windows},
+    model::{Liveness, LivenessTimeouts},
 };
 
 /// Between attempts to ask the cluster.
@@ -40,8 +40,8 @@ pub(super) async fn compare(configured: LivenessConfig, consensus: Consensus, en
 }
 
 /// Whether somebody wrote windows that have no effect. Defaults are nobody's wish.
-fn is_idle(configured: &Windows, liveness: &Liveness) -> bool {
-    *configured != Windows::default() && *configured != liveness.windows
+fn is_idle(configured: &LivenessTimeouts, liveness: &Liveness) -> bool {
+    *configured != LivenessTimeouts::default() && *configured != liveness.windows
 }
 
 #[cfg(test)]
@@ -50,16 +50,16 @@ mod tests {
 
     #[test]
     fn only_a_wish_that_is_not_fulfilled_is_told() {
-        let long = Windows {
+        let long = LivenessTimeouts {
             fence: Duration::from_secs(30),
-            ..Windows::default()
+            ..LivenessTimeouts::default()
         };
         let in_force = |windows| Liveness {
             windows,
             ..Liveness::default()
         };
-        assert!(is_idle(&long, &in_force(Windows::default())));
+        assert!(is_idle(&long, &in_force(LivenessTimeouts::default())));
         assert!(!is_idle(&long, &in_force(long)));
-        assert!(!is_idle(&Windows::default(), &in_force(long)));
+        assert!(!is_idle(&LivenessTimeouts::default(), &in_force(long)));
     }
 }

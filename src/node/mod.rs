@@ -25,7 +25,7 @@ use tokio::{task::JoinHandle, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{info, warn};
 
-use self::{access::identity::Identity, base::Base, connection_limits::Bounds, ports::Ports};
+use self::{access::identity::Identity, base::Base, connection_limits::ConnectionLimits, ports::Ports};
 use crate::{
     api,
     cache::{self, Cache},
@@ -136,7 +136,7 @@ pub async fn run(
     access::identity::refuse_old_format(&config.data_dir)?;
     let started = std::time::SystemTime::now();
     let metrics = std::sync::Arc::new(move || metrics() + &process_metrics::render(started));
-    let bounds = Bounds::find(config.api.max_connections)?;
+    let bounds = ConnectionLimits::find(config.api.max_connections)?;
     let ports = Ports::bind(&config).await?;
     let program = engines::adoption::program(&config.adoption)?;
     let identity = Identity::find(&config).await?;

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     api::PeerQueries,
     control::EngineTrips,
-    model::{ContainerId, ManagerId, Millis, Neighbours, RoundTrip, SampleHistory},
-    peers::{Answers, Lane, Peers, Question, QuestionId},
-    session::{Roster, Samples, Streams},
+    model::{ContainerId, ManagerId, Neighbours, RoundTrip, SampleHistory, Timestamp},
+    peers::{ConnectionKind, PeerRequest, PeerResponses, Peers, QuestionId},
+    session::{Samples, SessionRegistry, Streams},
 };
 
 /// For each manager to answer, a connection included.
@@ -18,21 +18,21 @@ const ANSWER: Duration = Duration::from_secs(1);
 
 /// The samples that a manager holds of a container, from a moment on.
 #[derive(Debug, Serialize, Deserialize)]
-struct AskSamples {
+struct SamplesRequest {
     container: ContainerId,
-    since: Millis,
+    since: Timestamp,
 }
 
-impl Question for AskSamples {
+impl PeerRequest for SamplesRequest {
     const ID: QuestionId = QuestionId(51);
     type Answer = SampleHistory;
 }
 
 /// What a manager sees of its neighbours.
 #[derive(Debug, Serialize, Deserialize)]
-struct AskNeighbours;
+struct NeighboursRequest;
 
-impl Question for AskNeighbours {
+impl PeerRequest for NeighboursRequest {
     const ID: QuestionId = QuestionId(52);
     type Answer = Neighbours;
 }
@@ -41,7 +41,7 @@ impl Question for AskNeighbours {
 #[derive(Debug)]
 pub(super) struct Local {
     pub samples: Arc<Samples>,
-    pub roster: Arc<Roster>,
+    pub roster: Arc<SessionRegistry>,
     pub streams: Arc<Streams>,
     pub engines: Arc<EngineTrips>,
     peers: Peers,
@@ -50,7 +50,7 @@ pub(super) struct Local {
 impl Local {
     /// From here on other managers are answered.
     pub fn start(peers: Peers) -> Arc<Self> {
-        let roster = Arc::<Roster>::default();
+        let roster = Arc::<SessionRegistry>::default();
         let local = Arc::new(Self {
             samples: Arc::default(),
             streams: Streams::start(roster.clone(), peers.clone()),
@@ -58,12 +58,14 @@ impl Local {
             engines: Arc::default(),
             peers: peers.clone(),
         });
-        peers.answer(Lane::FORWARD, &local, |local, _, ask: AskSamples| async move {
+        peers.answer(ConnectionKind::FORWARD, &local, |local, _, ask: SamplesRequest| async move {
             Ok(local.samples.history(ask.container, ask.since))
         });
-        peers.answer(Lane::FORWARD, &local, |local, _, AskNeighbours| async move {
-            Ok(local.neighbours_here())
-        });
+        peers.answer(
+            ConnectionKind::FORWARD,
+            &local,
+            |local, _, NeighboursRequest| async move { Ok(local.neighbours_here()) },
+        );
         local
     }
 }
@@ -73,9 +75,9 @@ impl PeerQueries for Local {
         &self,
         managers: BTreeSet<ManagerId>,
         container: ContainerId,
-        since: Millis,
-    ) -> BoxFuture<'_, Answers<SampleHistory>> {
-        let (me, question) = (self.peers.me().id, AskSamples { container, since });
+        since: Timestamp,
+    ) -> BoxFuture<'_, PeerResponses<SampleHistory>> {
+        let (me, question) = (self.peers.me().id, SamplesRequest { container, since });
         async move {
             let others = managers.iter().copied().filter(|id| *id != me);
             let mut answers = self.peers.ask_each(others, &question, ANSWER).await;
@@ -101,7 +103,7 @@ impl PeerQueries for Local {
         }
     }
 
-    fn neighbours_of_others(&self) -> BoxFuture<'_, Answers<Neighbours>> {
-        self.peers.ask_others(&AskNeighbours, ANSWER).boxed()
+    fn neighbours_of_others(&self) -> BoxFuture<'_, PeerResponses<Neighbours>> {
+        self.peers.ask_others(&NeighboursRequest, ANSWER).boxed()
     }
 }

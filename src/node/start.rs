@@ -10,7 +10,7 @@ use super::{NodeError, access::first_tokens, base::Base, engines::adoption, live
 use crate::{
     api,
     cache::{self, Cache},
-    command::EngineAnswer,
+    command::LocateResult,
     config::{Address, ApiConfig},
     control::{self, Controller, adopt::Program},
     engine::ProofError,
@@ -99,13 +99,13 @@ impl Base {
             let engines = engines.clone();
             let asking = async move {
                 let Some(engine) = known else {
-                    return EngineAnswer::Unknown("the container's engine is no longer watched".into());
+                    return LocateResult::Unknown("the container's engine is no longer watched".into());
                 };
                 let endpoint = engines.to(&engine);
                 match engines.prove(&endpoint, &place.container, &proof).await {
-                    Ok(()) => EngineAnswer::There,
-                    Err(error @ ProofError::Missing(_)) => EngineAnswer::Missing(error.to_string()),
-                    Err(error @ ProofError::Unknown(_)) => EngineAnswer::Unknown(error.to_string()),
+                    Ok(()) => LocateResult::There,
+                    Err(error @ ProofError::Missing(_)) => LocateResult::Missing(error.to_string()),
+                    Err(error @ ProofError::Unknown(_)) => LocateResult::Unknown(error.to_string()),
                 }
             };
             asking.boxed()

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{
     hello::{Hello, Welcome},
-    request::{Answered, Asked},
+    request::{RequestFrame, ResponseFrame},
     *,
 };
 use crate::model::golden::stays;
@@ -13,7 +13,7 @@ use crate::model::golden::stays;
 fn frames_between_managers_stay_as_they_were_written() {
     stays(
         "peers/golden/hello.txt",
-        [("hello", Hello::sample(Lane::FORWARD))],
+        [("hello", Hello::sample(ConnectionKind::FORWARD))],
     );
     let welcomes = [
         Welcome::Open {
@@ -26,7 +26,7 @@ fn frames_between_managers_stay_as_they_were_written() {
         "peers/golden/welcome.txt",
         ["open", "refused"].into_iter().zip(welcomes),
     );
-    let asked = Asked {
+    let asked = RequestFrame {
         number: 300,
         id: QuestionId(14),
         body: Bytes::from_static(&[1, 2]),
@@ -35,9 +35,9 @@ fn frames_between_managers_stay_as_they_were_written() {
     };
     stays("peers/golden/asked.txt", [("asked", asked)]);
     let answers = [
-        Answered::Done(Bytes::from_static(&[3])),
-        Answered::Refused("why".into()),
-        Answered::Lost("why".into()),
+        ResponseFrame::Done(Bytes::from_static(&[3])),
+        ResponseFrame::Refused("why".into()),
+        ResponseFrame::Lost("why".into()),
     ];
     let names = ["done", "refused", "lost"];
     stays("peers/golden/answered.txt", names.into_iter().zip(answers));

@@ -10,7 +10,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::{BoxedStream, Dial, Me, Members, Standing, io_error};
+use super::{BoxedStream, Dial, LocalNode, Members, MembershipStatus, io_error};
 use crate::{
     model::{ManagerId, Mismatch, PeerInfo, Versions},
     wire,
@@ -25,9 +25,9 @@ const MAX_WELCOME: usize = 4096;
 
 /// What a connection is for. Numbers are added and never used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Lane(u8);
+pub struct ConnectionKind(u8);
 
-impl Lane {
+impl ConnectionKind {
     /// Pipelined log entries; nothing else.
     pub const APPEND: Self = Self(0);
     /// Heartbeats, votes, handing over leadership.
@@ -63,13 +63,13 @@ pub struct Hello {
     from: ManagerId,
     incarnation: u64,
     to: ManagerId,
-    lane: Lane,
+    lane: ConnectionKind,
 }
 
 #[cfg(any(feature = "fuzzing", test))]
 impl Hello {
     /// One of manager 1 to manager 3.
-    pub fn sample(lane: Lane) -> Self {
+    pub fn sample(lane: ConnectionKind) -> Self {
         Self {
             versions: Versions::only(1),
             from: 1,
@@ -101,7 +101,7 @@ pub enum Welcome {
 #[derive(Clone)]
 pub(super) struct Dialer {
     pub dial: Arc<dyn Dial>,
-    pub me: Me,
+    pub me: LocalNode,
     /// Weak, as consensus holds the peers itself.
     members: Arc<OnceLock<Weak<dyn Members>>>,
 }
@@ -115,7 +115,7 @@ impl fmt::Debug for Dialer {
 }
 
 impl Dialer {
-    pub fn new(dial: Arc<dyn Dial>, me: Me) -> Self {
+    pub fn new(dial: Arc<dyn Dial>, me: LocalNode) -> Self {
         let members = Arc::default();
         Self { dial, me, members }
     }
@@ -133,7 +133,7 @@ impl Dialer {
     /// Connects, says hello and checks who answers; gives that one's incarnation too.
     pub async fn open(
         &self,
-        lane: Lane,
+        lane: ConnectionKind,
         target: ManagerId,
         info: &PeerInfo,
         expected: Option<u64>,
@@ -145,13 +145,13 @@ impl Dialer {
 
     async fn shake_hands(
         &self,
-        lane: Lane,
+        lane: ConnectionKind,
         target: ManagerId,
         info: &PeerInfo,
         expected: Option<u64>,
     ) -> io::Result<(BoxedStream, u64)> {
         // Who comes in knows addresses only.
-        let who = (lane != Lane::JOIN).then_some(target);
+        let who = (lane != ConnectionKind::JOIN).then_some(target);
         let mut stream = self.dial.dial(info.peer.clone(), who).await?;
         let spoken = spoken(self.members().as_deref());
         let hello = Hello {
@@ -199,14 +199,14 @@ fn spoken(members: Option<&dyn Members>) -> Versions {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Caller {
     pub from: ManagerId,
-    pub lane: Lane,
+    pub lane: ConnectionKind,
 }
 
 /// Reads the hello of a manager whose certificate was issued for `authenticated`, and answers it. `None`
 /// when the connection is not to be served.
 pub(super) async fn receive(
     stream: &mut BoxedStream,
-    me: Me,
+    me: LocalNode,
     members: Option<&dyn Members>,
     authenticated: ManagerId,
 ) -> Option<Caller> {
@@ -244,8 +244,8 @@ pub(super) async fn receive(
 /// of questions, which has to do without.
 async fn is_one_of(members: Option<&dyn Members>, Hello { from, lane, .. }: &Hello) -> bool {
     match members {
-        Some(members) if !matches!(*lane, Lane::JOIN | Lane::FORWARD) => {
-            members.standing(*from) == Standing::Unformed || members.is_vouched_for(*from).await
+        Some(members) if !matches!(*lane, ConnectionKind::JOIN | ConnectionKind::FORWARD) => {
+            members.standing(*from) == MembershipStatus::Unformed || members.is_vouched_for(*from).await
         }
         _ => true,
     }
@@ -257,7 +257,7 @@ fn no_member(id: ManagerId) -> String {
 
 /// The version to speak, or why this connection must not be served.
 fn check(
-    me: Me,
+    me: LocalNode,
     members: Option<&dyn Members>,
     hello: &Hello,
     authenticated: ManagerId,
@@ -282,21 +282,25 @@ fn check(
     }
     // One that comes in knows addresses only: whoever has the place of a removed manager by now can
     // tell it where it stands, and let it in.
-    if to != me.id && lane != Lane::JOIN {
+    if to != me.id && lane != ConnectionKind::JOIN {
         return Err(format!(
             "this is manager {}, not {to}: check the peer addresses",
             me.id
         ));
     }
-    match members.map_or(Standing::Unformed, |members| members.standing(from)) {
-        Standing::Member { incarnation } if incarnation != hello.incarnation && lane != Lane::JOIN => {
+    match members.map_or(MembershipStatus::Unformed, |members| members.standing(from)) {
+        MembershipStatus::Member { incarnation }
+            if incarnation != hello.incarnation && lane != ConnectionKind::JOIN =>
+        {
             Err(format!(
                 "manager {from} is registered with a different data directory: its data was lost, so it cannot \
                  rejoin under the same id; remove it and join it as a new manager"
             ))
         }
-        Standing::Removed if lane != Lane::JOIN => Err(no_member(from)),
-        Standing::Stranger if lane != Lane::JOIN && !lane.serves_later_ones() => Err(no_member(from)),
+        MembershipStatus::Removed if lane != ConnectionKind::JOIN => Err(no_member(from)),
+        MembershipStatus::Stranger if lane != ConnectionKind::JOIN && !lane.serves_later_ones() => {
+            Err(no_member(from))
+        }
         _ => Ok(version),
     }
 }

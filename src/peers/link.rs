@@ -2,8 +2,8 @@
 //!
 //! A link is one task that owns the connection. It dials when there is something to ask, writes all
 //! that waits in one go, and hands answers to whoever asked. What matters to callers is the
-//! difference between [`AskError::NotSent`] and [`AskError::Refused`], after which asking again is safe, and
-//! [`AskError::Lost`], after which the other side may or may not have acted.
+//! difference between [`RequestError::NotSent`] and [`RequestError::Refused`], after which asking again is safe, and
+//! [`RequestError::Lost`], after which the other side may or may not have acted.
 
 use std::{
     collections::{HashMap, hash_map::DefaultHasher},
@@ -26,9 +26,9 @@ use tokio::{
 };
 
 use super::{
-    AskError, BoxedStream, Channel, Lane, MAX_FRAME_BYTES, Question, QuestionId,
+    BoxedStream, Channel, ConnectionKind, MAX_FRAME_BYTES, PeerRequest, QuestionId, RequestError,
     hello::Dialer,
-    request::{Answered, Asked, Look, decode, encode},
+    request::{Ping, RequestFrame, ResponseFrame, decode, encode},
 };
 use crate::{
     model::{ManagerId, Member, whole_millis},
@@ -49,7 +49,7 @@ const TELLING: Duration = Duration::from_millis(400);
 /// Room in a frame for what is not the question itself, in bytes.
 const FRAME_HEAD: usize = 64;
 
-type Outcome = Result<Bytes, AskError>;
+type Outcome = Result<Bytes, RequestError>;
 
 struct Call {
     id: QuestionId,
@@ -88,7 +88,7 @@ impl Drop for Link {
 
 impl Link {
     /// A link that dials when it is first used. `expected` is the incarnation the target must have.
-    pub(super) fn new(dialer: Dialer, lane: Lane, target: ManagerId, member: Member) -> Self {
+    pub(super) fn new(dialer: Dialer, lane: ConnectionKind, target: ManagerId, member: Member) -> Self {
         let (calls, queue) = mpsc::channel(QUEUE);
         let reset = Arc::new(Notify::new());
         let received = Arc::new(AtomicU64::new(0));
@@ -115,7 +115,7 @@ impl Link {
     pub async fn look(&self, limit: Duration) {
         let connected = self.received.load(Ordering::Relaxed) > 0;
         let began = Instant::now();
-        let answer = self.ask(&Look, limit).await;
+        let answer = self.ask(&Ping, limit).await;
         // One that does not answer may come back with another program.
         let version = answer.as_ref().map_or(0, |versions| versions.highest());
         self.version.store(version, Ordering::Relaxed);
@@ -144,17 +144,21 @@ impl Link {
     /// Asks, and waits at most `limit` for the answer.
     ///
     /// # Errors
-    /// [`AskError`].
-    pub async fn ask<Q: Question>(&self, question: &Q, limit: Duration) -> Result<Q::Answer, AskError> {
-        let body = encode(question).map_err(AskError::NotSent)?;
+    /// [`RequestError`].
+    pub async fn ask<Q: PeerRequest>(
+        &self,
+        question: &Q,
+        limit: Duration,
+    ) -> Result<Q::Answer, RequestError> {
+        let body = encode(question).map_err(RequestError::NotSent)?;
         if body.len() > MAX_FRAME_BYTES - FRAME_HEAD {
-            return Err(AskError::NotSent(format!(
+            return Err(RequestError::NotSent(format!(
                 "the request of {} bytes exceeds the frame size limit between managers",
                 body.len()
             )));
         }
         let answer = self.call(Q::ID, body, limit).await?;
-        decode(&answer).map_err(|error| AskError::Lost(format!("cannot decode the reply: {error}")))
+        decode(&answer).map_err(|error| RequestError::Lost(format!("cannot decode the reply: {error}")))
     }
 
     async fn call(&self, id: QuestionId, body: Bytes, limit: Duration) -> Outcome {
@@ -167,17 +171,17 @@ impl Link {
                 until: Instant::now() + limit,
                 answer,
             })
-            .map_err(|_| AskError::NotSent("the send queue is full".into()))?;
+            .map_err(|_| RequestError::NotSent("the send queue is full".into()))?;
         match timeout(limit, wait).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(AskError::Lost("the connection closed".into())),
+            Ok(Err(_)) => Err(RequestError::Lost("the connection closed".into())),
             Err(_) => {
                 // Nothing at all came back meanwhile: the other side hangs or the network swallows.
                 // Start afresh, so that what is asked next does not wait behind it.
                 if limit >= TELLING && self.received.load(Ordering::Relaxed) == before {
                     self.reset.notify_one();
                 }
-                Err(AskError::Lost(format!("timed out after {limit:?}")))
+                Err(RequestError::Lost(format!("timed out after {limit:?}")))
             }
         }
     }
@@ -185,7 +189,7 @@ impl Link {
 
 struct Driver {
     dialer: Dialer,
-    lane: Lane,
+    lane: ConnectionKind,
     target: ManagerId,
     member: Member,
     reset: Arc<Notify>,
@@ -289,7 +293,7 @@ impl Connection {
         } = call;
         let number = self.next;
         self.next += 1;
-        let asked = Asked {
+        let asked = RequestFrame {
             number,
             id,
             body,
@@ -297,7 +301,7 @@ impl Connection {
             limit: whole_millis(until.saturating_duration_since(Instant::now())),
         };
         if let Err(error) = self.writer.push(&asked) {
-            let _ = answer.send(Err(AskError::NotSent(error.to_string())));
+            let _ = answer.send(Err(RequestError::NotSent(error.to_string())));
             return;
         }
         let refused = match lock(&self.waiting).as_mut() {
@@ -309,7 +313,7 @@ impl Connection {
         };
         if let Some(answer) = refused {
             // Encoded but the reader is gone; whether it would still leave is not known here.
-            let _ = answer.send(Err(AskError::Lost("the connection closed".into())));
+            let _ = answer.send(Err(RequestError::Lost("the connection closed".into())));
         }
     }
 }
@@ -317,7 +321,7 @@ impl Connection {
 fn refuse(first: Call, queue: &mut mpsc::Receiver<Call>, error: &io::Error) {
     let mut next = Some(first);
     while let Some(call) = next {
-        let _ = call.answer.send(Err(AskError::NotSent(error.to_string())));
+        let _ = call.answer.send(Err(RequestError::NotSent(error.to_string())));
         next = queue.try_recv().ok();
     }
 }
@@ -328,16 +332,16 @@ async fn receive(
     received: Arc<AtomicU64>,
 ) {
     let why = loop {
-        match reader.read::<(u64, Answered)>().await {
+        match reader.read::<(u64, ResponseFrame)>().await {
             Ok(Some((number, answered))) => {
                 received.fetch_add(1, Ordering::Relaxed);
                 let answer = lock(&waiting).as_mut().and_then(|w| w.remove(&number));
                 if let Some(answer) = answer {
                     // Whoever asked may have given up.
                     let _ = answer.send(match answered {
-                        Answered::Done(body) => Ok(body),
-                        Answered::Refused(why) => Err(AskError::Refused(why)),
-                        Answered::Lost(why) => Err(AskError::Lost(why)),
+                        ResponseFrame::Done(body) => Ok(body),
+                        ResponseFrame::Refused(why) => Err(RequestError::Refused(why)),
+                        ResponseFrame::Lost(why) => Err(RequestError::Lost(why)),
                     });
                 }
             }
@@ -352,7 +356,7 @@ async fn receive(
 fn end(waiting: &Waiting, why: &str) {
     let left = lock(waiting).take();
     for (_, answer) in left.into_iter().flatten() {
-        let _ = answer.send(Err(AskError::Lost(why.to_owned())));
+        let _ = answer.send(Err(RequestError::Lost(why.to_owned())));
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
 
 use futures::{StreamExt, stream::FuturesUnordered};
 
-use super::{Lane, Link, hello::Dialer};
+use super::{ConnectionKind, Link, hello::Dialer};
 use crate::model::{ManagerId, Member};
 
 /// How often each link is looked at.
@@ -26,12 +26,12 @@ const SILENT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Links {
     dialer: Dialer,
-    lane: Lane,
+    lane: ConnectionKind,
     links: Mutex<BTreeMap<ManagerId, (Member, Arc<Link>)>>,
 }
 
 impl Links {
-    pub fn new(dialer: Dialer, lane: Lane) -> Self {
+    pub fn new(dialer: Dialer, lane: ConnectionKind) -> Self {
         Self {
             dialer,
             lane,

@@ -1,13 +1,13 @@
 //! Connections between managers, and the requests that managers send each other over them.
 //!
-//! Each connection has one purpose, its [`Lane`], so that a snapshot or a large batch never delays a heartbeat. A connection
+//! Each connection has one purpose, its [`ConnectionKind`], so that a snapshot or a large batch never delays a heartbeat. A connection
 //! starts with a hello message that identifies the calling manager, its data directory, the target manager and the supported
 //! protocol versions. Both sides reject a manager whose incarnation differs from the one in the membership: its data was
 //! wiped, including its earlier votes and acknowledgements.
 //!
 //! This module does not interpret the traffic. Other modules register their handlers with [`Peers`]:
 //!
-//! - A [`Question`] has a numeric id, a request type and a response type. Its handler is registered with [`Peers::answer`].
+//! - A [`PeerRequest`] has a numeric id, a request type and a response type. Its handler is registered with [`Peers::answer`].
 //!   A manager sends it to one other manager with [`Peers::ask`], to several with [`Peers::ask_each`], or to all others with
 //!   [`Peers::ask_others`]. Many requests share a connection, and each response is sent as soon as it is ready.
 //! - A connection can also be used as a raw byte stream, with [`Peers::take`] on one side and [`Peers::connect`] on the other.
@@ -15,6 +15,7 @@
 //! Outgoing streams come from a [`Dial`], and incoming ones are passed to [`Peers::serve`]. They are TLS over TCP in
 //! production, and can be any transport in a simulation. The membership comes from [`Members`], which consensus implements.
 
+mod deprecated;
 #[cfg(test)]
 mod golden_tests;
 mod hello;
@@ -36,12 +37,13 @@ use tokio::{
     time::Instant,
 };
 
-use self::{hello::Dialer, links::Links, request::Look, services::Services};
+pub use self::deprecated::*;
 pub use self::{
-    hello::Lane,
+    hello::ConnectionKind,
     link::Link,
-    request::{Answers, AskError, Question, QuestionId},
+    request::{PeerRequest, PeerResponses, QuestionId, RequestError},
 };
+use self::{hello::Dialer, links::Links, request::Ping, services::Services};
 use crate::{
     model::{ManagerId, Member, PeerInfo, ShutOut, Versions},
     wire::{FramedReader, FramedWriter, WireError},
@@ -50,7 +52,7 @@ use crate::{
 #[cfg(feature = "fuzzing")]
 pub use self::{
     hello::{Hello, Welcome},
-    request::{Answered, Asked},
+    request::{RequestFrame, ResponseFrame},
 };
 
 /// The largest frame between managers, in bytes: a batch of entries, each with a config of up to 256 KiB.
@@ -78,7 +80,7 @@ pub trait Dial: Debug + Send + Sync + 'static {
 
 /// What the membership here says of a manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
+pub enum MembershipStatus {
     /// There is no membership yet.
     Unformed,
     /// It is a member, with this data directory.
@@ -95,7 +97,7 @@ pub enum Standing {
 /// Who the managers are, as far as is known here.
 pub trait Members: Send + Sync + 'static {
     /// What the membership says of one.
-    fn standing(&self, id: ManagerId) -> Standing;
+    fn standing(&self, id: ManagerId) -> MembershipStatus;
     /// Whether it is a member, as far as others say where that is not certain here.
     fn is_vouched_for(&self, id: ManagerId) -> BoxFuture<'_, bool>;
     /// All of them but this one.
@@ -106,7 +108,7 @@ pub trait Members: Send + Sync + 'static {
 
 /// This manager's side of every connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Me {
+pub struct LocalNode {
     /// Its id.
     pub id: ManagerId,
     /// Its data directory's random number.
@@ -162,16 +164,16 @@ impl Debug for Peers {
 
 impl Peers {
     /// No connection is made before there is something to say.
-    pub fn new(dial: Arc<dyn Dial>, me: Me) -> Self {
+    pub fn new(dial: Arc<dyn Dial>, me: LocalNode) -> Self {
         let dialer = Dialer::new(dial, me);
         Self {
             shared: Arc::new(Shared {
-                control: Links::new(dialer.clone(), Lane::CONTROL),
-                forward: Links::new(dialer.clone(), Lane::FORWARD),
-                aside: Links::new(dialer.clone(), Lane::FORWARD),
-                blobs: Links::new(dialer.clone(), Lane::BLOBS),
-                blob_parts: Links::new(dialer.clone(), Lane::BLOB_PARTS),
-                hub: Links::new(dialer.clone(), Lane::HUB),
+                control: Links::new(dialer.clone(), ConnectionKind::CONTROL),
+                forward: Links::new(dialer.clone(), ConnectionKind::FORWARD),
+                aside: Links::new(dialer.clone(), ConnectionKind::FORWARD),
+                blobs: Links::new(dialer.clone(), ConnectionKind::BLOBS),
+                blob_parts: Links::new(dialer.clone(), ConnectionKind::BLOB_PARTS),
+                hub: Links::new(dialer.clone(), ConnectionKind::HUB),
                 dialer,
                 services: Services::default(),
                 began: Instant::now(),
@@ -180,7 +182,7 @@ impl Peers {
     }
 
     /// This manager.
-    pub fn me(&self) -> Me {
+    pub fn me(&self) -> LocalNode {
         self.shared.dialer.me
     }
 
@@ -204,7 +206,7 @@ impl Peers {
     }
 
     /// A connection of its own for questions to `target`.
-    pub fn link(&self, lane: Lane, target: ManagerId, member: Member) -> Link {
+    pub fn link(&self, lane: ConnectionKind, target: ManagerId, member: Member) -> Link {
         Link::new(self.shared.dialer.clone(), lane, target, member)
     }
 
@@ -212,7 +214,12 @@ impl Peers {
     ///
     /// # Errors
     /// When it can't be reached, refuses, or is another one.
-    pub async fn connect(&self, lane: Lane, target: ManagerId, member: &Member) -> io::Result<BoxedStream> {
+    pub async fn connect(
+        &self,
+        lane: ConnectionKind,
+        target: ManagerId,
+        member: &Member,
+    ) -> io::Result<BoxedStream> {
         let expected = Some(member.incarnation);
         let dialer = &self.shared.dialer;
         let opened = dialer.open(lane, target, &member.info, expected).await?;
@@ -224,7 +231,11 @@ impl Peers {
     /// # Errors
     /// When nobody answers there.
     pub async fn incarnation_at(&self, target: ManagerId, info: &PeerInfo) -> io::Result<u64> {
-        let opened = self.shared.dialer.open(Lane::JOIN, target, info, None).await?;
+        let opened = self
+            .shared
+            .dialer
+            .open(ConnectionKind::JOIN, target, info, None)
+            .await?;
         Ok(opened.1)
     }
 
@@ -236,13 +247,13 @@ impl Peers {
     /// Asks one other manager.
     ///
     /// # Errors
-    /// [`AskError`]: a manager that is not a member is not asked.
-    pub async fn ask<Q: Question>(
+    /// [`RequestError`]: a manager that is not a member is not asked.
+    pub async fn ask<Q: PeerRequest>(
         &self,
         target: ManagerId,
         question: &Q,
         limit: Duration,
-    ) -> Result<Q::Answer, AskError> {
+    ) -> Result<Q::Answer, RequestError> {
         self.ask_over(&self.shared.forward, target, question, limit).await
     }
 
@@ -250,46 +261,46 @@ impl Peers {
     /// time must not take the runners' heartbeats along.
     ///
     /// # Errors
-    /// [`AskError`].
-    pub async fn ask_aside<Q: Question>(
+    /// [`RequestError`].
+    pub async fn ask_aside<Q: PeerRequest>(
         &self,
         target: ManagerId,
         question: &Q,
         limit: Duration,
-    ) -> Result<Q::Answer, AskError> {
+    ) -> Result<Q::Answer, RequestError> {
         self.ask_over(&self.shared.aside, target, question, limit).await
     }
 
-    /// As [`Self::ask`], on [`Lane::BLOBS`], [`Lane::BLOB_PARTS`] or [`Lane::HUB`].
+    /// As [`Self::ask`], on [`ConnectionKind::BLOBS`], [`ConnectionKind::BLOB_PARTS`] or [`ConnectionKind::HUB`].
     ///
     /// # Errors
-    /// [`AskError`].
-    pub async fn ask_on<Q: Question>(
+    /// [`RequestError`].
+    pub async fn ask_on<Q: PeerRequest>(
         &self,
-        lane: Lane,
+        lane: ConnectionKind,
         target: ManagerId,
         question: &Q,
         limit: Duration,
-    ) -> Result<Q::Answer, AskError> {
+    ) -> Result<Q::Answer, RequestError> {
         let links = match lane {
-            Lane::BLOBS => &self.shared.blobs,
-            Lane::BLOB_PARTS => &self.shared.blob_parts,
-            Lane::HUB => &self.shared.hub,
+            ConnectionKind::BLOBS => &self.shared.blobs,
+            ConnectionKind::BLOB_PARTS => &self.shared.blob_parts,
+            ConnectionKind::HUB => &self.shared.hub,
             _ => &self.shared.forward,
         };
         self.ask_over(links, target, question, limit).await
     }
 
-    async fn ask_over<Q: Question>(
+    async fn ask_over<Q: PeerRequest>(
         &self,
         links: &Links,
         target: ManagerId,
         question: &Q,
         limit: Duration,
-    ) -> Result<Q::Answer, AskError> {
+    ) -> Result<Q::Answer, RequestError> {
         let others = self.others();
         let Some(member) = others.get(&target) else {
-            return Err(AskError::NotSent(format!(
+            return Err(RequestError::NotSent(format!(
                 "manager {target} is not one of the other members of this cluster"
             )));
         };
@@ -298,22 +309,26 @@ impl Peers {
     }
 
     /// Asks all other managers at once, each with the same time.
-    pub async fn ask_others<Q: Question + Sync>(&self, question: &Q, limit: Duration) -> Answers<Q::Answer> {
+    pub async fn ask_others<Q: PeerRequest + Sync>(
+        &self,
+        question: &Q,
+        limit: Duration,
+    ) -> PeerResponses<Q::Answer> {
         self.ask_each(self.others().into_keys(), question, limit).await
     }
 
     /// Asks some other managers at once, each with the same time.
-    pub async fn ask_each<Q: Question + Sync>(
+    pub async fn ask_each<Q: PeerRequest + Sync>(
         &self,
         targets: impl IntoIterator<Item = ManagerId>,
         question: &Q,
         limit: Duration,
-    ) -> Answers<Q::Answer> {
+    ) -> PeerResponses<Q::Answer> {
         let asked = targets.into_iter().map(async |id| {
             let answer = self.ask(id, question, limit).await;
             (id, answer)
         });
-        let mut answers = Answers::default();
+        let mut answers = PeerResponses::default();
         for (id, answer) in join_all(asked).await {
             match answer {
                 Ok(answer) => drop(answers.answered.insert(id, answer)),
@@ -331,11 +346,11 @@ impl Peers {
     /// An error is a refusal: it says that nothing was done, and why.
     pub fn answer<Q, T, F>(
         &self,
-        lane: Lane,
+        lane: ConnectionKind,
         owner: &Arc<T>,
         answer: impl Fn(Arc<T>, ManagerId, Q) -> F + Send + Sync + 'static,
     ) where
-        Q: Question,
+        Q: PeerRequest,
         T: Send + Sync + 'static,
         F: Future<Output = Result<Q::Answer, String>> + Send + 'static,
     {
@@ -345,7 +360,7 @@ impl Peers {
     /// Takes over the connections of other managers on `lane`, for as long as `owner` lives.
     pub fn take<T, F>(
         &self,
-        lane: Lane,
+        lane: ConnectionKind,
         owner: &Arc<T>,
         take: impl Fn(Arc<T>, ManagerId, BoxedStream) -> F + Send + Sync + 'static,
     ) where
@@ -368,8 +383,8 @@ impl Peers {
     }
 
     /// Asks all other managers what they speak.
-    pub async fn ask_versions(&self, limit: Duration) -> Answers<Versions> {
-        self.ask_others(&Look, limit).await
+    pub async fn ask_versions(&self, limit: Duration) -> PeerResponses<Versions> {
+        self.ask_others(&Ping, limit).await
     }
 
     /// Keeps the ways open that can't wait to be made, for ever.

@@ -23,7 +23,7 @@ impl fmt::Display for QuestionId {
 /// Something a manager asks another one.
 ///
 /// Numbers below 10 are of this module, below 50 of consensus, and from 50 on of what is built on it.
-pub trait Question: Serialize + DeserializeOwned + Send + 'static {
+pub trait PeerRequest: Serialize + DeserializeOwned + Send + 'static {
     /// Its number.
     const ID: QuestionId;
     /// What is answered.
@@ -32,16 +32,16 @@ pub trait Question: Serialize + DeserializeOwned + Send + 'static {
 
 /// Asks what the other side speaks, or only whether it answers. Every manager answers it on every lane of questions.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Look;
+pub(super) struct Ping;
 
-impl Question for Look {
+impl PeerRequest for Ping {
     const ID: QuestionId = QuestionId(0);
     type Answer = Versions;
 }
 
 /// Why there is no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum AskError {
+pub enum RequestError {
     /// The question never left: it certainly had no effect.
     #[error("not sent: {0}")]
     NotSent(String),
@@ -55,14 +55,14 @@ pub enum AskError {
 
 /// What all other managers answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answers<T> {
+pub struct PeerResponses<T> {
     /// By each manager that answered.
     pub answered: BTreeMap<ManagerId, T>,
     /// Who did not answer in time, or refused to.
     pub unanswered: Vec<ManagerId>,
 }
 
-impl<T> Default for Answers<T> {
+impl<T> Default for PeerResponses<T> {
     fn default() -> Self {
         Self {
             answered: BTreeMap::new(),
@@ -73,7 +73,7 @@ impl<T> Default for Answers<T> {
 
 /// A question on its way.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Asked {
+pub struct RequestFrame {
     /// Tells the answers of a connection apart.
     pub number: u64,
     /// Which question.
@@ -88,7 +88,7 @@ pub struct Asked {
 
 /// What comes back, after the number of the question. Variants are only added.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Answered {
+pub enum ResponseFrame {
     /// The answer in its own form.
     Done(Bytes),
     /// Nothing was done, and why.

@@ -10,9 +10,9 @@ use tokio::{
 use tracing::{debug, warn};
 
 use super::{
-    BoxedStream, Channel, Lane, Peers, Standing,
+    BoxedStream, Channel, ConnectionKind, MembershipStatus, Peers,
     hello::{self, Caller},
-    request::{Answered, Asked},
+    request::{RequestFrame, ResponseFrame},
     transit::Transit,
 };
 use crate::{
@@ -62,8 +62,8 @@ impl Peers {
     /// Returns once the other end of a connection was removed from the cluster. Where managers join it may ask why.
     async fn dismissed(&self, caller: Caller) {
         let is_removed = || {
-            let members = self.members().filter(|_| caller.lane != Lane::JOIN);
-            members.is_some_and(|members| members.standing(caller.from) == Standing::Removed)
+            let members = self.members().filter(|_| caller.lane != ConnectionKind::JOIN);
+            members.is_some_and(|members| members.standing(caller.from) == MembershipStatus::Removed)
         };
         // All connections look at the same moments, which wakes an idle manager once for all of them.
         let mut looks = interval_at(self.shared.began, LOOK_EVERY);
@@ -87,7 +87,7 @@ impl Peers {
         loop {
             while working.try_join_next().is_some() {}
             let frame = tokio::select! {
-                frame = timeout(IDLE, reader.read::<Asked>()) => frame,
+                frame = timeout(IDLE, reader.read::<RequestFrame>()) => frame,
                 _ = &mut writing => return,
                 () = &mut dismissed => {
                     // It may have asked for its removal itself, and is told what came of it.
@@ -98,7 +98,7 @@ impl Peers {
                     break;
                 }
             };
-            let Asked {
+            let RequestFrame {
                 number,
                 id,
                 body,
@@ -117,10 +117,10 @@ impl Peers {
                 break;
             };
             let delay = transit.delay(sent);
-            if caller.lane == Lane::FORWARD && delay > Duration::from_millis(limit) + LATE {
+            if caller.lane == ConnectionKind::FORWARD && delay > Duration::from_millis(limit) + LATE {
                 debug!(peer = caller.from, %id, ?delay, "a request arrived too late");
                 let why = format!("the request arrived too late, after {delay:?} in transit");
-                let _ = done.send((number, Answered::Refused(why))).await;
+                let _ = done.send((number, ResponseFrame::Refused(why))).await;
                 // If it was a clock that stood still, as in suspend, all that follows would look late, too. With the next
                 // connection both clocks begin anew.
                 working.shutdown().await;
@@ -140,7 +140,7 @@ impl Peers {
     }
 }
 
-async fn write_answers<W>(mut writer: FramedWriter<W>, mut answers: mpsc::Receiver<(u64, Answered)>)
+async fn write_answers<W>(mut writer: FramedWriter<W>, mut answers: mpsc::Receiver<(u64, ResponseFrame)>)
 where
     W: tokio::io::AsyncWrite + Unpin,
 {
@@ -148,7 +148,7 @@ where
         let mut next = Some(first);
         while let Some((number, answer)) = next {
             let pushed = writer.push(&(number, &answer)).or_else(|error| {
-                let lost = Answered::Lost(format!("cannot send the response: {error}"));
+                let lost = ResponseFrame::Lost(format!("cannot send the response: {error}"));
                 writer.push(&(number, lost))
             });
             if pushed.is_err() {

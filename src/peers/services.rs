@@ -9,18 +9,18 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 
 use super::{
-    BoxedStream, Lane, Question, QuestionId,
-    request::{Answered, Look, decode, encode},
+    BoxedStream, ConnectionKind, PeerRequest, QuestionId,
+    request::{Ping, ResponseFrame, decode, encode},
 };
 use crate::model::{ManagerId, Versions};
 
-type Answer = Arc<dyn Fn(ManagerId, Bytes) -> BoxFuture<'static, Answered> + Send + Sync>;
+type Answer = Arc<dyn Fn(ManagerId, Bytes) -> BoxFuture<'static, ResponseFrame> + Send + Sync>;
 type Take = Arc<dyn Fn(ManagerId, BoxedStream) -> BoxFuture<'static, ()> + Send + Sync>;
 
 #[derive(Default)]
 struct Registered {
-    answers: BTreeMap<(Lane, QuestionId), Answer>,
-    takers: BTreeMap<Lane, Take>,
+    answers: BTreeMap<(ConnectionKind, QuestionId), Answer>,
+    takers: BTreeMap<ConnectionKind, Take>,
 }
 
 /// What was registered. Whoever registered something is held weakly: it may hold the peers itself.
@@ -32,11 +32,11 @@ pub(super) struct Services {
 impl Services {
     pub fn answer<Q, T, F>(
         &self,
-        lane: Lane,
+        lane: ConnectionKind,
         owner: &Arc<T>,
         answer: impl Fn(Arc<T>, ManagerId, Q) -> F + Send + Sync + 'static,
     ) where
-        Q: Question,
+        Q: PeerRequest,
         T: Send + Sync + 'static,
         F: Future<Output = Result<Q::Answer, String>> + Send + 'static,
     {
@@ -52,9 +52,9 @@ impl Services {
                     Err(why) => Err(why),
                 };
                 match answered.map(|answer| encode(&answer)) {
-                    Ok(Ok(body)) => Answered::Done(body),
-                    Ok(Err(why)) => Answered::Lost(why),
-                    Err(why) => Answered::Refused(why),
+                    Ok(Ok(body)) => ResponseFrame::Done(body),
+                    Ok(Err(why)) => ResponseFrame::Lost(why),
+                    Err(why) => ResponseFrame::Refused(why),
                 }
             }
             .boxed()
@@ -65,7 +65,7 @@ impl Services {
 
     pub fn take<T, F>(
         &self,
-        lane: Lane,
+        lane: ConnectionKind,
         owner: &Arc<T>,
         take: impl Fn(Arc<T>, ManagerId, BoxedStream) -> F + Send + Sync + 'static,
     ) where
@@ -81,25 +81,27 @@ impl Services {
     }
 
     /// Who takes the connections of a lane, if it is not one of questions.
-    pub fn taker(&self, lane: Lane) -> Option<Take> {
+    pub fn taker(&self, lane: ConnectionKind) -> Option<Take> {
         self.read().takers.get(&lane).cloned()
     }
 
     /// Answers a question that came on `lane`.
     pub fn serve(
         &self,
-        lane: Lane,
+        lane: ConnectionKind,
         from: ManagerId,
         id: QuestionId,
         body: Bytes,
-    ) -> BoxFuture<'static, Answered> {
-        if id == Look::ID {
-            let answer = encode(&Versions::of_managers()).map_or_else(Answered::Lost, Answered::Done);
+    ) -> BoxFuture<'static, ResponseFrame> {
+        if id == Ping::ID {
+            let answer =
+                encode(&Versions::of_managers()).map_or_else(ResponseFrame::Lost, ResponseFrame::Done);
             return futures::future::ready(answer).boxed();
         }
         let Some(answer) = self.read().answers.get(&(lane, id)).cloned() else {
             // An older program than the one that asks, or one that has not started everything yet.
-            let refused = Answered::Refused(format!("this manager does not handle {id} on this connection"));
+            let refused =
+                ResponseFrame::Refused(format!("this manager does not handle {id} on this connection"));
             return futures::future::ready(refused).boxed();
         };
         answer(from, body)

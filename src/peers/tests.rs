@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{io::AsyncReadExt, io::AsyncWriteExt, task::JoinSet};
 
 use super::{
-    request::{Answered, Asked},
+    request::{RequestFrame, ResponseFrame},
     *,
 };
 
@@ -18,7 +18,7 @@ const SOON: Duration = Duration::from_secs(5);
 #[derive(Debug, Serialize, Deserialize)]
 struct Double(u64);
 
-impl Question for Double {
+impl PeerRequest for Double {
     const ID: QuestionId = QuestionId(200);
     type Answer = u64;
 }
@@ -27,7 +27,7 @@ impl Question for Double {
 #[derive(Debug, Serialize, Deserialize)]
 struct Newer;
 
-impl Question for Newer {
+impl PeerRequest for Newer {
     const ID: QuestionId = QuestionId(201);
     type Answer = ();
 }
@@ -80,14 +80,14 @@ struct Known {
 }
 
 impl Members for Known {
-    fn standing(&self, id: ManagerId) -> Standing {
+    fn standing(&self, id: ManagerId) -> MembershipStatus {
         if self.removed.load(Ordering::Relaxed) == id {
-            Standing::Removed
+            MembershipStatus::Removed
         } else if self.ids.contains(&id) {
             let incarnation = member(id).incarnation;
-            Standing::Member { incarnation }
+            MembershipStatus::Member { incarnation }
         } else {
-            Standing::Stranger
+            MembershipStatus::Stranger
         }
     }
 
@@ -119,7 +119,7 @@ fn start(net: &Net, id: ManagerId, ids: &[ManagerId]) -> Manager {
         net: net.clone(),
         me: id,
     };
-    let peers = Peers::new(Arc::new(dial), Me { id, incarnation });
+    let peers = Peers::new(Arc::new(dial), LocalNode { id, incarnation });
     let known = Arc::new(Known {
         me: id,
         ids: ids.iter().copied().collect(),
@@ -127,14 +127,18 @@ fn start(net: &Net, id: ManagerId, ids: &[ManagerId]) -> Manager {
     });
     peers.set_members(&known);
     let doubled = Arc::new(AtomicU64::new(0));
-    peers.answer(Lane::FORWARD, &doubled, |doubled, _, Double(number)| async move {
-        doubled.fetch_add(1, Ordering::Relaxed);
-        // Answers come in another order than questions.
-        if number % 2 == 0 {
-            tokio::task::yield_now().await;
-        }
-        number.checked_mul(2).ok_or_else(|| "too large".to_owned())
-    });
+    peers.answer(
+        ConnectionKind::FORWARD,
+        &doubled,
+        |doubled, _, Double(number)| async move {
+            doubled.fetch_add(1, Ordering::Relaxed);
+            // Answers come in another order than questions.
+            if number % 2 == 0 {
+                tokio::task::yield_now().await;
+            }
+            number.checked_mul(2).ok_or_else(|| "too large".to_owned())
+        },
+    );
     net.0.lock().unwrap().insert(info.peer, peers.clone());
     Manager {
         peers,
@@ -188,11 +192,11 @@ async fn a_refusal_says_why_and_the_connection_goes_on() {
     let net = Net::default();
     let managers = three(&net);
     let refused = managers[0].peers.ask(2, &Double(u64::MAX), SOON).await;
-    assert_eq!(refused, Err(AskError::Refused("too large".into())));
+    assert_eq!(refused, Err(RequestError::Refused("too large".into())));
     // An older manager knows fewer questions.
     let unknown = managers[0].peers.ask(2, &Newer, SOON).await;
     assert!(
-        matches!(&unknown, Err(AskError::Refused(why)) if why.contains("request type 201")),
+        matches!(&unknown, Err(RequestError::Refused(why)) if why.contains("request type 201")),
         "{unknown:?}"
     );
     // What is answered on one lane is not answered on another.
@@ -201,7 +205,10 @@ async fn a_refusal_says_why_and_the_connection_goes_on() {
         .control(2, &member(2))
         .ask(&Double(1), SOON)
         .await;
-    assert!(matches!(other_lane, Err(AskError::Refused(_))), "{other_lane:?}");
+    assert!(
+        matches!(other_lane, Err(RequestError::Refused(_))),
+        "{other_lane:?}"
+    );
     assert_eq!(managers[0].peers.ask(2, &Double(3), SOON).await, Ok(6));
 }
 
@@ -217,7 +224,10 @@ async fn nothing_is_answered_once_its_owner_is_gone() {
     } = gone;
     drop(doubled);
     let answer = managers[0].peers.ask(2, &Double(3), SOON).await;
-    assert_eq!(answer, Err(AskError::Refused("this manager is stopping".into())));
+    assert_eq!(
+        answer,
+        Err(RequestError::Refused("this manager is stopping".into()))
+    );
 }
 
 #[tokio::test]
@@ -225,15 +235,15 @@ async fn who_is_no_member_or_has_lost_its_data_gets_no_answer() {
     let net = Net::default();
     let managers = three(&net);
     let asked = managers[0].peers.ask(9, &Double(1), SOON).await;
-    assert!(matches!(asked, Err(AskError::NotSent(_))), "{asked:?}");
+    assert!(matches!(asked, Err(RequestError::NotSent(_))), "{asked:?}");
     // It believes to be a member.
     let stranger = start(&net, 4, &[1, 2, 3, 4]);
     let refused = stranger.peers.ask(2, &Double(1), SOON).await;
     assert!(
-        matches!(&refused, Err(AskError::NotSent(why)) if why.contains("manager 4 is not a member")),
+        matches!(&refused, Err(RequestError::NotSent(why)) if why.contains("manager 4 is not a member")),
         "{refused:?}"
     );
-    let me = Me {
+    let me = LocalNode {
         id: 3,
         incarnation: 99,
     };
@@ -242,10 +252,10 @@ async fn who_is_no_member_or_has_lost_its_data_gets_no_answer() {
         me: 3,
     };
     let wiped = Peers::new(Arc::new(dial), me);
-    let link = wiped.link(Lane::FORWARD, 2, member(2));
+    let link = wiped.link(ConnectionKind::FORWARD, 2, member(2));
     let refused = link.ask(&Double(1), SOON).await;
     assert!(
-        matches!(&refused, Err(AskError::NotSent(why)) if why.contains("its data was lost")),
+        matches!(&refused, Err(RequestError::NotSent(why)) if why.contains("its data was lost")),
         "{refused:?}"
     );
     assert_eq!(managers[1].doubled.load(Ordering::Relaxed), 0);
@@ -259,11 +269,21 @@ async fn only_who_is_vouched_for_speaks_to_raft_before_it_is_known() {
     for (id, is_let_in) in [(LATER, true), (5, false)] {
         let unknown = start(&net, id, &[1, 2, 3, id]);
         let to_second = async |lane| unknown.peers.connect(lane, 2, &member(2)).await.is_ok();
-        for lane in [Lane::APPEND, Lane::CONTROL, Lane::SNAPSHOT] {
+        for lane in [
+            ConnectionKind::APPEND,
+            ConnectionKind::CONTROL,
+            ConnectionKind::SNAPSHOT,
+        ] {
             assert_eq!(to_second(lane).await, is_let_in, "manager {id} on {lane:?}");
         }
-        assert!(!to_second(Lane::FORWARD).await, "manager {id} asks for effects");
-        assert!(to_second(Lane::JOIN).await, "manager {id} is told nothing");
+        assert!(
+            !to_second(ConnectionKind::FORWARD).await,
+            "manager {id} asks for effects"
+        );
+        assert!(
+            to_second(ConnectionKind::JOIN).await,
+            "manager {id} is told nothing"
+        );
     }
     drop(managers);
 }
@@ -275,7 +295,12 @@ async fn who_is_behind_asks_before_it_listens_to_a_former_manager() {
     let _behind = start(&net, 2, &[1, 2, FORMER]);
     for (id, is_let_in) in [(1, true), (FORMER, false)] {
         let other = start(&net, id, &[1, 2, FORMER]);
-        for lane in [Lane::APPEND, Lane::CONTROL, Lane::SNAPSHOT, Lane::STREAMS] {
+        for lane in [
+            ConnectionKind::APPEND,
+            ConnectionKind::CONTROL,
+            ConnectionKind::SNAPSHOT,
+            ConnectionKind::STREAMS,
+        ] {
             let opened = other.peers.connect(lane, 2, &member(2)).await;
             assert_eq!(opened.is_ok(), is_let_in, "manager {id} on {lane:?}");
         }
@@ -287,7 +312,7 @@ async fn the_connections_of_a_manager_end_with_its_membership() {
     let net = Net::default();
     let managers = three(&net);
     let mut open = Vec::new();
-    for lane in [Lane::CONTROL, Lane::FORWARD] {
+    for lane in [ConnectionKind::CONTROL, ConnectionKind::FORWARD] {
         let stream = managers[2].peers.connect(lane, 2, &member(2)).await;
         open.push(stream.unwrap());
     }
@@ -296,7 +321,10 @@ async fn the_connections_of_a_manager_end_with_its_membership() {
         let closed = tokio::time::timeout(SOON, stream.read_u8()).await;
         assert!(closed.unwrap().is_err(), "it is served");
     }
-    let again = managers[2].peers.connect(Lane::CONTROL, 2, &member(2)).await;
+    let again = managers[2]
+        .peers
+        .connect(ConnectionKind::CONTROL, 2, &member(2))
+        .await;
     assert!(again.is_err(), "it is let in again");
 }
 
@@ -304,7 +332,7 @@ async fn the_connections_of_a_manager_end_with_its_membership() {
 #[derive(Debug, Serialize, Deserialize)]
 struct Leave;
 
-impl Question for Leave {
+impl PeerRequest for Leave {
     const ID: QuestionId = QuestionId(202);
     type Answer = ();
 }
@@ -317,7 +345,7 @@ async fn a_manager_that_is_removed_through_itself_is_told() {
     let known = &managers[1].known;
     managers[1]
         .peers
-        .answer(Lane::FORWARD, known, |known, from, Leave| async move {
+        .answer(ConnectionKind::FORWARD, known, |known, from, Leave| async move {
             known.removed.store(from, Ordering::Relaxed);
             tokio::time::sleep(Duration::from_millis(700)).await;
             Ok(())
@@ -331,19 +359,21 @@ async fn a_lane_can_be_taken_over_as_a_stream() {
     let net = Net::default();
     let managers = three(&net);
     let owner = managers[1].doubled.clone();
-    managers[1]
-        .peers
-        .take(Lane::SNAPSHOT, &owner, |_, from, mut stream| async move {
+    managers[1].peers.take(
+        ConnectionKind::SNAPSHOT,
+        &owner,
+        |_, from, mut stream| async move {
             let mut got = [0; 3];
             stream.read_exact(&mut got).await.unwrap();
             stream
                 .write_all(&[got[0], got[2], u8::try_from(from).unwrap()])
                 .await
                 .unwrap();
-        });
+        },
+    );
     let mut stream = managers[2]
         .peers
-        .connect(Lane::SNAPSHOT, 2, &member(2))
+        .connect(ConnectionKind::SNAPSHOT, 2, &member(2))
         .await
         .unwrap();
     stream.write_all(&[7, 8, 9]).await.unwrap();
@@ -360,14 +390,17 @@ async fn a_question_that_was_long_on_its_way_is_not_answered_and_the_next_connec
     let managers = three(&net);
     for round in 1..=2 {
         let began = tokio::time::Instant::now();
-        let stream = managers[0].peers.connect(Lane::FORWARD, 2, &member(2)).await;
+        let stream = managers[0]
+            .peers
+            .connect(ConnectionKind::FORWARD, 2, &member(2))
+            .await;
         let Channel {
             mut reader,
             mut writer,
         } = stream.unwrap().into();
         tokio::time::advance(Duration::from_secs(10)).await;
         for (number, delay) in [(1, 0), (2, 900), (3, 10_000)] {
-            let asked = Asked {
+            let asked = RequestFrame {
                 number,
                 id: Double::ID,
                 body: super::request::encode(&Double(number)).unwrap(),
@@ -375,12 +408,12 @@ async fn a_question_that_was_long_on_its_way_is_not_answered_and_the_next_connec
                 limit: 600,
             };
             writer.send(&asked).await.unwrap();
-            let (answered, answer) = reader.read::<(u64, Answered)>().await.unwrap().unwrap();
+            let (answered, answer) = reader.read::<(u64, ResponseFrame)>().await.unwrap().unwrap();
             assert_eq!(answered, number);
-            let refused = matches!(answer, Answered::Refused(_));
+            let refused = matches!(answer, ResponseFrame::Refused(_));
             assert_eq!(refused, delay == 10_000, "{answer:?}");
         }
-        let next = reader.read::<(u64, Answered)>().await;
+        let next = reader.read::<(u64, ResponseFrame)>().await;
         assert!(matches!(next, Ok(None)), "the connection goes on: {next:?}");
         assert_eq!(managers[1].doubled.load(Ordering::Relaxed), 2 * round);
     }

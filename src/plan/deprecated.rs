@@ -2,10 +2,14 @@
 
 use crate::model;
 
-/// The former path of [`model::Mass`].
+/// The former path of [`model::BreakerThreshold`].
 #[deprecated(note = "use `model::Mass`")]
-pub type Mass = model::Mass;
+pub type Mass = model::BreakerThreshold;
 
-/// The former path of [`model::Windows`].
+/// The former path of [`model::LivenessTimeouts`].
 #[deprecated(note = "use `model::Windows`")]
-pub type Windows = model::Windows;
+pub type Windows = model::LivenessTimeouts;
+
+/// The former name of [`LivenessTransition`](super::LivenessTransition).
+#[deprecated(note = "use `plan::LivenessTransition`")]
+pub type Judgement = super::LivenessTransition;

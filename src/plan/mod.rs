@@ -25,7 +25,7 @@ pub use self::{
     deprecated::*,
     liveness::{
         breaker::{Quiet, Tally, tally},
-        health::{Health, Judgement, judge, verdict},
+        health::{Health, LivenessTransition, judge, verdict},
     },
     migrations::{
         drain::{drains, handovers, target},

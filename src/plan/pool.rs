@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{Planner, Waiting};
 use crate::{
     command::Outcome,
-    model::{Agent, Assessment, Container, ContainerState, Pool, PoolId, Resources},
+    model::{Agent, Container, ContainerState, HostInfo, Pool, PoolId, Resources},
     state::State,
 };
 
@@ -35,16 +35,16 @@ pub struct Demand {
 }
 
 /// What a container has to host with, and what its runner finds.
-type Likeness = (Resources, Option<Arc<Assessment>>);
+type ContainerTemplate = (Resources, Option<Arc<HostInfo>>);
 
 /// A state with all that is supposed so far.
-struct Supposed {
+struct SimulatedState {
     state: Arc<State>,
     planner: Planner,
     waiting: Option<Waiting>,
 }
 
-impl Supposed {
+impl SimulatedState {
     /// Places whoever fits, and says whether anybody did.
     fn place(&mut self) -> bool {
         let mut placed = false;
@@ -53,7 +53,7 @@ impl Supposed {
             let mut plan = self.planner.plan(&self.state, PLACED);
             self.waiting = self.waiting.take().or(plan.waiting.pop());
             let Some(command) = plan.command() else { break };
-            let outcome = Arc::make_mut(&mut self.state).suppose(&command);
+            let outcome = Arc::make_mut(&mut self.state).simulate(&command);
             if !matches!(outcome, Ok(Outcome::Placed { made: 1.., .. })) {
                 break;
             }
@@ -62,7 +62,7 @@ impl Supposed {
         placed
     }
 
-    fn add(&mut self, pool: &Pool, number: u64, like: &Likeness) {
+    fn add(&mut self, pool: &Pool, number: u64, like: &ContainerTemplate) {
         Arc::make_mut(&mut self.state).suppose_ready(pool, number, like.clone());
     }
 }
@@ -79,7 +79,7 @@ pub fn demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
     if state.pending().next().is_none() {
         return demands;
     }
-    let mut supposed = Supposed {
+    let mut supposed = SimulatedState {
         state: state.clone(),
         planner: Planner::default(),
         waiting: None,
@@ -136,10 +136,10 @@ fn with_stranded_waiting(state: &Arc<State>) -> Arc<State> {
 }
 
 /// Whether a replica waits for something that only a runner can find, and none has looked into the pool's image yet.
-fn is_worth_a_look(state: &State, pool: &Pool, (_, found): &Likeness) -> bool {
+fn is_worth_a_look(state: &State, pool: &Pool, (_, found): &ContainerTemplate) -> bool {
     let may_suit = |agent: &Agent| {
         let failing = agent.spec.constraints.failing(|key| pool.spec.labels.get(key));
-        failing.is_some_and(Assessment::decides)
+        failing.is_some_and(HostInfo::decides)
     };
     found.is_none() && pool.members.is_empty() && state.pending().any(|(_, agent)| may_suit(agent))
 }
@@ -150,7 +150,7 @@ fn is_coming(container: &Container) -> bool {
 }
 
 /// What a new container of a pool will have: the limits of its spec, as far as the machine of an earlier one has so much.
-fn likeness(state: &State, pool: &Pool) -> Likeness {
+fn likeness(state: &State, pool: &Pool) -> ContainerTemplate {
     let mut records = pool
         .staying()
         .rev()

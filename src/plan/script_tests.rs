@@ -14,14 +14,14 @@ use std::{
 use super::{agents::place::place, explain};
 use crate::{
     command::{
-        AgentCommand, Binding, Command, Condition, ConfigCommand, ContainerCommand, Outcome, Principal,
-        Proposal, RequestKey,
+        AgentCommand, Binding, Command, ConfigCommand, ContainerCommand, IdempotencyKey, Outcome,
+        Precondition, Principal, Proposal,
     },
     model::{
         Agent, AgentId, Capabilities, Container, ContainerId, ContainerState, Desired, DisconnectPolicy,
-        EventId, Labels, ReplicaId, Resources, Revision, Start, TokenId, session::PlacementReport,
+        EventId, IncarnationClaim, Labels, ReplicaId, Resources, Revision, TokenId, session::PlacementReport,
     },
-    state::fixture::{StateBench, TERM, spec},
+    state::fixture::{StateFixture, TERM, spec},
 };
 
 const UPDATE: &str = "UPDATE_SCRIPTS";
@@ -29,11 +29,11 @@ const UPDATE: &str = "UPDATE_SCRIPTS";
 /// What a script has brought about so far.
 #[derive(Default)]
 struct Play {
-    bench: StateBench,
+    bench: StateFixture,
     /// The last plan, which is proposed later.
     planned: Vec<Binding>,
     /// What the command under way is repeated with.
-    key: Option<RequestKey>,
+    key: Option<IdempotencyKey>,
     /// What was answered to the command under way.
     answer: String,
 }
@@ -81,7 +81,7 @@ impl Play {
         let mut words = Words::of(line);
         let by = words.number("by").unwrap_or(1);
         let key = words.take("key").map(str::to_owned);
-        self.key = key.map(|key| RequestKey {
+        self.key = key.map(|key| IdempotencyKey {
             principal: TokenId(by),
             key,
             fingerprint: crc32fast::hash(format!("{:?} {:?}", words.plain, words.pairs).as_bytes()).into(),
@@ -114,7 +114,7 @@ impl Play {
             // cordon NAME [REASON…], uncordon NAME, remove NAME
             "cordon" => {
                 let (id, reason) = (self.found(name).id, rest());
-                let condition = Condition::Any;
+                let condition = Precondition::Any;
                 self.container_command(ContainerCommand::Cordon {
                     id,
                     reason,
@@ -122,11 +122,11 @@ impl Play {
                 });
             }
             "uncordon" => {
-                let (id, condition) = (self.found(name).id, Condition::Any);
+                let (id, condition) = (self.found(name).id, Precondition::Any);
                 self.container_command(ContainerCommand::Uncordon { id, condition });
             }
             "remove" => {
-                let (id, condition) = (self.found(name).id, Condition::Any);
+                let (id, condition) = (self.found(name).id, Precondition::Any);
                 self.container_command(ContainerCommand::Remove { id, condition });
             }
             // agent NAME [cpu=MILLIS] [mib=N] [constraints=SELECTOR] [strategy=WORD] [at_least_once]
@@ -200,7 +200,7 @@ impl Play {
             value: words.plain[1].to_owned().into(),
             condition: words
                 .number("version")
-                .map_or(Condition::Any, |version| Condition::Version(vec![version])),
+                .map_or(Precondition::Any, |version| Precondition::Version(vec![version])),
         }));
     }
 
@@ -242,10 +242,10 @@ impl Play {
             name: name.parse().unwrap(),
             labels: Labels::lenient(labels).0,
         });
-        let start = Start {
+        let start = IncarnationClaim {
             lock: 1,
             session: 1,
-            ..Start::default()
+            ..IncarnationClaim::default()
         };
         self.connect(&self.found(name), 1, start, self.bench.revision, resources);
     }
@@ -253,7 +253,7 @@ impl Play {
     fn runner(&mut self, name: &str, mut words: Words<'_>) {
         let known = self.found(name);
         let boot = words.number("boot").unwrap_or(known.starts.last + 1);
-        let start = Start {
+        let start = IncarnationClaim {
             after: words.number("after").unwrap_or(known.starts.number),
             claim: words.number("claim").unwrap_or(0),
             lock: words.number("lock").unwrap_or(known.starts.shown.lock),
@@ -263,7 +263,14 @@ impl Play {
         self.connect(&known, boot, start, as_of, known.resources);
     }
 
-    fn connect(&mut self, known: &Container, boot: u64, start: Start, as_of: Revision, resources: Resources) {
+    fn connect(
+        &mut self,
+        known: &Container,
+        boot: u64,
+        start: IncarnationClaim,
+        as_of: Revision,
+        resources: Resources,
+    ) {
         self.container_command(ContainerCommand::Connect {
             id: known.id,
             boot,
@@ -313,7 +320,7 @@ impl Play {
     }
 
     fn desire(&mut self, name: &str, desired: Desired) {
-        let (id, condition) = (self.agent(name).id, Condition::Any);
+        let (id, condition) = (self.agent(name).id, Precondition::Any);
         self.apply(Command::Agent(AgentCommand::SetDesired {
             id,
             desired,

@@ -6,8 +6,8 @@ use tokio_rustls::server::TlsStream;
 
 use super::{
     MAX_ADDRESS_BYTES, MAX_MANAGERS, PROTOCOL, ProbeError,
-    message::{Ask, Nonce, Refusal, Reply, Say, Tell, read, write},
-    proof::{Proof, Talk},
+    message::{Nonce, ProbeFollowUp, ProbeHello, ProbeReply, Refusal, Reply, read, write},
+    proof::{Proof, Transcript},
 };
 use crate::{
     model::{Name, Versions},
@@ -61,13 +61,13 @@ pub async fn answer(
         return Err(ProbeError::Foreign);
     }
     let binding = security::channel_binding(connection)?;
-    let ask: Ask = read(stream).await?;
+    let ask: ProbeHello = read(stream).await?;
     let Ok(version) = Versions::common(PROTOCOL, ask.protocol) else {
-        write(stream, &Tell::Versions(PROTOCOL)).await?;
+        write(stream, &ProbeReply::Versions(PROTOCOL)).await?;
         return Err(ProbeError::Version { theirs: ask.protocol });
     };
     let ours = nonce()?;
-    let tell = Tell::Runner {
+    let tell = ProbeReply::Runner {
         version,
         name: host.name.clone(),
         token: host.token.as_ref().map(JoinToken::id),
@@ -76,7 +76,7 @@ pub async fn answer(
     write(stream, &tell).await?;
     let invited = match &host.token {
         Some(token) => {
-            let talk = Talk {
+            let talk = Transcript {
                 version,
                 binding: &binding,
                 key: &host.key.to_string(),
@@ -103,12 +103,14 @@ pub async fn answer(
 /// Nothing goes on before the manager has proved that it knows the token.
 async fn proven(stream: &mut TlsStream<TcpStream>, proof: &Proof) -> Result<(), ProbeError> {
     match read(stream).await? {
-        Say::Prove(shown) if proof.is_manager(&shown) => write(stream, &Reply::Proved(proof.runner())).await,
-        Say::Prove(_) => {
+        ProbeFollowUp::Prove(shown) if proof.is_manager(&shown) => {
+            write(stream, &Reply::Proved(proof.runner())).await
+        }
+        ProbeFollowUp::Prove(_) => {
             write(stream, &Reply::Refused(Refusal::Unproven)).await?;
             Err(ProbeError::Unproven)
         }
-        Say::Invite { .. } => refuse(stream, Refusal::Token).await,
+        ProbeFollowUp::Invite { .. } => refuse(stream, Refusal::Token).await,
     }
 }
 
@@ -123,8 +125,8 @@ async fn refuse(stream: &mut TlsStream<TcpStream>, refusal: Refusal) -> Result<(
 }
 
 /// The invitation, if this runner may follow it.
-fn fit(host: &Host, invited: Say) -> Result<Invitation, Refusal> {
-    let Say::Invite { managers, token } = invited else {
+fn fit(host: &Host, invited: ProbeFollowUp) -> Result<Invitation, Refusal> {
+    let ProbeFollowUp::Invite { managers, token } = invited else {
         return Err(Refusal::Token);
     };
     let plain = |address: &String| {

@@ -13,9 +13,9 @@ use super::{
     CONNECT, MAX_MANAGERS, PROTOCOL, ProbeError, TALK,
     answer::nonce,
     connect::{Unconnected, connect},
-    message::{Ask, Nonce, Reply, Say, Tell, read, write},
+    message::{Nonce, ProbeFollowUp, ProbeHello, ProbeReply, Reply, read, write},
     open_engine,
-    proof::{Proof, Talk},
+    proof::{Proof, Transcript},
 };
 use crate::{
     destinations::{Destinations, Forbidden},
@@ -128,12 +128,12 @@ impl Prober {
         }
         let opened = match self.open(place).await {
             Ok(opened) => opened,
-            Err(Unopened::Absent(_)) => return ProbeResult::Nothing,
-            Err(Unopened::Unasked(error)) => return not_looked(&error),
-            Err(Unopened::Other(ProbeError::Foreign)) => return self.engine(place).await,
-            Err(Unopened::Other(ProbeError::Security(error))) => return not_looked(&error),
-            Err(Unopened::Other(ProbeError::Io(_) | ProbeError::Slow)) => return ProbeResult::Nothing,
-            Err(Unopened::Other(odd)) => return ProbeResult::Odd(odd),
+            Err(HandshakeError::Absent(_)) => return ProbeResult::Nothing,
+            Err(HandshakeError::Unasked(error)) => return not_looked(&error),
+            Err(HandshakeError::Other(ProbeError::Foreign)) => return self.engine(place).await,
+            Err(HandshakeError::Other(ProbeError::Security(error))) => return not_looked(&error),
+            Err(HandshakeError::Other(ProbeError::Io(_) | ProbeError::Slow)) => return ProbeResult::Nothing,
+            Err(HandshakeError::Other(odd)) => return ProbeResult::Odd(odd),
         };
         let (name, key) = (opened.name.clone(), opened.key);
         let Some(token) = opened.token else {
@@ -159,8 +159,8 @@ impl Prober {
     /// [`ProbeError`]; `OtherKey` and `HasToken` when it is not the candidate that was found.
     pub async fn again(&self, place: SocketAddr, key: &str) -> Result<Opened, ProbeError> {
         let opened = self.open(place).await.map_err(|unopened| match unopened {
-            Unopened::Absent(error) | Unopened::Other(error) => error,
-            Unopened::Unasked(error) => error.into(),
+            HandshakeError::Absent(error) | HandshakeError::Other(error) => error,
+            HandshakeError::Unasked(error) => error.into(),
         })?;
         if opened.key.to_string() != key {
             return Err(ProbeError::OtherKey);
@@ -179,19 +179,19 @@ impl Prober {
         }
     }
 
-    async fn open(&self, place: SocketAddr) -> Result<Opened, Unopened> {
+    async fn open(&self, place: SocketAddr) -> Result<Opened, HandshakeError> {
         let stream = connect(&self.destinations, place)
             .await
             .map_err(|error| match error {
-                Unconnected::Silent => Unopened::Absent(ProbeError::Slow),
-                Unconnected::Refused(error) => Unopened::Absent(error.into()),
-                Unconnected::Unasked(error) => Unopened::Unasked(error),
+                Unconnected::Silent => HandshakeError::Absent(ProbeError::Slow),
+                Unconnected::Refused(error) => HandshakeError::Absent(error.into()),
+                Unconnected::Unasked(error) => HandshakeError::Unasked(error),
             })?;
         let deadline = Instant::now() + TALK;
         timeout_at(deadline, self.greet(stream, deadline))
             .await
             .unwrap_or(Err(ProbeError::Slow))
-            .map_err(Unopened::Other)
+            .map_err(HandshakeError::Other)
     }
 
     async fn greet(&self, stream: TcpStream, deadline: Instant) -> Result<Opened, ProbeError> {
@@ -203,17 +203,17 @@ impl Prober {
         let key = security::probed_key(stream.get_ref().1).ok_or(ProbeError::Foreign)?;
         let binding = security::channel_binding(stream.get_ref().1)?;
         let ours = nonce()?;
-        let ask = Ask {
+        let ask = ProbeHello {
             protocol: PROTOCOL,
             nonce: ours,
         };
         write(&mut stream, &ask).await?;
         match read(&mut stream).await? {
-            Tell::Versions(theirs) => Err(ProbeError::Version { theirs }),
-            Tell::Runner { version, .. } if !PROTOCOL.has(version) => {
+            ProbeReply::Versions(theirs) => Err(ProbeError::Version { theirs }),
+            ProbeReply::Runner { version, .. } if !PROTOCOL.has(version) => {
                 Err(ProbeError::Unexpected("a protocol version that was not offered"))
             }
-            Tell::Runner {
+            ProbeReply::Runner {
                 version,
                 name,
                 token,
@@ -234,7 +234,7 @@ impl Prober {
 }
 
 /// Why there is no talk.
-enum Unopened {
+enum HandshakeError {
     /// No connection was made.
     Absent(ProbeError),
     /// This machine could not try.
@@ -253,7 +253,7 @@ fn not_looked(error: &dyn Error) -> ProbeResult {
 impl Opened {
     /// Both sides prove that they know the token.
     async fn prove(mut self, token: u64, hash: &SecretHash) -> Result<Self, ProbeError> {
-        let talk = Talk {
+        let talk = Transcript {
             version: self.version,
             binding: &self.binding,
             key: &self.key.to_string(),
@@ -265,7 +265,7 @@ impl Opened {
         let proof = Proof::new(hash, &talk);
         let stream = &mut self.stream;
         let exchange = async {
-            write(stream, &Say::Prove(proof.manager())).await?;
+            write(stream, &ProbeFollowUp::Prove(proof.manager())).await?;
             read(stream).await
         };
         match timeout_at(self.deadline, exchange)
@@ -291,7 +291,7 @@ impl Opened {
         token: Option<String>,
     ) -> Result<(), ProbeError> {
         managers.truncate(MAX_MANAGERS);
-        let invite = Say::Invite { managers, token };
+        let invite = ProbeFollowUp::Invite { managers, token };
         let stream = &mut self.stream;
         let exchange = async {
             write(stream, &invite).await?;

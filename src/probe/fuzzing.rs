@@ -2,7 +2,7 @@
 
 use super::{
     FRAME_BYTES, PROTOCOL,
-    message::{Ask, Refusal, Reply, Say, Tell},
+    message::{ProbeFollowUp, ProbeHello, ProbeReply, Refusal, Reply},
     open_engine,
 };
 use crate::wire::fuzzing::{frame, frames};
@@ -16,9 +16,9 @@ pub fn probe_frames(data: &[u8]) {
         return;
     };
     match kind % 5 {
-        0 => frames::<Ask>(rest, FRAME_BYTES, |_| {}),
-        1 => frames::<Tell>(rest, FRAME_BYTES, |_| {}),
-        2 => frames::<Say>(rest, FRAME_BYTES, |_| {}),
+        0 => frames::<ProbeHello>(rest, FRAME_BYTES, |_| {}),
+        1 => frames::<ProbeReply>(rest, FRAME_BYTES, |_| {}),
+        2 => frames::<ProbeFollowUp>(rest, FRAME_BYTES, |_| {}),
         3 => frames::<Reply>(rest, FRAME_BYTES, |_| {}),
         _ => {
             let version = open_engine::parse(rest);
@@ -32,13 +32,13 @@ pub fn probe_frames(data: &[u8]) {
 /// # Panics
 /// Never: all of them encode.
 pub fn probe_seeds() -> Vec<Vec<u8>> {
-    let ask = Ask {
+    let ask = ProbeHello {
         protocol: PROTOCOL,
         nonce: [1; 32],
     };
     let tells = [
-        Tell::Versions(PROTOCOL),
-        Tell::Runner {
+        ProbeReply::Versions(PROTOCOL),
+        ProbeReply::Runner {
             version: 1,
             name: "box-1".parse().expect("a name"),
             token: Some(7),
@@ -46,8 +46,8 @@ pub fn probe_seeds() -> Vec<Vec<u8>> {
         },
     ];
     let says = [
-        Say::Prove([3; 32]),
-        Say::Invite {
+        ProbeFollowUp::Prove([3; 32]),
+        ProbeFollowUp::Invite {
             managers: vec!["10.0.0.1:7402".into()],
             token: Some("qjt_x".into()),
         },

@@ -17,14 +17,14 @@ pub type Nonce = [u8; 32];
 
 /// The manager's first word.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub struct Ask {
+pub struct ProbeHello {
     pub protocol: Versions,
     pub nonce: Nonce,
 }
 
 /// The runner's.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub enum Tell {
+pub enum ProbeReply {
     /// Other versions are spoken here.
     Versions(Versions),
     /// Who listens.
@@ -41,7 +41,7 @@ pub enum Tell {
 
 /// What the manager says then.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub enum Say {
+pub enum ProbeFollowUp {
     /// Its proof that it knows the token.
     Prove([u8; 32]),
     /// Where to join, and with what.

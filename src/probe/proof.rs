@@ -13,7 +13,7 @@ const RUNNER: &[u8] = b"quorate probe, runner";
 
 /// What both sides saw of one talk.
 #[derive(Debug, Clone, Copy)]
-pub struct Talk<'a> {
+pub struct Transcript<'a> {
     /// The version that both sides speak.
     pub version: u16,
     /// The secret of the TLS connection.
@@ -40,7 +40,7 @@ fn mac(key: &[u8]) -> Hmac<Sha256> {
 }
 
 impl Proof {
-    pub fn new(hash: &SecretHash, talk: &Talk<'_>) -> Self {
+    pub fn new(hash: &SecretHash, talk: &Transcript<'_>) -> Self {
         let key = mac(hash).chain_update(KEY).chain_update(talk.token.to_be_bytes());
         let mut transcript = Sha256::new();
         transcript.update(talk.version.to_be_bytes());
@@ -93,8 +93,8 @@ impl Proof {
 mod tests {
     use super::*;
 
-    fn talk() -> Talk<'static> {
-        Talk {
+    fn talk() -> Transcript<'static> {
+        Transcript {
             version: 1,
             binding: &[1; 32],
             key: "aa",
@@ -111,28 +111,28 @@ mod tests {
         assert!(proof.is_manager(&proof.manager()) && proof.is_runner(&proof.runner()));
         assert!(!proof.is_runner(&proof.manager()) && !proof.is_manager(&proof.runner()));
         let others = [
-            Talk {
+            Transcript {
                 binding: &[4; 32],
                 ..talk()
             },
-            Talk { key: "ab", ..talk() },
-            Talk {
+            Transcript { key: "ab", ..talk() },
+            Transcript {
                 name: "wea",
                 ..talk()
             },
-            Talk {
+            Transcript {
                 key: "aaw",
                 name: "eb",
                 ..talk()
             },
-            Talk { token: 8, ..talk() },
-            Talk { version: 2, ..talk() },
-            Talk {
+            Transcript { token: 8, ..talk() },
+            Transcript { version: 2, ..talk() },
+            Transcript {
                 manager: &[3; 32],
                 runner: &[2; 32],
                 ..talk()
             },
-            Talk {
+            Transcript {
                 runner: &[4; 32],
                 ..talk()
             },

@@ -11,7 +11,7 @@ use std::{
 
 use crate::{
     consensus::{Halt, StartError},
-    model::{text::escaped_lines, with_causes},
+    model::{error_chain, text::escaped_lines},
     node::{IdentityError, NodeError},
     runner::RunnerError,
     telemetry,
@@ -73,7 +73,7 @@ pub fn halt(why: Halt) {
 
 /// Says on standard error, in one line, why something failed; gives `code`.
 pub fn failed(error: &dyn Error, code: u8) -> u8 {
-    say(&with_causes(error));
+    say(&error_chain(error));
     code
 }
 
@@ -114,8 +114,8 @@ pub fn while_doing(what: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io
     move |error| io::Error::new(error.kind(), format!("{what}: {error}"))
 }
 
-/// The former name of [`with_causes`].
+/// The former name of [`error_chain`].
 #[deprecated(note = "use `model::with_causes`")]
 pub fn chain(error: &dyn Error) -> String {
-    with_causes(error)
+    error_chain(error)
 }

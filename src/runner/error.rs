@@ -3,7 +3,7 @@
 use std::{io, path::PathBuf, time::Duration};
 
 use super::connection::pace::UNANSWERED;
-use crate::{model::with_causes, security::SecurityError, wire::WireError};
+use crate::{model::error_chain, security::SecurityError, wire::WireError};
 
 /// Why a runner can't go on.
 #[derive(Debug, thiserror::Error)]
@@ -92,7 +92,7 @@ impl SessionError {
 
     /// One line with the whole chain of causes. The log counts it when other managers give the same.
     pub(super) fn complain(&self, manager: &str) {
-        tracing::warn!(tried = %manager, "no session: {}", with_causes(self));
+        tracing::warn!(tried = %manager, "no session: {}", error_chain(self));
     }
 }
 

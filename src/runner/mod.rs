@@ -49,20 +49,20 @@ use self::{
         token::join_token,
     },
     agents::{
-        context::{AgentContext, Facilities},
+        context::{AgentContext, RunnerServices},
         supervisor::Supervisor,
     },
     connection::{
-        link::{Asking, Pinned},
+        link::{Pinned, SigningRequest},
         reports::Reports,
         session::Session,
     },
     containers::{
-        drain::Leaving,
-        incarnation::ThisStart,
-        inspection::{Looking, Looks},
+        drain::ShutdownDrain,
+        incarnation::Incarnation,
+        inspection::{InspectionSettings, InspectionTask},
         sampler::Sampling,
-        termination_log::LastWords,
+        termination_log::TerminationLog,
     },
     error::SessionError,
     liveness::{fence::Fence, lease::Lease},
@@ -70,9 +70,8 @@ use self::{
 use crate::{
     config::RunnerConfig,
     model::{
-        Assessment, ContainerId, Labels, Resources, Revision, Start,
+        ContainerId, HostInfo, IncarnationClaim, Labels, Resources, Revision, error_chain,
         session::{Hello, PlacementReport},
-        with_causes,
     },
     security::{JoinToken, files},
     task::run_blocking,
@@ -105,10 +104,10 @@ pub async fn run_with_shim(
     files::claim_dir(&dir)?;
     let held = containers::incarnation::lock(&dir)?;
     let adopted = config.adopted.is_some().then_some(&*dir);
-    let last_words = LastWords::new(adopted);
+    let last_words = TerminationLog::new(adopted);
     let mut runner = Runner::new(&config, shim, &held).inspect_err(|error| last_words.say(error))?;
     let _reaper = runner.facilities.spawner.reaper();
-    let leaving = Leaving::after(shutdown, config.drain_on_stop, &runner.reports);
+    let leaving = ShutdownDrain::after(shutdown, config.drain_on_stop, &runner.reports);
     runner.drains = leaving.drains.clone();
     let end = runner.run(&mut config, &leaving.stops).await;
     if let Err(error) = &end {
@@ -137,17 +136,17 @@ struct Runner {
     /// Without what is told anew in each session.
     about: Hello,
     managers: Managers,
-    facilities: Arc<Facilities>,
+    facilities: Arc<RunnerServices>,
     lease: Lease,
     reports: Reports,
-    looking: Looking,
+    looking: InspectionTask,
     sampling: Sampling,
     identity: Option<Identity>,
-    start: ThisStart,
+    start: Incarnation,
     /// The container in which what earlier starts left has been ended.
     swept: Option<ContainerId>,
     /// What it asks managers to sign until one has answered.
-    asking: Asking,
+    asking: SigningRequest,
     /// There is one while agents may run.
     supervisor: Option<Supervisor>,
     /// No certificate is asked for before this.
@@ -170,7 +169,7 @@ impl Runner {
             name: config.name.parse().map_err(|e| RunnerError::config("name", e))?,
             // Zero stands for no start at all.
             boot: rand::random_range(1..=u64::MAX),
-            start: Start::default(),
+            start: IncarnationClaim::default(),
             engine_container: config
                 .adopted
                 .clone()
@@ -195,8 +194,8 @@ impl Runner {
         if about.engine_container.is_some() {
             about.engine_proof = containers::engine_proof::leave(&dir);
         }
-        let facilities = Facilities::new(config, &dir, shim, held, about.resources).map_err(data)?;
-        let looks = Looks {
+        let facilities = RunnerServices::new(config, &dir, shim, held, about.resources).map_err(data)?;
+        let looks = InspectionSettings {
             root: root.to_owned(),
             dir: dir.clone(),
             spawner: facilities.spawner.clone(),
@@ -215,9 +214,9 @@ impl Runner {
             facilities,
             reports: Reports::new(),
             identity: None,
-            start: ThisStart::load(&config.data_dir, held)?,
+            start: Incarnation::load(&config.data_dir, held)?,
             swept: None,
-            asking: Asking::default(),
+            asking: SigningRequest::default(),
             supervisor: None,
             renew_not_before: Instant::now(),
             anew: false,
@@ -359,7 +358,7 @@ impl Runner {
     /// What to say for the next session.
     fn hello(
         &mut self,
-        assessment: Option<Assessment>,
+        assessment: Option<HostInfo>,
         placements: Vec<PlacementReport>,
     ) -> Result<Hello, SessionError> {
         Ok(Hello {
@@ -376,7 +375,7 @@ impl Runner {
         self.refusals = 0;
         if let Err(error) = self.start.admitted(number) {
             tracing::warn!(
-                error = with_causes(&error),
+                error = error_chain(&error),
                 "cannot store this runner process's number; will retry"
             );
         }

@@ -21,7 +21,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    model::{Blob, ManagerId, Millis, PeerInfo, Revision, digest::Digest, named::named, text::foreign},
+    model::{Blob, ManagerId, PeerInfo, Revision, Timestamp, digest::Digest, named::named, text::sanitize},
     wire::{self, WireError},
 };
 
@@ -43,7 +43,7 @@ pub struct Manifest {
     /// All changes up to this one are in it.
     pub revision: Revision,
     /// When it was made.
-    pub saved_at: Millis,
+    pub saved_at: Timestamp,
     /// The release of the manager that made it.
     pub release: String,
     /// The managers that there were.
@@ -73,7 +73,7 @@ impl Manifest {
             .missing
             .iter()
             .take(MAX_WARNINGS)
-            .map(|blob| foreign(&blob.owner, 400));
+            .map(|blob| sanitize(&blob.owner, 400));
         let more = self.missing.len().saturating_sub(MAX_WARNINGS);
         let more = (more > 0).then(|| format!("{more} more blobs (`snapshot inspect -o json` lists all)"));
         let warning = |what| {
@@ -197,7 +197,7 @@ impl Check {
 
     fn follow(&mut self, piece: &Piece) -> Result<(), BackupError> {
         let fits = match (piece, &mut self.blob) {
-            (Piece::Failed(why), _) => return Err(BackupError::Failed(foreign(why, 400))),
+            (Piece::Failed(why), _) => return Err(BackupError::Failed(sanitize(why, 400))),
             _ if self.ended => false,
             (Piece::Manifest(manifest), _) => self.manifest.replace(manifest.clone()).is_none(),
             (Piece::Bytes(bytes), Some((_, digest))) => {
@@ -338,7 +338,7 @@ mod tests {
         let manifest = Manifest {
             cluster_id: "c".into(),
             revision: 7,
-            saved_at: Millis(1),
+            saved_at: Timestamp(1),
             release: "1".into(),
             managers: Vec::new(),
             agents: 0,

@@ -3,8 +3,8 @@
 use super::connection::introduction;
 use crate::{
     model::{
-        AgentId, Assessment, Labels, ManagerId, PeerInfo, PlacementId, PlacementRole, ReplicaId, Sample,
-        hub::{Address, HubCall, HubFrame, MAX_HUB_FRAME_BYTES, Post, Stamp},
+        AgentId, HostInfo, Labels, ManagerId, PeerInfo, PlacementId, PlacementRole, ReplicaId, Sample,
+        hub::{Address, HubCall, HubFrame, MAX_HUB_FRAME_BYTES, OutgoingMessage, ProcessIdentity},
         session::{
             Assignment, EngineProof, FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL,
             PlacementReport,
@@ -40,8 +40,8 @@ pub fn session_frames(data: &[u8]) {
     }
 }
 
-fn found() -> Assessment {
-    Assessment {
+fn found() -> HostInfo {
+    HostInfo {
         number: 2,
         kernel: "6.1.0".into(),
         cpus: 4,
@@ -50,7 +50,7 @@ fn found() -> Assessment {
         gpus: vec!["nvidia0".into()],
         interpreters: [("python3".into(), "3.11.2".into())].into(),
         declared: vec!["camera".into()],
-        ..Assessment::default()
+        ..HostInfo::default()
     }
 }
 
@@ -98,7 +98,7 @@ pub fn session_seeds() -> Vec<Vec<u8>> {
         protocol: PROTOCOL,
         token: "x".into(),
         incarnation: 9,
-        key: crate::model::KeyPrint([7; 32]),
+        key: crate::model::KeyFingerprint([7; 32]),
     };
     let from_runner = [
         enroll,
@@ -177,7 +177,7 @@ pub fn session_seeds() -> Vec<Vec<u8>> {
 }
 
 fn hub_seed() -> HubFrame {
-    let stamp = Stamp {
+    let stamp = ProcessIdentity {
         placement: PlacementId(3),
         epoch: 12,
         started: 300,
@@ -185,6 +185,6 @@ fn hub_seed() -> HubFrame {
     HubFrame::Call(
         1,
         stamp,
-        HubCall::Send(vec![Post::new("1", Address::Reply(7), "x")]),
+        HubCall::Send(vec![OutgoingMessage::new("1", Address::Reply(7), "x")]),
     )
 }

@@ -17,12 +17,12 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{Core, access::proposer::Author};
+use super::{Core, access::proposer::RunnerProposer};
 use crate::{
-    command::Offence,
+    command::DenialReason,
     model::hub::{
-        Address, HubAnswer, HubCall, HubError, HubErrorKind, HubFrame, MAX_HUB_FRAME_BYTES, Party, Sent,
-        Stamp,
+        Address, HubCall, HubCaller, HubError, HubErrorKind, HubFrame, HubResponse, MAX_HUB_FRAME_BYTES,
+        ProcessIdentity, SendResult,
     },
     wire::{FramedReader, FramedWriter, WireError, streams::Stream},
 };
@@ -41,7 +41,7 @@ const UNSENT_BYTES: usize = 1 << 20;
 const WRITE: Duration = Duration::from_secs(30);
 
 /// Serves calls until the stream ends, or the runner breaks its rules. Either way the runner makes them again.
-pub(super) async fn serve(core: &Core, author: &Author, stream: Stream) {
+pub(super) async fn serve(core: &Core, author: &RunnerProposer, stream: Stream) {
     let Ok(_place) = author.allowance.hub_streams.try_acquire() else {
         return;
     };
@@ -50,7 +50,7 @@ pub(super) async fn serve(core: &Core, author: &Author, stream: Stream) {
     }
 }
 
-async fn carry(core: &Core, author: &Author, stream: Stream) -> Result<(), WireError> {
+async fn carry(core: &Core, author: &RunnerProposer, stream: Stream) -> Result<(), WireError> {
     let (read, write) = split(stream);
     let mut reader = FramedReader::new(read, MAX_HUB_FRAME_BYTES);
     let mut writer = FramedWriter::new(write, MAX_HUB_FRAME_BYTES);
@@ -86,7 +86,7 @@ async fn carry(core: &Core, author: &Author, stream: Stream) -> Result<(), WireE
                 Some(HubFrame::ForeignToken(stamp)) => {
                     let host = core.consensus.objects().placement(stamp.placement).map(|one| one.container);
                     let is_forged = host.is_some_and(|host| host != author.container);
-                    let offence = if is_forged { Offence::ForgedSender } else { Offence::ForeignToken };
+                    let offence = if is_forged { DenialReason::ForgedSender } else { DenialReason::ForeignToken };
                     // Nobody waits for it. The runner's allowance bounds how many there are.
                     author.note_refusal(stamp.placement, offence, None).map(tokio::spawn);
                 }
@@ -97,11 +97,11 @@ async fn carry(core: &Core, author: &Author, stream: Stream) -> Result<(), WireE
 
 async fn answer(
     core: &Core,
-    author: &Author,
-    stamp: Stamp,
+    author: &RunnerProposer,
+    stamp: ProcessIdentity,
     call: HubCall,
     permit: OwnedSemaphorePermit,
-) -> Result<HubAnswer, HubError> {
+) -> Result<HubResponse, HubError> {
     let targets: Vec<Address> = match &call {
         HubCall::Send(posts) => posts.iter().map(|post| post.to.clone()).collect(),
         HubCall::Request(post, _) => vec![post.to.clone()],
@@ -109,10 +109,12 @@ async fn answer(
     };
     let answer = core
         .hub
-        .call_with_permit(&author.party(stamp), call, Box::new(permit))
+        .call_with_permit(&author.caller(stamp), call, Box::new(permit))
         .await;
     let refused = match &answer {
-        Ok(HubAnswer::Sent(Sent { accepted, refusal })) => refusal.as_ref().map(|why| (why, accepted.len())),
+        Ok(HubResponse::Sent(SendResult { accepted, refusal })) => {
+            refusal.as_ref().map(|why| (why, accepted.len()))
+        }
         Ok(_) => None,
         Err(why) => Some((why, 0)),
     };
@@ -132,8 +134,8 @@ async fn answer(
 /// Notes a refusal in the audit, if it is one of a lie or of a policy.
 pub(super) async fn audit(
     core: &Core,
-    author: &Author,
-    stamp: Stamp,
+    author: &RunnerProposer,
+    stamp: ProcessIdentity,
     why: &HubError,
     target: Option<SmolStr>,
 ) {
@@ -143,9 +145,11 @@ pub(super) async fn audit(
         .placement(stamp.placement)
         .map(|one| one.container);
     let offence = match why.kind {
-        HubErrorKind::Fenced if host.is_some_and(|host| host != author.container) => Offence::ForgedSender,
-        HubErrorKind::Fenced => Offence::StaleEpoch,
-        HubErrorKind::Forbidden => Offence::OutsidePolicy,
+        HubErrorKind::Fenced if host.is_some_and(|host| host != author.container) => {
+            DenialReason::ForgedSender
+        }
+        HubErrorKind::Fenced => DenialReason::StaleEpoch,
+        HubErrorKind::Forbidden => DenialReason::OutsidePolicy,
         _ => return,
     };
     if let Some(noting) = author.note_refusal(stamp.placement, offence, target) {
@@ -153,11 +157,11 @@ pub(super) async fn audit(
     }
 }
 
-impl Author {
+impl RunnerProposer {
     /// A process of this runner, as the hub is told of it.
-    pub(super) fn party(&self, stamp: Stamp) -> Party {
+    pub(super) fn caller(&self, stamp: ProcessIdentity) -> HubCaller {
         let (container, boot) = (self.container, self.boot);
-        Party::Replica {
+        HubCaller::Replica {
             stamp,
             container,
             boot,

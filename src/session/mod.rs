@@ -33,6 +33,7 @@ mod access;
 mod agents;
 mod connection;
 mod containers;
+mod deprecated;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod hub;
@@ -47,12 +48,13 @@ use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub use self::deprecated::*;
 use self::{
-    access::limits::Allowances,
+    access::limits::RunnerLimitsTable,
     liveness::{fan_in::FanIn, heartbeats::Heartbeats},
 };
 pub use self::{
-    connection::{accept::CONNECTIONS, registry::Roster},
+    connection::{accept::CONNECTIONS, registry::SessionRegistry},
     containers::{location::FindRunner, samples::Samples},
     liveness::fan_in::Count,
     streams::{MeasureError, Measured, OpenError, Streams, proxy::Destination},
@@ -79,7 +81,7 @@ pub struct Deps {
     /// Where runners' samples are kept.
     pub samples: Arc<Samples>,
     /// Where open sessions are noted.
-    pub roster: Arc<Roster>,
+    pub roster: Arc<SessionRegistry>,
     /// Where the bytes of checkpoints are.
     pub blobs: Arc<Blobs>,
     /// Where the calls of agents go.
@@ -95,10 +97,10 @@ struct Core {
     consensus: Consensus,
     find_runner: FindRunner,
     keyring: Arc<Keyring>,
-    roster: Arc<Roster>,
+    roster: Arc<SessionRegistry>,
     heartbeats: Heartbeats,
     complaints: Complaints,
-    allowances: Allowances,
+    allowances: RunnerLimitsTable,
     samples: Arc<Samples>,
     blobs: Arc<Blobs>,
     hub: Arc<Hub>,
@@ -140,7 +142,7 @@ impl SessionServer {
             roster,
             heartbeats: Heartbeats::default(),
             complaints: Complaints::default(),
-            allowances: Allowances::default(),
+            allowances: RunnerLimitsTable::default(),
             samples,
             blobs,
             hub,

@@ -3,25 +3,25 @@
 use super::State;
 use crate::{
     command::{
-        AgentCommand, Binding, ClusterCommand, Command, Condition, ContainerCommand, EngineAnswer,
-        EngineCommand, Outcome, Proposal, Rejection, Reply, RequestKey,
+        AgentCommand, Binding, ClusterCommand, Command, ContainerCommand, EngineCommand, IdempotencyKey,
+        LocateResult, Outcome, Precondition, Proposal, Rejection, Reply,
     },
     model::{
-        AgentId, AgentSpec, AgentState, Assessment, Capabilities, Container, ContainerId, ContainerState,
-        Desired, EngineId, Found, FoundState, Generation, HealthStatus, JoinBounds, JoinRole, JoinToken,
-        JoinTokenId, Labels, Millis, PlacementId, ReplicaId, Resources, Revision, Start, Strategy,
-        session::PlacementReport,
+        AgentId, AgentSpec, AgentState, Capabilities, Container, ContainerId, ContainerState, Desired,
+        EngineId, Generation, HealthStatus, HostInfo, IncarnationClaim, JoinBounds, JoinRole, JoinToken,
+        JoinTokenId, Labels, ObservedContainer, ObservedState, PlacementId, ReplicaId, Resources, Revision,
+        Strategy, Timestamp, session::PlacementReport,
     },
 };
 
 /// The term of all entries, until there is an election.
 pub(crate) const TERM: u64 = 5;
-/// The join token that [`StateBench::new`] makes.
+/// The join token that [`StateFixture::new`] makes.
 pub(crate) const TOKEN: JoinTokenId = JoinTokenId(1);
 
 /// A state and short ways to change it; checked after each entry.
 #[derive(Default)]
-pub(crate) struct StateBench {
+pub(crate) struct StateFixture {
     pub state: State,
     pub revision: Revision,
     /// For measurements: a check walks over the whole state.
@@ -32,7 +32,7 @@ pub(crate) struct StateBench {
 
 pub(crate) type Result<T = Outcome> = std::result::Result<T, Rejection>;
 
-impl StateBench {
+impl StateFixture {
     /// A cluster of the current version, with a join token.
     pub(crate) fn new() -> Self {
         let mut bench = Self::v1();
@@ -63,10 +63,10 @@ impl StateBench {
         bench
     }
 
-    pub(crate) fn reply(&mut self, key: Option<RequestKey>, command: Command) -> Reply {
+    pub(crate) fn reply(&mut self, key: Option<IdempotencyKey>, command: Command) -> Reply {
         self.revision += 1;
         let proposal = Proposal {
-            at: Millis(self.revision),
+            at: Timestamp(self.revision),
             by: crate::command::Principal::Manager,
             key,
             command,
@@ -122,13 +122,13 @@ impl StateBench {
         let connected = self.apply(self.connecting(id, boot, theirs, resources));
         if let Some(theirs) = theirs {
             // Where it is found already it has not been looked for.
-            let _ = self.locate(id, boot, theirs, EngineAnswer::There);
+            let _ = self.locate(id, boot, theirs, LocateResult::There);
         }
         connected
     }
 
     /// A manager has looked for a runner in the container that it says.
-    pub(crate) fn locate(&mut self, id: u64, boot: u64, theirs: &str, answer: EngineAnswer) -> Result {
+    pub(crate) fn locate(&mut self, id: u64, boot: u64, theirs: &str, answer: LocateResult) -> Result {
         self.container_command(ContainerCommand::Locate {
             id: ContainerId(id),
             boot,
@@ -156,7 +156,7 @@ impl StateBench {
             labels: Labels::default(),
             capabilities: Capabilities::default(),
             resources,
-            start: Start {
+            start: IncarnationClaim {
                 after: starts.number,
                 claim: 0,
                 lock: 1,
@@ -200,19 +200,19 @@ impl StateBench {
     }
 
     pub(crate) fn remove(&mut self, id: u64) -> Result {
-        let (id, condition) = (ContainerId(id), Condition::Any);
+        let (id, condition) = (ContainerId(id), Precondition::Any);
         self.container_command(ContainerCommand::Remove { id, condition })
     }
 
     /// What an engine says of the container `c<n>`, in which it is from now on.
-    pub(crate) fn observe_known(&mut self, n: u64, state: FoundState, health: Option<HealthStatus>) {
+    pub(crate) fn observe_known(&mut self, n: u64, state: ObservedState, health: Option<HealthStatus>) {
         // Again and again: the first time counts.
         let _ = self.engine(1);
         let known = self.container(n).clone();
         let theirs = format!("ab{n}");
         self.connect_with(n, known.boot, Some(&theirs), known.resources)
             .unwrap();
-        let found = Found {
+        let found = ObservedContainer {
             id: ContainerId(0xf000),
             health,
             ..found(&theirs, &known.name, state)
@@ -235,7 +235,7 @@ impl StateBench {
         .unwrap();
     }
 
-    pub(crate) fn assess(&mut self, id: u64, boot: u64, assessment: Assessment) -> Result {
+    pub(crate) fn assess(&mut self, id: u64, boot: u64, assessment: HostInfo) -> Result {
         let id = ContainerId(id);
         self.container_command(ContainerCommand::Assess { id, boot, assessment })
     }
@@ -271,12 +271,12 @@ impl StateBench {
         }))
     }
 
-    pub(crate) fn observe(&mut self, engine: u64, theirs: &str, state: FoundState) -> Result {
+    pub(crate) fn observe(&mut self, engine: u64, theirs: &str, state: ObservedState) -> Result {
         let as_of = self.revision;
         self.observe_as_of(as_of, engine, found(theirs, theirs, state))
     }
 
-    pub(crate) fn observe_as_of(&mut self, as_of: Revision, engine: u64, found: Found) -> Result {
+    pub(crate) fn observe_as_of(&mut self, as_of: Revision, engine: u64, found: ObservedContainer) -> Result {
         self.container_command(ContainerCommand::Observe {
             engine: EngineId(engine),
             as_of,
@@ -367,7 +367,7 @@ impl StateBench {
         self.apply(Command::Agent(AgentCommand::SetDesired {
             id: AgentId(agent),
             desired,
-            condition: Condition::Any,
+            condition: Precondition::Any,
         }))
     }
 
@@ -420,8 +420,8 @@ pub(crate) fn replica(agent: u64) -> ReplicaId {
 }
 
 /// What an engine tells of one container.
-pub(crate) fn found(theirs: &str, name: &str, state: FoundState) -> Found {
-    Found {
+pub(crate) fn found(theirs: &str, name: &str, state: ObservedState) -> ObservedContainer {
+    ObservedContainer {
         id: ContainerId(0xf000 + theirs.bytes().map(u64::from).sum::<u64>()),
         container: theirs.into(),
         name: name.parse().unwrap(),

@@ -156,12 +156,16 @@ impl State {
     }
 
     fn check_discovery(&self) -> Result<(), Violation> {
-        let under_way = self.scans.values().filter(|scan| !scan.state.is_over()).count();
+        let under_way = self
+            .scans
+            .values()
+            .filter(|scan| !scan.state.is_terminal())
+            .count();
         let bounded = under_way <= MAX_SCANS_UNDER_WAY
             && self.findings.len() <= MAX_FINDINGS
             && self.candidates() <= MAX_CANDIDATES;
         let sound = self.scans.values().all(|scan| {
-            let over = scan.state.is_over();
+            let over = scan.state.is_terminal();
             scan.count.done <= scan.plan.total()
                 && scan.version <= self.revision
                 && over == scan.ended_at.is_some()

@@ -34,18 +34,18 @@ use self::{
     cluster::events::Events,
     hub::{Discarded, HubHead, RecentMessageIds},
     store::{
-        idempotency::Answers,
+        idempotency::IdempotencyCache,
         index::Index,
         part::{Part, part},
     },
 };
 use crate::{
-    command::{Command, Outcome, Proposal, Rejection, Reply, RequestKey},
+    command::{Command, IdempotencyKey, Outcome, Proposal, Rejection, Reply},
     model::{
         Agent, AgentId, Authority, BlobId, Breaker, Checkpoint, Config, Container, ContainerId, Engine,
         EngineId, Finding, JoinToken, JoinTokenId, Liveness, ManagerId, ManagerPin, Migration, MigrationId,
-        Millis, Name, ObjectKind, PlacementId, Pool, PoolId, Rebalance, ReplicaId, Revision, RunnerPin, Scan,
-        ScanId, Secret, Tables, Token, TokenId,
+        Name, ObjectKind, PlacementId, Pool, PoolId, Rebalance, ReplicaId, Revision, RunnerPin, Scan, ScanId,
+        Secret, Tables, Timestamp, Token, TokenId,
         hub::{DeadLetter, MailboxId, Sender},
     },
 };
@@ -62,11 +62,12 @@ pub(crate) use self::store::import::Import;
 pub use self::store::sections::SnapshotError;
 pub use self::{
     agents::replica::{ReplicaStatus, UNSCHEDULABLE_AFTER},
+    deprecated::*,
     engines::{
         discovery::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY},
         pool::is_retired,
     },
-    hub::{Correspondent, HubTotals, MAX_HUB_BYTES, Mailbox, Position, Unsettled, Usage},
+    hub::{HubTotals, MAX_HUB_BYTES, Mailbox, Position, ResolvedCaller, Unsettled, Usage},
     migrations::{disruption_budget::SETTLED, migration::MAX_MOVING},
     store::{
         changes::{Changes, Counts},
@@ -84,7 +85,7 @@ pub struct State {
     revision: Revision,
     term: u64,
     tables: TableRevisions,
-    now: Millis,
+    now: Timestamp,
     cluster_id: String,
     /// Zero until it is first raised; see [`State::cluster_version`].
     cluster_version: u16,
@@ -102,7 +103,7 @@ pub struct State {
     engines: OrdMap<EngineId, Arc<Engine>>,
     tokens: OrdMap<TokenId, Arc<Token>>,
     join_tokens: OrdMap<JoinTokenId, Arc<JoinToken>>,
-    answers: Answers,
+    answers: IdempotencyCache,
     breaker: Breaker,
     liveness: Liveness,
     scans: OrdMap<ScanId, Arc<Scan>>,
@@ -126,7 +127,7 @@ pub struct State {
     /// Letters of deleted and purged mailboxes, in the order in which they are disposed of.
     discarded: OrdMap<u64, Discarded>,
     /// When each loss was recorded.
-    lost_blobs: OrdMap<BlobId, Millis>,
+    lost_blobs: OrdMap<BlobId, Timestamp>,
     index: Index,
 }
 
@@ -203,7 +204,7 @@ impl State {
 
     /// Log time never goes back. How far it goes on is the leader's to say, which knows most managers' clocks and its own
     /// monotonic one.
-    fn pass_time(&mut self, at: Millis) {
+    fn pass_time(&mut self, at: Timestamp) {
         planted!(LogTimeGoesBack => self.now = at; return;);
         self.now = self.now.max(at);
     }
@@ -273,13 +274,13 @@ impl State {
     }
 
     /// Whether any entry at this time would take a step of a migration or of a drain.
-    pub fn moves_are_due(&self, now: Millis) -> bool {
+    pub fn moves_are_due(&self, now: Timestamp) -> bool {
         self.migrations_are_due(now) || self.drains_are_due(now)
     }
 
     /// A copy of the state at a later time, for plans.
     #[must_use]
-    pub fn at(&self, now: Millis) -> Self {
+    pub fn at(&self, now: Timestamp) -> Self {
         Self {
             now: self.now.max(now),
             ..self.clone()
@@ -290,7 +291,7 @@ impl State {
     ///
     /// # Errors
     /// The rejection that the command would get.
-    pub fn suppose(&mut self, command: &Command) -> Result<Outcome, Rejection> {
+    pub fn simulate(&mut self, command: &Command) -> Result<Outcome, Rejection> {
         self.revision += 1;
         self.decide(command)
     }
@@ -306,7 +307,7 @@ impl State {
     }
 
     /// The first answer to a request, while it is kept.
-    pub fn answered(&self, key: &RequestKey) -> Option<Reply> {
+    pub fn answered(&self, key: &IdempotencyKey) -> Option<Reply> {
         self.answers.find(key)?.ok()
     }
 
@@ -319,7 +320,7 @@ impl State {
     }
 
     /// Log time: the latest clock any proposer has shown.
-    pub fn now(&self) -> Millis {
+    pub fn now(&self) -> Timestamp {
         self.now
     }
 

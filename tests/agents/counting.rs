@@ -107,7 +107,7 @@ impl Stage {
         let is_there = async || {
             self.migration(name)
                 .await
-                .is_some_and(|one| one.step == step || one.step.is_over())
+                .is_some_and(|one| one.step == step || one.step.is_terminal())
         };
         self.cluster
             .eventually(&format!("{name} is at {step:?}"), is_there)

@@ -5,7 +5,7 @@ use quorate::{
         Condition, Page,
         types::{ContainerRequest, CordonRequest, EngineRequest, LabelRequest},
     },
-    model::{AgentSpec, AgentState, ContainerState, LabelSource, Millis, Resources},
+    model::{AgentSpec, AgentState, ContainerState, LabelSource, Resources, Timestamp},
 };
 
 use crate::manager::Manager;
@@ -133,7 +133,7 @@ async fn containers_and_engines_are_registered_and_removed() {
         client.containers(&Page::default()).await.unwrap().items,
         std::slice::from_ref(&container)
     );
-    let stats = client.container_stats("box", Millis(0)).await.unwrap();
+    let stats = client.container_stats("box", Timestamp(0)).await.unwrap();
     assert_eq!(
         (stats.container, stats.samples, stats.managers),
         (container.id, vec![], vec![])
@@ -141,7 +141,7 @@ async fn containers_and_engines_are_registered_and_removed() {
     assert_eq!(stats.unanswered, Vec::<u64>::new());
     assert_eq!(
         client
-            .container_stats("bax", Millis(0))
+            .container_stats("bax", Timestamp(0))
             .await
             .unwrap_err()
             .status(),

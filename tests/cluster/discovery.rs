@@ -86,7 +86,7 @@ async fn scanned(cluster: &Cluster, client: &Client, request: &ScanRequest) -> S
     cluster
         .eventually("the scan is over", async || {
             last = scan_of(client, asked.id).await;
-            last.as_ref().is_some_and(|scan| scan.state.is_over())
+            last.as_ref().is_some_and(|scan| scan.state.is_terminal())
         })
         .await;
     last.unwrap()

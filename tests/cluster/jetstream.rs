@@ -11,8 +11,8 @@ use quorate::{
     model::{
         Name,
         hub::{
-            Accepted, DeadReason, FIRST_IN_NATS, MailboxPolicy, MessagePriority, MessageView, NackRequest,
-            NewMessage, NewMessages, ReceiveRequest, first_number_of,
+            DeadReason, FIRST_IN_NATS, MailboxPolicy, MessagePriority, MessageView, NackRequest, NewMessage,
+            NewMessages, ReceiveRequest, SendAck, first_number_of,
         },
     },
 };
@@ -44,7 +44,7 @@ fn numbers(messages: &[MessageView]) -> Vec<u64> {
 }
 
 /// Sends until all are accepted, as a sender does that gets no answer.
-async fn send(cluster: &Cluster, messages: Vec<NewMessage>) -> Vec<Accepted> {
+async fn send(cluster: &Cluster, messages: Vec<NewMessage>) -> Vec<SendAck> {
     let (client, mut accepted) = (cluster.client_of_all(), Vec::new());
     let sent = async || {
         let rest = NewMessages {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use quorate::{
     client::{Client, Condition, Page},
-    planted::{BUGS, VARIABLE},
+    injected_bugs::{BUGS, VARIABLE},
 };
 
 use crate::support::{

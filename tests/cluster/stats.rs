@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::{
     client::types::{ContainerStats, SampleView},
-    model::Millis,
+    model::Timestamp,
 };
 
 use crate::support::{Cluster, runner::Runner};
@@ -23,7 +23,7 @@ async fn stats(
     let mut found = None;
     cluster
         .eventually(&format!("through {through}, {what}"), async || {
-            let told = client.container_stats("box", Millis(0)).await;
+            let told = client.container_stats("box", Timestamp(0)).await;
             found = told.ok().filter(&wanted);
             found.is_some()
         })
@@ -55,7 +55,7 @@ async fn samples_are_found_through_every_manager_and_who_is_gone_is_named() {
     cluster.ready("box").await;
     let gone = holder(&cluster, &[0, 1, 2]).await;
     let id = u64::try_from(gone).unwrap() + 1;
-    let mut first = Millis(0);
+    let mut first = Timestamp(0);
     for through in 0..3 {
         let all_answer = |found: &ContainerStats| found.unanswered.is_empty();
         let found = stats(&cluster, through, "all answer", all_answer).await;
@@ -90,7 +90,7 @@ async fn samples_are_found_through_every_manager_and_who_is_gone_is_named() {
         let what = format!("through {through}, the manager that holds the session is asked alone");
         cluster
             .eventually(&what, async || {
-                let all = client.container_stats("box", Millis(0)).await;
+                let all = client.container_stats("box", Timestamp(0)).await;
                 let last = all.ok().and_then(|all| Some(all.samples.last()?.at));
                 let (Some(last), Ok(container)) = (last, client.container("box").await) else {
                     return false;

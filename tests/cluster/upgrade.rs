@@ -1,5 +1,5 @@
 //! A cluster is upgraded one manager at a time, back, forward again, and finalized, while it works. The next version
-//! is played by the same binary, see `src/planted.rs`.
+//! is played by the same binary, see `src/injected_bugs.rs`.
 
 use std::{
     collections::BTreeMap,
@@ -12,8 +12,8 @@ use std::{
 use nix::sys::signal::Signal;
 use quorate::{
     client::{Client, EventFilter, Page, types::EventView},
+    injected_bugs::PLAYS,
     model::{AgentSpec, AgentState},
-    planted::PLAYS,
     process::end,
 };
 use tokio::{process::Command, task::JoinHandle, time::timeout};

@@ -7,8 +7,8 @@ use quorate::{
     model::{
         MAX_PROXY_FRAME_BYTES, PlacementId, ProxyCall, ProxyChoice, ProxyError, ProxyPeer, RunnerCall,
         hub::{
-            Fetch, HubAnswer, HubCall, HubError, HubErrorKind, HubFrame, MAX_HUB_FRAME_BYTES, MessageKind,
-            Post, Stamp, Verdict,
+            Disposition, Fetch, HubCall, HubError, HubErrorKind, HubFrame, HubResponse, MAX_HUB_FRAME_BYTES,
+            MessageKind, OutgoingMessage, ProcessIdentity,
         },
         session::{FromManager, FromRunner},
     },
@@ -22,7 +22,7 @@ use crate::support::{
     played::{ManagerAccess, Runner, ready},
 };
 
-async fn call(stream: &mut Stream, stamp: Stamp, call: HubCall) -> Result<HubAnswer, HubError> {
+async fn call(stream: &mut Stream, stamp: ProcessIdentity, call: HubCall) -> Result<HubResponse, HubError> {
     wire::write_frame(stream, &HubFrame::Call(1, stamp, call), MAX_HUB_FRAME_BYTES)
         .await
         .unwrap();
@@ -31,7 +31,7 @@ async fn call(stream: &mut Stream, stamp: Stamp, call: HubCall) -> Result<HubAns
 }
 
 /// Why the manager refuses a call through the proxy.
-async fn refusal(mut stream: Stream, stamp: Stamp, agent: &str) -> HubErrorKind {
+async fn refusal(mut stream: Stream, stamp: ProcessIdentity, agent: &str) -> HubErrorKind {
     let call = ProxyCall {
         stamp,
         agent: agent.parse().unwrap(),
@@ -50,7 +50,7 @@ async fn refusal(mut stream: Stream, stamp: Stamp, agent: &str) -> HubErrorKind 
 }
 
 /// Deploys an agent, and gives what its runner would stamp on its calls. Placements are numbered, so that a rogue can guess.
-async fn deploy(cluster: &Cluster, name: &str, placement: u64) -> Stamp {
+async fn deploy(cluster: &Cluster, name: &str, placement: u64) -> ProcessIdentity {
     let client = cluster.client_of_all();
     let spec = serde_json::from_value(json!({"name": name, "command": "sleep"})).unwrap();
     client.deploy_agent(&spec).await.unwrap();
@@ -58,7 +58,7 @@ async fn deploy(cluster: &Cluster, name: &str, placement: u64) -> Stamp {
     cluster
         .eventually("it is placed", async || epoch().await > 0)
         .await;
-    Stamp {
+    ProcessIdentity {
         placement: PlacementId(placement),
         epoch: epoch().await,
         started: 1,
@@ -97,12 +97,12 @@ async fn a_runner_speaks_only_for_its_own_placements() {
         .unwrap();
     let own = deploy(&cluster, "shop", 2).await;
 
-    let post = |to: &str, transient| Post {
+    let post = |to: &str, transient| OutgoingMessage {
         transient,
-        ..Post::new("1", to.parse().unwrap(), "pay")
+        ..OutgoingMessage::new("1", to.parse().unwrap(), "pay")
     };
     let stream = &mut mux.open(&RunnerCall::Hub).await.unwrap();
-    let stale = Stamp {
+    let stale = ProcessIdentity {
         epoch: own.epoch - 1,
         ..own
     };
@@ -118,7 +118,7 @@ async fn a_runner_speaks_only_for_its_own_placements() {
                 },
                 Duration::ZERO,
             ),
-            HubCall::Settle(vec![1], Verdict::Ack),
+            HubCall::Settle(vec![1], Disposition::Ack),
         ] {
             assert_eq!(
                 call(stream, stamp, lie).await.unwrap_err().kind,
@@ -134,7 +134,7 @@ async fn a_runner_speaks_only_for_its_own_placements() {
         let proxied = mux.open(&RunnerCall::Proxy).await.unwrap();
         assert_eq!(refusal(proxied, stamp, to).await, kind);
     }
-    let as_event = Post {
+    let as_event = OutgoingMessage {
         kind: MessageKind::Event,
         ..post("shop", false)
     };

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, io, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use quorate::{
     model::{ManagerId, Member, PeerInfo},
-    peers::{AskError, BoxedStream, Dial, Lane, Me, Peers, Question, QuestionId},
+    peers::{BoxedStream, ConnectionKind, Dial, LocalNode, PeerRequest, Peers, QuestionId, RequestError},
     security::{self, Credentials, KeyPins, Keyring, Leaf, NoPins},
 };
 use serde::{Deserialize, Serialize};
@@ -15,14 +15,14 @@ use tokio_rustls::TlsConnector;
 
 use crate::{authority::replaced, support::Cluster};
 
-const LANES: [Lane; 7] = [
-    Lane::APPEND,
-    Lane::CONTROL,
-    Lane::SNAPSHOT,
-    Lane::FORWARD,
-    Lane::JOIN,
-    Lane::STREAMS,
-    Lane::ENGINES,
+const LANES: [ConnectionKind; 7] = [
+    ConnectionKind::APPEND,
+    ConnectionKind::CONTROL,
+    ConnectionKind::SNAPSHOT,
+    ConnectionKind::FORWARD,
+    ConnectionKind::JOIN,
+    ConnectionKind::STREAMS,
+    ConnectionKind::ENGINES,
 ];
 
 const ANSWER: Duration = Duration::from_secs(2);
@@ -52,7 +52,7 @@ struct AskVote {
     transfer: bool,
 }
 
-impl Question for AskVote {
+impl PeerRequest for AskVote {
     const ID: QuestionId = QuestionId(11);
     type Answer = (Vote, bool, Option<(u64, u64)>);
 }
@@ -103,7 +103,7 @@ impl Copied {
     }
 
     /// Comes to the others as this manager, with this certificate.
-    fn posing(&self, me: Me, leaf: &Leaf) -> Peers {
+    fn posing(&self, me: LocalNode, leaf: &Leaf) -> Peers {
         let dir = TempDir::new().unwrap();
         let (chain, key) = (dir.path().join("chain"), dir.path().join("key"));
         leaf.save(&chain, &key).unwrap();
@@ -114,7 +114,7 @@ impl Copied {
     }
 
     fn itself(&self) -> Peers {
-        let me = Me {
+        let me = LocalNode {
             id: self.id,
             incarnation: self.incarnation,
         };
@@ -124,11 +124,11 @@ impl Copied {
     /// With the CA's key it makes itself a certificate for any id.
     fn forged(&self, id: ManagerId, incarnation: u64) -> Peers {
         let leaf = self.keyring.ca().issue_manager(id, &[]).unwrap();
-        self.posing(Me { id, incarnation }, &leaf)
+        self.posing(LocalNode { id, incarnation }, &leaf)
     }
 
     /// Asks all others for their votes in this term.
-    async fn ask_for_votes(&self, peers: &Peers, term: u64) -> Vec<Result<bool, AskError>> {
+    async fn ask_for_votes(&self, peers: &Peers, term: u64) -> Vec<Result<bool, RequestError>> {
         let mut answers = Vec::new();
         for (target, member) in &self.others {
             let question = AskVote {
@@ -136,7 +136,7 @@ impl Copied {
                 last: Some((term, u64::MAX)),
                 transfer: true,
             };
-            let link = peers.link(Lane::CONTROL, *target, member.clone());
+            let link = peers.link(ConnectionKind::CONTROL, *target, member.clone());
             let answer = link.ask(&question, ANSWER).await;
             answers.push(answer.map(|(_, is_granted, _)| is_granted));
         }
@@ -144,7 +144,7 @@ impl Copied {
     }
 
     /// Which lanes let it in at any of the others.
-    async fn open_lanes(&self, peers: &Peers) -> Vec<Lane> {
+    async fn open_lanes(&self, peers: &Peers) -> Vec<ConnectionKind> {
         let mut open = Vec::new();
         for lane in LANES {
             for (target, member) in &self.others {
@@ -180,7 +180,7 @@ async fn no_message_of_a_manager_takes_all_terms_away() {
         for answer in liar.ask_for_votes(&peers, term).await {
             let why = answer.unwrap_err();
             assert!(
-                matches!(&why, AskError::Refused(why) if why.contains("is refused")),
+                matches!(&why, RequestError::Refused(why) if why.contains("is refused")),
                 "{why}"
             );
         }
@@ -198,7 +198,7 @@ async fn a_removed_manager_comes_in_nowhere_and_moves_nothing() {
     let itself = former.itself();
     let mut open = Vec::new();
     for (target, member) in &former.others {
-        let stream = itself.connect(Lane::FORWARD, *target, member).await;
+        let stream = itself.connect(ConnectionKind::FORWARD, *target, member).await;
         open.push(stream.unwrap());
     }
     let client = cluster.patient_client(stays);
@@ -222,7 +222,7 @@ async fn a_removed_manager_comes_in_nowhere_and_moves_nothing() {
     let nobody = former.forged(77, 7);
     for peers in [&itself, &nobody] {
         for answer in former.ask_for_votes(peers, before.0 + 1000).await {
-            assert!(matches!(answer, Err(AskError::NotSent(_))), "{answer:?}");
+            assert!(matches!(answer, Err(RequestError::NotSent(_))), "{answer:?}");
         }
     }
     // Nobody has this id: the CA introduced it, until another one has taken over.
@@ -250,7 +250,11 @@ async fn a_manager_that_was_off_does_not_listen_to_one_that_was_removed_meanwhil
     let attack = tokio::spawn(async move {
         let (mut ended, mut open) = (ended, Vec::new());
         while ended.try_recv().is_err() {
-            for lane in [Lane::CONTROL, Lane::APPEND, Lane::STREAMS] {
+            for lane in [
+                ConnectionKind::CONTROL,
+                ConnectionKind::APPEND,
+                ConnectionKind::STREAMS,
+            ] {
                 let opened = itself.connect(lane, behind, &member).await;
                 open.extend(opened.is_ok().then_some(lane));
             }

@@ -10,7 +10,7 @@ use std::{
 use quorate::{
     client::types::{ContainerView, SampleView},
     dev::docker,
-    model::{Assessment, ContainerState, Millis},
+    model::{ContainerState, HostInfo, Timestamp},
 };
 
 use crate::{
@@ -38,7 +38,7 @@ fn program(bin: &Path, name: &str, script: &str) -> PathBuf {
     file
 }
 
-async fn assessed(manager: &Manager, what: &str, wanted: impl Fn(&Assessment) -> bool) -> Arc<Assessment> {
+async fn assessed(manager: &Manager, what: &str, wanted: impl Fn(&HostInfo) -> bool) -> Arc<HostInfo> {
     let wanted = |found: &ContainerView| found.assessment.as_ref().is_some_and(|found| wanted(found));
     manager.until(what, wanted).await.assessment.unwrap()
 }
@@ -49,7 +49,7 @@ async fn samples(manager: &Manager, at_least: usize) -> Vec<SampleView> {
     manager
         .cluster
         .eventually(&format!("{at_least} samples are there"), async || {
-            let stats = manager.client.container_stats("box-1", Millis(0)).await;
+            let stats = manager.client.container_stats("box-1", Timestamp(0)).await;
             taken = stats.map(|stats| stats.samples).unwrap_or_default();
             taken.len() >= at_least
         })
@@ -90,7 +90,7 @@ async fn a_container_shows_what_its_runner_finds_and_what_changes() {
 
     program(&bin, "python3", "echo Python 3.99.2");
     program(&bin, "ruby", "echo ruby 3.1.2p20");
-    let ruby = |found: &Assessment| {
+    let ruby = |found: &HostInfo| {
         found
             .interpreters
             .get("ruby")

@@ -7,9 +7,9 @@ use quorate::{
         Client, Condition,
         types::{AgentView, ContainerView},
     },
-    config::{Address, Hidden, RunnerConfig},
+    config::{Address, RunnerConfig, SecretString},
     model::{
-        AgentId, AgentState, ContainerState, Start, Versions,
+        AgentId, AgentState, ContainerState, IncarnationClaim, Versions,
         session::{FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL},
     },
     security::{self, JoinToken, Trust},
@@ -52,7 +52,7 @@ impl Manager {
             data_dir: self.cluster.dir.path().join("runner"),
             name: "box-1".into(),
             managers: vec![self.address.clone()],
-            join_token: Some(Hidden::new(self.token.to_string())),
+            join_token: Some(SecretString::new(self.token.to_string())),
             ..RunnerConfig::default()
         }
     }
@@ -161,7 +161,7 @@ pub fn hello(name: &str, boot: u64) -> Hello {
     Hello {
         name: name.parse().unwrap(),
         boot,
-        start: Start::default(),
+        start: IncarnationClaim::default(),
         engine_container: None,
         engine_proof: None,
         labels: Default::default(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::{
     client::Condition,
     model::{
-        AgentId, AgentState, ContainerId, ContainerState, PlacementId, ReplicaId, Start,
+        AgentId, AgentState, ContainerId, ContainerState, IncarnationClaim, PlacementId, ReplicaId,
         session::{Assignment, FromManager, FromRunner, MAX_FRAME_BYTES, PROTOCOL, PlacementReport},
     },
     security::{self, KeyRequest, Leaf},
@@ -34,7 +34,13 @@ struct Played {
 
 impl Played {
     /// Opens a session as a container that has a certificate.
-    async fn open(manager: &Manager, container: ContainerId, leaf: &Leaf, boot: u64, start: Start) -> Self {
+    async fn open(
+        manager: &Manager,
+        container: ContainerId,
+        leaf: &Leaf,
+        boot: u64,
+        start: IncarnationClaim,
+    ) -> Self {
         let tls = security::session_client(&manager.trust, Some(leaf)).unwrap();
         let stream = TcpStream::connect(manager.address.to_string()).await.unwrap();
         let stream = TlsConnector::from(tls)
@@ -127,11 +133,11 @@ impl Played {
 }
 
 /// A session of a start, always in the same place.
-fn session(session: u64) -> Start {
-    Start {
+fn session(session: u64) -> IncarnationClaim {
+    IncarnationClaim {
         lock: 1,
         session,
-        ..Start::default()
+        ..IncarnationClaim::default()
     }
 }
 
@@ -237,7 +243,7 @@ async fn what_does_not_belong_in_a_session_ends_it() {
     // Reports of another start of the runner than the one the container has are refused.
     let mut old = Played::open(&manager, container, &leaf, 5, session(2)).await;
     old.list().await;
-    let next = Start {
+    let next = IncarnationClaim {
         after: old.start,
         ..session(1)
     };

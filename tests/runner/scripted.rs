@@ -10,7 +10,7 @@ use std::{
 
 use nix::sys::socket::{setsockopt, sockopt};
 use quorate::{
-    config::{Address, Hidden, RunnerConfig},
+    config::{Address, RunnerConfig, SecretString},
     model::{
         AgentId, AgentSpec, AgentState, ContainerId, DisconnectPolicy, Generation, ManagerId, PlacementId,
         PlacementRole, ReplicaId, Revision,
@@ -75,7 +75,7 @@ impl Cluster {
             data_dir: dir.join("runner"),
             name: "box-1".into(),
             managers: managers.iter().map(|m| m.address.clone()).collect(),
-            join_token: Some(Hidden::new(self.token.to_string())),
+            join_token: Some(SecretString::new(self.token.to_string())),
             ..RunnerConfig::default()
         }
     }

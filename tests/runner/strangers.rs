@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::{
     client::Page,
     model::{
-        ContainerState, KeyPrint, Versions,
+        ContainerState, KeyFingerprint, Versions,
         session::{FromManager, FromRunner, PROTOCOL},
     },
     security::{Fingerprint, JoinToken, KeyRequest},
@@ -53,7 +53,7 @@ async fn strangers_get_nothing_without_the_token() {
         protocol: PROTOCOL,
         token: good.clone(),
         incarnation: 1,
-        key: KeyPrint([7; 32]),
+        key: KeyFingerprint([7; 32]),
     };
     let answer = manager.ask(&join).await;
     assert!(

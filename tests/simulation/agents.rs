@@ -9,13 +9,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorate::{
     command::{
-        AgentCommand, AgentEdit, ClusterCommand, Command, Condition, ContainerCommand, Principal, Reply,
+        AgentCommand, AgentEdit, ClusterCommand, Command, ContainerCommand, Precondition, Principal, Reply,
         SecretCommand,
     },
     consensus::Consensus,
     model::{
-        Agent, AgentId, AgentSpec, AgentState, ContainerId, Desired, Labels, Mass, Placement, ReplicaId,
-        Revision, RolloutState, Sealed, Windows,
+        Agent, AgentId, AgentSpec, AgentState, BreakerThreshold, ContainerId, Desired, Labels,
+        LivenessTimeouts, Placement, ReplicaId, Revision, RolloutState, Sealed,
     },
     state::State,
 };
@@ -38,12 +38,12 @@ const SECRET: &str = "key";
 const CA: [u8; 32] = [7; 32];
 
 /// About as short as they may be, so that they pass within a run.
-const WINDOWS: Windows = Windows {
+const WINDOWS: LivenessTimeouts = LivenessTimeouts {
     suspect: Duration::from_secs(2),
     lost: Duration::from_millis(2_100),
     self_stop: Duration::from_millis(3_200),
     fence: Duration::from_secs(4),
-    mass: Mass {
+    mass: BreakerThreshold {
         share: 20,
         least: 3,
         within: Duration::from_secs(2),
@@ -237,7 +237,7 @@ fn prepare(state: &State) -> Option<Command> {
     Some(if liveness.windows != WINDOWS {
         Command::Cluster(ClusterCommand::SetWindows {
             windows: WINDOWS,
-            condition: Condition::Any,
+            condition: Precondition::Any,
         })
     } else if liveness.earlier_fence.is_some() {
         // There is no container yet, and so no lease to wait for.
@@ -274,7 +274,7 @@ fn put_secret(nonce: [u8; 12]) -> Command {
             nonce,
             bytes: "sealed".into(),
         },
-        condition: Condition::Any,
+        condition: Precondition::Any,
     })
 }
 
@@ -284,7 +284,7 @@ fn any_change(state: &State, rng: &mut StdRng) -> Command {
         let (id, spec) = (AgentId(rng.random()), spec(name, "/bin/true", rng));
         return Command::Agent(AgentCommand::Deploy { id, spec });
     };
-    let condition = Condition::Any;
+    let condition = Precondition::Any;
     let change = match rng.random_range(0..10) {
         0..=2 => AgentEdit::Update(spec(name, "/bin/true", rng)),
         3..=4 => AgentEdit::Update(spec(name, BROKEN, rng)),
@@ -317,7 +317,7 @@ fn mend(state: &State, rng: &mut StdRng) -> Option<Command> {
     Some(Command::Agent(AgentCommand::Change {
         id: agent.id,
         change: AgentEdit::Update(spec(&agent.spec.name, "/bin/true", rng)),
-        condition: Condition::Version(vec![agent.version]),
+        condition: Precondition::Version(vec![agent.version]),
     }))
 }
 

@@ -56,7 +56,7 @@ pub fn run_with(seed: u64, ticks: u64, plant: Plant, bug: &str) -> Report {
     let mut child = Command::new(env::current_exe().unwrap())
         .args(["--exact", "child::process", "--ignored", "--nocapture"])
         .env(ORDER, serde_json::to_string(&order).unwrap())
-        .env(quorate::planted::VARIABLE, bug)
+        .env(quorate::injected_bugs::VARIABLE, bug)
         .env("RUST_BACKTRACE", "0")
         .stdout(Stdio::null())
         .stderr(fs::File::create(path("errors")).unwrap())

@@ -13,14 +13,14 @@ use std::{
 
 use futures::future::BoxFuture;
 use quorate::{
-    command::{Command, Loop, Reply},
+    command::{Command, ControllerKind, Reply},
     consensus::{Consensus, Leadership, ProposeError},
     control::{
-        LivenessTable, Replica, agent_loops,
-        liveness::{Counted, Digest},
+        LivenessTable, StateHandle, agent_loops,
+        liveness::{HeartbeatBatch, HeartbeatBatchAck},
     },
-    model::{Millis, Revision, Tables},
-    peers::{Lane, Peers},
+    model::{Revision, Tables, Timestamp},
+    peers::{ConnectionKind, Peers},
     state::State,
 };
 use tokio::{runtime::Handle, sync::watch, task::JoinSet, time::Instant};
@@ -35,12 +35,12 @@ pub struct Manager {
     peers: Peers,
     table: Arc<LivenessTable>,
     /// What its wall clock showed, and when.
-    wall: (Millis, Instant),
+    wall: (Timestamp, Instant),
 }
 
 impl Manager {
     /// From here on it counts digests, and runs the loops whenever it leads.
-    pub fn start(consensus: Consensus, peers: Peers, wall: (Millis, Instant)) -> Arc<Self> {
+    pub fn start(consensus: Consensus, peers: Peers, wall: (Timestamp, Instant)) -> Arc<Self> {
         let table = Arc::default();
         let this = Arc::new(Self {
             consensus,
@@ -48,12 +48,15 @@ impl Manager {
             table,
             wall,
         });
-        this.peers
-            .answer(Lane::FORWARD, &this, |this, _, digest: Digest| async move {
+        this.peers.answer(
+            ConnectionKind::FORWARD,
+            &this,
+            |this, _, digest: HeartbeatBatch| async move {
                 this.count(digest)
                     .await
                     .ok_or_else(|| "it does not lead".to_owned())
-            });
+            },
+        );
         tokio::spawn(Arc::clone(&this).lead());
         this
     }
@@ -71,32 +74,32 @@ impl Manager {
     }
 
     /// Has the leader count heartbeats, as `session::fan_in` does.
-    pub async fn send(&self, digest: Digest) -> Option<Counted> {
+    pub async fn send(&self, digest: HeartbeatBatch) -> Option<HeartbeatBatchAck> {
         match self.consensus.leader()? {
             leader if leader == self.consensus.id() => self.count(digest).await,
             leader => self.peers.ask(leader, &digest, ANSWER).await.ok(),
         }
     }
 
-    async fn count(&self, mut digest: Digest) -> Option<Counted> {
+    async fn count(&self, mut digest: HeartbeatBatch) -> Option<HeartbeatBatchAck> {
         (*self.watch_leadership().borrow())?;
         let mut strangers = digest.take_strangers(&self.state());
         self.table.count(&digest);
         let lease = self.state().liveness().windows.self_stop;
         self.consensus.confirm_leading().await.ok()?;
         strangers.extend(digest.take_strangers(&self.state()));
-        Some(Counted { lease, strangers })
+        Some(HeartbeatBatchAck { lease, strangers })
     }
 }
 
 /// The product's own, but for the wall clock.
-impl Replica for Manager {
-    async fn propose(&self, by: Loop, command: Command) -> Result<Reply, ProposeError> {
-        Replica::propose(&self.consensus, by, command).await
+impl StateHandle for Manager {
+    async fn propose(&self, by: ControllerKind, command: Command) -> Result<Reply, ProposeError> {
+        StateHandle::propose(&self.consensus, by, command).await
     }
 
     fn state(&self) -> Arc<State> {
-        Replica::state(&self.consensus)
+        StateHandle::state(&self.consensus)
     }
 
     fn watch(&self, tables: Tables) -> watch::Receiver<Revision> {
@@ -111,7 +114,7 @@ impl Replica for Manager {
         self.consensus.session_addresses()
     }
 
-    fn wall(&self) -> Millis {
+    fn wall(&self) -> Timestamp {
         self.wall.0.after(self.wall.1.elapsed())
     }
 }

@@ -7,14 +7,14 @@ use std::{
 
 use futures::FutureExt;
 use quorate::{
-    command::{ClusterCommand, Command, Outcome, RequestKey},
+    command::{ClusterCommand, Command, IdempotencyKey, Outcome},
     consensus::{
         BootstrapMode, Clock, Consensus, Fatal, Options, ProposeError, Runtime, Stores, TypeConfig,
         log_store::{Failure, LogStore, TailLimits, Writer},
         snapshot_store::SnapshotStore,
     },
-    model::{JoinRole, JoinToken, JoinTokenId, ManagerId, Millis, Role, Token, TokenId},
-    peers::{Me, Peers},
+    model::{JoinRole, JoinToken, JoinTokenId, ManagerId, Role, Timestamp, Token, TokenId},
+    peers::{LocalNode, Peers},
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{
@@ -46,7 +46,7 @@ struct Start {
     first: BootstrapMode,
     fatal: Arc<Mutex<Option<String>>>,
     pace: Pace,
-    wall: Millis,
+    wall: Timestamp,
     rng: StdRng,
     seed: u64,
 }
@@ -67,7 +67,7 @@ fn begin(world: &mut World, id: ManagerId) -> Start {
             rng: pace,
             slowness: node.slowness.clone(),
         },
-        wall: Millis(wall - skew),
+        wall: Timestamp(wall - skew),
         rng,
         seed,
     }
@@ -128,7 +128,7 @@ pub async fn run(world: Shared, id: ManagerId) -> turmoil::Result {
     };
     spawn_local(write(writer, start.pace));
     spawn_local(vouch(log.clone()));
-    let me = Me {
+    let me = LocalNode {
         id,
         incarnation: start.incarnation,
     };
@@ -341,7 +341,7 @@ async fn allocate(world: &Shared, consensus: &Consensus, incarnation: u64) -> St
         incarnation,
     };
     // As the product does: a retry must not take two ids.
-    let key = RequestKey {
+    let key = IdempotencyKey {
         principal: TokenId(1),
         key: format!("join-{incarnation}"),
         fingerprint: incarnation,

@@ -8,13 +8,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate::{
-    command::{Command, Errand, HubCommand, Outcome, Principal, Reply},
+    command::{Command, HubCommand, HubOp, Outcome, Principal, Reply},
     consensus::Consensus,
     model::{
         Name, Revision, TokenId,
         hub::{
-            Accepted, Address, DeadReason, Delivery, Fetch, HubAnswer, MailboxId, MailboxPolicy, Party, Post,
-            Verdict as Settlement,
+            Address, DeadReason, Delivery, Disposition as Settlement, Fetch, HubCaller, HubResponse,
+            MailboxId, MailboxPolicy, OutgoingMessage, SendAck,
         },
     },
     state::State,
@@ -45,7 +45,7 @@ pub struct MessageCounts {
 
 /// A message in an inbox, as the model has it.
 struct Letter {
-    post: Post,
+    post: OutgoingMessage,
     deliveries: u32,
     /// Whether a reader has asked for its death.
     rejected: bool,
@@ -100,18 +100,17 @@ impl Messages {
             return Ok(());
         };
         match (command, &reply.result) {
-            (HubCommand::Batch(errands), Ok(Outcome::Errands(answers))) => {
+            (HubCommand::Batch(ops), Ok(Outcome::Errands(answers))) => {
                 self.answers.insert(reply.revision, reply.clone());
-                errands
-                    .iter()
-                    .for_each(|(party, errand)| self.note_rejections(party, errand));
+                ops.iter()
+                    .for_each(|(caller, op)| self.note_rejections(caller, op));
                 // A fetch ends the deadlines that are due before it hands anything out.
                 self.bury(after)?;
-                for ((party, errand), answer) in errands.iter().zip(answers) {
+                for ((caller, op), answer) in ops.iter().zip(answers) {
                     let Some(Ok(answer)) = answer else {
-                        return Err(format!("{errand:?} is answered with {answer:?}"));
+                        return Err(format!("{op:?} is answered with {answer:?}"));
                     };
-                    self.follow(party, errand, answer)?;
+                    self.follow(caller, op, answer)?;
                 }
             }
             (HubCommand::Batch(_), other) => return Err(format!("a batch is answered with {other:?}")),
@@ -123,10 +122,10 @@ impl Messages {
         self.compare(after)
     }
 
-    fn note_rejections(&mut self, party: &Party, errand: &Errand) {
-        if let Errand::Settle(numbers, Settlement::Nack { dead: true, .. }) = errand {
+    fn note_rejections(&mut self, caller: &HubCaller, op: &HubOp) {
+        if let HubOp::Settle(numbers, Settlement::Nack { dead: true, .. }) = op {
             for number in numbers {
-                let letter = self.letters.entry((inbox_of(party), *number));
+                let letter = self.letters.entry((inbox_of(caller), *number));
                 letter.and_modify(|letter| letter.rejected = true);
             }
         }
@@ -148,27 +147,27 @@ impl Messages {
         Ok(())
     }
 
-    fn follow(&mut self, party: &Party, errand: &Errand, answer: &HubAnswer) -> Verdict {
-        match (errand, answer) {
-            (Errand::Send { posts, .. }, HubAnswer::Sent(sent)) if sent.accepted.len() == posts.len() => {
+    fn follow(&mut self, caller: &HubCaller, op: &HubOp, answer: &HubResponse) -> Verdict {
+        match (op, answer) {
+            (HubOp::Send { posts, .. }, HubResponse::Sent(sent)) if sent.accepted.len() == posts.len() => {
                 let mut each = posts.iter().zip(&sent.accepted);
                 each.try_for_each(|(post, accepted)| self.accept(post, accepted))
             }
-            (Errand::Fetch(fetch), HubAnswer::Fetched(fetched)) => {
-                self.acknowledge(&inbox_of(party), &fetch.ack, &fetched.unknown)?;
+            (HubOp::Fetch(fetch), HubResponse::Fetched(fetched)) => {
+                self.acknowledge(&inbox_of(caller), &fetch.ack, &fetched.unknown)?;
                 let mut each = fetched.deliveries.iter().enumerate();
-                each.try_for_each(|(at, one)| self.deliver(&inbox_of(party), one, &fetched.deliveries[..at]))
+                each.try_for_each(|(at, one)| self.deliver(&inbox_of(caller), one, &fetched.deliveries[..at]))
             }
-            (Errand::Settle(numbers, Settlement::Ack), HubAnswer::Fetched(settled)) => {
-                self.acknowledge(&inbox_of(party), numbers, &settled.unknown)
+            (HubOp::Settle(numbers, Settlement::Ack), HubResponse::Fetched(settled)) => {
+                self.acknowledge(&inbox_of(caller), numbers, &settled.unknown)
             }
-            (Errand::Settle(..), HubAnswer::Fetched(_)) => Ok(()),
-            _ => Err(format!("{errand:?} is answered with {answer:?}")),
+            (HubOp::Settle(..), HubResponse::Fetched(_)) => Ok(()),
+            _ => Err(format!("{op:?} is answered with {answer:?}")),
         }
     }
 
     /// A repeat gets the first answer, and has no effect.
-    fn accept(&mut self, post: &Post, accepted: &Accepted) -> Verdict {
+    fn accept(&mut self, post: &OutgoingMessage, accepted: &SendAck) -> Verdict {
         let first = self.numbers.insert(post.id.to_string(), accepted.number);
         let is_right = first == accepted.repeated.then_some(accepted.number);
         require(is_right, || {
@@ -253,9 +252,9 @@ impl Messages {
     }
 }
 
-fn inbox_of(party: &Party) -> MailboxId {
-    match party {
-        Party::Operator {
+fn inbox_of(caller: &HubCaller) -> MailboxId {
+    match caller {
+        HubCaller::Operator {
             inbox: Some(name), ..
         } => MailboxId::Inbox(name.clone()),
         other => panic!("{other:?} reads no inbox"),
@@ -269,7 +268,7 @@ struct Operator {
     series: String,
     sent: u64,
     /// What it sends again until it is accepted.
-    undecided: Vec<Post>,
+    undecided: Vec<OutgoingMessage>,
     /// For each inbox the cursor of the last answer, and what is to be acknowledged.
     reading: [(u64, Vec<u64>); 2],
 }
@@ -335,12 +334,12 @@ impl Operator {
         told.ok()
     }
 
-    async fn run(&self, inbox: Option<&str>, errand: Errand) -> Option<HubAnswer> {
+    async fn run(&self, inbox: Option<&str>, op: HubOp) -> Option<HubResponse> {
         let (token, inbox) = (TokenId(1), inbox.map(name));
         let reply = self
             .propose(HubCommand::Batch(vec![(
-                Party::Operator { token, inbox },
-                errand,
+                HubCaller::Operator { token, inbox },
+                op,
             )]))
             .await?;
         self.world.borrow_mut().messages().told.push(reply.clone());
@@ -359,13 +358,13 @@ impl Operator {
             self.sent += 1;
             let id = format!("{}.{}", self.series, self.sent);
             let key = Some(self.series.as_str().into());
-            self.undecided.push(Post {
+            self.undecided.push(OutgoingMessage {
                 key,
-                ..Post::new(id.as_str(), to, id.clone())
+                ..OutgoingMessage::new(id.as_str(), to, id.clone())
             });
         }
         let (posts, stored) = (self.undecided.clone(), Revision::MAX);
-        if self.run(None, Errand::Send { posts, stored }).await.is_some() && self.rng.random_bool(0.9) {
+        if self.run(None, HubOp::Send { posts, stored }).await.is_some() && self.rng.random_bool(0.9) {
             self.undecided.clear();
         }
     }
@@ -378,8 +377,8 @@ impl Operator {
             self.rng.random_range(1..=8),
             self.rng.random_bool(0.1).then_some(cursor),
         );
-        let Some(HubAnswer::Fetched(fetched)) =
-            self.run(inbox, Errand::Fetch(Fetch { ack, max, after })).await
+        let Some(HubResponse::Fetched(fetched)) =
+            self.run(inbox, HubOp::Fetch(Fetch { ack, max, after })).await
         else {
             return;
         };
@@ -404,6 +403,6 @@ impl Operator {
         if settlement != Settlement::Ack {
             numbers.truncate(1);
         }
-        self.run(inbox, Errand::Settle(numbers, settlement)).await;
+        self.run(inbox, HubOp::Settle(numbers, settlement)).await;
     }
 }

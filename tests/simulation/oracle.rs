@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate::{
-    command::{Command, Condition, ConfigCommand, Outcome, Proposal, Rejection, Reply, RequestKey},
+    command::{Command, ConfigCommand, IdempotencyKey, Outcome, Precondition, Proposal, Rejection, Reply},
     model::{ObjectKind, Revision, TokenId},
     state::State,
 };
@@ -23,7 +23,7 @@ pub const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 #[derive(Debug, Clone)]
 pub struct Write {
     pub number: u64,
-    pub key: Option<RequestKey>,
+    pub key: Option<IdempotencyKey>,
     pub command: Command,
 }
 
@@ -115,10 +115,10 @@ impl Oracle {
         let number = self.next;
         let name = NAMES[rng.random_range(0..NAMES.len())];
         let condition = match rng.random_range(0..10) {
-            0..=4 => Condition::Any,
-            5 => Condition::Absent,
-            6 => Condition::Exists,
-            _ => Condition::Version(vec![self.versions.get(name).copied().unwrap_or(1)]),
+            0..=4 => Precondition::Any,
+            5 => Precondition::Absent,
+            6 => Precondition::Exists,
+            _ => Precondition::Version(vec![self.versions.get(name).copied().unwrap_or(1)]),
         };
         let delete = rng.random_bool(0.1);
         let keyed = delete || rng.random_bool(0.4);
@@ -136,7 +136,7 @@ impl Oracle {
                 condition,
             }
         });
-        let key = keyed.then(|| RequestKey {
+        let key = keyed.then(|| IdempotencyKey {
             principal: TokenId(1),
             key: number.to_string(),
             fingerprint: number,
@@ -365,7 +365,7 @@ fn number_in(value: &[u8]) -> Option<u64> {
 }
 
 impl Model {
-    fn apply(&mut self, revision: Revision, command: &ConfigCommand, key: Option<&RequestKey>) -> Reply {
+    fn apply(&mut self, revision: Revision, command: &ConfigCommand, key: Option<&IdempotencyKey>) -> Reply {
         if let Some((first, result)) = key.and_then(|key| self.keys.get(&key.key)) {
             return Reply {
                 revision: *first,
@@ -397,10 +397,10 @@ impl Model {
         let history = self.values.entry(name.to_string()).or_default();
         let current = history.last().and_then(|(_, value)| value.as_ref()).map(|v| v.0);
         let holds = match condition {
-            Condition::Any => true,
-            Condition::Exists => current.is_some(),
-            Condition::Absent => current.is_none(),
-            Condition::Version(versions) => versions.iter().any(|v| Some(*v) == current),
+            Precondition::Any => true,
+            Precondition::Exists => current.is_some(),
+            Precondition::Absent => current.is_none(),
+            Precondition::Version(versions) => versions.iter().any(|v| Some(*v) == current),
         };
         if !holds {
             return Err(Rejection::Condition { current });

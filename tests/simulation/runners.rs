@@ -9,9 +9,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use quorate::{
     command::{AgentCommand, Command, ContainerCommand, Outcome, Principal},
     consensus::DEADLINE,
-    control::liveness::Digest,
+    control::liveness::HeartbeatBatch,
     model::{
-        AgentState, ContainerId, ContainerState, DisconnectPolicy, Placement, PlacementId, Start,
+        AgentState, ContainerId, ContainerState, DisconnectPolicy, IncarnationClaim, Placement, PlacementId,
         session::PlacementReport, whole_millis,
     },
     state::State,
@@ -59,7 +59,7 @@ struct Process {
 
 impl Process {
     fn is_alive(&self) -> bool {
-        !self.report.state.is_over()
+        !self.report.state.is_terminal()
     }
 }
 
@@ -183,7 +183,7 @@ pub async fn serve(world: &Shared, manager: &Manager, session: Session) -> Optio
         capabilities: Default::default(),
         resources: Default::default(),
         // All its starts have one directory.
-        start: Start {
+        start: IncarnationClaim {
             after: 0,
             claim: 1,
             lock: 1,
@@ -219,7 +219,7 @@ async fn beat(world: &Shared, manager: &Manager, session: Session, boot: u64) ->
     loop {
         let sent = world.borrow().now;
         let number = world.borrow_mut().agents().runners.of(session)?.count();
-        let digest = Digest {
+        let digest = HeartbeatBatch {
             from: manager.consensus.id(),
             heartbeats: vec![(session.container, boot, number)],
         };
@@ -270,7 +270,7 @@ fn converge(world: &mut World, session: Session, state: &State) -> Option<Vec<Pl
         .retain(|id, one| one.is_alive() || state.placement(*id).is_some());
     for placement in state
         .placements_in(session.container)
-        .filter(|one| !one.is_over())
+        .filter(|one| !one.is_terminal())
     {
         runner.take_up(placement, state, now);
     }

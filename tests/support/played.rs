@@ -11,8 +11,8 @@ pub use quorate::runner::pace::PATIENCE;
 use quorate::{
     client::Page,
     model::{
-        AgentId, AgentState, Capabilities, ContainerId, ContainerState, Labels, PlacementId, PlacementRole,
-        ReplicaId, Resources, Start,
+        AgentId, AgentState, Capabilities, ContainerId, ContainerState, IncarnationClaim, Labels,
+        PlacementId, PlacementRole, ReplicaId, Resources,
         session::{Assignment, FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL, PlacementReport},
     },
     runner::pace::{ANSWER, DIAL, next_heartbeat},
@@ -114,7 +114,7 @@ pub fn about(name: &str) -> Hello {
     Hello {
         name: name.parse().unwrap(),
         boot: 7,
-        start: Start::default(),
+        start: IncarnationClaim::default(),
         engine_container: None,
         engine_proof: None,
         labels: Labels::default(),
@@ -224,9 +224,9 @@ impl Runner {
         let hello = FromRunner::Hello {
             protocol: PROTOCOL,
             hello: Hello {
-                start: Start {
+                start: IncarnationClaim {
                     session: self.asked,
-                    ..Start::default()
+                    ..IncarnationClaim::default()
                 },
                 placements: self.reports.values().cloned().collect(),
                 ..self.about.clone()

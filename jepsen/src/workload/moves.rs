@@ -122,7 +122,7 @@ impl Moving<'_> {
             sleep(AGAIN).await;
             let step = async {
                 let view = api.migration(id).await;
-                view.map(|view| json!({"id": id, "step": view.step, "over": view.step.is_over()}))
+                view.map(|view| json!({"id": id, "step": view.step, "over": view.step.is_terminal()}))
             };
             let seen = call(client, ("follow", agent), Outcome::of_read, step).await;
             if seen.value.is_some_and(|seen| seen["over"] == true) {
@@ -172,7 +172,7 @@ async fn migrations(api: &Client) -> Result<Outcome, ClientError> {
     loop {
         let list = api.migrations(&page).await?;
         for one in list.items {
-            if !one.step.is_over() {
+            if !one.step.is_terminal() {
                 return Ok(Outcome::not_yet(format!("{} waits: {}", one.id, one.reason)));
             }
             all.push(json!([one.agent_name, one.step, one.downtime_millis]));

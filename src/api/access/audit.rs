@@ -21,7 +21,7 @@ use crate::{
     api::{
         App, Routes,
         openapi::parameters::{Fresh, Paged},
-        request::context::Call,
+        request::context::RequestContext,
     },
     api_types::{AuditView, List},
     command::{ClusterCommand, Command, Principal},
@@ -166,7 +166,7 @@ impl App {
     /// As [`App::write`]; then it must not be done.
     pub(in crate::api) fn note_request(
         &self,
-        call: &Call,
+        call: &RequestContext,
         operation: &str,
         object: Option<&str>,
     ) -> impl Future<Output = Result<(), Problem>> + Send + use<> {
@@ -191,14 +191,14 @@ impl App {
 }
 
 /// What was asked for, for the case that it is refused.
-pub(in crate::api) struct Asked {
+pub(in crate::api) struct AuditedRequest {
     method: Method,
     uri: Uri,
     from: Option<IpAddr>,
     token: Option<HeaderValue>,
 }
 
-impl Asked {
+impl AuditedRequest {
     pub fn of(request: &Request) -> Self {
         let from = request.extensions().get::<PeerAddress>();
         Self {
@@ -227,14 +227,14 @@ impl Asked {
 
 /// Logs refusals.
 #[derive(Debug)]
-pub(in crate::api) struct Refusals {
+pub(in crate::api) struct DenialLog {
     forbidden: Rates,
     others: Rates,
     /// Those that were too many to be logged, since the last one that was.
     unsaid: AtomicU64,
 }
 
-impl Default for Refusals {
+impl Default for DenialLog {
     fn default() -> Self {
         Self {
             forbidden: Rates::new(FORBIDDEN_A_SECOND),
@@ -244,9 +244,9 @@ impl Default for Refusals {
     }
 }
 
-impl Refusals {
+impl DenialLog {
     /// Logs what was refused to somebody whose token is one of this cluster: anything for who it is, and any change.
-    pub fn note(&self, app: &App, asked: &Asked, status: StatusCode) {
+    pub fn note(&self, app: &App, asked: &AuditedRequest, status: StatusCode) {
         let rates = match status {
             StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => &self.forbidden,
             // A condition that does not hold is an ordinary answer: it is how compare-and-swap works.

@@ -21,7 +21,7 @@ use crate::{
     api::App,
     consensus::{Consensus, DEADLINE, ReadError},
     http::{Code, Problem},
-    model::{Millis, Name, Role, Token, TokenId},
+    model::{Name, Role, Timestamp, Token, TokenId},
     security::{Action, ApiToken},
     state::State,
 };
@@ -55,7 +55,7 @@ impl Caller {
 
 /// A linearizable read that all who need one at about the same time share.
 #[derive(Debug)]
-pub struct Confirm {
+pub struct SharedRead {
     last: Mutex<Option<Round>>,
     waiting: Semaphore,
 }
@@ -68,7 +68,7 @@ struct Round {
     result: Result<(), ReadError>,
 }
 
-impl Default for Confirm {
+impl Default for SharedRead {
     fn default() -> Self {
         Self {
             last: Mutex::new(None),
@@ -77,7 +77,7 @@ impl Default for Confirm {
     }
 }
 
-impl Confirm {
+impl SharedRead {
     /// Returns once the local state holds everything acknowledged before this call.
     ///
     /// # Errors
@@ -165,7 +165,7 @@ pub(super) fn bearer(headers: &HeaderMap) -> Result<ApiToken, Problem> {
 }
 
 /// This machine's clock.
-pub fn clock() -> Millis {
+pub fn clock() -> Timestamp {
     SystemTime::now().into()
 }
 
@@ -289,7 +289,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_waited_for_a_failed_round_shares_it_and_nobody_waits_for_two() {
         use std::sync::atomic::{AtomicUsize, Ordering};
-        let (confirm, reads) = (Confirm::default(), AtomicUsize::new(0));
+        let (confirm, reads) = (SharedRead::default(), AtomicUsize::new(0));
         let fails = || async {
             reads.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(DEADLINE).await;
@@ -309,7 +309,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_round_that_began_earlier_confirms_nothing() {
-        let confirm = Confirm::default();
+        let confirm = SharedRead::default();
         let reads = std::sync::atomic::AtomicUsize::new(0);
         let works = || async {
             reads.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
@@ -372,7 +372,7 @@ mod tests {
             let mut state = State::default();
             let command = Command::Cluster(ClusterCommand::CreateToken(token));
             let proposal = Proposal {
-                at: Millis(1000),
+                at: Timestamp(1000),
                 by: crate::command::Principal::Manager,
                 key: None,
                 command,
@@ -398,7 +398,7 @@ mod tests {
             verdict(&state, &forged, Action::Read),
             Some(Err(Code::Unauthenticated))
         );
-        let state = state_with(Role::Admin, Some(Millis(1000)));
+        let state = state_with(Role::Admin, Some(Timestamp(1000)));
         assert_eq!(
             verdict(&state, &shown, Action::Read),
             Some(Err(Code::TokenExpired))

@@ -23,7 +23,7 @@ use crate::{
     },
     api_types::NewToken,
     http::{Code, Problem},
-    model::{JoinTokenId, Millis, TokenId},
+    model::{JoinTokenId, Timestamp, TokenId},
     security::{ApiToken, JoinToken, TokenMaker},
     state::State,
 };
@@ -105,7 +105,7 @@ pub fn shown_once(accepted: &Accepted, id: String, token: String) -> Response {
 ///
 /// # Errors
 /// `invalid_field` when it would never have lived, or for too long.
-pub fn end_of(life_seconds: Option<u64>, now: Millis) -> Result<Option<Millis>, Problem> {
+pub fn end_of(life_seconds: Option<u64>, now: Timestamp) -> Result<Option<Timestamp>, Problem> {
     match life_seconds {
         None => Ok(None),
         Some(seconds @ 1..=MAX_LIFE_SECONDS) => Ok(Some(now.after(Duration::from_secs(seconds)))),
@@ -122,9 +122,9 @@ mod tests {
 
     #[test]
     fn lives_are_bounded() {
-        assert_eq!(end_of(None, Millis(5)).unwrap(), None);
-        assert_eq!(end_of(Some(2), Millis(5)).unwrap(), Some(Millis(2005)));
-        assert!(end_of(Some(0), Millis(5)).is_err());
-        assert!(end_of(Some(u64::MAX), Millis(5)).is_err());
+        assert_eq!(end_of(None, Timestamp(5)).unwrap(), None);
+        assert_eq!(end_of(Some(2), Timestamp(5)).unwrap(), Some(Timestamp(2005)));
+        assert!(end_of(Some(0), Timestamp(5)).is_err());
+        assert!(end_of(Some(u64::MAX), Timestamp(5)).is_err());
     }
 }

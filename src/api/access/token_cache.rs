@@ -26,15 +26,15 @@ struct KnownHeader {
 }
 
 /// The headers, by the id in them.
-pub struct Verified(Vec<ArcSwapOption<KnownHeader>>);
+pub struct TokenCache(Vec<ArcSwapOption<KnownHeader>>);
 
-impl Default for Verified {
+impl Default for TokenCache {
     fn default() -> Self {
         Self((0..PLACES).map(|_| ArcSwapOption::empty()).collect())
     }
 }
 
-impl Verified {
+impl TokenCache {
     fn place(&self, header: &HeaderValue) -> Option<&ArcSwapOption<KnownHeader>> {
         let id = header.as_bytes().get(ID)?;
         let mixed = id.iter().fold(0_usize, |sum, byte| {
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn only_the_same_header_is_found() {
-        let verified = Verified::default();
+        let verified = TokenCache::default();
         let of = |token: &ApiToken| HeaderValue::try_from(format!("Bearer {token}")).unwrap();
         let shown = ApiToken::generate().unwrap();
         let token = Arc::new(Token {

@@ -19,7 +19,7 @@ use crate::{
         request::resource::{self, Named, Resource},
     },
     api_types::{Changed, List, NewToken, TokenRequest, TokenView},
-    command::{ClusterCommand, Command, Condition, Outcome},
+    command::{ClusterCommand, Command, Outcome, Precondition},
     http::{Problem, precondition},
     model::{Name, ObjectKind, Revision, Token, TokenId},
     security::Action,
@@ -84,8 +84,8 @@ impl Named for Token {
     }
 
     /// There is nothing about a token that changes.
-    fn condition(headers: &HeaderMap) -> Result<Condition, Problem> {
-        precondition::none(headers).map(|()| Condition::Any)
+    fn condition(headers: &HeaderMap) -> Result<Precondition, Problem> {
+        precondition::none(headers).map(|()| Precondition::Any)
     }
 }
 

@@ -19,7 +19,7 @@ use crate::{
             resource::{self, Named, Resource},
         },
     },
-    api_types::{AgentView, Explained, GenerationView, List, hide_environment},
+    api_types::{AgentView, GenerationView, List, PlacementExplanation, hide_environment},
     command::Outcome,
     http::{
         Code, Problem,
@@ -144,7 +144,7 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
         Fresh,
         Limited,
     ),
-    responses((status = 200, body = List<Explained>), (status = 404, description = "`not_found`: there is no such agent")))]
+    responses((status = 200, body = List<PlacementExplanation>), (status = 404, description = "`not_found`: there is no such agent")))]
 pub(super) async fn explain(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let name: Name = call.name_in(Agent::AT)?;
@@ -159,9 +159,9 @@ pub(super) async fn explain(State(app): State<App>, request: Request) -> Result<
     }))
 }
 
-pub(super) fn explanation(state: &state::State, agent: &Agent, limit: usize) -> Vec<Explained> {
+pub(super) fn explanation(state: &state::State, agent: &Agent, limit: usize) -> Vec<PlacementExplanation> {
     let verdicts = plan::explain(state, agent).into_iter().take(limit);
-    let explained = verdicts.map(|(id, verdict)| Explained {
+    let explained = verdicts.map(|(id, verdict)| PlacementExplanation {
         container: id,
         container_name: state.container(id).map(|container| container.name.clone()),
         fits: verdict.fits(),

@@ -18,7 +18,7 @@ use crate::{
         openapi::parameters::{Expecting, Keyed, Tried},
         released::Release,
         request::{
-            context::Call,
+            context::RequestContext,
             names::fresh_id,
             quotas,
             read::View,
@@ -26,8 +26,8 @@ use crate::{
         },
     },
     api_types::{Changed, Created, DryRun, RollbackRequest, ScaleRequest},
-    command::{AgentCommand, AgentEdit, Command, Condition},
-    http::{Code, Problem, body, params::DEFAULT_LIMIT, precondition, quota::Share},
+    command::{AgentCommand, AgentEdit, Command, Precondition},
+    http::{Code, Problem, body, params::DEFAULT_LIMIT, precondition, quota::QuotaPermit},
     model::{Agent, AgentId, AgentSpec, Constraints, Desired, Name},
     plan, state,
 };
@@ -241,7 +241,7 @@ pub(in crate::api) async fn delete(State(app): State<App>, request: Request) -> 
     without_body(app, request, desire(Desired::Removed)).await
 }
 
-fn edit(change: AgentEdit) -> impl FnOnce(AgentId, Condition) -> AgentCommand {
+fn edit(change: AgentEdit) -> impl FnOnce(AgentId, Precondition) -> AgentCommand {
     |id, condition| AgentCommand::Change {
         id,
         change,
@@ -249,7 +249,7 @@ fn edit(change: AgentEdit) -> impl FnOnce(AgentId, Condition) -> AgentCommand {
     }
 }
 
-fn desire(desired: Desired) -> impl FnOnce(AgentId, Condition) -> AgentCommand {
+fn desire(desired: Desired) -> impl FnOnce(AgentId, Precondition) -> AgentCommand {
     move |id, condition| AgentCommand::SetDesired {
         id,
         desired,
@@ -260,7 +260,7 @@ fn desire(desired: Desired) -> impl FnOnce(AgentId, Condition) -> AgentCommand {
 async fn without_body(
     app: App,
     request: Request,
-    command: impl FnOnce(AgentId, Condition) -> AgentCommand,
+    command: impl FnOnce(AgentId, Precondition) -> AgentCommand,
 ) -> Result<Response, Problem> {
     let mut change = Change::admit(app, request).await?;
     let body = change.call.bytes(0).await?;
@@ -270,7 +270,7 @@ async fn without_body(
 /// A request for a change.
 struct Change {
     app: App,
-    call: Call,
+    call: RequestContext,
     /// If it is only to be tried.
     trial: Option<Trial>,
 }
@@ -302,7 +302,7 @@ impl Change {
     async fn make(
         self,
         body: &[u8],
-        command: impl FnOnce(AgentId, Condition) -> AgentCommand,
+        command: impl FnOnce(AgentId, Precondition) -> AgentCommand,
     ) -> Result<Response, Problem> {
         let name: Name = self.call.name_in(Agent::AT)?;
         let (condition, origin) = (Agent::condition(self.call.headers())?, self.call.origin(body)?);
@@ -319,7 +319,7 @@ impl Change {
 struct Trial {
     view: View,
     /// Held until the plan is made, also when the caller has gone.
-    _place: Share,
+    _place: QuotaPermit,
 }
 
 impl Trial {
@@ -331,7 +331,7 @@ impl Trial {
     fn plan(self, id: AgentId, command: &Command) -> Result<Response, Problem> {
         let after = plan::dry_run(&self.view.state, command, id)?;
         let agent = after.agent(id);
-        let live = after.placements_of(id).filter(|one| !one.is_over());
+        let live = after.placements_of(id).filter(|one| !one.is_terminal());
         let stopped =
             live.filter(|one| !after.shall_run(one) || agent.is_some_and(|agent| agent.is_outdated(one)));
         Ok(self.view.json(&DryRun {

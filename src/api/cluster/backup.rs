@@ -23,7 +23,7 @@ use crate::{
     api_types::ConfigBytes,
     blobs::PART,
     http::{Code, Problem, precondition},
-    model::with_causes,
+    model::error_chain,
     security::{
         Action, Fingerprint,
         backup::{MAGIC, Manifest, MissingBlob, Piece},
@@ -74,7 +74,7 @@ pub(super) async fn save(State(app): State<App>, request: Request) -> Result<Res
         let out = Pieces(pieces);
         if let Err(error) = write(&app, state, &out).await {
             // Where it is the client that has gone, nobody is left to tell.
-            let _ = out.send(Piece::Failed(with_causes(&error))).await;
+            let _ = out.send(Piece::Failed(error_chain(&error))).await;
         }
     });
     let body = stream::iter([Bytes::from_static(MAGIC)]).chain(stream::poll_fn(move |cx| sent.poll_recv(cx)));

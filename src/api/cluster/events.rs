@@ -52,7 +52,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
 
 /// Which events are asked for.
 #[derive(Debug, Clone, Default)]
-struct Wanted {
+struct EventFilter {
     kind: Option<ObjectKind>,
     object: Option<Object>,
     /// A released client gets only the events that it understands.
@@ -60,9 +60,9 @@ struct Wanted {
 }
 
 /// A kind of object that events are about.
-struct About(ObjectKind);
+struct EventSubjectKind(ObjectKind);
 
-impl FromStr for About {
+impl FromStr for EventSubjectKind {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -78,13 +78,13 @@ struct Object {
     subject: Option<Subject>,
 }
 
-impl Wanted {
+impl EventFilter {
     fn of(params: &Params) -> Result<Self, Problem> {
         let name: Option<Name> = params.parse("object", "a name or an id")?;
-        let kind: Option<About> =
+        let kind: Option<EventSubjectKind> =
             params.parse("kind", "`container`, `agent`, `engine`, `breaker` or `pool`")?;
         Ok(Self {
-            kind: kind.map(|About(kind)| kind),
+            kind: kind.map(|EventSubjectKind(kind)| kind),
             object: name.map(|name| Object {
                 subject: subject(&name),
                 name,
@@ -135,14 +135,14 @@ fn subject(id: &str) -> Option<Subject> {
 pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let params = call.params(ASKED)?;
-    let wanted = Wanted {
+    let wanted = EventFilter {
         release: Release::of_call(&call),
-        ..Wanted::of(&params)?
+        ..EventFilter::of(&params)?
     };
     let after: Option<EventId> = params.parse("after", "an event's id or a revision")?;
     let last = watch::last_event(call.headers())?;
     if !params.flag("watch")? {
-        let asked = Asked::of(&params, after)?;
+        let asked = PageRequest::of(&params, after)?;
         let view = app.view(&params).await?;
         app.check_seen(&view, asked.after.unwrap_or_default().revision)
             .await?;
@@ -177,13 +177,13 @@ fn gone(oldest: EventId) -> Problem {
 }
 
 /// Which page of the list is asked for.
-struct Asked {
+struct PageRequest {
     limit: usize,
     after: Option<EventId>,
     newest: bool,
 }
 
-impl Asked {
+impl PageRequest {
     fn of(params: &Params, after: Option<EventId>) -> Result<Self, Problem> {
         let paging = Paging::of(params)?;
         let newest = params.flag("newest")?;
@@ -201,7 +201,7 @@ impl Asked {
     }
 }
 
-fn page(view: &View, asked: &Asked, wanted: &Wanted) -> Result<Response, Problem> {
+fn page(view: &View, asked: &PageRequest, wanted: &EventFilter) -> Result<Response, Problem> {
     let all = view.state.events(asked.after).map_err(gone)?;
     let mut items: Vec<EventView> = Vec::new();
     let takes = |event: &&Arc<Event>| wanted.takes(event);
@@ -230,7 +230,7 @@ fn page(view: &View, asked: &Asked, wanted: &Wanted) -> Result<Response, Problem
 struct Stream {
     /// Everything up to here was told, or is not wanted.
     told: EventId,
-    wanted: Wanted,
+    wanted: EventFilter,
     /// Whether the client knows where it begins: it can go on from there if the stream breaks before the first event.
     begun: bool,
 }
@@ -282,7 +282,7 @@ mod tests {
     use super::*;
     use crate::{
         command::{Command, ContainerCommand, Proposal},
-        model::{ContainerId, Labels, Millis},
+        model::{ContainerId, Labels, Timestamp},
     };
 
     /// A state in which so many containers were registered, one each `apart` of log time.
@@ -295,7 +295,7 @@ mod tests {
                 labels: Labels::default(),
             });
             let proposal = Proposal {
-                at: Millis(n * apart),
+                at: Timestamp(n * apart),
                 by: crate::command::Principal::Manager,
                 key: None,
                 command,
@@ -309,7 +309,7 @@ mod tests {
         let uri = format!("/x?{query}").parse().unwrap();
         Stream {
             told: EventId::end_of(after),
-            wanted: Wanted::of(&Params::of(&uri, ASKED).unwrap()).unwrap(),
+            wanted: EventFilter::of(&Params::of(&uri, ASKED).unwrap()).unwrap(),
             begun: false,
         }
     }

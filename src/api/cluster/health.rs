@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use crate::{
     api_types::{Check, Health, ManagerView},
     consensus::Status,
-    model::{BlobOwner, ContainerState, EngineState, Millis},
+    model::{BlobOwner, ContainerState, EngineState, Timestamp},
     state::State,
 };
 
@@ -25,7 +25,7 @@ pub(in crate::api) fn health_of(
     status: &Status,
     managers: &[ManagerView],
     quorum: Result<(), String>,
-    ca_ends_at: Option<Millis>,
+    ca_ends_at: Option<Timestamp>,
 ) -> Health {
     let has_quorum = quorum.is_ok();
     let mut checks = vec![
@@ -131,8 +131,8 @@ fn blobs_checks(state: &State) -> Vec<Check> {
     lines("blobs", lost.chain(more), None)
 }
 
-fn certificates_checks(ca_ends_at: Millis, managers: &[ManagerView]) -> Vec<Check> {
-    let now = Millis::from(SystemTime::now());
+fn certificates_checks(ca_ends_at: Timestamp, managers: &[ManagerView]) -> Vec<Check> {
+    let now = Timestamp::from(SystemTime::now());
     let days = |left: Duration| left.as_secs() / 86_400;
     let ca = ca_ends_at.since(now);
     if ca < WARNING {

@@ -76,7 +76,7 @@ fn cache_view(reader: &Reader) -> CacheView {
     let progress = reader.progress();
     CacheView {
         connected: reader.connected(),
-        projection: progress.phase.word().to_owned(),
+        projection: progress.phase.as_str().to_owned(),
         revision: progress.revision,
         detail: progress.detail,
     }

@@ -14,8 +14,8 @@ use crate::{
     api_types::{DiskView, ManagerView},
     blobs::{BlobCounts, Blobs},
     consensus::{Consensus, ManagerStatus, Status},
-    model::{ManagerId, Millis, Revision, named::named},
-    peers::{AskError, Lane, Peers, Question, QuestionId},
+    model::{ManagerId, Revision, Timestamp, named::named},
+    peers::{ConnectionKind, PeerRequest, Peers, QuestionId, RequestError},
     security::{Credentials, Leaf},
 };
 
@@ -28,9 +28,9 @@ const REMEMBERED: Duration = Duration::from_secs(3);
 
 /// How a manager is.
 #[derive(Debug, Serialize, Deserialize)]
-struct AskReport;
+struct MemberReportRequest;
 
-impl Question for AskReport {
+impl PeerRequest for MemberReportRequest {
     const ID: QuestionId = QuestionId(60);
     type Answer = Report;
 }
@@ -42,7 +42,7 @@ struct Report {
     release: String,
     applied: Revision,
     led: bool,
-    certificate_ends_at: Millis,
+    certificate_ends_at: Timestamp,
     /// Free bytes, and all.
     disk: Option<(u64, u64)>,
     short: Option<String>,
@@ -53,7 +53,7 @@ named!(Report, omit & []);
 
 /// What came of asking a manager.
 #[derive(Debug, Clone)]
-enum Heard {
+enum PollResult {
     Said(Report),
     /// There is no connection to it.
     Away,
@@ -65,13 +65,13 @@ enum Heard {
 #[derive(Debug, Default)]
 struct Round {
     began: Option<Instant>,
-    heard: BTreeMap<ManagerId, Heard>,
+    heard: BTreeMap<ManagerId, PollResult>,
     /// When each one last let all of its time pass.
     silent: BTreeMap<ManagerId, Instant>,
 }
 
 /// Asks the other managers, and answers them.
-pub(in crate::api) struct RollCall {
+pub(in crate::api) struct MemberStatusPoller {
     consensus: Consensus,
     credentials: Arc<Credentials>,
     blobs: Arc<Blobs>,
@@ -79,7 +79,7 @@ pub(in crate::api) struct RollCall {
     last: Mutex<Round>,
 }
 
-impl RollCall {
+impl MemberStatusPoller {
     /// From here on other managers are answered.
     pub(in crate::api) fn start(
         Deps {
@@ -97,9 +97,11 @@ impl RollCall {
             peers: peers.clone(),
             last: Mutex::default(),
         });
-        peers.answer(Lane::FORWARD, &roll, |roll, _, AskReport| async move {
-            Ok(roll.report())
-        });
+        peers.answer(
+            ConnectionKind::FORWARD,
+            &roll,
+            |roll, _, MemberReportRequest| async move { Ok(roll.report()) },
+        );
         roll
     }
 
@@ -107,9 +109,9 @@ impl RollCall {
     pub(in crate::api) async fn take(&self) -> (Status, Vec<ManagerView>) {
         let mut heard = self.round().await;
         let status = self.consensus.status();
-        heard.insert(status.id, Heard::Said(self.report()));
+        heard.insert(status.id, PollResult::Said(self.report()));
         let views = status.managers.values().map(|manager| {
-            let heard = heard.remove(&manager.id).unwrap_or(Heard::Nothing);
+            let heard = heard.remove(&manager.id).unwrap_or(PollResult::Nothing);
             view(manager, status.leader, heard)
         });
         let views = views.collect();
@@ -130,7 +132,7 @@ impl RollCall {
     }
 
     /// One round is under way at a time, and all who waited for it share the next: callers can't flood the managers.
-    async fn round(&self) -> BTreeMap<ManagerId, Heard> {
+    async fn round(&self) -> BTreeMap<ManagerId, PollResult> {
         let arrived = Instant::now();
         let mut last = self.last.lock().await;
         if last.began.is_some_and(|began| began > arrived) {
@@ -146,7 +148,7 @@ impl RollCall {
         let asked: Vec<_> = asked.collect();
         let heard: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
         for (id, heard) in &heard {
-            if matches!(heard, Heard::Nothing) {
+            if matches!(heard, PollResult::Nothing) {
                 last.silent.entry(*id).or_insert(began);
             } else {
                 last.silent.remove(id);
@@ -156,13 +158,13 @@ impl RollCall {
         heard
     }
 
-    async fn ask(&self, id: ManagerId, limit: Duration) -> (ManagerId, Heard) {
+    async fn ask(&self, id: ManagerId, limit: Duration) -> (ManagerId, PollResult) {
         let began = Instant::now();
-        let heard = match self.peers.ask_aside(id, &AskReport, limit).await {
-            Ok(report) => Heard::Said(report),
-            Err(AskError::Refused(_)) => Heard::Nothing,
-            Err(AskError::Lost(_)) if began.elapsed() >= limit => Heard::Nothing,
-            Err(AskError::Lost(_) | AskError::NotSent(_)) => Heard::Away,
+        let heard = match self.peers.ask_aside(id, &MemberReportRequest, limit).await {
+            Ok(report) => PollResult::Said(report),
+            Err(RequestError::Refused(_)) => PollResult::Nothing,
+            Err(RequestError::Lost(_)) if began.elapsed() >= limit => PollResult::Nothing,
+            Err(RequestError::Lost(_) | RequestError::NotSent(_)) => PollResult::Away,
         };
         (id, heard)
     }
@@ -172,15 +174,15 @@ impl RollCall {
 pub(in crate::api) fn unasked(status: &Status) -> Vec<ManagerView> {
     let managers = status.managers.values();
     managers
-        .map(|manager| view(manager, status.leader, Heard::Nothing))
+        .map(|manager| view(manager, status.leader, PollResult::Nothing))
         .collect()
 }
 
-fn view(known: &ManagerStatus, leader: Option<ManagerId>, heard: Heard) -> ManagerView {
+fn view(known: &ManagerStatus, leader: Option<ManagerId>, heard: PollResult) -> ManagerView {
     let (unwell, report) = match heard {
-        Heard::Said(report) => ((!report.led).then_some("has no known leader"), Some(report)),
-        Heard::Away => (Some("cannot be reached"), None),
-        Heard::Nothing => ((!known.healthy).then_some("does not respond"), None),
+        PollResult::Said(report) => ((!report.led).then_some("has no known leader"), Some(report)),
+        PollResult::Away => (Some("cannot be reached"), None),
+        PollResult::Nothing => ((!known.healthy).then_some("does not respond"), None),
     };
     let report = report.as_ref();
     let disk = report.and_then(|report| report.disk);
@@ -216,11 +218,11 @@ mod tests {
     #[test]
     fn what_is_heard_now_counts_before_what_raft_knows() {
         let said = |led| {
-            Heard::Said(Report {
+            PollResult::Said(Report {
                 release: "1.0.0".into(),
                 applied: 9,
                 led,
-                certificate_ends_at: Millis::default(),
+                certificate_ends_at: Timestamp::default(),
                 disk: None,
                 short: None,
                 blobs: None,
@@ -229,9 +231,9 @@ mod tests {
         for (by_raft, heard, expected) in [
             (false, said(true), (true, Some(9))),
             (true, said(false), (false, Some(9))),
-            (true, Heard::Away, (false, Some(5))),
-            (true, Heard::Nothing, (true, Some(5))),
-            (false, Heard::Nothing, (false, Some(5))),
+            (true, PollResult::Away, (false, Some(5))),
+            (true, PollResult::Nothing, (true, Some(5))),
+            (false, PollResult::Nothing, (false, Some(5))),
         ] {
             let known = ManagerStatus {
                 id: 2,

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use futures::future::BoxFuture;
 
 use crate::{
-    model::{ContainerId, ManagerId, Millis, Neighbours, SampleHistory},
-    peers::Answers,
+    model::{ContainerId, ManagerId, Neighbours, SampleHistory, Timestamp},
+    peers::PeerResponses,
 };
 
 /// Asks this manager, and the others, for what is not in the state.
@@ -16,10 +16,10 @@ pub trait PeerQueries: Send + Sync {
         &self,
         managers: BTreeSet<ManagerId>,
         container: ContainerId,
-        since: Millis,
-    ) -> BoxFuture<'_, Answers<SampleHistory>>;
+        since: Timestamp,
+    ) -> BoxFuture<'_, PeerResponses<SampleHistory>>;
     /// What this manager sees of its neighbours.
     fn neighbours_here(&self) -> Neighbours;
     /// What the others see.
-    fn neighbours_of_others(&self) -> BoxFuture<'_, Answers<Neighbours>>;
+    fn neighbours_of_others(&self) -> BoxFuture<'_, PeerResponses<Neighbours>>;
 }

@@ -184,14 +184,14 @@ mod tests {
     use crate::{
         command::{Command, ContainerCommand},
         model::Resources,
-        state::fixture::StateBench,
+        state::fixture::StateFixture,
     };
 
     const BOX: ContainerId = ContainerId(1);
 
     /// Who is shown to hold the session of a container whose record names manager 2, and how far away it is.
     fn session(seen: &[(ManagerId, Option<u64>)], silent: &[ManagerId]) -> Option<(ManagerId, Option<u64>)> {
-        let mut bench = StateBench::with_containers(1);
+        let mut bench = StateFixture::with_containers(1);
         let mut moved = bench.connecting(BOX.0, 1, None, Resources::default());
         if let Command::Container(ContainerCommand::Connect { manager, .. }) = &mut moved {
             *manager = 2;

@@ -17,7 +17,7 @@ use crate::{
     api_types::{Changed, ConfigBytes, List, SecretView},
     command::{Command, SecretCommand},
     http::{Code, Problem, params::Paging, precondition},
-    model::{MAX_SECRET_BYTES, Name, Sealed, with_causes},
+    model::{MAX_SECRET_BYTES, Name, Sealed, error_chain},
     security::Action,
 };
 
@@ -105,7 +105,7 @@ async fn seal(app: &App, name: &Name, value: &[u8]) -> Result<Sealed, Problem> {
         return Ok(stored.sealed.clone());
     }
     let sealed = app.keyring().seal(name, value);
-    sealed.map_err(|error| Problem::new(Code::Internal, with_causes(&error)))
+    sealed.map_err(|error| Problem::new(Code::Internal, error_chain(&error)))
 }
 
 /// Delete a secret

@@ -20,8 +20,8 @@ use crate::{
     },
     api_types::{ContainerStats, SampleView},
     http::{Code, Problem},
-    model::{Container, ManagerId, Millis, Name, SampleHistory},
-    peers::Answers,
+    model::{Container, ManagerId, Name, SampleHistory, Timestamp},
+    peers::PeerResponses,
     security::Action,
 };
 
@@ -48,7 +48,7 @@ pub(in crate::api) async fn stats(State(app): State<App>, request: Request) -> R
     let name: Name = call.name_in(Container::AT)?;
     let params = call.params(STATS)?;
     let since = params.parse("since", "milliseconds since the Unix epoch")?;
-    let since = past(Millis(since.unwrap_or(0)), clock())?;
+    let since = past(Timestamp(since.unwrap_or(0)), clock())?;
     let view = app.view(&params).await?;
     let container = Arc::clone(resource::named::<Container>(&view, &name)?);
     let id = container.id;
@@ -60,7 +60,7 @@ pub(in crate::api) async fn stats(State(app): State<App>, request: Request) -> R
 }
 
 /// A moment that has come.
-fn past(moment: Millis, now: Millis) -> Result<Millis, Problem> {
+fn past(moment: Timestamp, now: Timestamp) -> Result<Timestamp, Problem> {
     if moment <= now.after(SKEW) {
         return Ok(moment);
     }
@@ -72,11 +72,11 @@ fn past(moment: Millis, now: Millis) -> Result<Millis, Problem> {
 }
 
 /// Asks the manager that holds the session, and then the others unless that one has everything.
-async fn gather<F: Future<Output = Answers<SampleHistory>>>(
+async fn gather<F: Future<Output = PeerResponses<SampleHistory>>>(
     holder: Option<ManagerId>,
     mut managers: BTreeSet<ManagerId>,
     ask: impl Fn(BTreeSet<ManagerId>) -> F,
-) -> Answers<SampleHistory> {
+) -> PeerResponses<SampleHistory> {
     let Some(holder) = holder else {
         return ask(managers).await;
     };
@@ -92,7 +92,7 @@ async fn gather<F: Future<Output = Answers<SampleHistory>>>(
     told
 }
 
-fn together(container: &Container, since: Millis, told: Answers<SampleHistory>) -> ContainerStats {
+fn together(container: &Container, since: Timestamp, told: PeerResponses<SampleHistory>) -> ContainerStats {
     let mut all = told.answered;
     all.retain(|_, history| !history.samples.is_empty());
     let managers = all.keys().copied().collect();
@@ -117,11 +117,11 @@ mod tests {
     /// Microseconds in place of milliseconds got an empty list.
     #[test]
     fn a_moment_that_is_still_to_come_is_refused() {
-        let now = Millis(1_800_000_000_000);
-        for moment in [Millis(0), now, now.after(SKEW)] {
+        let now = Timestamp(1_800_000_000_000);
+        for moment in [Timestamp(0), now, now.after(SKEW)] {
             assert_eq!(past(moment, now).unwrap(), moment);
         }
-        for moment in [now.after(2 * SKEW), Millis(now.0 * 1000), Millis(u64::MAX)] {
+        for moment in [now.after(2 * SKEW), Timestamp(now.0 * 1000), Timestamp(u64::MAX)] {
             assert!(past(moment, now).unwrap_err().is(Code::Ahead));
         }
     }
@@ -132,10 +132,10 @@ mod tests {
         holder: Option<ManagerId>,
         whole: &[ManagerId],
         silent: &[ManagerId],
-    ) -> (Vec<Vec<ManagerId>>, Answers<SampleHistory>) {
+    ) -> (Vec<Vec<ManagerId>>, PeerResponses<SampleHistory>) {
         let rounds = Mutex::new(Vec::new());
         let ask = |managers: BTreeSet<ManagerId>| {
-            let mut answers = Answers::default();
+            let mut answers = PeerResponses::default();
             for id in &managers {
                 if silent.contains(id) {
                     answers.unanswered.push(*id);

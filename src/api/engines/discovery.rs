@@ -12,7 +12,7 @@ use crate::{
         openapi::parameters::{Fresh, Keyed},
         request::{freshness::READ, names::fresh_id},
     },
-    api_types::{Changed, DiscoveryView, FindingView, ScanAsked, ScanRequest, ScanView},
+    api_types::{Changed, DiscoveryView, FindingView, ScanRequest, ScanView, StartScanResponse},
     command::{Command, DiscoveryCommand, Outcome},
     http::{Code, Problem, precondition},
     model::{ScanId, ScanPlan},
@@ -59,7 +59,7 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
     params(Keyed),
     request_body = ScanRequest,
     responses(
-        (status = 201, body = ScanAsked),
+        (status = 201, body = StartScanResponse),
         (status = 409, description = "`quota_exceeded`: the scan queue is full"),
     ))]
 pub(super) async fn scan(State(app): State<App>, request: Request) -> Result<Response, Problem> {
@@ -85,7 +85,7 @@ pub(super) async fn scan(State(app): State<App>, request: Request) -> Result<Res
     };
     tracing::info!(token = %call.caller.token, scan = %id, cidrs = plan.cidrs().len(), total = plan.total(), "a scan was \
         requested");
-    let asked = ScanAsked {
+    let asked = StartScanResponse {
         id,
         total: plan.total(),
         version: accepted.revision,

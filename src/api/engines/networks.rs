@@ -17,7 +17,7 @@ use crate::{
         App, Routes,
         openapi::parameters::Fresh,
         request::{
-            context::{self, Call},
+            context::{self, RequestContext},
             freshness::READ,
             names::absent,
             read::View,
@@ -56,13 +56,13 @@ impl From<EngineCallError> for Problem {
 }
 
 /// A request about an engine's networks, with the state that its names are looked up in.
-struct Asked {
-    call: Call,
+struct NetworkCall {
+    call: RequestContext,
     view: View,
     engine: Arc<Engine>,
 }
 
-impl Asked {
+impl NetworkCall {
     async fn of(app: &App, request: Request, action: Action, params: &[&str]) -> Result<Self, Problem> {
         let call = app.admit(request, action).await?;
         let name: Name = call.name_in(ENGINES)?;
@@ -183,7 +183,7 @@ impl Asked {
             failed or sent an invalid response"),
     ))]
 pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let asked = Asked::of(&app, request, Action::Read, READ).await?;
+    let asked = NetworkCall::of(&app, request, Action::Read, READ).await?;
     let networks = app.engines().networks(asked.endpoint(&app)).await?;
     let mut on = BTreeMap::<_, Vec<_>>::new();
     for container in asked.view.state.containers(None) {
@@ -229,7 +229,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
             missing driver; list the networks to check"),
     ))]
 pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut asked = Asked::change(&app, request).await?;
+    let mut asked = NetworkCall::change(&app, request).await?;
     let wanted: NetworkRequest = asked.body().await?;
     let name = wanted.name.to_string();
     let new = NewNetwork {
@@ -262,7 +262,7 @@ pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> 
         (status = 504, description = "`outcome_unknown`: the engine did not respond; list the networks to check"),
     ))]
 pub(in crate::api) async fn remove(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let asked = Asked::change(&app, request).await?;
+    let asked = NetworkCall::change(&app, request).await?;
     let network = asked.network()?;
     let name = network.to_string();
     asked.note(&app, "networks.remove", &name).await?;
@@ -292,7 +292,7 @@ pub(in crate::api) async fn remove(State(app): State<App>, request: Request) -> 
         (status = 504, description = "`outcome_unknown`: the engine did not respond; check the container's networks"),
     ))]
 pub(super) async fn connect(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut asked = Asked::change(&app, request).await?;
+    let mut asked = NetworkCall::change(&app, request).await?;
     let network = asked.network()?;
     let wanted: NetworkConnect = asked.body().await?;
     let (longest, most) = ALIASES;
@@ -335,7 +335,7 @@ pub(super) async fn connect(State(app): State<App>, request: Request) -> Result<
         (status = 504, description = "`outcome_unknown`: the engine did not respond; check the container's networks"),
     ))]
 pub(super) async fn disconnect(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut asked = Asked::change(&app, request).await?;
+    let mut asked = NetworkCall::change(&app, request).await?;
     let network = asked.network()?;
     let wanted: NetworkDisconnect = asked.body().await?;
     let (container, theirs) = asked.container(&wanted.container)?;

@@ -16,7 +16,7 @@ use crate::{
         App, Routes,
         openapi::parameters::{Keyed, OfInbox, ReplyWithin},
         released::Release,
-        request::context::Call,
+        request::context::RequestContext,
     },
     api_types::{Changed, InboxRequest, MailboxPurged, PurgeMailboxRequest},
     command::{Command, HubCommand, Outcome},
@@ -27,8 +27,8 @@ use crate::{
     model::{
         Name,
         hub::{
-            Accepted, AcceptedMessages, HubCall, MAX_SUBSCRIPTIONS, MailboxId, MessageNumbers, MessageView,
-            NackRequest, NewMessage, NewMessages, Party, ReceiveRequest, ReceivedMessages, SettledMessages,
+            AcceptedMessages, HubCall, HubCaller, MAX_SUBSCRIPTIONS, MailboxId, MessageNumbers, MessageView,
+            NackRequest, NewMessage, NewMessages, ReceiveRequest, ReceivedMessages, SendAck, SettledMessages,
         },
     },
     security::Action,
@@ -76,13 +76,13 @@ async fn reading(app: &App, request: Request, verb: HubVerb) -> Result<Response,
 
 async fn serve(
     app: &App,
-    mut call: Call,
+    mut call: RequestContext,
     inbox: Option<Name>,
     verb: HubVerb,
     mut asked: HubCall,
 ) -> Result<Response, Problem> {
     let token = call.caller.token;
-    let party = Party::Operator { token, inbox };
+    let party = HubCaller::Operator { token, inbox };
     if asked.wait_mut().is_none_or(|wait| wait.is_zero()) {
         return verb.response(app.hub().call(&party, asked).await?);
     }
@@ -117,7 +117,7 @@ async fn serve(
     params(OfInbox, Keyed),
     request_body = NewMessage,
     responses(
-        (status = 200, body = Accepted),
+        (status = 200, body = SendAck),
         (status = 404, description = "`not_found`: there is no such agent, replica, container, inbox or request"),
         (status = 409, description = "`mailbox_full`: the mailbox is full; `not_listening`: the receiver is stopped; \
             `quota_exceeded`: there are too many recipients"),

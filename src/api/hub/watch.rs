@@ -20,7 +20,7 @@ use crate::{
             watch::{KEEP_ALIVE, STILL_HERE, event_stream},
         },
     },
-    http::{Problem, params::refused, quota::Share},
+    http::{Problem, params::refused, quota::QuotaPermit},
     hub::Watcher,
     model::{ObjectKind, Revision, Tables, hub::TopicPattern},
     security::Action,
@@ -38,7 +38,7 @@ struct Watching {
     caller: Caller,
     tokens: Receiver<Revision>,
     watcher: Watcher,
-    _place: Share,
+    _place: QuotaPermit,
 }
 
 impl Watching {

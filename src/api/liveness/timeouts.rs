@@ -17,7 +17,7 @@ use crate::{
     api_types::{Changed, LivenessView, LivenessWindows},
     command::{ClusterCommand, Command},
     http::{Code, Problem, body, precondition},
-    model::Windows,
+    model::LivenessTimeouts,
     security::Action,
     state,
 };
@@ -72,7 +72,7 @@ pub(in crate::api) async fn set(State(app): State<App>, request: Request) -> Res
         }
     }
     let origin = call.origin(&body)?;
-    let windows = Windows::from(&asked);
+    let windows = LivenessTimeouts::from(&asked);
     let problems = windows.problems().into_iter();
     let problems: Vec<_> = problems
         .map(|(key, reason)| format!("`{key}` {reason}"))

@@ -18,8 +18,8 @@ use crate::{
             resource::{self, Named, Resource},
         },
     },
-    api_types::{Changed, List, MigrateRequest, MigrationBegun, MigrationView},
-    command::{Command, Condition, MigrationCommand, Move, Outcome},
+    api_types::{Changed, List, MigrateRequest, MigrationView, StartMigrationResponse},
+    command::{Command, MigrationCommand, Move, Outcome, Precondition},
     http::{Code, Problem, precondition},
     model::{
         Agent, Container, ContainerId, Migration, MigrationCause, MigrationId, Name, ObjectKind, ReplicaId,
@@ -81,8 +81,8 @@ impl Named for Migration {
         self.version
     }
 
-    fn condition(headers: &HeaderMap) -> Result<Condition, Problem> {
-        precondition::none(headers).map(|()| Condition::Any)
+    fn condition(headers: &HeaderMap) -> Result<Precondition, Problem> {
+        precondition::none(headers).map(|()| Precondition::Any)
     }
 }
 
@@ -94,7 +94,7 @@ impl Named for Migration {
     params(("name" = Name, Path, description = "name or id"), Keyed),
     request_body = Option<MigrateRequest>,
     responses(
-        (status = 202, body = MigrationBegun),
+        (status = 202, body = StartMigrationResponse),
         (status = 404, description = "`not_found`: there is no such agent, replica or container"),
         (status = 409, description = "`busy`: the replica is not running, is already migrating or does not fit the target, or \
             its disruption budget does not allow a move now"),
@@ -135,7 +135,7 @@ pub(super) async fn migrate(State(app): State<App>, request: Request) -> Result<
     let accepted = app.write(origin, begin, |_| None).await?;
     let id = Migration::made(&accepted.outcome).ok_or_else(|| accepted.unexpected())?;
     let revision = accepted.revision;
-    Ok(accepted.json(StatusCode::ACCEPTED, &MigrationBegun { id, revision }))
+    Ok(accepted.json(StatusCode::ACCEPTED, &StartMigrationResponse { id, revision }))
 }
 
 /// From which container a replica is to move, and to which.

@@ -47,7 +47,7 @@ parameters! {
     /// Of a list of objects with labels.
     Selected = [query("selector", "only objects with these labels, such as `zone=a,!spot`", selector())];
     /// Of a list of events.
-    Kind = [query("kind", "only events about this kind of object", one_of(&Subject::KINDS.map(ObjectKind::word)))];
+    Kind = [query("kind", "only events about this kind of object", one_of(&Subject::KINDS.map(ObjectKind::as_str)))];
     /// Of a stream of events.
     LastEvent = [header("Last-Event-ID", "the id of the last event received, to resume a stream", EventId::schema())];
     /// Of a stream of a config's values.

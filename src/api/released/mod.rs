@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 use self::shape::{Plan, Shape};
 use super::{
     App,
-    request::{context::Call, quotas::Visitor},
+    request::{context::RequestContext, quotas::Visitor},
 };
 use crate::{
     http::{Code, Problem, body, params::Params, proxy::Relayed},
@@ -169,7 +169,7 @@ impl Release {
     }
 
     /// The release of a call's client, if it is a strict one.
-    pub fn of_call(call: &Call) -> Option<Self> {
+    pub fn of_call(call: &RequestContext) -> Option<Self> {
         call.parts.extensions.get().copied()
     }
 

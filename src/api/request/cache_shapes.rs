@@ -96,11 +96,11 @@ impl Shapes for ApiShapes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{model::AgentId, state::fixture::StateBench};
+    use crate::{model::AgentId, state::fixture::StateFixture};
 
     #[test]
     fn the_cache_gets_no_environments() {
-        let mut bench = StateBench::new();
+        let mut bench = StateFixture::new();
         let secret = ("PASSWORD".to_owned(), "swordfish".to_owned());
         bench.deploy(1, |spec| spec.env = [secret].into()).unwrap();
         let state = &bench.state;

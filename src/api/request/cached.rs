@@ -184,32 +184,32 @@ pub(in crate::api) async fn health(
 /// Notes on an answer that is not from Redis why it is not, where it was to be.
 pub(in crate::api) fn explained(mut answer: Response, miss: Option<Miss>) -> Response {
     if let Some(miss) = miss {
-        cache::fell_back(miss.word());
+        cache::fell_back(miss.as_str());
         let headers = answer.headers_mut();
         headers.insert(QUORATE_SOURCE, HeaderValue::from_static("local"));
-        headers.insert(QUORATE_FALLBACK, HeaderValue::from_static(miss.word()));
+        headers.insert(QUORATE_FALLBACK, HeaderValue::from_static(miss.as_str()));
     }
     answer
 }
 
 /// A read that Redis is to answer.
-struct Asked<'a> {
+struct CachedRead<'a> {
     app: &'a App,
     reader: &'a Reader,
     fresh: Freshness,
 }
 
 /// Whether Redis is to be asked; [`Miss::NotKept`] where nobody wants it.
-fn asked<'a>(app: &'a App, params: &Params) -> Result<Result<Asked<'a>, Miss>, Problem> {
+fn asked<'a>(app: &'a App, params: &Params) -> Result<Result<CachedRead<'a>, Miss>, Problem> {
     let fresh = Freshness::of(params)?;
     if fresh.consistency != Consistency::Cached {
         return Ok(Err(Miss::NotKept));
     }
     let reader = app.cache().ok_or(Miss::Off);
-    Ok(reader.map(|reader| Asked { app, reader, fresh }))
+    Ok(reader.map(|reader| CachedRead { app, reader, fresh }))
 }
 
-impl Asked<'_> {
+impl CachedRead<'_> {
     fn reached(&self, revision: Revision) -> Result<(), Miss> {
         match self.fresh.min_revision {
             Some(wanted) if wanted > revision => Err(Miss::Behind),

@@ -23,12 +23,12 @@ use super::{
 use crate::model::{Role, TokenId};
 use crate::{
     api::{App, access::auth::Caller},
-    command::{Principal, RequestKey},
+    command::{IdempotencyKey, Principal},
     http::{
         Code, Limits, PeerAddress, Problem, body,
         params::Params,
         path,
-        quota::{Quota, Share},
+        quota::{Quota, QuotaPermit},
     },
     model::Revision,
     security::Action,
@@ -39,7 +39,7 @@ pub(in crate::api) const MAX_KEY_BYTES: usize = 128;
 
 /// A request whose caller may make it.
 #[derive(Debug)]
-pub struct Call {
+pub struct RequestContext {
     /// Who makes it.
     pub caller: Caller,
     /// Method, address and headers.
@@ -47,9 +47,9 @@ pub struct Call {
     body: Body,
     limits: Limits,
     /// Its place among the requests that are answered.
-    _place: Option<Share>,
+    _place: Option<QuotaPermit>,
     /// What its body takes.
-    body_room: Share,
+    body_room: QuotaPermit,
 }
 
 /// Who asks for a change, and the key that makes it have one effect.
@@ -58,7 +58,7 @@ pub struct Origin {
     /// Who, and from where.
     pub by: Principal,
     /// The idempotency key, if there is one.
-    pub key: Option<RequestKey>,
+    pub key: Option<IdempotencyKey>,
 }
 
 impl App {
@@ -66,7 +66,7 @@ impl App {
     ///
     /// # Errors
     /// As [`App::authorize`]; `overloaded` when its holder has too many connections or requests.
-    pub async fn admit(&self, request: Request, action: Action) -> Result<Call, Problem> {
+    pub async fn admit(&self, request: Request, action: Action) -> Result<RequestContext, Problem> {
         let (parts, body) = request.into_parts();
         let caller = self.authorize(&parts.headers, action).await?;
         let quotas = self.quotas();
@@ -74,7 +74,7 @@ impl App {
             quotas.identify(visitor, &caller)?;
         }
         let place = quotas::share(&quotas.requests, &caller, 1, "concurrent requests")?;
-        Ok(Call {
+        Ok(RequestContext {
             _place: Some(place),
             body_room: quotas.bodies.share(caller.token, caller.role),
             caller,
@@ -85,7 +85,7 @@ impl App {
     }
 }
 
-impl Call {
+impl RequestContext {
     /// A call without a body, by somebody.
     #[cfg(any(test, feature = "fuzzing"))]
     pub(in crate::api) fn of(parts: Parts) -> Self {
@@ -113,7 +113,7 @@ impl Call {
     }
 
     /// Hands over the quota that the body has taken, for a call that frees the body before it ends.
-    pub fn take_body_room(&mut self) -> Share {
+    pub fn take_body_room(&mut self) -> QuotaPermit {
         self.body_room.split_off()
     }
 
@@ -235,7 +235,7 @@ impl Call {
     ///
     /// # Errors
     /// `invalid_idempotency_key`.
-    pub fn key(&self, body: &[u8]) -> Result<Option<RequestKey>, Problem> {
+    pub fn key(&self, body: &[u8]) -> Result<Option<IdempotencyKey>, Problem> {
         let mut given = self.parts.headers.get_all(IDEMPOTENCY_KEY).iter();
         let Some(key) = given.next() else {
             return Ok(None);
@@ -251,7 +251,7 @@ impl Call {
         }
         // All bytes are visible ASCII.
         let key = String::from_utf8_lossy(key.as_bytes()).into_owned();
-        Ok(Some(RequestKey {
+        Ok(Some(IdempotencyKey {
             principal: self.caller.token,
             key,
             fingerprint: fingerprint(&self.parts, body),
@@ -308,19 +308,19 @@ mod tests {
 
     use super::*;
 
-    fn call(method: &str, uri: &str, headers: &[(&str, &str)]) -> Call {
+    fn call(method: &str, uri: &str, headers: &[(&str, &str)]) -> RequestContext {
         let mut builder = axum::http::Request::builder().method(method).uri(uri);
         for (name, value) in headers {
             builder = builder.header(*name, *value);
         }
         let (parts, ()) = builder.body(()).unwrap().into_parts();
-        Call::of(parts)
+        RequestContext::of(parts)
     }
 
     #[test]
     fn a_change_says_who_asks_for_it_and_from_where() {
         let mut call = call("PUT", "/a", &[]);
-        let by = |call: &Call| call.origin(b"").unwrap().by;
+        let by = |call: &RequestContext| call.origin(b"").unwrap().by;
         let token = |from| Principal::Token {
             id: TokenId(7),
             name: "ops".parse().unwrap(),

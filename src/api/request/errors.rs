@@ -5,7 +5,7 @@ use crate::{
     command::Rejection,
     consensus::{MembershipError, ProposeError, ReadError},
     http::{Code, Problem},
-    model::{Revision, SpecError, with_causes},
+    model::{Revision, SpecError, error_chain},
     session::OpenError,
 };
 
@@ -81,7 +81,7 @@ impl From<OpenError> for Problem {
             OpenError::NoSession => Code::NoSession,
             _ => Code::StreamFailed,
         };
-        Self::new(code, with_causes(&error))
+        Self::new(code, error_chain(&error))
     }
 }
 
@@ -93,7 +93,7 @@ impl From<BlobError> for Problem {
             BlobError::NoQuorum(_) => Code::NoQuorum,
             BlobError::Missing(_) => Code::BlobMissing,
         };
-        Self::new(code, with_causes(&error))
+        Self::new(code, error_chain(&error))
     }
 }
 

@@ -21,7 +21,7 @@ use crate::{
     api::access::auth::Caller,
     http::{
         Code, ConnectionGuard, Limits, Problem,
-        quota::{Quota, Share},
+        quota::{Quota, QuotaPermit},
     },
 };
 
@@ -158,7 +158,7 @@ pub(in crate::api) fn share(
     caller: &Caller,
     amount: u64,
     what: &str,
-) -> Result<Share, Problem> {
+) -> Result<QuotaPermit, Problem> {
     quota.take(caller.token, caller.role, amount).ok_or_else(|| {
         let (name, most) = (&caller.name, quota.most());
         let detail = format!(
@@ -177,7 +177,7 @@ struct Visit {
     permit: Option<ConnectionPermit>,
     handshakes: Arc<Handshakes>,
     /// What it takes of its caller's connections, once that one is known.
-    share: OnceLock<Share>,
+    share: OnceLock<QuotaPermit>,
     /// Whether the TLS handshake agreed on an ALPN protocol.
     alpn: OnceLock<bool>,
 }

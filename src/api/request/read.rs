@@ -69,7 +69,7 @@ impl App {
             Consistency::Stale | Consistency::Cached => (Box::pin(self.local(wanted)).await?, "local"),
         };
         if let Some(miss) = miss {
-            cache::fell_back(miss.word());
+            cache::fell_back(miss.as_str());
         }
         Ok(View {
             revision: state.revision(),
@@ -145,7 +145,7 @@ impl View {
             .headers_mut()
             .insert(QUORATE_SOURCE, HeaderValue::from_static(self.source));
         if let Some(miss) = self.miss {
-            let word = HeaderValue::from_static(miss.word());
+            let word = HeaderValue::from_static(miss.as_str());
             response.headers_mut().insert(QUORATE_FALLBACK, word);
         }
     }

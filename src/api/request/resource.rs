@@ -14,7 +14,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use super::{
-    context::{Call, Origin},
+    context::{Origin, RequestContext},
     freshness::{LIST, READ},
     names::{absent, fresh_id},
     read::View,
@@ -23,7 +23,7 @@ use super::{
 use crate::{
     api::{App, access::auth::Caller},
     api_types::{Changed, Created},
-    command::{Command, Condition, Outcome},
+    command::{Command, Outcome, Precondition},
     http::{Problem, params::Paging, precondition},
     model::{Name, ObjectKind, Revision},
     security::Action,
@@ -91,7 +91,7 @@ pub(in crate::api) trait Named: Resource {
     ///
     /// # Errors
     /// `invalid_precondition`.
-    fn condition(headers: &HeaderMap) -> Result<Condition, Problem> {
+    fn condition(headers: &HeaderMap) -> Result<Precondition, Problem> {
         precondition::for_change(headers)
     }
 }
@@ -205,7 +205,7 @@ pub(in crate::api) async fn change<R: Named>(
     app: &App,
     request: Request,
     status: StatusCode,
-    command: impl FnOnce(R::Id, Condition) -> Command,
+    command: impl FnOnce(R::Id, Precondition) -> Command,
 ) -> Result<Response, Problem> {
     let mut call = app.admit(request, R::WRITE).await?;
     let (name, condition) = to_change::<R>(&call)?;
@@ -222,7 +222,7 @@ pub(in crate::api) async fn change_to<R: Named, T: DeserializeOwned + Default>(
     app: &App,
     request: Request,
     status: StatusCode,
-    command: impl FnOnce(R::Id, Condition, T) -> Command,
+    command: impl FnOnce(R::Id, Precondition, T) -> Command,
 ) -> Result<Response, Problem> {
     let mut call = app.admit(request, R::WRITE).await?;
     let (name, condition) = to_change::<R>(&call)?;
@@ -239,7 +239,7 @@ pub(in crate::api) async fn replace<R: Named, T: DeserializeOwned>(
     app: &App,
     request: Request,
     status: StatusCode,
-    command: impl FnOnce(R::Id, Condition, T) -> Command,
+    command: impl FnOnce(R::Id, Precondition, T) -> Command,
 ) -> Result<Response, Problem> {
     let mut call = app.admit(request, R::WRITE).await?;
     let (name, condition) = to_change::<R>(&call)?;
@@ -249,7 +249,7 @@ pub(in crate::api) async fn replace<R: Named, T: DeserializeOwned>(
 }
 
 /// The object that a change is about, and what it demands of it.
-pub(in crate::api) fn to_change<R: Named>(call: &Call) -> Result<(Name, Condition), Problem> {
+pub(in crate::api) fn to_change<R: Named>(call: &RequestContext) -> Result<(Name, Precondition), Problem> {
     let name = call.name_in(R::AT)?;
     call.params(&[])?;
     Ok((name, R::condition(call.headers())?))

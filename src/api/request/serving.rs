@@ -40,7 +40,7 @@ pub async fn serve(
         router: with_refusals(router).with_state(app.clone()),
         app,
         metrics: RequestMetrics::new(),
-        refusals: audit::Refusals::default(),
+        refusals: audit::DenialLog::default(),
     };
     http::serve(Listener::Tcp(listener, transport), limits, api, shutdown).await;
 }
@@ -49,7 +49,7 @@ struct Api {
     app: App,
     router: Router,
     metrics: RequestMetrics,
-    refusals: audit::Refusals,
+    refusals: audit::DenialLog,
 }
 
 impl Api {
@@ -76,7 +76,7 @@ impl Serve for Api {
     }
 
     async fn answer(&self, request: Request) -> Response {
-        let asked = audit::Asked::of(&request);
+        let asked = audit::AuditedRequest::of(&request);
         let nobody = Visitor::nobody(&request);
         let response = match semantics::check_head(&request) {
             Err(problem) => problem.into_response(),

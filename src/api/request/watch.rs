@@ -30,7 +30,7 @@ use super::{
 use crate::{
     api::{App, access::auth::Caller},
     api_types::ConfigValue,
-    http::{Code, Lasting, Problem, params::Params, quota::Share},
+    http::{Code, Lasting, Problem, params::Params, quota::QuotaPermit},
     model::{Config, Name, ObjectKind, Revision, Tables},
     state::State,
 };
@@ -86,7 +86,7 @@ pub(in crate::api) struct Watch {
     caller: Caller,
     woken_by: watch::Receiver<Revision>,
     /// Its place among the watches of this manager.
-    _place: Share,
+    _place: QuotaPermit,
 }
 
 impl Watch {
@@ -270,8 +270,8 @@ fn event(name: &Name, config: Option<&Config>, now: WatchPosition) -> Option<Byt
 mod tests {
     use super::*;
     use crate::{
-        command::{Command, Condition, ConfigCommand, Principal, Proposal},
-        model::Millis,
+        command::{Command, ConfigCommand, Precondition, Principal, Proposal},
+        model::Timestamp,
     };
 
     /// The states after each of some writes of the config `a`, from the empty one on; nothing deletes it.
@@ -285,15 +285,15 @@ mod tests {
                     name,
                     content_type: "text/plain".into(),
                     value: Bytes::from_static(value),
-                    condition: Condition::Any,
+                    condition: Precondition::Any,
                 },
                 None => ConfigCommand::Delete {
                     name,
-                    condition: Condition::Any,
+                    condition: Precondition::Any,
                 },
             };
             let proposal = Proposal {
-                at: Millis(0),
+                at: Timestamp(0),
                 by: Principal::Manager,
                 key: None,
                 command: Command::Config(command),

@@ -17,7 +17,7 @@ use crate::{
     },
     api_types::{EchoRequest, EchoView, MAX_ECHO_BYTES},
     http::{Code, Problem, precondition},
-    model::{Container, Name, with_causes},
+    model::{Container, Name, error_chain},
     security::Action,
     session::MeasureError,
 };
@@ -73,7 +73,7 @@ impl From<MeasureError> for Problem {
     fn from(error: MeasureError) -> Self {
         match error {
             MeasureError::Open(error) => error.into(),
-            error => Self::new(Code::StreamFailed, with_causes(&error)),
+            error => Self::new(Code::StreamFailed, error_chain(&error)),
         }
     }
 }

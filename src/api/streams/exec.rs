@@ -27,7 +27,7 @@ use crate::{
         agents::read::replica_named,
         openapi::parameters::OfReplica,
         request::{
-            context::Call,
+            context::RequestContext,
             quotas,
             resource::{self, Named},
             watch::KEEP_ALIVE,
@@ -79,7 +79,7 @@ pub(super) async fn in_agent(State(app): State<App>, request: Request) -> Result
     let replica = replica_named(&view, &name, &params)?;
     let name = resource::named::<Agent>(&view, &name)?.spec.name.clone();
     let object = format!("{name}/{}", replica.id.ordinal);
-    let Some(placement) = replica.active.filter(|placement| !placement.is_over()) else {
+    let Some(placement) = replica.active.filter(|placement| !placement.is_terminal()) else {
         return Err(Problem::new(
             Code::Busy,
             format!("`{object}` has no process: {}", replica.reason),
@@ -112,7 +112,7 @@ pub(super) async fn in_container(State(app): State<App>, request: Request) -> Re
 
 async fn open(
     app: App,
-    call: Call,
+    call: RequestContext,
     audited: impl Future<Output = Result<(), Problem>>,
     container: ContainerId,
     placement: Option<PlacementId>,

@@ -31,10 +31,10 @@ use crate::{
         },
     },
     api_types::{LogLine, StreamMessage},
-    http::{Problem, quota::Share},
+    http::{Problem, quota::QuotaPermit},
     model::{
-        Agent, ContainerId, MAX_STREAM_FRAME_BYTES, Millis, Name, OutputBatch, OutputLine, OutputPull,
-        OutputQuery, OutputSource, PlacementId, ReplicaId, StreamService, with_causes,
+        Agent, ContainerId, MAX_STREAM_FRAME_BYTES, Name, OutputBatch, OutputLine, OutputPull, OutputQuery,
+        OutputSource, PlacementId, ReplicaId, StreamService, Timestamp, error_chain,
     },
     security::Action,
     state,
@@ -78,7 +78,7 @@ pub(in crate::api) async fn logs(State(app): State<App>, request: Request) -> Re
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&["replica", "follow", "previous", "since", "tail"])?;
     let (follow, previous) = (params.flag("follow")?, params.flag("previous")?);
-    let since = Millis(
+    let since = Timestamp(
         params
             .parse("since", "milliseconds since the Unix epoch")?
             .unwrap_or(0),
@@ -178,14 +178,14 @@ struct Reader {
     replica: ReplicaId,
     follow: bool,
     cursor: Cursor,
-    since: Millis,
+    since: Timestamp,
     tail: Option<u64>,
     source: Option<LogSource>,
     /// Whether a log was read to its end.
     moved: bool,
     /// What is to be sent.
     events: String,
-    _place: Share,
+    _place: QuotaPermit,
 }
 
 impl Reader {
@@ -229,7 +229,7 @@ impl Reader {
         let state = self.app.consensus().objects();
         state
             .placement(self.cursor.placement)
-            .is_none_or(|one| one.is_over())
+            .is_none_or(|one| one.is_terminal())
     }
 
     fn next_source(&mut self) -> Option<LogSource> {
@@ -274,7 +274,7 @@ impl Reader {
                 if !more
                     && !self.follow
                     && self.cursor.line == 0
-                    && self.since == Millis(0)
+                    && self.since == Timestamp(0)
                     && self.has_ended()
                 {
                     self.note(
@@ -321,7 +321,7 @@ impl Reader {
                 .streams()
                 .open(source.container, service)
                 .await
-                .map_err(|error| with_causes(&error))?,
+                .map_err(|error| error_chain(&error))?,
         };
         let answer = async {
             write_frame(&mut stream, &OutputPull { wait }, MAX_STREAM_FRAME_BYTES).await?;
@@ -329,7 +329,7 @@ impl Reader {
         };
         let batch = answer
             .await
-            .map_err(|error| with_causes(&error))?
+            .map_err(|error| error_chain(&error))?
             .ok_or("the runner closed the stream")?;
         source.stream = Some(stream);
         Ok(batch)
@@ -338,7 +338,7 @@ impl Reader {
     fn tell(&mut self, batch: &OutputBatch) {
         for line in &batch.lines {
             let missing = line.number.saturating_sub(self.cursor.line).saturating_sub(1);
-            if missing > 0 && (self.cursor.line > 0 || self.tail.is_none() && self.since == Millis(0)) {
+            if missing > 0 && (self.cursor.line > 0 || self.tail.is_none() && self.since == Timestamp(0)) {
                 self.note(&format!("{missing} {}", OutputLine::NOT_KEPT));
             }
             (self.cursor.line, self.tail) = (line.number, None);

@@ -25,12 +25,12 @@ use crate::{
     api::{
         App, Routes,
         access::auth::Caller,
-        request::{context::Call, quotas, resource::Named},
+        request::{context::RequestContext, quotas, resource::Named},
     },
     http::{
         Code, PeerAddress, Problem,
         proxy::{Outbound, Tunnel},
-        quota::Share,
+        quota::QuotaPermit,
     },
     model::{Agent, Container, Name, ProxyChoice, ProxyError, StreamService, TokenId},
     security::Action,
@@ -189,7 +189,7 @@ pub(super) async fn port_forward(State(app): State<App>, request: Request) -> Re
         }
         Ok(found)
     };
-    let Reached {
+    let TargetStream {
         stream,
         destination,
         place,
@@ -200,7 +200,7 @@ pub(super) async fn port_forward(State(app): State<App>, request: Request) -> Re
     Ok(tunnel.open(stream, &peer, while_welcome(app, call.caller, destination, place)))
 }
 
-fn outbound(app: &App, call: &mut Call, segments: usize) -> Result<Outbound, Problem> {
+fn outbound(app: &App, call: &mut RequestContext, segments: usize) -> Result<Outbound, Problem> {
     let outbound = Outbound::of(
         call.parts.clone(),
         call.take_body(),
@@ -211,30 +211,30 @@ fn outbound(app: &App, call: &mut Call, segments: usize) -> Result<Outbound, Pro
 }
 
 /// A stream to a target, and the caller's place for it.
-struct Reached {
+struct TargetStream {
     stream: Stream,
     destination: Destination,
-    place: Share,
+    place: QuotaPermit,
 }
 
 async fn reach(
     app: &App,
     caller: &Caller,
     find: impl Fn(&state::State) -> Result<Vec<Destination>, ProxyError>,
-) -> Result<Reached, Problem> {
+) -> Result<TargetStream, Problem> {
     let place = quotas::share(&app.quotas().proxied, caller, 1, "proxied requests")?;
     let (stream, destination) = app
         .streams()
         .reach(app.consensus(), StreamService::Proxy, find)
         .await?;
-    Ok(Reached {
+    Ok(TargetStream {
         stream,
         destination,
         place,
     })
 }
 
-impl Reached {
+impl TargetStream {
     async fn send(self, app: App, caller: Caller, outbound: Outbound) -> Result<Response, Problem> {
         let peer = self.destination.peer.clone();
         let until = while_welcome(app, caller, self.destination, self.place);
@@ -243,7 +243,7 @@ impl Reached {
 }
 
 /// Ends when a call must not go on.
-async fn while_welcome(app: App, caller: Caller, destination: Destination, _place: Share) {
+async fn while_welcome(app: App, caller: Caller, destination: Destination, _place: QuotaPermit) {
     let may_go_on =
         |state: &state::State| app.still_welcome(&caller, state) && !destination.is_superseded(state);
     while may_go_on(&app.consensus().objects()) {
@@ -262,17 +262,17 @@ enum Way {
 }
 
 /// Calls that one record of the audit stands for.
-type Same = (TokenId, Option<IpAddr>, Way, Name);
+type AuditKey = (TokenId, Option<IpAddr>, Way, Name);
 
 /// Since when a record stands, and whether it is made.
-type Noted = (Instant, Arc<OnceCell<()>>);
+type AuditEntry = (Instant, Arc<OnceCell<()>>);
 
 /// What the proxy of one manager keeps.
 #[derive(Debug)]
 pub(in crate::api) struct Proxied {
     /// How this manager is called.
     scheme: &'static str,
-    noted: Mutex<HashMap<Same, Noted>>,
+    noted: Mutex<HashMap<AuditKey, AuditEntry>>,
 }
 
 impl Proxied {
@@ -286,7 +286,7 @@ impl Proxied {
     /// Makes the record, unless one stands for this call. Calls that come together wait for the same one.
     fn note<F>(
         &self,
-        call: &Call,
+        call: &RequestContext,
         way: Way,
         object: &Name,
         note: F,

@@ -5,11 +5,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{
-    command::Principal,
-    model::{ContainerId, Millis, Name, Revision, Role, TokenId},
-    state::{AuditRecord, State},
-};
+use crate::model::{ContainerId, Name, Revision, Role, Timestamp, TokenId};
 
 /// An audit record: a change made through the API, or a runner's request that the hub denied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -18,7 +14,7 @@ pub struct AuditView {
     #[schema(value_type = u64)]
     pub revision: Revision,
     /// The time of the change, by the leader's clock.
-    pub at: Millis,
+    pub at: Timestamp,
     /// The id of the API token that was used.
     pub token: Option<TokenId>,
     /// The token's name at that time.
@@ -42,32 +38,4 @@ pub struct AuditView {
     pub object: Option<String>,
     /// The name of the affected object. For a denial, this is the agent on whose behalf the request was made.
     pub name: Option<Name>,
-}
-
-impl AuditView {
-    /// A record, with the name that its container has in this state.
-    pub fn new(record: &AuditRecord, state: &State) -> Self {
-        let container = match record.by {
-            Principal::Runner { container, .. } => Some(container),
-            _ => None,
-        };
-        let (token, token_name, from) = match &record.by {
-            Principal::Token { id, name, from } => (Some(*id), Some(name.clone()), *from),
-            Principal::Runner { from, .. } => (None, None, Some(*from)),
-            _ => (None, None, None),
-        };
-        Self {
-            revision: record.revision,
-            at: record.at,
-            token,
-            token_name,
-            role: record.role,
-            container,
-            container_name: container.and_then(|id| Some(state.container(id)?.name.clone())),
-            from,
-            operation: record.operation.to_string(),
-            object: record.object.as_ref().map(ToString::to_string),
-            name: record.name.clone(),
-        }
-    }
 }

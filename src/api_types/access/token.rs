@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    JoinRole, JoinToken, JoinTokenId, Labels, Millis, Name, NamePattern, Resources, Revision, Role, Token,
+    JoinRole, JoinToken, JoinTokenId, Labels, Name, NamePattern, Resources, Revision, Role, Timestamp, Token,
     TokenId,
 };
 
@@ -32,7 +32,7 @@ pub struct TokenView {
     /// The role that the token grants.
     pub role: Role,
     /// When the token expires; null if never.
-    pub expires_at: Option<Millis>,
+    pub expires_at: Option<Timestamp>,
     /// The revision at which the token was created.
     #[schema(value_type = u64)]
     pub version: Revision,
@@ -114,7 +114,7 @@ pub struct JoinTokenView {
     /// The kind of node that may join with the token.
     pub role: JoinRole,
     /// When the token expires; null if never.
-    pub expires_at: Option<Millis>,
+    pub expires_at: Option<Timestamp>,
     /// The number of remaining uses; null means unlimited.
     pub uses_left: Option<u32>,
     /// The labels for the containers whose runners join with the token.

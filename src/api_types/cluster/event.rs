@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Event, EventId, EventType, Millis, Name, ObjectKind, text::without_output};
+use crate::model::{Event, EventId, EventType, Name, ObjectKind, Timestamp, text::without_output};
 
 /// An event: one change of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -12,7 +12,7 @@ pub struct EventView {
     /// `Last-Event-ID` to resume after this event.
     pub id: EventId,
     /// The time of the event, by the leader's clock.
-    pub at: Millis,
+    pub at: Timestamp,
     /// The kind of object: `container`, `agent`, `engine`, `breaker`, `pool` or `mailbox`.
     pub kind: ObjectKind,
     /// The object's id; null for the circuit breaker and for mailboxes.

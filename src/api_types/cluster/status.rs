@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Breaker, ManagerId, MassSilence, Millis, Revision};
+use crate::model::{Breaker, ManagerId, MassSilence, Revision, Timestamp};
 
 /// The status of the cluster, as seen by one manager.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -46,9 +46,9 @@ pub struct CaView {
     /// The SHA-256 of the CA certificate. Join tokens identify the CA by this value.
     pub fingerprint: String,
     /// When the CA certificate expires.
-    pub ends_at: Millis,
+    pub ends_at: Timestamp,
     /// When the responding manager's own certificate expires. It is renewed months in advance.
-    pub manager_ends_at: Millis,
+    pub manager_ends_at: Timestamp,
     /// The number of earlier CAs that are still trusted because some runners have no certificate from the current CA yet.
     pub earlier: usize,
     /// The number of runners that still need a certificate from the current CA. The cluster waits for a disconnected runner until
@@ -122,7 +122,7 @@ pub struct MassSilenceView {
     /// The reason why the circuit breaker opened.
     pub reason: String,
     /// When the circuit breaker opened.
-    pub opened_at: Millis,
+    pub opened_at: Timestamp,
 }
 
 impl From<&MassSilence> for MassSilenceView {
@@ -173,7 +173,7 @@ pub struct ManagerView {
     pub release: Option<String>,
     /// When the manager's certificate expires. It is renewed months in advance.
     #[serde(default)]
-    pub certificate_ends_at: Option<Millis>,
+    pub certificate_ends_at: Option<Timestamp>,
     /// The disk that stores the manager's log and snapshots.
     #[serde(default)]
     pub disk: Option<DiskView>,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Config, Millis, Name, Revision};
+use crate::model::{Config, Name, Revision, Timestamp};
 
 /// A config's value: arbitrary bytes.
 #[derive(Debug, Clone, ToSchema)]
@@ -38,7 +38,7 @@ pub struct ConfigView {
     /// The size of the value, in bytes.
     pub size: usize,
     /// When the config was last written.
-    pub updated_at: Millis,
+    pub updated_at: Timestamp,
 }
 
 impl From<&Config> for ConfigView {

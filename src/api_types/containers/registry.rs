@@ -9,9 +9,9 @@ use utoipa::{
 };
 
 use crate::model::{
-    Assessment, Capabilities, CapacityBounds, Container, ContainerId, ContainerState, Drain, Engine,
-    EngineId, EngineState, EngineUrl, HealthStatus, LabelSource, Labels, ManagerId, Millis, Name, Networks,
-    Resources, Revision,
+    Capabilities, CapacityBounds, Container, ContainerId, ContainerState, Drain, Engine, EngineId,
+    EngineState, EngineUrl, HealthStatus, HostInfo, LabelSource, Labels, ManagerId, Name, Networks,
+    Resources, Revision, Timestamp,
     text::{is_plain, plain_pattern},
 };
 
@@ -28,7 +28,7 @@ pub struct ContainerView {
     /// `candidate`, `registered`, `ready`, `suspect`, `lost`, or `stopped` after a clean shutdown.
     pub state: ContainerState,
     /// When the container entered this state.
-    pub since: Millis,
+    pub since: Timestamp,
     /// The reason for the state.
     pub reason: String,
     /// Whether the container is fenced: its agents are guaranteed to be unable to act.
@@ -79,7 +79,7 @@ pub struct ContainerView {
     pub capabilities: Capabilities,
     /// The host information that the runner detected: CPUs, limits, disk, GPUs, interpreters, and the capabilities declared in
     /// its configuration. Null until the runner has reported it.
-    pub assessment: Option<Arc<Assessment>>,
+    pub assessment: Option<Arc<HostInfo>>,
     /// The container's total capacity: the value that its runner reports, capped by `bounds`.
     pub resources: Resources,
     /// The capacity limits set by an operator and by the join token. Zero means no limit.
@@ -89,7 +89,7 @@ pub struct ContainerView {
     /// The number of agents placed in the container.
     pub agents: usize,
     /// When the container was registered.
-    pub registered_at: Millis,
+    pub registered_at: Timestamp,
 }
 
 impl ContainerView {
@@ -223,7 +223,7 @@ pub struct EngineView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// When the engine was added.
-    pub added_at: Millis,
+    pub added_at: Timestamp,
 }
 
 impl From<&Engine> for EngineView {

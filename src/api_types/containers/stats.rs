@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{ContainerId, ManagerId, Millis, Name, Sample, Sampled};
+use crate::model::{ContainerId, ManagerId, Name, Sample, Sampled, Timestamp};
 
 /// The recent resource usage of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -13,7 +13,7 @@ pub struct ContainerStats {
     /// The container's name.
     pub name: Name,
     /// The start of the requested time range.
-    pub since: Millis,
+    pub since: Timestamp,
     /// The samples from the last hour, oldest first. Each has `at`, `cpu_millis`, `memory_bytes`, `disk_used_bytes` and, in bytes
     /// per second, `disk_read_rate`, `disk_write_rate`, `receive_rate` and `send_rate`.
     pub samples: Vec<SampleView>,
@@ -30,7 +30,7 @@ pub struct ContainerStats {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SampleView {
     /// When a manager received the sample.
-    pub at: Millis,
+    pub at: Timestamp,
     /// The measurements.
     #[serde(flatten)]
     pub sample: Sample,

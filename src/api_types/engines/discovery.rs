@@ -12,7 +12,7 @@ use utoipa::{
 };
 
 use crate::model::{
-    Cidr, ContainerId, Finding, FindingKind, Millis, Name, Revision, Scan, ScanId, ScanState,
+    Cidr, ContainerId, Finding, FindingKind, Name, Revision, Scan, ScanId, ScanState, Timestamp,
 };
 
 /// A request to start a network scan.
@@ -69,9 +69,9 @@ pub struct ScanView {
     #[schema(value_type = u64)]
     pub version: Revision,
     /// When the scan was requested.
-    pub asked_at: Millis,
+    pub asked_at: Timestamp,
     /// When the scan ended.
-    pub ended_at: Option<Millis>,
+    pub ended_at: Option<Timestamp>,
 }
 
 impl From<&Scan> for ScanView {
@@ -97,7 +97,8 @@ impl From<&Scan> for ScanView {
 
 /// The response to starting a scan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ScanAsked {
+#[schema(as = ScanAsked)]
+pub struct StartScanResponse {
     /// The scan's id.
     pub id: ScanId,
     /// The number of endpoints (address and port) that the scan will probe.
@@ -122,7 +123,7 @@ pub struct FindingView {
     /// The last scan that reported the finding.
     pub scan: ScanId,
     /// When the finding was last seen.
-    pub seen_at: Millis,
+    pub seen_at: Timestamp,
 }
 
 impl From<&Finding> for FindingView {

@@ -5,10 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{
-    model::{ContainerState, Millis, Name, Pool, PoolId, PoolSpec, Revision},
-    state::State,
-};
+use crate::model::{Name, PoolId, PoolSpec, Revision, Timestamp};
 
 /// The state of a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -47,47 +44,7 @@ pub struct PoolView {
     /// The digest of the image that the containers are created from; null until an engine has reported it.
     pub digest: Option<String>,
     /// When the pool was created.
-    pub created_at: Millis,
+    pub created_at: Timestamp,
     /// The pool's spec. The values in `env` are `(hidden)` unless the caller may change pools.
     pub spec: Arc<PoolSpec>,
-}
-
-impl PoolView {
-    /// A pool with how its containers are.
-    pub fn new(pool: &Pool, state: &State) -> Self {
-        let records: Vec<_> = pool
-            .staying()
-            .map(|number| state.pool_container(pool, number))
-            .collect();
-        let doing = if pool.deleted {
-            PoolState::Deleting
-        } else if pool.trouble.is_some() {
-            PoolState::Failing
-        } else if records
-            .iter()
-            .any(|one| one.is_none_or(|one| one.waits_for_runner()))
-        {
-            PoolState::Growing
-        } else if records.len() < pool.members.len() {
-            PoolState::Shrinking
-        } else {
-            PoolState::Steady
-        };
-        Self {
-            id: pool.id,
-            name: pool.spec.name.clone(),
-            version: pool.version,
-            state: doing,
-            reason: pool.trouble.as_ref().unwrap_or(&pool.reason).clone(),
-            size: pool.members.len(),
-            ready: records
-                .iter()
-                .flatten()
-                .filter(|one| one.state == ContainerState::Ready)
-                .count(),
-            digest: pool.digest.clone(),
-            created_at: pool.created_at,
-            spec: pool.spec.clone(),
-        }
-    }
 }

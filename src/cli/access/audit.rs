@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         output::{Row, age, or_dash, word},
     },
     client::{AuditFilter, Page, types::AuditView},
@@ -12,7 +12,7 @@ use crate::{
 
 /// Which changes.
 #[derive(Debug, Args)]
-pub struct Asked {
+pub struct AuditArgs {
     /// Number of most recent entries to show
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000))]
     newest: u16,
@@ -66,7 +66,7 @@ impl Row for AuditView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, asked: Asked) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, asked: AuditArgs) -> Result<(), CliError> {
     let filter = AuditFilter {
         token: asked.by,
         object: asked.object,

@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         output::{Row, destination::Destination, end, or_dash, print_lines},
     },
     client::types::CaView,
@@ -15,7 +15,7 @@ use crate::{
 
 /// What can be done with the CA.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum CaCommand {
     /// Replace the CA with a new one, without dropping connections
     Rotate,
     /// Write the CA certificate to a file, for clients to verify the managers with
@@ -41,11 +41,11 @@ impl Row for CaView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: Option<Verb>) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, verb: Option<CaCommand>) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         None => output.one(&client.ca().await?.ca),
-        Some(Verb::Save { file }) => {
+        Some(CaCommand::Save { file }) => {
             let shown = client.ca().await?;
             let destination = Destination::open(&file)?;
             destination.write(&file, shown.certificate.as_bytes(), Access::Public)?;
@@ -57,9 +57,9 @@ pub(in crate::cli) async fn run(context: &Context, verb: Option<Verb>) -> Result
                 shown.ca.fingerprint,
                 file.display()
             );
-            output.said(&sentence, &shown.ca)
+            output.print_result(&sentence, &shown.ca)
         }
-        Some(Verb::Rotate) => {
+        Some(CaCommand::Rotate) => {
             let changed = client.rotate_ca().await?;
             output.changed(
                 "CA rotation requested; `quorate cluster status` shows its progress",
@@ -70,7 +70,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: Option<Verb>) -> Result
 }
 
 /// Tells of a CA that is being replaced, above the managers.
-pub(in crate::cli) fn tell(ca: &CaView) -> Result<(), Failure> {
+pub(in crate::cli) fn tell(ca: &CaView) -> Result<(), CliError> {
     let line = match (&ca.replacing, ca.earlier) {
         (Some(why), _) => format!("a CA rotation is pending: {why}\n\n"),
         (None, 0) => return Ok(()),

@@ -5,9 +5,9 @@ use clap::{Subcommand, ValueEnum};
 use super::token::lifetime;
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         args::{
-            confirm::Sure,
+            confirm::ConfirmArgs,
             listing::{Labelled, Listing},
             names::NamedKind,
             units::{cpu, size},
@@ -24,7 +24,7 @@ use crate::{
 
 /// What can be done with join tokens.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum JoinTokenCommand {
     /// Create a join token and print it; it cannot be shown again
     Create {
         /// Kind of process that may join with the token
@@ -60,7 +60,7 @@ pub enum Verb {
         #[arg(value_name = "ID", required = true)]
         ids: Vec<String>,
         #[command(flatten)]
-        sure: Sure,
+        sure: ConfirmArgs,
     },
 }
 
@@ -107,10 +107,10 @@ impl Row for JoinTokenView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, verb: JoinTokenCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        Verb::Create {
+        JoinTokenCommand::Create {
             role,
             expires,
             uses,
@@ -140,14 +140,14 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
             }
             output.new_token(&token)
         }
-        Verb::Ls(listing) => {
+        JoinTokenCommand::Ls(listing) => {
             listing
                 .show(output, Labelled::Here, async |page: &Page| {
                     client.join_tokens(page).await
                 })
                 .await
         }
-        Verb::Revoke { ids, sure } => {
+        JoinTokenCommand::Revoke { ids, sure } => {
             let act = async |id: &str| {
                 sure.warn(&format!(
                     "Join token {id} will be revoked. Runners and managers that already joined stay."

@@ -10,18 +10,18 @@ use tokio_rustls::TlsConnector;
 
 use crate::{
     cli::{
-        Failure, Global,
-        args::confirm::Sure,
+        CliError, Global,
+        args::confirm::ConfirmArgs,
         connection::contexts::{self, Contexts, Login},
         output::{Output, Row, or_dash},
     },
-    model::{Name, TokenId, dns, with_causes},
+    model::{Name, TokenId, dns, error_chain},
     security::{self, ApiToken, Fingerprint, Trust},
 };
 
 /// What to log in to.
 #[derive(Debug, Args)]
-pub struct Asked {
+pub struct LoginArgs {
     /// Name to save the context under [default: the name of the context in use, or `default`]
     #[arg(long)]
     name: Option<Name>,
@@ -33,7 +33,7 @@ pub struct Asked {
 
 /// What can be done with contexts.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum ContextCommand {
     /// List contexts: the clusters that you have logged in to
     #[command(visible_alias = "list")]
     Ls,
@@ -48,7 +48,7 @@ pub enum Verb {
         /// Context name
         name: Name,
         #[command(flatten)]
-        sure: Sure,
+        sure: ConfirmArgs,
     },
     /// Show a context, without its token
     #[command(visible_aliases = ["get", "inspect", "describe"])]
@@ -118,9 +118,9 @@ fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name)
 }
 
-fn path() -> Result<PathBuf, Failure> {
+fn path() -> Result<PathBuf, CliError> {
     contexts::path(&variable).ok_or_else(|| {
-        Failure::usage(
+        CliError::usage(
             "cannot determine where to store contexts",
             "set HOME or XDG_CONFIG_HOME to the absolute path of a directory that you own",
         )
@@ -131,13 +131,17 @@ fn path() -> Result<PathBuf, Failure> {
 const UNNAMED: &str = "default";
 
 /// Looks whether a token is good where it is for, and keeps both.
-pub(in crate::cli) async fn login(global: &Global, asked: Asked, output: &Output) -> Result<(), Failure> {
+pub(in crate::cli) async fn login(
+    global: &Global,
+    asked: LoginArgs,
+    output: &Output,
+) -> Result<(), CliError> {
     let mut target = global.connect.target()?;
     if let Some(fingerprint) = asked.fingerprint {
         target.ca = Some(shown_ca(&target.endpoints, fingerprint, global.timeout).await?);
     }
     let Some(token) = target.token.clone() else {
-        return Err(Failure::usage(
+        return Err(CliError::usage(
             "there is no API token to log in with",
             "pass one with --token-file FILE, or use `--token-file -` for standard input",
         ));
@@ -158,7 +162,7 @@ pub(in crate::cli) async fn login(global: &Global, asked: Asked, output: &Output
     let known = contexts.contexts.get(&name);
     let known = known.and_then(|login| login.cluster.as_ref());
     if known.is_some() && known != cluster.as_ref() {
-        return Err(Failure::usage(
+        return Err(CliError::usage(
             format!("context `{name}` belongs to another cluster, and logging in would overwrite its token"),
             format!("choose another name with --name, or run `quorate context rm {name}` first"),
         ));
@@ -173,7 +177,7 @@ pub(in crate::cli) async fn login(global: &Global, asked: Asked, output: &Output
     contexts.current = Some(name.clone());
     contexts.write(&path)?;
     let shown = or_dash(cluster.as_ref());
-    output.said(
+    output.print_result(
         &format!("logged in to cluster {shown} as `{name}`, which is now the current context"),
         &json!({ "name": name, "cluster_id": cluster }),
     )
@@ -184,7 +188,7 @@ async fn shown_ca(
     endpoints: &[String],
     fingerprint: Fingerprint,
     patience: Duration,
-) -> Result<String, Failure> {
+) -> Result<String, CliError> {
     let mut why = "none of the endpoints uses TLS".to_owned();
     for address in endpoints.iter().filter_map(|endpoint| address(endpoint)) {
         match timeout(patience, ask_for_ca(&address, fingerprint)).await {
@@ -193,7 +197,7 @@ async fn shown_ca(
             Err(_) => why = format!("{address} did not respond in time"),
         }
     }
-    Err(Failure::local(
+    Err(CliError::local(
         format!("no manager presented a CA certificate with this fingerprint: {why}"),
         "compare the fingerprint with the output of `quorate cluster init`, or pass the certificate with --ca FILE",
     ))
@@ -210,7 +214,7 @@ fn address(endpoint: &str) -> Option<String> {
 }
 
 async fn ask_for_ca(address: &str, fingerprint: Fingerprint) -> Result<String, String> {
-    let told = |error: &dyn std::error::Error| with_causes(error);
+    let told = |error: &dyn std::error::Error| error_chain(error);
     let tls = security::pinned_client(fingerprint).map_err(|error| told(&error))?;
     let stream = dns::connect(address).await.map_err(|error| told(&error))?;
     let connected = TlsConnector::from(tls)
@@ -221,36 +225,36 @@ async fn ask_for_ca(address: &str, fingerprint: Fingerprint) -> Result<String, S
     Ok(trust.pem().to_owned())
 }
 
-pub(in crate::cli) async fn run(verb: Verb, output: &Output) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(verb: ContextCommand, output: &Output) -> Result<(), CliError> {
     let path = path()?;
     let mut contexts = Contexts::read(&path)?;
     match verb {
-        Verb::Ls => {
+        ContextCommand::Ls => {
             let all = contexts.contexts.iter();
             let all: Vec<_> = all
                 .map(|(name, login)| Shown::of(&contexts, name, login))
                 .collect();
             output.rows(&all, &all)
         }
-        Verb::Show { name } => {
+        ContextCommand::Show { name } => {
             let Some(name) = name.or_else(|| contexts.current.clone()) else {
-                return Err(Failure::usage(
+                return Err(CliError::usage(
                     "there is no current context",
                     "pass a context name, or set the current one with `quorate context use NAME`",
                 ));
             };
             output.one(&Shown::of(&contexts, &name, contexts.get(name.as_str())?))
         }
-        Verb::Use { name } => {
+        ContextCommand::Use { name } => {
             contexts.get(name.as_str())?;
             contexts.current = Some(name.clone());
             contexts.write(&path)?;
-            output.said(
+            output.print_result(
                 &format!("`{name}` is now the current context"),
                 &json!({ "name": name }),
             )
         }
-        Verb::Rm { name, sure } => {
+        ContextCommand::Rm { name, sure } => {
             contexts.get(name.as_str())?;
             sure.warn(&format!(
                 "Context {name} and the local copy of its token will be deleted."
@@ -261,7 +265,7 @@ pub(in crate::cli) async fn run(verb: Verb, output: &Output) -> Result<(), Failu
             contexts.contexts.remove(&name);
             contexts.current = contexts.current.filter(|current| *current != name);
             contexts.write(&path)?;
-            output.said(
+            output.print_result(
                 &format!(
                     "context `{name}` was deleted; its token stays valid until you run `quorate token revoke`"
                 ),

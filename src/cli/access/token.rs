@@ -4,9 +4,9 @@ use clap::{Subcommand, ValueEnum};
 
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         args::{
-            confirm::Sure,
+            confirm::ConfirmArgs,
             listing::{Labelled, Listing},
             names::{NamedKind, Names},
         },
@@ -21,14 +21,14 @@ use crate::{
 
 /// What can be done with API tokens.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum TokenCommand {
     /// Create an API token and print it; it cannot be shown again
     Create {
         /// Token name; must be unique
         name: Name,
         /// Role that determines what the token permits
         #[arg(long, value_enum)]
-        role: Holder,
+        role: TokenRole,
         /// Time until the token expires, such as 30m, 12h or 7d [default: no expiry]
         #[arg(long, value_name = "TIME", value_parser = lifetime)]
         expires: Option<u64>,
@@ -42,13 +42,13 @@ pub enum Verb {
         #[command(flatten)]
         names: Names,
         #[command(flatten)]
-        sure: Sure,
+        sure: ConfirmArgs,
     },
 }
 
 /// What a token's holder may do.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub enum Holder {
+pub enum TokenRole {
     /// Full access, including managers and tokens
     Admin,
     /// Manage containers, agents, configs and engines
@@ -99,30 +99,30 @@ impl Row for TokenView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, verb: TokenCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        Verb::Create { name, role, expires } => {
+        TokenCommand::Create { name, role, expires } => {
             let asked = TokenRequest {
                 name,
                 role: match role {
-                    Holder::Admin => Role::Admin,
-                    Holder::Operator => Role::Operator,
-                    Holder::Viewer => Role::Viewer,
-                    Holder::Agent => Role::Agent,
+                    TokenRole::Admin => Role::Admin,
+                    TokenRole::Operator => Role::Operator,
+                    TokenRole::Viewer => Role::Viewer,
+                    TokenRole::Agent => Role::Agent,
                 },
                 expires_in_seconds: expires,
             };
             output.new_token(&client.create_token(&asked).await?)
         }
-        Verb::Ls(listing) => {
+        TokenCommand::Ls(listing) => {
             listing
                 .show(output, Labelled::Not, async |page: &Page| {
                     client.tokens(page).await
                 })
                 .await
         }
-        Verb::Revoke { names, sure } => {
+        TokenCommand::Revoke { names, sure } => {
             let act = async |id: &str| {
                 sure.warn(&format!(
                     "API token {id} will be revoked. Requests that use it will be rejected."

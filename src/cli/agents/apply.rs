@@ -20,7 +20,7 @@ use super::{
     wait,
 };
 use crate::{
-    cli::{Context, Failure, access::token::lifetime, args::input, output::error::FAILED},
+    cli::{CliError, Context, access::token::lifetime, args::input, output::error::FAILED},
     client::{AgentAction, Client, ClientError, Condition, Page},
     model::{AgentSpec, MAX_CONFIG_BYTES, Name, Revision},
 };
@@ -77,13 +77,13 @@ enum Object {
 
 impl Files {
     /// All objects, the configs first: an agent waits for a config that it names.
-    fn read(&self) -> Result<Vec<Object>, Failure> {
+    fn read(&self) -> Result<Vec<Object>, CliError> {
         let mut all = Vec::new();
         for path in &self.file {
             let source = input::called(path);
             let wrong = |why: String| {
                 let next = "fix the file: each document must be an agent spec, or contain the lists `agents` and `configs`";
-                Failure::usage(format!("{source} is invalid: {}", why.trim_end()), next)
+                CliError::usage(format!("{source} is invalid: {}", why.trim_end()), next)
             };
             let mut agents = Vec::new();
             let text = input::text(path, "agents and configs")?;
@@ -122,7 +122,7 @@ impl Files {
             .map(Object::called)
             .find(|called| !seen.insert(*called))
         {
-            return Err(Failure::usage(
+            return Err(CliError::usage(
                 format!("{kind} {name} is defined twice"),
                 "remove one of the definitions",
             ));
@@ -191,7 +191,7 @@ impl Object {
     }
 }
 
-pub(in crate::cli) async fn apply(context: &Context, asked: Apply) -> Result<(), Failure> {
+pub(in crate::cli) async fn apply(context: &Context, asked: Apply) -> Result<(), CliError> {
     let (client, mut agents) = (&context.client, Vec::new());
     for object in asked.files.read()? {
         let (kind, name) = object.called();
@@ -214,7 +214,7 @@ pub(in crate::cli) async fn apply(context: &Context, asked: Apply) -> Result<(),
         let said = json!({"kind": kind, "name": name, "result": result, "dry_run": asked.dry_run});
         context
             .output
-            .said(&format!("{kind} {name} {tense} {result}"), &said)?;
+            .print_result(&format!("{kind} {name} {tense} {result}"), &said)?;
         if let Object::Agent(spec) = object {
             let goal = Goal::of(AgentAction::Update(&spec), revision).running();
             agents.push((spec.name, goal));
@@ -228,7 +228,7 @@ pub(in crate::cli) async fn apply(context: &Context, asked: Apply) -> Result<(),
 }
 
 /// Ends with 1 if anything differs, as `diff` does.
-pub(in crate::cli) async fn diff(context: &Context, files: Files) -> Result<(), Failure> {
+pub(in crate::cli) async fn diff(context: &Context, files: Files) -> Result<(), CliError> {
     let mut differs = false;
     for object in files.read()? {
         let (kind, name) = object.called();
@@ -252,12 +252,12 @@ pub(in crate::cli) async fn diff(context: &Context, files: Files) -> Result<(), 
                 text += &format!("\n{sign} {field}: {value}");
             }
         }
-        context.output.said(
+        context.output.print_result(
             &text,
             &json!({"kind": kind, "name": name, "new": new, "fields": fields}),
         )?;
     }
-    Failure::exit(if differs { FAILED } else { 0 })
+    CliError::exit(if differs { FAILED } else { 0 })
 }
 
 /// A field in the cluster and in the file. It is null where it is absent.

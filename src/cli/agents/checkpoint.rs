@@ -6,9 +6,9 @@ use clap::Subcommand;
 
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         args::{
-            confirm::Sure,
+            confirm::ConfirmArgs,
             input,
             listing::{Labelled, Listing},
         },
@@ -22,7 +22,7 @@ use crate::{
 
 /// What can be done with checkpoints.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum CheckpointCommand {
     /// List the checkpoints of an agent's replicas, oldest first
     #[command(visible_alias = "list")]
     Ls {
@@ -67,7 +67,7 @@ pub enum Verb {
         #[arg(id = "which", value_name = "VERSION")]
         version: Revision,
         #[command(flatten)]
-        sure: Sure,
+        sure: ConfirmArgs,
     },
 }
 
@@ -93,14 +93,14 @@ impl Row for CheckpointView {
     }
 }
 
-pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, verb: CheckpointCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        Verb::Ls { name, listing } => {
+        CheckpointCommand::Ls { name, listing } => {
             let fetch = async |page: &Page| client.checkpoints(&name, page).await;
             listing.show(output, Labelled::Not, fetch).await
         }
-        Verb::Get {
+        CheckpointCommand::Get {
             name,
             version,
             replica,
@@ -115,7 +115,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             };
             let which = all.items.iter().rfind(wanted);
             let which =
-                which.ok_or_else(|| Failure::missing(format!("agent {name} has no such checkpoint")))?;
+                which.ok_or_else(|| CliError::missing(format!("agent {name} has no such checkpoint")))?;
             let bar = progress::of_bytes(which.bytes);
             let read = client
                 .read_checkpoint(&name, which, move |bytes| bar.set_position(bytes))
@@ -126,12 +126,12 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 return print_raw(&read);
             }
             destination.write(&out, &read, Access::Secret)?;
-            output.said(
+            output.print_result(
                 &format!("checkpoint {} saved to {}", which.version, out.display()),
                 which,
             )
         }
-        Verb::Put {
+        CheckpointCommand::Put {
             name,
             file,
             replica,
@@ -147,12 +147,12 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 move |bytes| bar.set_position(bytes),
             );
             let put = put.await?;
-            output.said(
+            output.print_result(
                 &format!("{name}/{replica} will start from checkpoint {}", put.version),
                 &put,
             )
         }
-        Verb::Rm { name, version, sure } => {
+        CheckpointCommand::Rm { name, version, sure } => {
             sure.warn(&format!(
                 "Checkpoint {version} of agent {name} will be deleted permanently."
             ))

@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use crate::{
-    cli::{Failure, output::print_lines},
+    cli::{CliError, output::print_lines},
     client::Client,
     model::text::escaped,
 };
@@ -63,12 +63,12 @@ fn ports(text: &str) -> Result<Ports, &'static str> {
 
 impl Forward {
     /// Goes on until the process is ended.
-    pub async fn run(&self, client: &Client) -> Result<(), Failure> {
+    pub async fn run(&self, client: &Client) -> Result<(), CliError> {
         let name = client.agent(&self.name).await?.name;
         let mut listening = Vec::new();
         for Ports { here, there } in &self.ports {
             let failed = |error| {
-                Failure::local(
+                CliError::local(
                     format!("cannot listen on port {here} of {}: {error}", self.address),
                     "choose another local port, or omit it as in `:80` to use a free one",
                 )

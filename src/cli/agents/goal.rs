@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use serde::Deserialize;
 
 use crate::{
-    cli::{Failure, output::word},
+    cli::{CliError, output::word},
     client::{
         AgentAction,
         types::{AgentView, ReplicaView},
@@ -62,7 +62,7 @@ impl Goal {
     }
 
     /// The result of the wait when the agent no longer exists.
-    pub(super) fn after_removal(&self, name: &str) -> Result<(), Failure> {
+    pub(super) fn after_removal(&self, name: &str) -> Result<(), CliError> {
         match self.desired {
             Some(Desired::Running) | None => Err(overtaken(name, "removed")),
             Some(_) => Ok(()),
@@ -73,7 +73,7 @@ impl Goal {
     ///
     /// # Errors
     /// When the change has failed, or another change has undone it.
-    pub(super) fn is_reached(&mut self, agent: &AgentView, now: Duration) -> Result<bool, Failure> {
+    pub(super) fn is_reached(&mut self, agent: &AgentView, now: Duration) -> Result<bool, CliError> {
         let name = &agent.name;
         if *self.id.get_or_insert(agent.id) != agent.id {
             return self.after_removal(name).map(|()| true);
@@ -83,7 +83,7 @@ impl Goal {
             (Desired::Running, Desired::Removed) => return Err(overtaken(name, "removed")),
             (Desired::Running, desired) => {
                 let what = format!("agent {name} is {}, so it will not run", word(&desired));
-                return Err(Failure::local(what, format!("run `quorate agent start {name}`")));
+                return Err(CliError::local(what, format!("run `quorate agent start {name}`")));
             }
             // A removed agent cannot be started again, so this is a new one with the same name.
             (Desired::Removed, desired) => return Ok(desired != Desired::Removed),
@@ -104,7 +104,7 @@ impl Goal {
         }
     }
 
-    fn check_rollout(&self, agent: &AgentView) -> Result<(), Failure> {
+    fn check_rollout(&self, agent: &AgentView) -> Result<(), CliError> {
         let (name, Some(rollout)) = (&agent.name, &agent.rollout) else {
             return Ok(());
         };
@@ -119,15 +119,18 @@ impl Goal {
             }
             _ => return Ok(()),
         };
-        Err(Failure::local(&rollout.reason, next))
+        Err(CliError::local(&rollout.reason, next))
     }
 
     /// A job is done when it has ended. A new replica of a service must run for `update.settle_seconds`, as in a roll-out.
-    fn are_replicas_ready(&mut self, agent: &AgentView, now: Duration) -> Result<bool, Failure> {
+    fn are_replicas_ready(&mut self, agent: &AgentView, now: Duration) -> Result<bool, CliError> {
         let name = &agent.name;
         let failed = |reason: &str, option: &str| {
             let next = format!("`quorate agent logs {name}{option}` shows its output");
-            Err(Failure::local(format!("agent {name} has failed: {reason}"), next))
+            Err(CliError::local(
+                format!("agent {name} has failed: {reason}"),
+                next,
+            ))
         };
         if matches!(agent.state, AgentState::Failed | AgentState::CrashLoop) {
             return failed(&agent.reason, "");
@@ -172,8 +175,8 @@ impl Goal {
     }
 }
 
-fn overtaken(name: &str, how: &str) -> Failure {
-    Failure::local(
+fn overtaken(name: &str, how: &str) -> CliError {
+    CliError::local(
         format!("agent {name} was {how} before this change completed"),
         "`quorate events` shows what happened",
     )

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         access::token::lifetime,
         connection::timeouts::{self, patiently},
         interrupt::{self, Interrupts},
@@ -42,7 +42,7 @@ pub struct Run {
     spec: SpecArgs,
 }
 
-pub(super) async fn run(context: &Context, asked: Run) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, asked: Run) -> Result<(), CliError> {
     let mut fields = asked.spec.read()?;
     fields.patches.push(json!({"kind": AgentKind::Job}));
     fields
@@ -56,7 +56,7 @@ pub(super) async fn run(context: &Context, asked: Run) -> Result<(), Failure> {
     let (client, name) = (&context.client, &spec.name);
     // Caught before the job exists, so that no signal leaves it running.
     let mut interrupts = Interrupts::catch()
-        .map_err(|error| Failure::local(format!("cannot handle signals: {error}"), "nothing was started"))?;
+        .map_err(|error| CliError::local(format!("cannot handle signals: {error}"), "nothing was started"))?;
     let mut launching = pin!(launch(client, &spec));
     let early = tokio::select! {
         launched = &mut launching => launched.map(|()| None)?,
@@ -64,11 +64,11 @@ pub(super) async fn run(context: &Context, asked: Run) -> Result<(), Failure> {
     };
     let (ended, interrupted) = if let Some(signal) = early {
         unless_interrupted(&mut interrupts, name, launching).await?;
-        (Failure::exit(interrupt::exit_code(signal)), true)
+        (CliError::exit(interrupt::exit_code(signal)), true)
     } else {
         tokio::select! {
             ended = attend(context, name) => (ended, false),
-            signal = interrupts.next() => (Failure::exit(interrupt::exit_code(signal)), true),
+            signal = interrupts.next() => (CliError::exit(interrupt::exit_code(signal)), true),
         }
     };
     let clean_up = async {
@@ -87,25 +87,26 @@ pub(super) async fn run(context: &Context, asked: Run) -> Result<(), Failure> {
 async fn unless_interrupted(
     interrupts: &mut Interrupts,
     name: &str,
-    step: impl Future<Output = Result<(), Failure>>,
-) -> Result<(), Failure> {
+    step: impl Future<Output = Result<(), CliError>>,
+) -> Result<(), CliError> {
     tokio::select! {
         done = step => done,
         () = async { while interrupts.next().await != SignalKind::interrupt() {} } => {
             let next = format!("`quorate agent rm {name}` stops and removes the job");
-            Err(Failure::local(format!("interrupted: job {name} may still be running"), next))
+            Err(CliError::local(format!("interrupted: job {name} may still be running"), next))
         }
     }
 }
 
 /// Deploys the job, or has the one of its name run once more.
-async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), Failure> {
+async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), CliError> {
     let name = &spec.name;
     let Some(known) = find(client, name).await? else {
         return Ok(client.deploy_agent(spec).await.map(drop)?);
     };
-    if known.spec.kind != AgentKind::Job || !known.replicas.iter().all(|replica| replica.state.is_over()) {
-        return Err(Failure::usage(
+    if known.spec.kind != AgentKind::Job || !known.replicas.iter().all(|replica| replica.state.is_terminal())
+    {
+        return Err(CliError::usage(
             format!("agent {name} already exists and is not a finished job"),
             "choose another name",
         ));
@@ -120,28 +121,29 @@ async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn attend(context: &Context, name: &str) -> Result<(), Failure> {
+async fn attend(context: &Context, name: &str) -> Result<(), CliError> {
     let client = &context.client;
     until_started(client, name).await?;
     let is_complete = logs::follow_job(context, name).await?;
     loop {
         // The log may have ended only because nobody reads this process's output any more.
         let agent = patiently(async || client.agent(name).await).await?;
-        if agent.desired == Desired::Running && !agent.replicas.iter().all(|replica| replica.state.is_over())
+        if agent.desired == Desired::Running
+            && !agent.replicas.iter().all(|replica| replica.state.is_terminal())
         {
             sleep(LOOK).await;
             continue;
         }
         let Some(failed) = agent.replicas.iter().find(|replica| replica.exit_code != Some(0)) else {
-            return is_complete.then_some(()).ok_or_else(|| Failure::local(format!("job {name} has succeeded, but some of its output was lost"), "if the reader was slow, redirect the output to a file; otherwise check the job's container and its disk"));
+            return is_complete.then_some(()).ok_or_else(|| CliError::local(format!("job {name} has succeeded, but some of its output was lost"), "if the reader was slow, redirect the output to a file; otherwise check the job's container and its disk"));
         };
         eprintln!("job {name} has failed: {}", escaped(&failed.reason));
-        return Failure::exit(failed.exit_code.unwrap_or(1));
+        return CliError::exit(failed.exit_code.unwrap_or(1));
     }
 }
 
 /// Waits until a replica has a process or has had one, and says what for if that takes a while.
-async fn until_started(client: &Client, name: &str) -> Result<(), Failure> {
+async fn until_started(client: &Client, name: &str) -> Result<(), CliError> {
     let (mut room, mut told) = (RoomWatch::default(), String::new());
     loop {
         let agent = patiently(async || client.agent(name).await).await?;

@@ -19,12 +19,12 @@ use serde_json::{Value, json};
 
 use self::{goal::Goal, spec::SpecArgs};
 use super::{
-    Context, Failure,
+    CliError, Context,
     access::token::lifetime,
     args::{
-        confirm::Sure,
+        confirm::ConfirmArgs,
         listing::{Labelled, Listing},
-        names::{Begun, NamedKind, Names},
+        names::{NamedKind, Names, PrefixPolicy},
         removal,
     },
     containers::container::condition,
@@ -44,14 +44,14 @@ const ATTEMPTS: usize = 20;
 
 /// What can be done with agents.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum AgentCommand {
     /// Deploy an agent from a file or flags, or replace the spec of an existing agent with the same name
     Deploy {
         /// Agent name
         #[arg(long, required_unless_present = "file", conflicts_with = "file")]
         name: Option<Name>,
         #[command(flatten)]
-        how: How,
+        how: ChangeArgs,
         #[command(flatten)]
         spec: Box<SpecArgs>,
     },
@@ -71,11 +71,11 @@ pub enum Verb {
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get(Names),
     /// Explain, for each container, why it runs an agent, could run it, or cannot
-    Explain(Which),
+    Explain(AgentArgs),
     /// List an agent's generations and the fields that each one changed
-    History(Which),
+    History(AgentArgs),
     /// Show an agent's output
-    Logs(logs::Asked),
+    Logs(logs::LogsArgs),
     /// Run a command in an agent's container, with the agent's user and environment
     Exec {
         /// Number of the replica to run the command in
@@ -98,7 +98,7 @@ pub enum Verb {
     Migrate(Migrate),
     /// Manage checkpoints, the saved state of an agent's replicas
     #[command(subcommand, visible_alias = "checkpoints")]
-    Checkpoint(checkpoint::Verb),
+    Checkpoint(checkpoint::CheckpointCommand),
     /// Roll an agent back to an earlier spec
     Rollback {
         #[command(flatten)]
@@ -123,13 +123,13 @@ pub enum Verb {
         #[command(flatten)]
         changes: Changes,
         #[command(flatten)]
-        sure: Sure,
+        sure: ConfirmArgs,
     },
 }
 
 /// Which agent.
 #[derive(Debug, Args)]
-pub struct Which {
+pub struct AgentArgs {
     /// Agent name or ID
     name: String,
 }
@@ -140,7 +140,7 @@ pub struct Change {
     /// Agent name or ID
     name: String,
     #[command(flatten)]
-    how: How,
+    how: ChangeArgs,
 }
 
 /// Which agents to change, and how.
@@ -149,12 +149,12 @@ pub struct Changes {
     #[command(flatten)]
     names: Names,
     #[command(flatten)]
-    how: How,
+    how: ChangeArgs,
 }
 
 /// Options of every change.
 #[derive(Debug, Clone, Copy, Args)]
-pub struct How {
+pub struct ChangeArgs {
     /// Apply the change only if the agent is at this version
     #[arg(long, value_name = "VERSION")]
     if_version: Option<Revision>,
@@ -166,59 +166,65 @@ pub struct How {
     wait: Option<u64>,
 }
 
-pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, mut verb: AgentCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     if let Some((name, begun)) = verb.one() {
         *name = NamedKind::Agent.whole(client, name, begun).await?;
     }
     match verb {
-        Verb::Deploy { name, how, spec } => deploy(context, name, how, &spec).await,
-        Verb::Update { change, spec } => update(context, change, &spec).await,
-        Verb::Run(asked) => job::run(context, *asked).await,
-        Verb::Ls(listing) => {
+        AgentCommand::Deploy { name, how, spec } => deploy(context, name, how, &spec).await,
+        AgentCommand::Update { change, spec } => update(context, change, &spec).await,
+        AgentCommand::Run(asked) => job::run(context, *asked).await,
+        AgentCommand::Ls(listing) => {
             listing
                 .show(output, Labelled::ByApi, async |page: &Page| {
                     client.agents(page).await
                 })
                 .await
         }
-        Verb::Get(names) => {
+        AgentCommand::Get(names) => {
             let act = async |name: &str| rows::agent(output, &client.agent(name).await?);
-            NamedKind::Agent.each(client, &names.all, Begun::Tell, act).await
+            NamedKind::Agent
+                .each(client, &names.all, PrefixPolicy::Tell, act)
+                .await
         }
-        Verb::Explain(Which { name }) => {
+        AgentCommand::Explain(AgentArgs { name }) => {
             let page = Page {
                 limit: Some(1000),
                 ..Page::default()
             };
             output.list(&client.explain_agent(&name, &page).await?)
         }
-        Verb::History(Which { name }) => rows::history(output, &client.agent_history(&name).await?),
-        Verb::Migrate(asked) => migration::migrate(context, asked).await,
-        Verb::Checkpoint(verb) => checkpoint::run(context, verb).await,
-        Verb::Logs(asked) => logs::run(context, asked).await,
-        Verb::Exec { replica, exec } => exec.run(client, ExecTarget::Replica(&exec.name, replica)).await,
-        Verb::PortForward(forward) => forward.run(client).await,
-        Verb::Scale { change, replicas } => {
+        AgentCommand::History(AgentArgs { name }) => {
+            rows::history(output, &client.agent_history(&name).await?)
+        }
+        AgentCommand::Migrate(asked) => migration::migrate(context, asked).await,
+        AgentCommand::Checkpoint(verb) => checkpoint::run(context, verb).await,
+        AgentCommand::Logs(asked) => logs::run(context, asked).await,
+        AgentCommand::Exec { replica, exec } => {
+            exec.run(client, ExecTarget::Replica(&exec.name, replica)).await
+        }
+        AgentCommand::PortForward(forward) => forward.run(client).await,
+        AgentCommand::Scale { change, replicas } => {
             change
                 .make(context, AgentAction::Scale(replicas), "scaled")
                 .await?
         }
-        Verb::Rollback { change, to } => {
+        AgentCommand::Rollback { change, to } => {
             change
                 .make(context, AgentAction::Rollback(to), "rolled back")
                 .await?
         }
-        Verb::Restart(changes) => {
+        AgentCommand::Restart(changes) => {
             changes
                 .make(context, AgentAction::Restart, "restarted", None)
                 .await
         }
-        Verb::Start(changes) => changes.make(context, AgentAction::Start, "started", None).await,
-        Verb::Stop(changes) => changes.make(context, AgentAction::Stop, "stopped", None).await,
-        Verb::Pause(changes) => changes.make(context, AgentAction::Pause, "paused", None).await,
-        Verb::Resume(changes) => changes.make(context, AgentAction::Resume, "resumed", None).await,
-        Verb::Rm { changes, sure } => {
+        AgentCommand::Start(changes) => changes.make(context, AgentAction::Start, "started", None).await,
+        AgentCommand::Stop(changes) => changes.make(context, AgentAction::Stop, "stopped", None).await,
+        AgentCommand::Pause(changes) => changes.make(context, AgentAction::Pause, "paused", None).await,
+        AgentCommand::Resume(changes) => changes.make(context, AgentAction::Resume, "resumed", None).await,
+        AgentCommand::Rm { changes, sure } => {
             let sure = Some(sure).filter(|_| !changes.how.dry_run);
             changes
                 .make(context, AgentAction::Delete, "stopped and removed", sure)
@@ -227,17 +233,17 @@ pub(super) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure
     }
 }
 
-impl Verb {
+impl AgentCommand {
     /// The name of a verb that is for one agent that is there.
-    fn one(&mut self) -> Option<(&mut String, Begun)> {
+    fn one(&mut self) -> Option<(&mut String, PrefixPolicy)> {
         match self {
-            Self::Explain(which) | Self::History(which) => Some((&mut which.name, Begun::Tell)),
-            Self::Logs(asked) => Some((&mut asked.name, Begun::Tell)),
-            Self::Migrate(asked) => Some((&mut asked.name, Begun::Ask)),
-            Self::PortForward(forward) => Some((&mut forward.name, Begun::Ask)),
-            Self::Exec { exec, .. } => Some((&mut exec.name, Begun::Ask)),
+            Self::Explain(which) | Self::History(which) => Some((&mut which.name, PrefixPolicy::Tell)),
+            Self::Logs(asked) => Some((&mut asked.name, PrefixPolicy::Tell)),
+            Self::Migrate(asked) => Some((&mut asked.name, PrefixPolicy::Ask)),
+            Self::PortForward(forward) => Some((&mut forward.name, PrefixPolicy::Ask)),
+            Self::Exec { exec, .. } => Some((&mut exec.name, PrefixPolicy::Ask)),
             Self::Update { change, .. } | Self::Scale { change, .. } | Self::Rollback { change, .. } => {
-                Some((&mut change.name, Begun::Ask))
+                Some((&mut change.name, PrefixPolicy::Ask))
             }
             _ => None,
         }
@@ -251,8 +257,8 @@ impl Changes {
         context: &Context,
         action: AgentAction<'_>,
         sentence: &str,
-        sure: Option<Sure>,
-    ) -> Result<(), Failure> {
+        sure: Option<ConfirmArgs>,
+    ) -> Result<(), CliError> {
         let client = &context.client;
         let act = async |name: &str| {
             if let Some(sure) = sure {
@@ -266,7 +272,12 @@ impl Changes {
             change.make(context, action, sentence).await?
         };
         NamedKind::Agent
-            .each(client, &self.names.all, sure.map_or(Begun::Ask, Begun::from), act)
+            .each(
+                client,
+                &self.names.all,
+                sure.map_or(PrefixPolicy::Ask, PrefixPolicy::from),
+                act,
+            )
             .await
     }
 }
@@ -278,7 +289,7 @@ impl Change {
         context: &Context,
         action: AgentAction<'_>,
         sentence: &str,
-    ) -> Result<Result<(), Failure>, ClientError> {
+    ) -> Result<Result<(), CliError>, ClientError> {
         self.make_with(context, action, sentence, |goal| goal).await
     }
 
@@ -289,7 +300,7 @@ impl Change {
         action: AgentAction<'_>,
         sentence: &str,
         demand: fn(Goal) -> Goal,
-    ) -> Result<Result<(), Failure>, ClientError> {
+    ) -> Result<Result<(), CliError>, ClientError> {
         let (Self { name, how }, Context { client, output }) = (self, context);
         let condition = condition(how.if_version);
         if how.dry_run {
@@ -339,7 +350,12 @@ impl Replacement {
     }
 }
 
-async fn deploy(context: &Context, name: Option<Name>, how: How, spec: &SpecArgs) -> Result<(), Failure> {
+async fn deploy(
+    context: &Context,
+    name: Option<Name>,
+    how: ChangeArgs,
+    spec: &SpecArgs,
+) -> Result<(), CliError> {
     let (client, spec) = (&context.client, spec.read()?.named(name)?);
     let name = spec.name.to_string();
     let replacement = Replacement::of(client, &spec).await?;
@@ -364,7 +380,7 @@ async fn deploy(context: &Context, name: Option<Name>, how: How, spec: &SpecArgs
 }
 
 /// Changes the spec that it has read and no other, so that two updates at once both take effect.
-async fn update(context: &Context, mut change: Change, spec: &SpecArgs) -> Result<(), Failure> {
+async fn update(context: &Context, mut change: Change, spec: &SpecArgs) -> Result<(), CliError> {
     let (fields, expected, mut attempts) = (spec.read()?, change.how.if_version, 1..ATTEMPTS);
     loop {
         let (agent, sent) = context.client.agent_with_json(&change.name).await?;

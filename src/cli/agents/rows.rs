@@ -4,10 +4,10 @@ use serde_json::json;
 
 use crate::{
     cli::{
-        Failure,
+        CliError,
         output::{Output, Row, age, or_dash, print_lines, word},
     },
-    client::types::{AgentView, DryRun, Explained, GenerationView, List, ReplicaView},
+    client::types::{AgentView, DryRun, GenerationView, List, PlacementExplanation, ReplicaView},
     model::RolloutState,
 };
 
@@ -101,7 +101,7 @@ impl Row for ReplicaView {
     }
 }
 
-impl Row for Explained {
+impl Row for PlacementExplanation {
     fn head(wide: bool) -> Vec<&'static str> {
         let mut head = vec!["CONTAINER", "FITS", "WHY"];
         if wide {
@@ -153,12 +153,12 @@ impl Row for (&GenerationView, Option<&GenerationView>) {
     }
 }
 
-pub(super) fn history(output: &Output, history: &List<GenerationView>) -> Result<(), Failure> {
+pub(super) fn history(output: &Output, history: &List<GenerationView>) -> Result<(), CliError> {
     let before = [None].into_iter().chain(history.items.iter().map(Some));
     output.rows(&history.items.iter().zip(before).collect::<Vec<_>>(), history)
 }
 
-pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), Failure> {
+pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> {
     output.one(agent)?;
     if output.is_table() && (agent.replicas.len() > 1 || agent.rollout.is_some()) {
         print_lines("\n")?;
@@ -174,8 +174,8 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) fn dry_run(output: &Output, tried: &DryRun) -> Result<(), Failure> {
-    output.said(
+pub(super) fn dry_run(output: &Output, tried: &DryRun) -> Result<(), CliError> {
+    output.print_result(
         &format!(
             "nothing was changed; processes that would be stopped: {}",
             tried.stops

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{documents, forms};
 use crate::{
     cli::{
-        Failure,
+        CliError,
         args::{
             input,
             units::{cpu, seconds, size},
@@ -118,7 +118,7 @@ pub struct Fields {
 
 impl SpecArgs {
     /// Reads the file, once: it may be standard input.
-    pub fn read(&self) -> Result<Fields, Failure> {
+    pub fn read(&self) -> Result<Fields, CliError> {
         let source = self
             .file
             .as_deref()
@@ -129,7 +129,7 @@ impl SpecArgs {
             let mut all = documents::parse(path, &text).map_err(|why| not_a_spec(&source, &why))?;
             if all.len() > 1 || all.iter().any(is_collection) {
                 let what = format!("{source} contains several objects");
-                return Err(Failure::usage(what, "use `quorate apply -f` for this file"));
+                return Err(CliError::usage(what, "use `quorate apply -f` for this file"));
             }
             from_file = all.remove(0);
         }
@@ -204,7 +204,7 @@ impl SpecArgs {
 
 impl Fields {
     /// The fields of one document, in any form that [`forms`] accepts.
-    pub fn of(mut document: Value, source: String) -> Result<Self, Failure> {
+    pub fn of(mut document: Value, source: String) -> Result<Self, CliError> {
         forms::normalize(&mut document).map_err(|why| not_a_spec(&source, &why))?;
         Ok(Self {
             warnings: forms::warnings(&document),
@@ -214,7 +214,7 @@ impl Fields {
     }
 
     /// The spec of these fields alone. It gets the name if they have none.
-    pub fn named(&self, name: Option<Name>) -> Result<AgentSpec, Failure> {
+    pub fn named(&self, name: Option<Name>) -> Result<AgentSpec, CliError> {
         for warning in &self.warnings {
             eprintln!("warning: {}", escaped(&format!("{}: {warning}", self.source)));
         }
@@ -222,7 +222,7 @@ impl Fields {
     }
 
     /// A spec with these fields changed. `sent` is the same spec as the manager sent it.
-    pub fn over(&self, spec: &AgentSpec, sent: &Value) -> Result<Value, Failure> {
+    pub fn over(&self, spec: &AgentSpec, sent: &Value) -> Result<Value, CliError> {
         let known = json!(spec);
         if known == *sent {
             return Ok(json!(self.spec(known)?));
@@ -237,12 +237,12 @@ impl Fields {
         whole
     }
 
-    fn unchecked(&self, whole: Value) -> Result<AgentSpec, Failure> {
+    fn unchecked(&self, whole: Value) -> Result<AgentSpec, CliError> {
         serde_path_to_error::deserialize(self.patched(whole))
             .map_err(|why| not_a_spec(&self.source, &why.to_string()))
     }
 
-    fn spec(&self, whole: Value) -> Result<AgentSpec, Failure> {
+    fn spec(&self, whole: Value) -> Result<AgentSpec, CliError> {
         let spec = self.unchecked(whole)?;
         spec.check()
             .map_err(|why| not_a_spec(&self.source, &why.to_string()))?;
@@ -279,12 +279,12 @@ fn merge(whole: &mut Value, patch: &Value) {
     *whole = fields.into();
 }
 
-fn not_a_spec(source: &str, why: &str) -> Failure {
+fn not_a_spec(source: &str, why: &str) -> CliError {
     let next = match unknown_field(why).or_else(|| unknown_variant(why)) {
         Some((_, Some(near))) => format!("did you mean `{near}`?"),
         _ => "fix the spec; only a name and a command (after `--`) are required".to_owned(),
     };
-    Failure::usage(
+    CliError::usage(
         format!("{source} is not a valid agent spec: {}", why.trim_end()),
         next,
     )
@@ -310,7 +310,7 @@ mod tests {
         read(line).unwrap()
     }
 
-    fn read(line: &[&str]) -> Result<AgentSpec, Failure> {
+    fn read(line: &[&str]) -> Result<AgentSpec, CliError> {
         let words = ["deploy"].iter().chain(line);
         let line = Line::try_parse_from(words).unwrap();
         line.spec.read()?.named(line.name)

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{find, goal::Goal};
 use crate::{
-    cli::{Failure, connection::timeouts::patiently, output::word},
+    cli::{CliError, connection::timeouts::patiently, output::word},
     client::{
         Client, Page,
         types::{AgentView, PoolState, ReplicaView},
@@ -23,10 +23,10 @@ const HOPELESS: Duration = Duration::from_secs(3);
 const LAST_LOOK: Duration = Duration::from_secs(5);
 
 /// Looks at the agent, and outlasts a loss of the quorum until the time is over.
-async fn look(client: &Client, name: &str, left: Duration) -> Result<Option<AgentView>, Failure> {
+async fn look(client: &Client, name: &str, left: Duration) -> Result<Option<AgentView>, CliError> {
     let found = timeout(left.max(LAST_LOOK), patiently(async || find(client, name).await)).await;
     let late = |_| {
-        Failure::local(
+        CliError::local(
             "the change was accepted, but no manager reported its progress in time",
             format!("run `quorate cluster status`, then `quorate agent get {name}`"),
         )
@@ -40,7 +40,7 @@ pub(super) async fn until_done(
     name: &str,
     mut goal: Goal,
     seconds: Option<u64>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let Some(seconds) = seconds else { return Ok(()) };
     let (began, mut shown, mut room) = (Instant::now(), BTreeMap::new(), RoomWatch::default());
     let left = || Duration::from_secs(seconds).saturating_sub(began.elapsed());
@@ -62,7 +62,7 @@ pub(super) async fn until_done(
                 "the change is still in progress: follow it with `quorate agent get {}`",
                 agent.name
             );
-            return Err(Failure::local(
+            return Err(CliError::local(
                 format!("the change is not done after {seconds} s: {}", agent.reason),
                 next,
             ));
@@ -89,7 +89,7 @@ pub(super) struct RoomWatch {
 impl RoomWatch {
     /// # Errors
     /// What containers say, once none has fitted for a while and no pool is growing.
-    pub(super) async fn check(&mut self, client: &Client, agent: &AgentView) -> Result<(), Failure> {
+    pub(super) async fn check(&mut self, client: &Client, agent: &AgentView) -> Result<(), CliError> {
         let since = self.hopeless_since.take().unwrap_or_else(Instant::now);
         let frees_room = agent
             .replicas
@@ -107,7 +107,7 @@ impl RoomWatch {
                 return Ok(());
             }
             let name = &agent.name;
-            return Err(Failure::local(
+            return Err(CliError::local(
                 format!(
                     "the rollout of agent {name} is blocked, so an old replica keeps running: {obstacle}"
                 ),
@@ -142,7 +142,7 @@ impl RoomWatch {
         let lines = verdicts
             .iter()
             .filter_map(|one| Some(format!("\n  {}: {}", one.container_name.as_ref()?, one.verdict)));
-        Err(Failure::local(
+        Err(CliError::local(
             format!("no container can run agent {name}{}", lines.collect::<String>()),
             format!(
                 "the agent will be placed as soon as a container fits; `quorate agent explain {name}` shows all containers"

@@ -12,7 +12,7 @@ use tokio::{sync::oneshot, time::timeout};
 
 use super::names::NamedKind;
 use crate::{
-    cli::{Connect, Failure, Global, Noun, output::print},
+    cli::{CliCommand, CliError, Connect, Global, output::print},
     client::{Client, Page},
 };
 
@@ -45,7 +45,7 @@ complete -c quorate -n __fish_quorate_has_names -l secret -l config -x -a '$__fi
 
 /// `quorate completion`.
 #[derive(Debug, Args)]
-pub struct Asked {
+pub struct CompletionArgs {
     /// Shell to generate the script for
     shell: Shell,
     /// Read a partial command line from standard input, and print the object names that complete it
@@ -54,7 +54,7 @@ pub struct Asked {
 }
 
 /// `command` is the whole command line.
-pub(in crate::cli) async fn run(asked: &Asked, command: &mut Command) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(asked: &CompletionArgs, command: &mut Command) -> Result<(), CliError> {
     if !asked.names {
         return print(script(asked.shell, command).as_bytes());
     }
@@ -134,7 +134,7 @@ fn words(line: &str, home: &str) -> Vec<String> {
 
 /// Parses the words before the cursor, and [`CURSOR`] after them. What the command still lacks does not matter.
 fn parse(words: Vec<String>) -> Option<ArgMatches> {
-    let command = Noun::augment_subcommands(Global::augment_args(Command::new("quorate")));
+    let command = CliCommand::augment_subcommands(Global::augment_args(Command::new("quorate")));
     let words = words.into_iter().chain([CURSOR.to_owned()]);
     command.ignore_errors(true).try_get_matches_from(words).ok()
 }

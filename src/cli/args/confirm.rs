@@ -6,23 +6,23 @@ use std::io::{self, IsTerminal};
 
 use clap::Args;
 
-use crate::{cli::Failure, model::text::escaped};
+use crate::{cli::CliError, model::text::escaped};
 
 /// The option of every verb that asks.
 #[derive(Debug, Clone, Copy, Args)]
-pub struct Sure {
+pub struct ConfirmArgs {
     /// Skip the confirmation prompt (which is only shown on a terminal)
     #[arg(short, long)]
     pub yes: bool,
 }
 
-impl Sure {
+impl ConfirmArgs {
     /// Says what will happen, and fails unless the answer is yes. `what` is called only where somebody is asked.
-    pub async fn ask(self, what: impl AsyncFnOnce() -> Result<String, Failure>) -> Result<(), Failure> {
+    pub async fn ask(self, what: impl AsyncFnOnce() -> Result<String, CliError>) -> Result<(), CliError> {
         if self.goes_on() || self.agrees_to(&what().await?) {
             return Ok(());
         }
-        Err(Failure::local(
+        Err(CliError::local(
             "the operation was not confirmed",
             "answer `y`, or pass --yes",
         ))
@@ -43,7 +43,7 @@ impl Sure {
     }
 
     /// As [`Self::ask`], where nothing has to be looked up.
-    pub async fn warn(self, what: &str) -> Result<(), Failure> {
+    pub async fn warn(self, what: &str) -> Result<(), CliError> {
         self.ask(async || Ok(what.to_owned())).await
     }
 }

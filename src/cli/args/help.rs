@@ -13,7 +13,7 @@ use clap::{Args, Command};
 use clap_mangen::Man;
 use serde_json::json;
 
-use crate::cli::{Failure, output::Output};
+use crate::cli::{CliError, output::Output};
 
 const EXAMPLES: &str = include_str!("examples.txt");
 
@@ -74,19 +74,19 @@ pub struct Manual {
 }
 
 /// `command` is the whole command line.
-pub(in crate::cli) fn manual(asked: &Manual, command: &mut Command, output: &Output) -> Result<(), Failure> {
+pub(in crate::cli) fn manual(asked: &Manual, command: &mut Command, output: &Output) -> Result<(), CliError> {
     let dir = &asked.to;
     command.build();
     let count = make_dir(dir)
         .and_then(|()| pages(command, dir))
         .map_err(|error| {
-            Failure::local(
+            CliError::local(
                 format!("cannot write the man pages to {}: {error}", dir.display()),
                 "check the directory's permissions, or use another directory",
             )
         })?;
     let sentence = format!("wrote {count} manual pages to {}", dir.display());
-    output.said(&sentence, &json!({"dir": dir.to_string_lossy(), "pages": count}))
+    output.print_result(&sentence, &json!({"dir": dir.to_string_lossy(), "pages": count}))
 }
 
 /// This process keeps what it makes to its owner, and pages are for everybody.

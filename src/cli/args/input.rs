@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use crate::{cli::output::error::Failure, model::text::read_text};
+use crate::{cli::output::error::CliError, model::text::read_text};
 
 /// How a file is called where something is wrong with it.
 pub(in crate::cli) fn called(path: &Path) -> String {
@@ -18,7 +18,7 @@ pub(in crate::cli) fn called(path: &Path) -> String {
 }
 
 /// What stands in a file, byte for byte, but for what is behind the first `most` bytes.
-pub(in crate::cli) fn bytes(path: &Path, most: u64) -> Result<Vec<u8>, Failure> {
+pub(in crate::cli) fn bytes(path: &Path, most: u64) -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
     let read = open(path).and_then(|file| file.take(most).read_to_end(&mut bytes));
     read.map_err(|error| unreadable(path, &error.to_string()))?;
@@ -26,7 +26,7 @@ pub(in crate::cli) fn bytes(path: &Path, most: u64) -> Result<Vec<u8>, Failure> 
 }
 
 /// What a person wrote into a file. `what` says what it is for.
-pub(in crate::cli) fn text(path: &Path, what: &str) -> Result<String, Failure> {
+pub(in crate::cli) fn text(path: &Path, what: &str) -> Result<String, CliError> {
     let text = open(path).and_then(read_text);
     text.map_err(|why| unreadable(path, &format!("{why}; expected it to contain {what}")))
 }
@@ -39,8 +39,8 @@ fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     }
 }
 
-fn unreadable(path: &Path, why: &str) -> Failure {
-    Failure::usage(
+fn unreadable(path: &Path, why: &str) -> CliError {
+    CliError::usage(
         format!("cannot read {}: {why}", called(path)),
         "check the path and its permissions; use `-` for standard input",
     )

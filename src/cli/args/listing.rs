@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     cli::{
-        Failure,
+        CliError,
         connection::timeouts::patiently,
         output::{
             Output, Row, aligned, all_pages, as_sent,
@@ -68,7 +68,7 @@ impl Listing {
         output: &Output,
         labelled: Labelled,
         fetch: impl AsyncFn(&Page) -> Result<List<R>, ClientError>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         let page = self.page::<R>(labelled)?;
         let all = async || all_pages(page.clone(), &fetch).await;
         let mut list = self.chosen(all().await?, labelled)?;
@@ -87,10 +87,10 @@ impl Listing {
     }
 
     /// What the API is asked for.
-    fn page<R: Row>(&self, labelled: Labelled) -> Result<Page, Failure> {
+    fn page<R: Row>(&self, labelled: Labelled) -> Result<Page, CliError> {
         let selector = self.selector.as_ref().filter(|selector| !selector.is_empty());
         if selector.is_some() && labelled == Labelled::Not {
-            return Err(Failure::usage(
+            return Err(CliError::usage(
                 "these objects have no labels",
                 format!(
                     "use --filter with one of these columns: {}",
@@ -109,7 +109,7 @@ impl Listing {
     }
 
     /// What is shown of the API's answer.
-    fn chosen<R: Row + Serialize>(&self, mut list: List<R>, labelled: Labelled) -> Result<List<R>, Failure> {
+    fn chosen<R: Row + Serialize>(&self, mut list: List<R>, labelled: Labelled) -> Result<List<R>, CliError> {
         if let Some(selector) = self.selector.as_ref().filter(|_| labelled == Labelled::Here) {
             list.items.retain(|item| {
                 let item = as_sent::json(item);
@@ -148,10 +148,10 @@ fn as_option(column: &str) -> String {
     column.to_lowercase().replace([' ', '_'], "-")
 }
 
-fn column<R: Row>(name: &str) -> Result<usize, Failure> {
+fn column<R: Row>(name: &str) -> Result<usize, CliError> {
     let (all, wanted) = (columns::<R>(), as_option(name));
     let unknown = || {
-        Failure::usage(
+        CliError::usage(
             format!("there is no column `{name}`"),
             format!("use one of {}", all.join(", ")),
         )
@@ -159,13 +159,13 @@ fn column<R: Row>(name: &str) -> Result<usize, Failure> {
     all.iter().position(|one| *one == wanted).ok_or_else(unknown)
 }
 
-fn sort<R: Row + Serialize>(items: &mut [R], by: &str) -> Result<(), Failure> {
+fn sort<R: Row + Serialize>(items: &mut [R], by: &str) -> Result<(), CliError> {
     if by.starts_with(['.', '$', '{']) {
         let path = path(by.trim_matches(['{', '}']))
-            .map_err(|why| Failure::usage(why, "pass a JSONPath or a column name to --sort-by"))?;
+            .map_err(|why| CliError::usage(why, "pass a JSONPath or a column name to --sort-by"))?;
         let field = |item: &R| path.query(&as_sent::json(item)).first().map(bare);
         if !items.is_empty() && items.iter().all(|item| field(item).is_none()) {
-            return Err(Failure::usage(
+            return Err(CliError::usage(
                 format!("no object has the field `{by}`"),
                 "`-o json` shows the available fields",
             ));
@@ -212,7 +212,7 @@ struct Shown {
 
 impl Shown {
     /// Shows what is new, changed or gone; whether anybody still reads.
-    fn changes<R: Row + Serialize>(&mut self, output: &Output, items: &[R]) -> Result<bool, Failure> {
+    fn changes<R: Row + Serialize>(&mut self, output: &Output, items: &[R]) -> Result<bool, CliError> {
         let (head, mut before) = (R::head(output.wide()), std::mem::take(&mut self.objects));
         let mut changed = Vec::new();
         for item in items {
@@ -253,7 +253,7 @@ impl Shown {
     }
 
     /// Prints rows below those from before, in the same columns as far as they fit.
-    fn print(&mut self, rows: Vec<Vec<String>>) -> Result<bool, Failure> {
+    fn print(&mut self, rows: Vec<Vec<String>>) -> Result<bool, CliError> {
         for row in &rows {
             self.widths.resize(self.widths.len().max(row.len()), 0);
             for (width, cell) in self.widths.iter_mut().zip(row) {

@@ -7,9 +7,9 @@ use std::io::{self, IsTerminal};
 
 use clap::Args;
 
-use super::confirm::{Sure, agreed, can_ask};
+use super::confirm::{ConfirmArgs, agreed, can_ask};
 use crate::{
-    cli::{Failure, output::all_pages},
+    cli::{CliError, output::all_pages},
     client::{Client, ClientError, Page},
 };
 
@@ -39,15 +39,15 @@ pub(in crate::cli) enum NamedKind {
 
 /// What becomes of a name that was only begun.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) enum Begun {
+pub(in crate::cli) enum PrefixPolicy {
     /// The whole one is told: nothing is changed, or a question follows anyway.
     Tell,
     /// The person is asked whether it is the right one.
     Ask,
 }
 
-impl From<Sure> for Begun {
-    fn from(sure: Sure) -> Self {
+impl From<ConfirmArgs> for PrefixPolicy {
+    fn from(sure: ConfirmArgs) -> Self {
         if sure.yes { Self::Ask } else { Self::Tell }
     }
 }
@@ -114,7 +114,7 @@ impl NamedKind {
     }
 
     /// The name that was meant. What begins none stays as it is, and the verb says that there is no such object.
-    pub async fn whole(self, client: &Client, given: &str, begun: Begun) -> Result<String, Failure> {
+    pub async fn whole(self, client: &Client, given: &str, begun: PrefixPolicy) -> Result<String, CliError> {
         let (kind, letter) = self.words();
         let person = can_ask() && io::stdout().is_terminal();
         let of_id = letter.is_some_and(|letter| given.starts_with(letter));
@@ -131,7 +131,7 @@ impl NamedKind {
         match all.iter().filter(begins).collect::<Vec<_>>()[..] {
             [] => Ok(given.to_owned()),
             [one] if sure && one.id.starts_with(given) => Ok(one.id.clone()),
-            [one] if begun == Begun::Tell => {
+            [one] if begun == PrefixPolicy::Tell => {
                 eprintln!("note: `{given}` matches {kind} {}", one.name);
                 Ok(one.name.clone())
             }
@@ -143,7 +143,7 @@ impl NamedKind {
             {
                 Ok(one.name.clone())
             }
-            [_] => Err(Failure::missing(format!("there is no {kind} `{given}`"))),
+            [_] => Err(CliError::missing(format!("there is no {kind} `{given}`"))),
             ref several => {
                 let some: Vec<_> = several.iter().take(5).map(|one| one.name.as_str()).collect();
                 let what = format!(
@@ -151,7 +151,7 @@ impl NamedKind {
                     several.len(),
                     some.join(", ")
                 );
-                Err(Failure::usage(what, "use a longer prefix or the full name"))
+                Err(CliError::usage(what, "use a longer prefix or the full name"))
             }
         }
     }
@@ -162,10 +162,10 @@ impl NamedKind {
         self,
         client: &Client,
         names: &[String],
-        begun: Begun,
-        act: impl AsyncFn(&str) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let mut failed: Option<Failure> = None;
+        begun: PrefixPolicy,
+        act: impl AsyncFn(&str) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let mut failed: Option<CliError> = None;
         for given in names {
             let done = async { act(&self.whole(client, given, begun).await?).await };
             let Err(failure) = done.await else { continue };

@@ -3,11 +3,11 @@
 use clap::Args;
 
 use super::{
-    confirm::Sure,
+    confirm::ConfirmArgs,
     names::{NamedKind, Names},
 };
 use crate::{
-    cli::{Context, Failure, containers::container::condition, output::word},
+    cli::{CliError, Context, containers::container::condition, output::word},
     client::{
         Client, ClientError, Condition,
         types::{AgentView, Changed, ContainerView, ManagerView},
@@ -24,7 +24,7 @@ pub struct Removal {
     #[arg(long, value_name = "VERSION")]
     if_version: Option<Revision>,
     #[command(flatten)]
-    sure: Sure,
+    sure: ConfirmArgs,
 }
 
 impl Removal {
@@ -34,9 +34,9 @@ impl Removal {
         context: &Context,
         kind: NamedKind,
         done: &str,
-        warning: impl AsyncFn(&str) -> Result<String, Failure>,
+        warning: impl AsyncFn(&str) -> Result<String, CliError>,
         remove: impl AsyncFn(&str, Condition) -> Result<Changed, ClientError>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         let act = async |name: &str| {
             self.sure.ask(async || warning(name).await).await?;
             let changed = remove(name, condition(self.if_version)).await?;
@@ -65,10 +65,10 @@ pub(in crate::cli) fn of_container(container: &ContainerView) -> String {
 }
 
 /// Says who goes, and how many failures the others will outlive.
-pub(in crate::cli) async fn of_manager(client: &Client, id: ManagerId) -> Result<String, Failure> {
+pub(in crate::cli) async fn of_manager(client: &Client, id: ManagerId) -> Result<String, CliError> {
     let all = client.managers().await?.items;
     let Some(manager) = all.iter().find(|manager| manager.id == id) else {
-        return Err(Failure::missing(format!("there is no manager {id}")));
+        return Err(CliError::missing(format!("there is no manager {id}")));
     };
     let stays = |other: &&ManagerView| other.voter && other.id != id;
     let voters = all.iter().filter(stays).count();

@@ -11,10 +11,10 @@ use serde::Serialize;
 use super::{managers, snapshot, topology};
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         access::{audit, authority, join_token, token::lifetime},
         args::{
-            confirm::Sure,
+            confirm::ConfirmArgs,
             listing::{Labelled, Listing},
             removal,
         },
@@ -24,13 +24,13 @@ use crate::{
         output::{Output, Row, age, destination::Destination, or_dash},
     },
     client::types::{BreakerView, CacheView, Check, ClusterStatus, Finalized},
-    model::{ManagerId, Revision, with_causes},
+    model::{ManagerId, Revision, error_chain},
     security::{Bundle, CA_CERT_FILE, SecurityError, files::Access},
 };
 
 /// What can be done with the cluster.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum ClusterCommand {
     /// Show the cluster status as one manager sees it; works without a quorum
     Status,
     /// Run the cluster health checks; exits with 1 if any check fails
@@ -47,7 +47,7 @@ pub enum Verb {
         to: Option<ManagerId>,
     },
     /// Finalize an upgrade once all managers run the new version; older versions cannot rejoin afterwards
-    Finalize(Sure),
+    Finalize(ConfirmArgs),
     /// Remove a manager permanently; rejected if that would lose the quorum or the only copy of a checkpoint or message
     RemoveManager {
         /// Manager id
@@ -56,14 +56,14 @@ pub enum Verb {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        sure: Sure,
+        sure: ConfirmArgs,
     },
     /// Rebuild the cluster from one surviving manager after the quorum is permanently lost. Stop that manager, and
     /// run this on its machine
     Recover(Recover),
     /// Save, inspect and restore cluster backups
     #[command(subcommand)]
-    Snapshot(snapshot::Verb),
+    Snapshot(snapshot::SnapshotCommand),
     /// Move replicas from busy containers to less loaded ones, and show the imbalance score before and after
     Rebalance(drain::Rebalance),
     /// Show the circuit breaker. It opens when too many containers miss heartbeats at once; while it is open, missed
@@ -77,21 +77,21 @@ pub enum Verb {
     Liveness {
         /// Only with it anything is changed
         #[command(subcommand)]
-        verb: Option<liveness::Verb>,
+        verb: Option<liveness::LivenessCommand>,
     },
     /// Show the audit log, newest first (requires the admin role)
-    Audit(audit::Asked),
+    Audit(audit::AuditArgs),
     /// Show the certificate authority (CA) that issues the certificates of managers and runners
     Ca {
         /// Only with it anything is done
         #[command(subcommand)]
-        verb: Option<authority::Verb>,
+        verb: Option<authority::CaCommand>,
     },
     /// Create the bootstrap bundle for a new cluster: its CA and initial tokens
     Init(Init),
     /// Manage join tokens, which runners and managers use to join the cluster
     #[command(subcommand, visible_alias = "join-tokens")]
-    JoinToken(join_token::Verb),
+    JoinToken(join_token::JoinTokenCommand),
     /// Convert the data directories of stopped managers from release 0d13ebb; the originals are not changed
     UpgradeData(UpgradeData),
 }
@@ -106,7 +106,7 @@ pub enum BreakerVerb {
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
         #[command(flatten)]
-        sure: Sure,
+        sure: ConfirmArgs,
     },
 }
 
@@ -128,7 +128,7 @@ pub struct Recover {
     wait: Option<u64>,
     /// Whether to ask first.
     #[command(flatten)]
-    pub sure: Sure,
+    pub sure: ConfirmArgs,
 }
 
 impl Recover {
@@ -210,43 +210,45 @@ pub(in crate::cli) fn yes(yes: bool) -> String {
     if yes { "yes" } else { "no" }.to_owned()
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, verb: ClusterCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        Verb::Status => status(&client.cluster_status().await?, output),
-        Verb::Health => {
+        ClusterCommand::Status => status(&client.cluster_status().await?, output),
+        ClusterCommand::Health => {
             let health = client.cluster_health().await?;
             output.rows(&health.checks, &health)?;
             if health.healthy {
                 return Ok(());
             }
-            Err(Failure::local(
+            Err(CliError::local(
                 "the cluster is not healthy",
                 "see the details of the failed checks",
             ))
         }
-        Verb::Managers(listing) => {
+        ClusterCommand::Managers(listing) => {
             listing
                 .show(output, Labelled::Not, async |_: &_| client.managers().await)
                 .await
         }
-        Verb::Rebalance(asked) => drain::rebalance(context, asked).await,
-        Verb::Snapshot(snapshot::Verb::Save(asked)) => snapshot::save(context, &asked).await,
-        Verb::Topology => topology::show(&client.topology().await?, output),
-        Verb::Transfer { to } => {
+        ClusterCommand::Rebalance(asked) => drain::rebalance(context, asked).await,
+        ClusterCommand::Snapshot(snapshot::SnapshotCommand::Save(asked)) => {
+            snapshot::save(context, &asked).await
+        }
+        ClusterCommand::Topology => topology::show(&client.topology().await?, output),
+        ClusterCommand::Transfer { to } => {
             let changed = client.transfer_leadership(to).await?;
             output.changed("leadership was transferred", &changed)
         }
-        Verb::Finalize(sure) => {
+        ClusterCommand::Finalize(sure) => {
             sure.warn(
                 "The cluster will move to the newest version that all managers support. \
                  Older versions cannot rejoin afterwards.",
             )
             .await?;
             let finalized = client.finalize().await?;
-            output.said(&finalized_as(&finalized), &finalized)
+            output.print_result(&finalized_as(&finalized), &finalized)
         }
-        Verb::RemoveManager { id, force, sure } => {
+        ClusterCommand::RemoveManager { id, force, sure } => {
             sure.ask(async || removal::of_manager(client, id).await).await?;
             let changed = managers::remove(client, id, force).await?;
             let said = format!(
@@ -255,8 +257,8 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
             );
             output.changed(&said, &changed)
         }
-        Verb::Breaker { verb: None } => output.one(&client.breaker().await?),
-        Verb::Breaker {
+        ClusterCommand::Breaker { verb: None } => output.one(&client.breaker().await?),
+        ClusterCommand::Breaker {
             verb: Some(BreakerVerb::Lift { if_version, sure }),
         } => {
             sure.warn("Containers that stay unresponsive will be treated as down, and their agents will be started elsewhere.").await?;
@@ -266,13 +268,13 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
                 &changed,
             )
         }
-        Verb::Liveness { verb } => liveness::run(context, verb).await,
-        Verb::JoinToken(verb) => join_token::run(context, verb).await,
-        Verb::Audit(asked) => audit::run(context, asked).await,
-        Verb::Ca { verb } => authority::run(context, verb).await,
-        Verb::Init(asked) => init(&asked, output),
+        ClusterCommand::Liveness { verb } => liveness::run(context, verb).await,
+        ClusterCommand::JoinToken(verb) => join_token::run(context, verb).await,
+        ClusterCommand::Audit(asked) => audit::run(context, asked).await,
+        ClusterCommand::Ca { verb } => authority::run(context, verb).await,
+        ClusterCommand::Init(asked) => init(&asked, output),
         // These are taken care of before a client is made.
-        Verb::Recover(_) | Verb::UpgradeData(_) | Verb::Snapshot(_) => Ok(()),
+        ClusterCommand::Recover(_) | ClusterCommand::UpgradeData(_) | ClusterCommand::Snapshot(_) => Ok(()),
     }
 }
 
@@ -285,7 +287,7 @@ fn finalized_as(finalized: &Finalized) -> String {
     }
 }
 
-fn status(status: &ClusterStatus, output: &Output) -> Result<(), Failure> {
+fn status(status: &ClusterStatus, output: &Output) -> Result<(), CliError> {
     if output.is_table() {
         let head = format!(
             "cluster {}, version {}, leader {}, term {}, revision {} (as manager {} sees it)\n\n",
@@ -341,10 +343,10 @@ struct Made<'a> {
 }
 
 /// Makes a bundle. Needs no cluster.
-pub(in crate::cli) fn init(asked: &Init, output: &Output) -> Result<(), Failure> {
+pub(in crate::cli) fn init(asked: &Init, output: &Output) -> Result<(), CliError> {
     let out = &asked.out;
     let failed =
-        |error: SecurityError| Failure::local(with_causes(&error), "check the paths and their permissions");
+        |error: SecurityError| CliError::local(error_chain(&error), "check the paths and their permissions");
     // The certificate is written last: with it, a bundle is whole.
     let bundle = if asked.keep && out.join(CA_CERT_FILE).exists() {
         Bundle::load(out)
@@ -376,7 +378,7 @@ pub(in crate::cli) fn init(asked: &Init, output: &Output) -> Result<(), Failure>
         dir: out,
         ca: bundle.ca.fingerprint().to_string(),
     };
-    output.said(&sentence, &made)
+    output.print_result(&sentence, &made)
 }
 
 #[cfg(test)]

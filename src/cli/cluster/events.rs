@@ -8,7 +8,7 @@ use clap::{
 use crate::{
     cli::{
         Context,
-        output::{self, Output, Row, age, as_sent, error::Failure, moment, or_dash, word},
+        output::{self, Output, Row, age, as_sent, error::CliError, moment, or_dash, word},
     },
     client::{Client, EventFilter, Page, types::EventView},
     model::{EventId, ObjectKind, text::escaped},
@@ -16,7 +16,7 @@ use crate::{
 
 /// Which events, and whether to stay.
 #[derive(Debug, Args)]
-pub struct Asked {
+pub struct EventsArgs {
     /// Keep running, and print new events as they happen
     #[arg(short, long, visible_alias = "watch", short_alias = 'w')]
     follow: bool,
@@ -49,7 +49,7 @@ const KINDS: [(ObjectKind, &str); 6] = [
 
 /// Reads one of [`KINDS`] by its word.
 fn kind() -> impl TypedValueParser<Value = ObjectKind> {
-    let words = KINDS.map(|(kind, help)| PossibleValue::new(kind.word()).help(help));
+    let words = KINDS.map(|(kind, help)| PossibleValue::new(kind.as_str()).help(help));
     PossibleValuesParser::new(words).try_map(|word| word.parse::<ObjectKind>())
 }
 
@@ -78,7 +78,7 @@ impl Row for EventView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, asked: Asked) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, asked: EventsArgs) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     let mut filter = EventFilter {
         after: asked.after,
@@ -108,14 +108,14 @@ pub(in crate::cli) async fn run(context: &Context, asked: Asked) -> Result<(), F
     follow(client, output, &filter).await
 }
 
-async fn follow(client: &Client, output: &Output, filter: &EventFilter) -> Result<(), Failure> {
+async fn follow(client: &Client, output: &Output, filter: &EventFilter) -> Result<(), CliError> {
     let mut watch = client.watch_events(filter).await?;
     while print(output, &watch.next().await?)? {}
     Ok(())
 }
 
 /// One line an event, for people as for programs that read line by line; whether anybody still reads.
-fn print(output: &Output, event: &EventView) -> Result<bool, Failure> {
+fn print(output: &Output, event: &EventView) -> Result<bool, CliError> {
     if output.is_names() {
         return output::print_on(format!("{}\n", event.id).as_bytes());
     }

@@ -12,19 +12,19 @@ use zeroize::Zeroizing;
 
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         access::token::lifetime,
-        args::{confirm::Sure, input},
+        args::{confirm::ConfirmArgs, input},
         output::{Output, age, aligned, bytes, destination::Destination, print, progress},
     },
     client::Client,
-    model::with_causes,
+    model::error_chain,
     security::backup::{BackupError, Check, Key, Manifest, Seal},
 };
 
 /// What can be done with such a file.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum SnapshotCommand {
     /// Back up the cluster's keys, state and checkpoints to one encrypted file (requires the admin role)
     Save(Save),
     /// Verify a backup file and summarize its contents; needs no cluster
@@ -91,7 +91,7 @@ pub struct Restore {
     wait: Option<u64>,
     /// Whether to ask first.
     #[command(flatten)]
-    pub sure: Sure,
+    pub sure: ConfirmArgs,
 }
 
 impl Restore {
@@ -101,19 +101,19 @@ impl Restore {
     }
 }
 
-fn secret(path: &Path, what: &str) -> Result<Zeroizing<String>, Failure> {
+fn secret(path: &Path, what: &str) -> Result<Zeroizing<String>, CliError> {
     input::text(path, what).map(Zeroizing::new)
 }
 
-fn unusable(error: BackupError) -> Failure {
-    Failure::usage(
+fn unusable(error: BackupError) -> CliError {
+    CliError::usage(
         error.to_string(),
         "see `quorate cluster snapshot save --help` for the encryption options",
     )
 }
 
 impl Sealed {
-    fn key(&self) -> Result<Key, Failure> {
+    fn key(&self) -> Result<Key, CliError> {
         let key = match (&self.passphrase_file, &self.identity) {
             (Some(file), _) => Key::passphrase(&secret(file, "a passphrase")?),
             (None, file) => {
@@ -135,14 +135,14 @@ impl Sealed {
     }
 }
 
-pub(in crate::cli) fn inspect(sealed: &Sealed, output: &Output) -> Result<(), Failure> {
+pub(in crate::cli) fn inspect(sealed: &Sealed, output: &Output) -> Result<(), CliError> {
     let read = sealed.key()?.read(&sealed.file, |_| Ok(()));
     let failed = |error| {
-        Failure::local(
+        CliError::local(
             format!(
                 "cannot read backup {}: {}",
                 sealed.file.display(),
-                with_causes(&error)
+                error_chain(&error)
             ),
             "check the file, and the passphrase or identity",
         )
@@ -158,7 +158,7 @@ fn warn_of_missing(manifest: &Manifest) {
     }
 }
 
-fn show(manifest: &Manifest, output: &Output) -> Result<(), Failure> {
+fn show(manifest: &Manifest, output: &Output) -> Result<(), CliError> {
     if !output.is_table() {
         return output.value(manifest);
     }
@@ -185,7 +185,7 @@ fn show(manifest: &Manifest, output: &Output) -> Result<(), Failure> {
     print(aligned(rows.map(|(what, value)| vec![what.to_owned(), value])).as_bytes())
 }
 
-pub(super) async fn save(context: &Context, asked: &Save) -> Result<(), Failure> {
+pub(super) async fn save(context: &Context, asked: &Save) -> Result<(), CliError> {
     let seal = match &asked.passphrase_file {
         Some(file) => Seal::with_passphrase(&secret(file, "a passphrase")?),
         None => Seal::for_recipients(&asked.recipient),
@@ -197,7 +197,7 @@ pub(super) async fn save(context: &Context, asked: &Save) -> Result<(), Failure>
         Destination::Stream(stream) | Destination::Stdout(stream) => {
             if stream.is_terminal() {
                 let next = "specify a file, or redirect standard output";
-                return Err(Failure::usage("cannot write a backup to a terminal", next));
+                return Err(CliError::usage("cannot write a backup to a terminal", next));
             }
             let next = "discard what was written, and try again";
             download(client, seal, stream, |error| not_saved(&asked.file, &error, next)).await?
@@ -210,15 +210,15 @@ pub(super) async fn save(context: &Context, asked: &Save) -> Result<(), Failure>
     show(&manifest, &context.output)
 }
 
-fn not_saved(path: &Path, error: &BackupError, next: &str) -> Failure {
-    Failure::local(
-        format!("{} was not saved: {}", path.display(), with_causes(error)),
+fn not_saved(path: &Path, error: &BackupError, next: &str) -> CliError {
+    CliError::local(
+        format!("{} was not saved: {}", path.display(), error_chain(error)),
         next,
     )
 }
 
 /// Downloads to a temporary file beside `path`, and renames that when it is complete and synced.
-async fn save_to_file(client: &Client, seal: Seal, path: &Path) -> Result<Manifest, Failure> {
+async fn save_to_file(client: &Client, seal: Seal, path: &Path) -> Result<Manifest, CliError> {
     let failed = |error: BackupError| not_saved(path, &error, "any existing file is unchanged; try again");
     let mut partial = path.as_os_str().to_owned();
     partial.push(format!(".{:08x}.partial", rand::random::<u32>()));
@@ -270,8 +270,8 @@ async fn download(
     client: &Client,
     seal: Seal,
     file: &File,
-    failed: impl Fn(BackupError) -> Failure + Copy,
-) -> Result<Manifest, Failure> {
+    failed: impl Fn(BackupError) -> CliError + Copy,
+) -> Result<Manifest, CliError> {
     let unwritten = |error: std::io::Error| failed(error.into());
     let mut sealing = seal.around(BufWriter::new(file)).map_err(unwritten)?;
     let (mut download, mut check, bar) = (client.snapshot().await?, Check::default(), progress::of_bytes(0));

@@ -2,7 +2,7 @@
 
 use crate::{
     cli::{
-        Failure,
+        CliError,
         output::{Output, or_dash, print_lines, word},
     },
     client::types::{ContainerNode, EngineNode, ManagerNode, Topology},
@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Draws it for people, or shows it as data.
-pub(in crate::cli) fn show(topology: &Topology, output: &Output) -> Result<(), Failure> {
+pub(in crate::cli) fn show(topology: &Topology, output: &Output) -> Result<(), CliError> {
     if !output.is_table() {
         return output.value(topology);
     }

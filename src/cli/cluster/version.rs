@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     cli::{
-        Failure, Global,
+        CliError, Global,
         output::{Output, Row, or_dash, print_lines},
     },
     client::{Client, ClientError},
@@ -16,7 +16,7 @@ use crate::{
 
 /// Whose version.
 #[derive(Debug, Args)]
-pub struct Asked {
+pub struct VersionArgs {
     /// Show only this program's version, without contacting the managers
     #[arg(long)]
     client: bool,
@@ -69,10 +69,14 @@ async fn ask(client: Client) -> (ManagerVersion, Option<ClientError>) {
 }
 
 /// Fails only where no manager answers.
-pub(in crate::cli) async fn run(global: &Global, asked: &Asked, output: &Output) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(
+    global: &Global,
+    asked: &VersionArgs,
+    output: &Output,
+) -> Result<(), CliError> {
     let own = env!("CARGO_PKG_VERSION");
     if asked.client {
-        return output.said(&format!("quorate {own}"), &json!({"client": own}));
+        return output.print_result(&format!("quorate {own}"), &json!({"client": own}));
     }
     if output.is_table() {
         print_lines(&format!("quorate {own}\n\n"))?;
@@ -83,5 +87,8 @@ pub(in crate::cli) async fn run(global: &Global, asked: &Asked, output: &Output)
     output.rows(&managers, &json!({"client": own, "managers": managers}))?;
     let of_all: Option<Vec<_>> = errors.into_iter().collect();
     let first = of_all.and_then(|errors| errors.into_iter().next());
-    first.map_or(Ok(()), |error| Err(Failure::from(error).of_cluster(target.found)))
+    first.map_or(
+        Ok(()),
+        |error| Err(CliError::from(error).of_cluster(target.found)),
+    )
 }

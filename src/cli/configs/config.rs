@@ -7,11 +7,11 @@ use serde_json::json;
 
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         args::{
             input,
             listing::{Labelled, Listing},
-            names::{Begun, NamedKind},
+            names::{NamedKind, PrefixPolicy},
             removal::Removal,
         },
         containers::container::condition,
@@ -26,7 +26,7 @@ use crate::{
 
 /// What can be done with configs.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum ConfigCommand {
     /// Create or update a config
     Put(Put),
     /// Print a config's value byte for byte; on a terminal, control characters are escaped
@@ -99,11 +99,11 @@ impl Row for ConfigView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, verb: ConfigCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        Verb::Put(put) => write(client, output, put).await,
-        Verb::Get { name, stale } => {
+        ConfigCommand::Put(put) => write(client, output, put).await,
+        ConfigCommand::Get { name, stale } => {
             let fresh = Page {
                 consistency: stale.then(|| "stale".to_owned()),
                 ..Page::default()
@@ -112,14 +112,14 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
             let name = if stale { name } else { whole(client, name).await? };
             get(output, &name, client.get_config(&name, &fresh).await?)
         }
-        Verb::Ls(listing) => {
+        ConfigCommand::Ls(listing) => {
             listing
                 .show(output, Labelled::Not, async |page: &Page| {
                     client.configs(page).await
                 })
                 .await
         }
-        Verb::Rm(asked) => {
+        ConfigCommand::Rm(asked) => {
             let warning = async |name: &str| {
                 let version = client.get_config(name, &Page::default()).await?.version;
                 let goes = "It will be deleted, and its value cannot be recovered.";
@@ -130,16 +130,18 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
                 .run(context, NamedKind::Config, "was deleted", warning, remove)
                 .await
         }
-        Verb::Watch { name } => watch(client, output, &name).await,
+        ConfigCommand::Watch { name } => watch(client, output, &name).await,
     }
 }
 
-async fn whole(client: &Client, given: Name) -> Result<Name, Failure> {
-    let whole = NamedKind::Config.whole(client, &given, Begun::Tell).await?;
+async fn whole(client: &Client, given: Name) -> Result<Name, CliError> {
+    let whole = NamedKind::Config
+        .whole(client, &given, PrefixPolicy::Tell)
+        .await?;
     Ok(whole.parse().unwrap_or(given))
 }
 
-async fn write(client: &Client, output: &Output, put: Put) -> Result<(), Failure> {
+async fn write(client: &Client, output: &Output, put: Put) -> Result<(), CliError> {
     // One byte more than is allowed is enough to be told so.
     let most = MAX_CONFIG_BYTES as u64 + 1;
     let value = match (put.value, put.file) {
@@ -156,15 +158,15 @@ async fn write(client: &Client, output: &Output, put: Put) -> Result<(), Failure
     let written = client
         .put_config(&put.name, &put.content_type, value, expected, key)
         .await
-        .map_err(|error| Failure::of_put(error, put.create, &format!("config {}", put.name)))?;
+        .map_err(|error| CliError::of_put(error, put.create, &format!("config {}", put.name)))?;
     let did = if written.created { "created" } else { "written" };
-    output.said(
+    output.print_result(
         &format!("config {} was {did} at version {}", written.name, written.version),
         &written,
     )
 }
 
-fn get(output: &Output, name: &Name, config: ConfigRead) -> Result<(), Failure> {
+fn get(output: &Output, name: &Name, config: ConfigRead) -> Result<(), CliError> {
     if output.is_table() {
         return output::print_raw(&config.value);
     }
@@ -180,7 +182,7 @@ fn get(output: &Output, name: &Name, config: ConfigRead) -> Result<(), Failure> 
     })
 }
 
-async fn watch(client: &Client, output: &Output, name: &Name) -> Result<(), Failure> {
+async fn watch(client: &Client, output: &Output, name: &Name) -> Result<(), CliError> {
     let mut watch = client.watch_config(name).await?;
     loop {
         let (what, value) = match watch.next().await? {

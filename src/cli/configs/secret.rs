@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         args::{
             input,
             listing::{Labelled, Listing},
@@ -22,7 +22,7 @@ use crate::{
 
 /// What can be done with secrets.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum SecretCommand {
     /// Create a secret, or replace its value
     Put {
         /// Secret name
@@ -64,10 +64,10 @@ impl Row for SecretView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, verb: SecretCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        Verb::Put {
+        SecretCommand::Put {
             name,
             file,
             if_version,
@@ -82,17 +82,17 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
             };
             let changed = client.put_secret(&name, value.into(), expected).await;
             let changed =
-                changed.map_err(|error| Failure::of_put(error, create, &format!("secret {name}")))?;
+                changed.map_err(|error| CliError::of_put(error, create, &format!("secret {name}")))?;
             output.changed(&format!("secret {name} was stored"), &changed)
         }
-        Verb::Ls(listing) => {
+        SecretCommand::Ls(listing) => {
             listing
                 .show(output, Labelled::Not, async |page: &Page| {
                     client.secrets(page).await
                 })
                 .await
         }
-        Verb::Rm(asked) => {
+        SecretCommand::Rm(asked) => {
             let warning = async |name: &str| {
                 Ok(format!(
                     "Secret {name} will be deleted, and its value cannot be recovered."
@@ -103,7 +103,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
                 .run(context, NamedKind::Secret, "was deleted", warning, remove)
                 .await
         }
-        Verb::RotateKey => {
+        SecretCommand::RotateKey => {
             let sentence =
                 "key rotation requested; `quorate secret ls` shows which secrets use the latest key";
             output.changed(sentence, &client.rotate_ca().await?)

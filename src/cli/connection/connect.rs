@@ -15,7 +15,7 @@ use clap::{Args, ValueHint};
 
 use super::contexts::{self, Contexts};
 use crate::{
-    cli::{args::input, output::error::Failure},
+    cli::{args::input, output::error::CliError},
     client::{Client, ClientBuilder},
     model::Name,
 };
@@ -81,7 +81,7 @@ impl Text {
         Self::In(path.into())
     }
 
-    fn read(self, what: &str) -> Result<String, Failure> {
+    fn read(self, what: &str) -> Result<String, CliError> {
         match self {
             Self::Here(text) => Ok(text),
             Self::In(path) => input::text(&path, what),
@@ -106,7 +106,7 @@ impl Target {
     ///
     /// # Errors
     /// A usage failure that names what is missing.
-    pub fn builder(&self) -> Result<ClientBuilder, Failure> {
+    pub fn builder(&self) -> Result<ClientBuilder, CliError> {
         let mut builder = Client::builder().endpoints(self.endpoints.iter().cloned());
         if let Some(token) = &self.token {
             builder = builder.token(token);
@@ -116,7 +116,7 @@ impl Target {
             Some(ca) => builder = builder.ca_pem(ca),
             None if self.endpoints.iter().all(is_plain) => {}
             None => {
-                return Err(Failure::usage(
+                return Err(CliError::usage(
                     "TLS requires the cluster's CA certificate, but none was given",
                     "set --ca FILE or QUORATE_CA to `ca.pem` from the cluster's bootstrap bundle",
                 ));
@@ -157,7 +157,7 @@ impl Connect {
     ///
     /// # Errors
     /// A usage failure that names what is missing.
-    pub(in crate::cli) fn target(&self) -> Result<Target, Failure> {
+    pub(in crate::cli) fn target(&self) -> Result<Target, CliError> {
         let given = self.given();
         let target = given.target()?;
         if let Some(found) = &target.found
@@ -172,7 +172,7 @@ impl Connect {
 
     /// As [`Self::target`], for a line that is still being typed. It prints no note. Where options name a cluster, its own
     /// token may be yet to come, so the environment's is not sent there.
-    pub(in crate::cli) fn unfinished_target(&self) -> Result<Target, Failure> {
+    pub(in crate::cli) fn unfinished_target(&self) -> Result<Target, CliError> {
         let given = self.given();
         let named = given.named_by_options()?.is_some();
         let variable =
@@ -190,7 +190,7 @@ impl Connect {
 }
 
 impl Given<'_> {
-    fn target(&self) -> Result<Target, Failure> {
+    fn target(&self) -> Result<Target, CliError> {
         let (token, ca) = (
             self.token_option()?,
             self.option(&self.options.ca).map(Text::in_file),
@@ -220,7 +220,7 @@ impl Given<'_> {
         } else if token.is_none() && ca.is_none() {
             self.found_here()?
         } else {
-            return Err(Failure::usage(
+            return Err(CliError::usage(
                 "a token or CA certificate was given without a cluster",
                 "specify the cluster with --endpoint, --context or --dir",
             ));
@@ -245,10 +245,10 @@ impl Given<'_> {
         (self.variable)(name).and_then(given)
     }
 
-    fn token_option(&self) -> Result<Option<Text>, Failure> {
+    fn token_option(&self) -> Result<Option<Text>, CliError> {
         let token = self.options.token.as_ref().map(OsString::from).and_then(given);
         match (token, self.option(&self.options.token_file)) {
-            (Some(_), Some(_)) => Err(Failure::usage(
+            (Some(_), Some(_)) => Err(CliError::usage(
                 "--token and --token-file cannot be used together",
                 "use only one of them",
             )),
@@ -266,7 +266,7 @@ impl Given<'_> {
         self.variable("QUORATE_CA").map(Text::in_file)
     }
 
-    fn named_by_options(&self) -> Result<Option<Cluster>, Failure> {
+    fn named_by_options(&self) -> Result<Option<Cluster>, CliError> {
         let Connect {
             endpoint,
             context,
@@ -277,7 +277,7 @@ impl Given<'_> {
         self.named(endpoints, self.option(context), self.option(dir))
     }
 
-    fn named_by_variables(&self) -> Result<Option<Cluster>, Failure> {
+    fn named_by_variables(&self) -> Result<Option<Cluster>, CliError> {
         let endpoints = self.variable("QUORATE_ENDPOINT").unwrap_or_default();
         let endpoints = filled(endpoints.to_string_lossy().split(','));
         self.named(
@@ -293,10 +293,10 @@ impl Given<'_> {
         endpoints: Vec<String>,
         context: Option<OsString>,
         dir: Option<OsString>,
-    ) -> Result<Option<Cluster>, Failure> {
+    ) -> Result<Option<Cluster>, CliError> {
         let cluster: Cluster = match (context, dir) {
             (Some(_), Some(_)) => {
-                return Err(Failure::usage(
+                return Err(CliError::usage(
                     "a context (--context, QUORATE_CONTEXT) and a directory (--dir, QUORATE_DIR) cannot be used together",
                     "use only one of them",
                 ));
@@ -313,11 +313,11 @@ impl Given<'_> {
         }))
     }
 
-    fn contexts(&self) -> Result<Contexts, Failure> {
+    fn contexts(&self) -> Result<Contexts, CliError> {
         contexts::path(self.variable).map_or_else(|| Ok(Contexts::default()), |path| Contexts::read(&path))
     }
 
-    fn current_context(&self) -> Result<Option<Cluster>, Failure> {
+    fn current_context(&self) -> Result<Option<Cluster>, CliError> {
         let contexts = self.contexts()?;
         let Some(name) = &contexts.current else {
             return Ok(None);
@@ -330,9 +330,9 @@ impl Given<'_> {
 
     /// The directory that happens to be here. Whoever made it chose where its endpoints lead, so that nothing but its own
     /// token is sent there.
-    fn found_here(&self) -> Result<Cluster, Failure> {
+    fn found_here(&self) -> Result<Cluster, CliError> {
         if !self.here.is_dir() {
-            return Err(Failure::usage(
+            return Err(CliError::usage(
                 "no manager address is configured",
                 "log in with `quorate login`, set --endpoint https://host:port or QUORATE_ENDPOINT, set --dir to \
                  the directory of a `quorate dev` cluster, or start a cluster here with `quorate dev`",
@@ -342,7 +342,7 @@ impl Given<'_> {
             .into_iter()
             .map(|file| self.here.join(file));
         if let Some(link) = files.find(|file| file.is_symlink()) {
-            return Err(Failure::usage(
+            return Err(CliError::usage(
                 format!(
                     "{} is a symbolic link, which could be used to steal the token of another cluster",
                     link.display()
@@ -358,7 +358,7 @@ impl Given<'_> {
 }
 
 impl Cluster {
-    fn in_context(contexts: &Contexts, name: &str) -> Result<Self, Failure> {
+    fn in_context(contexts: &Contexts, name: &str) -> Result<Self, CliError> {
         let login = contexts.get(name)?.clone();
         Ok(Self {
             endpoints: login.endpoints,
@@ -371,7 +371,7 @@ impl Cluster {
     }
 
     /// The one of a `quorate dev`; its endpoints are read where no others were named.
-    fn in_dir(dir: &Path, with_endpoints: bool) -> Result<Self, Failure> {
+    fn in_dir(dir: &Path, with_endpoints: bool) -> Result<Self, CliError> {
         let file = |name| Some(dir.join(name)).filter(|path| path.exists()).map(Text::In);
         let endpoints = if with_endpoints {
             input::text(&dir.join(ENDPOINTS), "the list of managers")?

@@ -50,7 +50,7 @@ impl Shell {
         self
     }
 
-    fn ask(&self, options: Connect) -> Result<Target, Failure> {
+    fn ask(&self, options: Connect) -> Result<Target, CliError> {
         let variable = |name: &str| self.variables.get(name).cloned();
         let here = self.here.as_ref().map_or(Path::new("/nowhere"), TempDir::path);
         let given = Given {

@@ -12,7 +12,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cli::output::error::Failure,
+    cli::output::error::CliError,
     model::{Name, text::read_text},
     security::files::{self, Access},
 };
@@ -69,9 +69,9 @@ impl Contexts {
     ///
     /// # Errors
     /// A local failure that names the file.
-    pub fn read(path: &Path) -> Result<Self, Failure> {
+    pub fn read(path: &Path) -> Result<Self, CliError> {
         let refused = |why: String| {
-            Failure::local(
+            CliError::local(
                 format!("cannot load {}: {why}", path.display()),
                 "fix the file, or delete it and run `quorate login` again",
             )
@@ -89,9 +89,9 @@ impl Contexts {
     ///
     /// # Errors
     /// A local failure that names the file.
-    pub fn write(&self, path: &Path) -> Result<(), Failure> {
+    pub fn write(&self, path: &Path) -> Result<(), CliError> {
         let refused = |why: String| {
-            Failure::local(
+            CliError::local(
                 format!("cannot write {}: {why}", path.display()),
                 "nothing was changed",
             )
@@ -100,14 +100,14 @@ impl Contexts {
         let dir = path.parent().unwrap_or(Path::new("."));
         files::make_dir(dir)
             .and_then(|()| files::write(path, text.as_bytes(), Access::Secret))
-            .map_err(|error| refused(crate::model::with_causes(&error)))
+            .map_err(|error| refused(crate::model::error_chain(&error)))
     }
 
     /// A context by name.
     ///
     /// # Errors
     /// A usage failure that says which there are.
-    pub fn get(&self, name: &str) -> Result<&Login, Failure> {
+    pub fn get(&self, name: &str) -> Result<&Login, CliError> {
         self.contexts.get(name).ok_or_else(|| {
             let known: Vec<_> = self.contexts.keys().map(Name::as_str).collect();
             let next = if known.is_empty() {
@@ -115,7 +115,7 @@ impl Contexts {
             } else {
                 format!("available contexts: {}", known.join(", "))
             };
-            Failure::usage(format!("there is no context `{name}`"), next)
+            CliError::usage(format!("there is no context `{name}`"), next)
         })
     }
 }

@@ -7,12 +7,12 @@ use clap::Subcommand;
 use super::{details::show, stats};
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         access::token::lifetime,
         args::{
             confirm::{agreed, can_ask},
             listing::{Labelled, Listing},
-            names::{Begun, NamedKind, Names},
+            names::{NamedKind, Names, PrefixPolicy},
             removal::{self, Removal},
             units::{cpu, size},
         },
@@ -29,7 +29,7 @@ use crate::{
 
 /// What can be done with containers.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum ContainerCommand {
     /// List containers
     #[command(visible_aliases = ["list", "ps"])]
     Ls(Listing),
@@ -98,7 +98,7 @@ pub enum Verb {
     /// Move all replicas out of containers, respecting disruption budgets, and stop placing new ones there
     Drain(drain::Drain),
     /// Cancel a drain and allow new agents again; replicas are not moved back
-    Undrain(drain::Which),
+    Undrain(drain::DrainTargets),
     /// Replace all operator-set labels of a container; without --label, remove them
     Label {
         /// Container name or id
@@ -139,9 +139,9 @@ pub(in crate::cli) fn pair(text: &str) -> Result<(String, String), String> {
 }
 
 /// Labels out of pairs.
-pub(in crate::cli) fn labels(pairs: Vec<(String, String)>) -> Result<Labels, Failure> {
+pub(in crate::cli) fn labels(pairs: Vec<(String, String)>) -> Result<Labels, CliError> {
     let pairs: BTreeMap<_, _> = pairs.into_iter().collect();
-    Labels::new(pairs).map_err(|error| Failure::usage(error.to_string(), "write it as --label key=value"))
+    Labels::new(pairs).map_err(|error| CliError::usage(error.to_string(), "write it as --label key=value"))
 }
 
 /// What a change expects.
@@ -232,11 +232,11 @@ fn standing(container: &ContainerView) -> String {
 }
 
 /// The key that a person has looked at.
-async fn looked_at(context: &Context, name: &str) -> Result<String, Failure> {
+async fn looked_at(context: &Context, name: &str) -> Result<String, CliError> {
     const COMPARE: &str = "compare the key in the runner's log with `quorate discovery candidates`, and pass it as \
         --fingerprint KEY";
     if !can_ask() {
-        return Err(Failure::usage(
+        return Err(CliError::usage(
             format!(
                 "cannot approve {name}: --fingerprint is required when there is no terminal to prompt on"
             ),
@@ -245,7 +245,7 @@ async fn looked_at(context: &Context, name: &str) -> Result<String, Failure> {
     }
     let known = context.client.container(name).await?;
     let Some(key) = known.fingerprint else {
-        return Err(Failure::local(
+        return Err(CliError::local(
             format!("container {name} is not a candidate found by a scan, so there is nothing to approve"),
             "see `quorate discovery candidates`",
         ));
@@ -258,13 +258,13 @@ async fn looked_at(context: &Context, name: &str) -> Result<String, Failure> {
     if agreed("Does the runner's log show the same key?") {
         return Ok(key);
     }
-    Err(Failure::local(
+    Err(CliError::local(
         format!("container {name} was not approved"),
         COMPARE,
     ))
 }
 
-async fn approve(context: &Context, name: &str, given: Option<String>) -> Result<(), Failure> {
+async fn approve(context: &Context, name: &str, given: Option<String>) -> Result<(), CliError> {
     let fingerprint = match given {
         Some(given) => given,
         None => looked_at(context, name).await?,
@@ -275,7 +275,7 @@ async fn approve(context: &Context, name: &str, given: Option<String>) -> Result
         .approve_container(name, &asked, Condition::Any)
         .await?;
     if let Some(trouble) = &approved.trouble {
-        return Err(Failure::local(
+        return Err(CliError::local(
             format!(
                 "container {name} was approved, but its runner did not receive the join instructions: {trouble}"
             ),
@@ -286,7 +286,7 @@ async fn approve(context: &Context, name: &str, given: Option<String>) -> Result
         "container {} is approved with key {}, and its runner received the join instructions (revision {})",
         approved.name, approved.fingerprint, approved.revision
     );
-    context.output.said(&sentence, &approved)
+    context.output.print_result(&sentence, &approved)
 }
 
 async fn relabel(
@@ -294,7 +294,7 @@ async fn relabel(
     name: &str,
     label: Vec<(String, String)>,
     if_version: Option<Revision>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let asked = LabelRequest {
         labels: labels(label)?,
     };
@@ -306,58 +306,58 @@ async fn relabel(
     context.output.changed(&sentence, &changed)
 }
 
-impl Verb {
+impl ContainerCommand {
     /// The name of a verb that is for one container that is there.
-    fn one(&mut self) -> Option<(&mut String, Begun)> {
+    fn one(&mut self) -> Option<(&mut String, PrefixPolicy)> {
         match self {
-            Self::Stats { name, .. } | Self::Echo { name, .. } => Some((name, Begun::Tell)),
+            Self::Stats { name, .. } | Self::Echo { name, .. } => Some((name, PrefixPolicy::Tell)),
             Self::Approve { name, .. } | Self::Label { name, .. } | Self::Limit { name, .. } => {
-                Some((name, Begun::Ask))
+                Some((name, PrefixPolicy::Ask))
             }
-            Self::Exec(exec) => Some((&mut exec.name, Begun::Ask)),
+            Self::Exec(exec) => Some((&mut exec.name, PrefixPolicy::Ask)),
             _ => None,
         }
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, mut verb: Verb) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, mut verb: ContainerCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     if let Some((name, begun)) = verb.one() {
         *name = NamedKind::Container.whole(client, name, begun).await?;
     }
     match verb {
-        Verb::Ls(listing) => {
+        ContainerCommand::Ls(listing) => {
             listing
                 .show(output, Labelled::ByApi, async |page: &Page| {
                     client.containers(page).await
                 })
                 .await
         }
-        Verb::Get(names) => {
+        ContainerCommand::Get(names) => {
             let act = async |name: &str| show(output, &client.container(name).await?);
             NamedKind::Container
-                .each(client, &names.all, Begun::Tell, act)
+                .each(client, &names.all, PrefixPolicy::Tell, act)
                 .await
         }
-        Verb::Stats { name, last } => {
+        ContainerCommand::Stats { name, last } => {
             let since = ago(Duration::from_secs(last));
             let stats = client.container_stats(&name, since).await?;
             stats::tell(output, &stats)
         }
-        Verb::Exec(exec) => exec.run(client, ExecTarget::Container(&exec.name)).await,
-        Verb::Echo { name, bytes } => {
+        ContainerCommand::Exec(exec) => exec.run(client, ExecTarget::Container(&exec.name)).await,
+        ContainerCommand::Echo { name, bytes } => {
             let view = client.echo_container(&name, bytes).await?;
-            output.said(&echoed(&view), &view)
+            output.print_result(&echoed(&view), &view)
         }
-        Verb::Register { name, label } => {
+        ContainerCommand::Register { name, label } => {
             let labels = labels(label)?;
             let created = client
                 .register_container(&ContainerRequest { name, labels })
                 .await?;
             output.created("container", &created)
         }
-        Verb::Approve { name, fingerprint } => approve(context, &name, fingerprint).await,
-        Verb::Cordon {
+        ContainerCommand::Approve { name, fingerprint } => approve(context, &name, fingerprint).await,
+        ContainerCommand::Cordon {
             names,
             reason,
             if_version,
@@ -373,26 +373,26 @@ pub(in crate::cli) async fn run(context: &Context, mut verb: Verb) -> Result<(),
                 )
             };
             NamedKind::Container
-                .each(client, &names.all, Begun::Ask, act)
+                .each(client, &names.all, PrefixPolicy::Ask, act)
                 .await
         }
-        Verb::Uncordon { names, if_version } => {
+        ContainerCommand::Uncordon { names, if_version } => {
             let act = async |name: &str| {
                 let changed = client.uncordon_container(name, condition(if_version)).await?;
                 output.changed(&format!("container {name} was uncordoned"), &changed)
             };
             NamedKind::Container
-                .each(client, &names.all, Begun::Ask, act)
+                .each(client, &names.all, PrefixPolicy::Ask, act)
                 .await
         }
-        Verb::Drain(asked) => drain::drain(context, asked).await,
-        Verb::Undrain(which) => drain::undrain(context, which).await,
-        Verb::Label {
+        ContainerCommand::Drain(asked) => drain::drain(context, asked).await,
+        ContainerCommand::Undrain(which) => drain::undrain(context, which).await,
+        ContainerCommand::Label {
             name,
             label,
             if_version,
         } => relabel(context, &name, label, if_version).await,
-        Verb::Limit {
+        ContainerCommand::Limit {
             name,
             cpu,
             memory,
@@ -409,7 +409,7 @@ pub(in crate::cli) async fn run(context: &Context, mut verb: Verb) -> Result<(),
                 &changed,
             )
         }
-        Verb::Rm(asked) => {
+        ContainerCommand::Rm(asked) => {
             let warning = async |name: &str| Ok(removal::of_container(&client.container(name).await?));
             let remove = async |name: &str, expected| client.remove_container(name, expected).await;
             asked

@@ -2,11 +2,11 @@
 
 use crate::{
     cli::{
-        Failure,
+        CliError,
         output::{Output, Row, bytes, or_dash, word},
     },
     client::types::ContainerView,
-    model::Assessment,
+    model::HostInfo,
 };
 
 /// A label, and who tells it.
@@ -49,7 +49,7 @@ impl Row for Fact {
 }
 
 /// What a runner found when it looked at its container.
-fn facts(found: &Assessment) -> [Fact; 8] {
+fn facts(found: &HostInfo) -> [Fact; 8] {
     let limited = |all: String, limit: Option<String>| match limit {
         Some(limit) => format!("{all}, limited to {limit}"),
         None => all,
@@ -83,7 +83,7 @@ fn facts(found: &Assessment) -> [Fact; 8] {
 }
 
 /// A container; for people also its labels and what its runner found.
-pub(in crate::cli) fn show(output: &Output, container: &ContainerView) -> Result<(), Failure> {
+pub(in crate::cli) fn show(output: &Output, container: &ContainerView) -> Result<(), CliError> {
     output.one(container)?;
     if !output.is_table() {
         return Ok(());
@@ -104,18 +104,18 @@ pub(in crate::cli) fn show(output: &Output, container: &ContainerView) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Separation;
+    use crate::model::Isolation;
 
     #[test]
     fn what_was_found_is_shown_with_its_limits() {
-        let mut found = Assessment {
+        let mut found = HostInfo {
             cpus: 8,
             cpu_limit_millis: Some(500),
             memory_bytes: 2 << 30,
             interpreters: [("python3".into(), "3.11.2".into()), ("sh".into(), String::new())].into(),
-            ..Assessment::default()
+            ..HostInfo::default()
         };
-        let shown = |found: &Assessment| facts(found).map(|fact| fact.1);
+        let shown = |found: &HostInfo| facts(found).map(|fact| fact.1);
         assert_eq!(
             shown(&found)[1..],
             [
@@ -128,11 +128,11 @@ mod tests {
                 "-"
             ]
         );
-        found.separation = Separation {
+        found.separation = Isolation {
             unprivileged: true,
             filtered: true,
             reason: "its runner is not root".into(),
-            ..Separation::default()
+            ..Isolation::default()
         };
         assert_eq!(
             shown(&found)[7],

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::{
     cli::{
-        Failure,
+        CliError,
         output::{Output, Row, bytes},
     },
     client::types::{ContainerStats, SampleView},
@@ -46,7 +46,7 @@ fn rate(count: u64) -> String {
 }
 
 /// Shows what was sampled: a table for people, with what they should know of it on standard error.
-pub fn tell(output: &Output, stats: &ContainerStats) -> Result<(), Failure> {
+pub fn tell(output: &Output, stats: &ContainerStats) -> Result<(), CliError> {
     let rows = if output.is_table() {
         summed_up(&stats.samples)
     } else {
@@ -103,11 +103,11 @@ fn notes(stats: &ContainerStats) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{ContainerId, Millis};
+    use crate::model::{ContainerId, Timestamp};
 
     fn stats(cpu: &[u64]) -> ContainerStats {
         let view = |cpu_millis: &u64| SampleView {
-            at: Millis(0),
+            at: Timestamp(0),
             sample: Sample {
                 cpu_millis: *cpu_millis,
                 ..Sample::default()
@@ -116,7 +116,7 @@ mod tests {
         ContainerStats {
             container: ContainerId(1),
             name: "c1".parse().unwrap(),
-            since: Millis(0),
+            since: Timestamp(0),
             samples: cpu.iter().map(view).collect(),
             managers: vec![1, 3],
             unanswered: vec![],

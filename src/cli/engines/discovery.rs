@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         args::listing::{Labelled, Listing},
         connection::timeouts::patiently,
         output::{Row, age, all_pages, or_dash, word},
@@ -24,7 +24,7 @@ const LOOK: Duration = Duration::from_millis(500);
 
 /// What can be done about containers that are not known yet.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum DiscoveryCommand {
     /// Scan networks for runners, and wait for the scan to finish
     Scan(Scan),
     /// Show queued, running and recently finished scans, and their findings
@@ -131,20 +131,20 @@ impl Row for Candidate {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, verb: DiscoveryCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        Verb::Scan(asked) => scan(context, asked).await,
-        Verb::Status => {
+        DiscoveryCommand::Scan(asked) => scan(context, asked).await,
+        DiscoveryCommand::Status => {
             let view = client.discovery().await?;
             output.rows(&view.scans, &view)?;
             findings(context, &view)
         }
-        Verb::Cancel { id } => {
+        DiscoveryCommand::Cancel { id } => {
             let changed = client.cancel_scan(&id.to_string()).await?;
             output.changed(&format!("scan {id} was cancelled"), &changed)
         }
-        Verb::Candidates(listing) => {
+        DiscoveryCommand::Candidates(listing) => {
             listing
                 .show(output, Labelled::ByApi, async |page: &Page| {
                     candidates(client, page).await
@@ -173,7 +173,7 @@ async fn candidates(client: &Client, page: &Page) -> Result<List<Candidate>, Cli
 }
 
 /// For people, below the scans; as data they are in the whole.
-fn findings(context: &Context, view: &DiscoveryView) -> Result<(), Failure> {
+fn findings(context: &Context, view: &DiscoveryView) -> Result<(), CliError> {
     if !context.output.is_table() || view.findings.is_empty() {
         return Ok(());
     }
@@ -181,7 +181,7 @@ fn findings(context: &Context, view: &DiscoveryView) -> Result<(), Failure> {
     context.output.rows(&view.findings, view)
 }
 
-async fn scan(context: &Context, asked: Scan) -> Result<(), Failure> {
+async fn scan(context: &Context, asked: Scan) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     let request = ScanRequest {
         cidrs: asked.cidrs,
@@ -190,7 +190,7 @@ async fn scan(context: &Context, asked: Scan) -> Result<(), Failure> {
     let begun = client.scan(&request).await?;
     if asked.no_wait {
         let sentence = format!("scan {} of {} targets was requested", begun.id, begun.total);
-        return output.said(&sentence, &begun);
+        return output.print_result(&sentence, &begun);
     }
     let bar = bar(begun.total);
     let ended = follow(client, begun.id, &bar).await;
@@ -205,7 +205,7 @@ async fn scan(context: &Context, asked: Scan) -> Result<(), Failure> {
     }
     match scan.state {
         crate::model::ScanState::Done => Ok(()),
-        _ => Err(Failure::local(
+        _ => Err(CliError::local(
             format!("scan {} did not finish: {}", scan.id, scan.reason),
             "its results so far are retained; scan again to cover the remaining addresses",
         )),
@@ -227,11 +227,11 @@ async fn follow(
     client: &Client,
     id: ScanId,
     bar: &ProgressBar,
-) -> Result<(ScanView, DiscoveryView), Failure> {
+) -> Result<(ScanView, DiscoveryView), CliError> {
     loop {
         let view = patiently(async || client.discovery().await).await?;
         let Some(scan) = view.scans.iter().find(|scan| scan.id == id).cloned() else {
-            return Err(Failure::local(
+            return Err(CliError::local(
                 format!("scan {id} is no longer listed: newer scans replaced it in the history"),
                 "see `quorate discovery status`",
             ));
@@ -241,7 +241,7 @@ async fn follow(
             "{} with a join token, {} candidates, {} findings",
             scan.proven, scan.candidates, scan.findings
         ));
-        if scan.state.is_over() {
+        if scan.state.is_terminal() {
             return Ok((scan, view));
         }
         tokio::time::sleep(LOOK).await;

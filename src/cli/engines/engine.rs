@@ -5,10 +5,10 @@ use clap::Subcommand;
 use super::network;
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         args::{
             listing::{Labelled, Listing},
-            names::{Begun, NamedKind, Names},
+            names::{NamedKind, Names, PrefixPolicy},
             removal::Removal,
         },
         output::{Row, age, word},
@@ -22,7 +22,7 @@ use crate::{
 
 /// What can be done with engines.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum EngineCommand {
     /// Watch a Docker Engine, and discover its containers that have the label `quorate.enable=true` (requires the
     /// admin role)
     Add {
@@ -41,7 +41,7 @@ pub enum Verb {
     Get(Names),
     /// Manage an engine's networks, and connect or disconnect containers
     #[command(subcommand, visible_alias = "networks")]
-    Network(network::Verb),
+    Network(network::NetworkCommand),
     /// Stop watching engines; their containers stay registered (requires the admin role)
     #[command(visible_aliases = ["remove", "delete"])]
     Rm(Removal),
@@ -75,29 +75,31 @@ impl Row for EngineView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, verb: EngineCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        Verb::Add { name, url } => {
+        EngineCommand::Add { name, url } => {
             if let Some(warning) = url.warning() {
                 eprintln!("warning: {url} is {warning}");
             }
             let created = client.add_engine(&EngineRequest { name, url }).await?;
             output.created("engine", &created)
         }
-        Verb::Ls(listing) => {
+        EngineCommand::Ls(listing) => {
             listing
                 .show(output, Labelled::Not, async |page: &Page| {
                     client.engines(page).await
                 })
                 .await
         }
-        Verb::Get(names) => {
+        EngineCommand::Get(names) => {
             let act = async |name: &str| output.one(&client.engine(name).await?);
-            NamedKind::Engine.each(client, &names.all, Begun::Tell, act).await
+            NamedKind::Engine
+                .each(client, &names.all, PrefixPolicy::Tell, act)
+                .await
         }
-        Verb::Network(verb) => network::run(context, verb).await,
-        Verb::Rm(asked) => {
+        EngineCommand::Network(verb) => network::run(context, verb).await,
+        EngineCommand::Rm(asked) => {
             let warning = async |name: &str| {
                 let url = client.engine(name).await?.url;
                 let stays = "Its containers will stay registered.";

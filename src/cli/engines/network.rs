@@ -4,11 +4,11 @@ use clap::Subcommand;
 
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         args::{
-            confirm::Sure,
+            confirm::ConfirmArgs,
             listing::{Labelled, Listing},
-            names::{Begun, NamedKind},
+            names::{NamedKind, PrefixPolicy},
         },
         containers::container::{labels, pair},
         output::{Row, or_dash},
@@ -22,7 +22,7 @@ use crate::{
 
 /// What can be done with an engine's networks.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum NetworkCommand {
     /// List an engine's networks and their connected containers
     #[command(visible_alias = "list")]
     Ls {
@@ -55,7 +55,7 @@ pub enum Verb {
         /// Network name or Docker network id
         network: NetworkName,
         #[command(flatten)]
-        sure: Sure,
+        sure: ConfirmArgs,
     },
     /// Connect a container to a network, where other containers can reach it by name
     Connect {
@@ -81,7 +81,7 @@ pub enum Verb {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        sure: Sure,
+        sure: ConfirmArgs,
     },
 }
 
@@ -111,7 +111,7 @@ impl Row for NetworkView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, verb: NetworkCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     let said = |done: &NetworkChanged, what: &str| {
         let (network, engine) = (&done.network, &done.engine);
@@ -121,18 +121,20 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
             }
             None => format!("network {network} {what} engine {engine}"),
         };
-        output.said(&sentence, done)
+        output.print_result(&sentence, done)
     };
     match verb {
-        Verb::Ls { engine, listing } => {
-            let engine = NamedKind::Engine.whole(client, &engine, Begun::Tell).await?;
+        NetworkCommand::Ls { engine, listing } => {
+            let engine = NamedKind::Engine
+                .whole(client, &engine, PrefixPolicy::Tell)
+                .await?;
             listing
                 .show(output, Labelled::Here, async |page: &Page| {
                     client.networks(&engine, page).await
                 })
                 .await
         }
-        Verb::Create {
+        NetworkCommand::Create {
             engine,
             network,
             driver,
@@ -147,7 +149,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
             };
             said(&client.create_network(&engine, &asked).await?, "was created on")
         }
-        Verb::Rm {
+        NetworkCommand::Rm {
             engine,
             network,
             sure,
@@ -159,7 +161,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
             let done = client.remove_network(&engine, network.as_str()).await?;
             said(&done, "was removed from")
         }
-        Verb::Connect {
+        NetworkCommand::Connect {
             engine,
             network,
             container,
@@ -172,7 +174,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
             let done = client.connect_network(&engine, network.as_str(), &asked).await?;
             said(&done, "connected to")
         }
-        Verb::Disconnect {
+        NetworkCommand::Disconnect {
             engine,
             network,
             container,

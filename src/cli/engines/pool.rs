@@ -4,10 +4,10 @@ use clap::{Args, Subcommand};
 
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         args::{
             listing::{Labelled, Listing},
-            names::{Begun, NamedKind, Names},
+            names::{NamedKind, Names, PrefixPolicy},
             removal::Removal,
             units::{cpu, seconds, size},
         },
@@ -20,7 +20,7 @@ use crate::{
 
 /// What can be done with pools.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum PoolCommand {
     /// Create a pool, which adds containers when agents fit nowhere else and removes idle ones
     #[command(mut_arg("engine", |arg| arg.required(true)), mut_arg("image", |arg| arg.required(true)), mut_arg("max", |arg| arg.required(true)))]
     Create(Box<Fields>),
@@ -82,7 +82,7 @@ pub struct Fields {
 
 impl Fields {
     /// A spec with the fields that are given in place of its own.
-    fn over(self, mut spec: PoolSpec) -> Result<PoolSpec, Failure> {
+    fn over(self, mut spec: PoolSpec) -> Result<PoolSpec, CliError> {
         fn given<T>(list: Vec<T>) -> Option<Vec<T>> {
             Some(list).filter(|list| !list.is_empty())
         }
@@ -136,14 +136,14 @@ impl Row for PoolView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, verb: PoolCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        Verb::Create(fields) => {
+        PoolCommand::Create(fields) => {
             let empty = PoolSpec::named(fields.name.clone());
             output.created("pool", &client.create_pool(&fields.over(empty)?).await?)
         }
-        Verb::Update(fields) => {
+        PoolCommand::Update(fields) => {
             // Its version changes whenever it grows, so it is no condition here.
             let known = client.pool(&fields.name).await?;
             let changed = client
@@ -151,18 +151,20 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
                 .await?;
             output.changed(&format!("pool {} was updated", known.name), &changed)
         }
-        Verb::Ls(listing) => {
+        PoolCommand::Ls(listing) => {
             listing
                 .show(output, Labelled::Not, async |page: &Page| {
                     client.pools(page).await
                 })
                 .await
         }
-        Verb::Get(names) => {
+        PoolCommand::Get(names) => {
             let act = async |name: &str| output.one(&client.pool(name).await?);
-            NamedKind::Pool.each(client, &names.all, Begun::Tell, act).await
+            NamedKind::Pool
+                .each(client, &names.all, PrefixPolicy::Tell, act)
+                .await
         }
-        Verb::Rm(asked) => {
+        PoolCommand::Rm(asked) => {
             let warning = async |name: &str| {
                 let size = client.pool(name).await?.size;
                 Ok(format!(

@@ -9,9 +9,9 @@ use serde_json::json;
 use super::subscribe::{as_value, payload, trace_id};
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         args::{
-            confirm::Sure,
+            confirm::ConfirmArgs,
             listing::{Labelled, Listing},
         },
         output::{Row, age, aligned, bytes, moment, or_dash, print, word},
@@ -23,7 +23,7 @@ use crate::{
     model::{
         Name,
         hub::MessageView,
-        text::{escaped_text, foreign},
+        text::{escaped_text, sanitize},
     },
 };
 
@@ -32,7 +32,7 @@ const GLIMPSE: usize = 40;
 
 /// What can be done with dead letters.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum DeadLetterCommand {
     /// List dead letters, oldest first
     #[command(visible_alias = "list")]
     Ls {
@@ -48,21 +48,21 @@ pub enum Verb {
         number: u64,
     },
     /// Return dead letters to their mailboxes for redelivery
-    Resend(Which),
+    Resend(DeadLetterArgs),
     /// Delete dead letters permanently
     #[command(visible_aliases = ["rm", "remove", "delete"])]
     Purge {
         #[command(flatten)]
-        which: Which,
+        which: DeadLetterArgs,
         #[command(flatten)]
-        sure: Sure,
+        sure: ConfirmArgs,
     },
 }
 
 /// Which dead letters.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("chosen").required(true).args(["numbers", "all"])))]
-pub struct Which {
+pub struct DeadLetterArgs {
     /// Dead letter numbers, as shown by `quorate hub dead-letters ls`
     #[arg(value_name = "NUMBER")]
     numbers: Vec<u64>,
@@ -74,15 +74,15 @@ pub struct Which {
     name: Option<Name>,
 }
 
-impl Which {
+impl DeadLetterArgs {
     /// How many different numbers were given.
     fn named(&self) -> u64 {
         BTreeSet::from_iter(&self.numbers).len() as u64
     }
 }
 
-impl From<Which> for DeadLettersRequest {
-    fn from(Which { numbers, all, name }: Which) -> Self {
+impl From<DeadLetterArgs> for DeadLettersRequest {
+    fn from(DeadLetterArgs { numbers, all, name }: DeadLetterArgs) -> Self {
         Self { numbers, all, name }
     }
 }
@@ -124,7 +124,7 @@ impl Row for Shown {
             or_dash(Some(&dead.detail).filter(|detail| !detail.is_empty())),
         ];
         if wide {
-            let glimpse = foreign(&payload(message), GLIMPSE);
+            let glimpse = sanitize(&payload(message), GLIMPSE);
             cells.extend([
                 message.id.to_string(),
                 message.to.to_string(),
@@ -170,10 +170,10 @@ fn details(dead: &DeadLetterView) -> String {
     aligned(rows) + &format!("\n{}\n", escaped_text(&payload(message)))
 }
 
-pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, verb: DeadLetterCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        Verb::Ls { name, listing } => {
+        DeadLetterCommand::Ls { name, listing } => {
             let fetch = async |page: &Page| {
                 let List {
                     items,
@@ -189,17 +189,17 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             };
             listing.show(output, Labelled::Not, fetch).await
         }
-        Verb::Get { number } => match client.dead_letter(number).await? {
+        DeadLetterCommand::Get { number } => match client.dead_letter(number).await? {
             dead if output.is_table() => print(details(&dead).as_bytes()),
             dead => output.one(&Shown(dead)),
         },
-        Verb::Resend(which) => {
+        DeadLetterCommand::Resend(which) => {
             let named = which.named();
             let done = client.resend_dead_letters(&which.into()).await?;
-            output.said(&format!("dead letters resent: {}", done.count), &done)?;
+            output.print_result(&format!("dead letters resent: {}", done.count), &done)?;
             expect_all(named, done.count, "resent")
         }
-        Verb::Purge { which, sure } => {
+        DeadLetterCommand::Purge { which, sure } => {
             let whose = match (&which.name, which.all) {
                 (Some(name), _) => format!("All dead letters of {name}"),
                 (None, true) => "All dead letters".to_owned(),
@@ -209,18 +209,18 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 .await?;
             let named = which.named();
             let done = client.purge_dead_letters(&which.into()).await?;
-            output.said(&format!("dead letters purged: {}", done.count), &done)?;
+            output.print_result(&format!("dead letters purged: {}", done.count), &done)?;
             expect_all(named, done.count, "purged")
         }
     }
 }
 
 /// The API skips a number that is no dead letter, and reports only how many it handled.
-fn expect_all(named: u64, handled: u64, what: &str) -> Result<(), Failure> {
+fn expect_all(named: u64, handled: u64, what: &str) -> Result<(), CliError> {
     if handled >= named {
         return Ok(());
     }
-    Err(Failure::missing(format!(
+    Err(CliError::missing(format!(
         "{handled} of {named} dead letters were {what}; `quorate hub dead-letters ls` lists those that exist"
     )))
 }

@@ -7,10 +7,10 @@ mod subscribe;
 use clap::{Args, Subcommand};
 
 use super::{
-    Context, Failure,
+    CliError, Context,
     access::token::lifetime,
     args::{
-        confirm::Sure,
+        confirm::ConfirmArgs,
         listing::{Labelled, Listing},
         units::size,
     },
@@ -29,13 +29,13 @@ use crate::{
 
 /// What can be done with messages.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum HubCommand {
     /// Send a message to an agent, a replica, a topic, a container, an inbox or all agents
     Send(Box<send::Send>),
     /// Send a request and print the reply
     Request(Box<send::Request>),
     /// Print messages as they are sent to matching topics, or read them from an inbox
-    Subscribe(subscribe::Asked),
+    Subscribe(subscribe::SubscribeArgs),
     /// List mailboxes and their message counts, or purge a mailbox
     #[command(
         visible_alias = "mailboxes",
@@ -52,7 +52,7 @@ pub enum Verb {
     },
     /// Manage dead letters, the messages that could not be delivered
     #[command(subcommand, visible_alias = "dead-letter")]
-    DeadLetters(dead::Verb),
+    DeadLetters(dead::DeadLetterCommand),
     /// Manage inboxes, the mailboxes for programs other than agents
     #[command(subcommand, visible_alias = "inboxes")]
     Inbox(InboxVerb),
@@ -71,7 +71,7 @@ pub enum MailboxVerb {
         #[arg(value_name = "ADDRESS")]
         name: Address,
         #[command(flatten)]
-        sure: Sure,
+        sure: ConfirmArgs,
     },
 }
 
@@ -86,7 +86,7 @@ pub enum InboxVerb {
         /// Inbox name
         name: Name,
         #[command(flatten)]
-        sure: Sure,
+        sure: ConfirmArgs,
     },
 }
 
@@ -257,13 +257,13 @@ impl Row for HubStats {
     }
 }
 
-pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, verb: HubCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        Verb::Send(asked) => send::send(context, *asked).await,
-        Verb::Request(asked) => send::request(context, *asked).await,
-        Verb::Subscribe(asked) => subscribe::run(context, asked).await,
-        Verb::Mailbox {
+        HubCommand::Send(asked) => send::send(context, *asked).await,
+        HubCommand::Request(asked) => send::request(context, *asked).await,
+        HubCommand::Subscribe(asked) => subscribe::run(context, asked).await,
+        HubCommand::Mailbox {
             verb: Some(MailboxVerb::Purge { name, sure }),
             ..
         } => {
@@ -272,9 +272,9 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             ))
             .await?;
             let purged = client.purge_mailbox(&name).await?;
-            output.said(&format!("messages purged from {name}: {}", purged.count), &purged)
+            output.print_result(&format!("messages purged from {name}: {}", purged.count), &purged)
         }
-        Verb::Mailbox {
+        HubCommand::Mailbox {
             name,
             listing,
             verb: None,
@@ -282,8 +282,8 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
             let fetch = async |page: &Page| client.mailboxes(name.as_ref(), page).await;
             listing.show(output, Labelled::Not, fetch).await
         }
-        Verb::DeadLetters(verb) => dead::run(context, verb).await,
-        Verb::Inbox(InboxVerb::Put(fields)) => {
+        HubCommand::DeadLetters(verb) => dead::run(context, verb).await,
+        HubCommand::Inbox(InboxVerb::Put(fields)) => {
             let name = fields.name.clone();
             let known = known_inbox(client, &name).await?;
             let done = if known.is_some() { "updated" } else { "created" };
@@ -292,7 +292,7 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 .await?;
             output.changed(&format!("inbox {name} {done}"), &changed)
         }
-        Verb::Inbox(InboxVerb::Rm { name, sure }) => {
+        HubCommand::Inbox(InboxVerb::Rm { name, sure }) => {
             sure.warn(&format!(
                 "Inbox {name} will be deleted. Its pending messages will become dead letters."
             ))
@@ -302,10 +302,10 @@ pub(super) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
                 &client.delete_inbox(&name).await?,
             )
         }
-        Verb::Topics(listing) => {
+        HubCommand::Topics(listing) => {
             let fetch = async |page: &Page| client.hub_topics(page).await;
             listing.show(output, Labelled::Not, fetch).await
         }
-        Verb::Stats => output.one(&client.hub_stats(&Page::default()).await?),
+        HubCommand::Stats => output.one(&client.hub_stats(&Page::default()).await?),
     }
 }

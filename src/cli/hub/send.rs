@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::subscribe::{as_value, payload};
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         access::token::lifetime,
         args::{input, units::seconds},
         containers::container::pair,
@@ -23,7 +23,7 @@ use crate::{
     client::ClientError,
     model::{
         Name,
-        hub::{Accepted, Address, MAX_HUB_WAIT, MAX_PAYLOAD_BYTES, MessagePriority, MessageView, NewMessage},
+        hub::{Address, MAX_HUB_WAIT, MAX_PAYLOAD_BYTES, MessagePriority, MessageView, NewMessage, SendAck},
     },
 };
 
@@ -106,7 +106,7 @@ fn priority() -> impl TypedValueParser<Value = MessagePriority> {
 }
 
 impl Message {
-    fn read(self) -> Result<NewMessage, Failure> {
+    fn read(self) -> Result<NewMessage, CliError> {
         let made_up = || format_smolstr!("{:032x}", rand::random::<u128>());
         let mut message = NewMessage {
             id: Some(self.id.map_or_else(made_up, Into::into)),
@@ -135,9 +135,9 @@ impl Message {
 }
 
 /// Gives a message its payload.
-fn carry(message: &mut NewMessage, payload: Vec<u8>, is_json: bool) -> Result<(), Failure> {
+fn carry(message: &mut NewMessage, payload: Vec<u8>, is_json: bool) -> Result<(), CliError> {
     if payload.len() > MAX_PAYLOAD_BYTES {
-        return Err(Failure::usage(
+        return Err(CliError::usage(
             "the payload exceeds the limit of 8 MiB",
             "store the data elsewhere and send a reference to it",
         ));
@@ -145,7 +145,7 @@ fn carry(message: &mut NewMessage, payload: Vec<u8>, is_json: bool) -> Result<()
     if is_json {
         let json = serde_json::from_slice::<Box<RawValue>>(&payload);
         let wrong = |why| {
-            Failure::usage(
+            CliError::usage(
                 format!("the payload is not valid JSON: {why}"),
                 "fix the payload, or omit --json",
             )
@@ -163,7 +163,7 @@ fn carry(message: &mut NewMessage, payload: Vec<u8>, is_json: bool) -> Result<()
 }
 
 /// Says how to go on where it is not known what became of a message.
-fn failure(error: ClientError, message: &NewMessage) -> Failure {
+fn failure(error: ClientError, message: &NewMessage) -> CliError {
     let next = match (&message.id, error.code()) {
         (_, Some("forbidden")) if matches!(message.to, Address::Topic(_)) => Some(
             "use a token with the operator role, and a topic that does not start with `cluster`".to_owned(),
@@ -178,11 +178,11 @@ fn failure(error: ClientError, message: &NewMessage) -> Failure {
         )),
         _ => Some("a transient message that is sent again may arrive twice".to_owned()),
     };
-    Failure::from(error).advised(next)
+    CliError::from(error).advised(next)
 }
 
-fn sentence(accepted: &Accepted) -> String {
-    let Accepted {
+fn sentence(accepted: &SendAck) -> String {
+    let SendAck {
         number,
         recipients,
         refused,
@@ -206,14 +206,14 @@ fn sentence(accepted: &Accepted) -> String {
     format!("message {number} {when}{whom}{full}")
 }
 
-pub(super) async fn send(context: &Context, asked: Send) -> Result<(), Failure> {
+pub(super) async fn send(context: &Context, asked: Send) -> Result<(), CliError> {
     let message = NewMessage {
         receipts: asked.receipts,
         ..asked.message.read()?
     };
     let sent = context.client.hub_send(&message, asked.inbox.as_ref()).await;
     let accepted = sent.map_err(|error| failure(error, &message))?;
-    context.output.said(&sentence(&accepted), &accepted)
+    context.output.print_result(&sentence(&accepted), &accepted)
 }
 
 /// Makes a durable request again and again, at whichever manager answers. It goes on waiting for the same reply.
@@ -241,9 +241,9 @@ async fn reply_to(context: &Context, message: &NewMessage, wait: u64) -> Result<
     }
 }
 
-pub(super) async fn request(context: &Context, asked: Request) -> Result<(), Failure> {
+pub(super) async fn request(context: &Context, asked: Request) -> Result<(), CliError> {
     if asked.wait > LONGEST_WAIT {
-        return Err(Failure::usage(
+        return Err(CliError::usage(
             "a request can wait for an hour at most, because its ID is only retained that long",
             "use a shorter --wait, or use `quorate hub send` and have the receiver respond to an inbox",
         ));

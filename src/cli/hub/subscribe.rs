@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::known_inbox;
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         output::{Output, bytes, moment, print_on, word},
     },
     client::{ClientError, Watched, originals},
@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Which messages.
 #[derive(Debug, Args)]
-pub struct Asked {
+pub struct SubscribeArgs {
     /// Topic pattern: `*` matches one dot-separated segment, and a trailing `>` matches the rest
     #[arg(required_unless_present = "inbox")]
     pattern: Option<TopicPattern>,
@@ -45,7 +45,7 @@ pub struct Asked {
     count: Option<u64>,
 }
 
-pub(super) async fn run(context: &Context, asked: Asked) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, asked: SubscribeArgs) -> Result<(), CliError> {
     let count = asked.count.unwrap_or(u64::MAX);
     match (asked.inbox, asked.pattern) {
         (Some(name), pattern) => {
@@ -60,14 +60,14 @@ pub(super) async fn run(context: &Context, asked: Asked) -> Result<(), Failure> 
             read(context, &name, count).await
         }
         (None, Some(pattern)) => watch(context, &pattern, count).await,
-        (None, None) => Err(Failure::usage(
+        (None, None) => Err(CliError::usage(
             "no topic or inbox was specified",
             "pass a topic pattern or --inbox",
         )),
     }
 }
 
-async fn watch(context: &Context, pattern: &TopicPattern, mut left: u64) -> Result<(), Failure> {
+async fn watch(context: &Context, pattern: &TopicPattern, mut left: u64) -> Result<(), CliError> {
     let mut watch = context.client.hub_watch(pattern).await?;
     eprintln!("-- watching {pattern}");
     while left > 0 {
@@ -83,7 +83,7 @@ async fn watch(context: &Context, pattern: &TopicPattern, mut left: u64) -> Resu
     Ok(())
 }
 
-async fn read(context: &Context, name: &Name, mut left: u64) -> Result<(), Failure> {
+async fn read(context: &Context, name: &Name, mut left: u64) -> Result<(), CliError> {
     let client = &context.client;
     let mut asked = ReceiveRequest {
         after: Some(0),
@@ -167,7 +167,7 @@ fn line(message: &MessageView) -> String {
 }
 
 /// Prints a line; whether anybody still reads.
-fn print(output: &Output, message: &MessageView) -> Result<bool, Failure> {
+fn print(output: &Output, message: &MessageView) -> Result<bool, CliError> {
     if output.is_table() {
         print_on(format!("{}\n", line(message)).as_bytes())
     } else {
@@ -186,17 +186,17 @@ mod tests {
 
     use super::*;
     use crate::model::{
-        Millis,
-        hub::{Address, Delivery, Message, PayloadForm, Post},
+        Timestamp,
+        hub::{Address, Delivery, Message, OutgoingMessage, PayloadForm},
     };
 
     fn delivered_again(form: PayloadForm, payload: &'static str) -> MessageView {
-        let post = Post {
+        let post = OutgoingMessage {
             form,
             traceparent: Some("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".into()),
-            ..Post::new("1", Address::All, payload)
+            ..OutgoingMessage::new("1", Address::All, payload)
         };
-        let first = Delivery::first(Arc::new(Message::of_cluster(7, Millis(0), post)));
+        let first = Delivery::first(Arc::new(Message::of_cluster(7, Timestamp(0), post)));
         MessageView::from(&Delivery {
             deliveries: 2,
             ..first

@@ -9,9 +9,9 @@ use tokio::time::sleep;
 use super::migration::LOOK;
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         access::token::lifetime,
-        args::names::{Begun, NamedKind},
+        args::names::{NamedKind, PrefixPolicy},
         connection::timeouts::patiently,
         output::{Row, progress::Lines, word},
     },
@@ -25,7 +25,7 @@ use crate::{
 /// Which containers.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("containers").required(true).multiple(true).args(["name", "engine", "selector"])))]
-pub struct Which {
+pub struct DrainTargets {
     /// Container name or id
     #[arg(conflicts_with_all = ["engine", "selector"])]
     name: Option<String>,
@@ -41,7 +41,7 @@ pub struct Which {
 #[derive(Debug, Args)]
 pub struct Drain {
     #[command(flatten)]
-    which: Which,
+    which: DrainTargets,
     /// Time limit for the drain, such as `10m` [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     deadline: Option<u64>,
@@ -63,7 +63,7 @@ enum Late {
     Abort,
 }
 
-impl Which {
+impl DrainTargets {
     fn selection(&self) -> ContainerSelection {
         ContainerSelection {
             engine: self.engine.clone(),
@@ -72,19 +72,19 @@ impl Which {
     }
 
     /// The whole name of the one container that is meant, if it is one.
-    async fn one(&self, client: &Client) -> Result<Option<String>, Failure> {
+    async fn one(&self, client: &Client) -> Result<Option<String>, CliError> {
         let Some(name) = &self.name else { return Ok(None) };
         NamedKind::Container
-            .whole(client, name, Begun::Ask)
+            .whole(client, name, PrefixPolicy::Ask)
             .await
             .map(Some)
     }
 }
 
 /// The ids of those that a change was about, of which there has to be one.
-fn some(Selected { containers, revision }: Selected) -> Result<(Vec<String>, Revision), Failure> {
+fn some(Selected { containers, revision }: Selected) -> Result<(Vec<String>, Revision), CliError> {
     let ids: Vec<_> = containers.iter().map(ToString::to_string).collect();
-    let none = || Failure::missing("no container matches");
+    let none = || CliError::missing("no container matches");
     (!ids.is_empty()).then_some((ids, revision)).ok_or_else(none)
 }
 
@@ -95,7 +95,10 @@ fn counted(containers: &[String]) -> String {
     }
 }
 
-pub(in crate::cli) async fn drain(Context { client, output }: &Context, asked: Drain) -> Result<(), Failure> {
+pub(in crate::cli) async fn drain(
+    Context { client, output }: &Context,
+    asked: Drain,
+) -> Result<(), CliError> {
     let drain = DrainRequest {
         deadline_seconds: asked
             .deadline
@@ -132,7 +135,7 @@ pub(in crate::cli) async fn drain(Context { client, output }: &Context, asked: D
     }
     let state = if asked.no_wait { "being drained" } else { "drained" };
     let said = json!({"containers": containers, "revision": revision});
-    output.said(&format!("{} {state}", counted(&containers)), &said)
+    output.print_result(&format!("{} {state}", counted(&containers)), &said)
 }
 
 /// Waits for the replicas that have left these containers. A container is empty at the cutover, before they run again.
@@ -141,11 +144,11 @@ async fn until_arrived(
     from: &BTreeSet<String>,
     began: Revision,
     lines: &mut Lines,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     loop {
         let mut moves = migrations_since(client, MigrationCause::Drain, began).await?;
         moves.retain(|one| from.contains(&one.from));
-        if moves.iter().all(|one| one.step.is_over()) {
+        if moves.iter().all(|one| one.step.is_terminal()) {
             // One that was undone has been tried again.
             let failed = moves.iter().find(|one| one.step == MigrationStep::Failed);
             return failed.map_or(Ok(()), |one| Err(failed_move("the drain finished", one)));
@@ -160,7 +163,7 @@ async fn migrations_since(
     client: &Client,
     cause: MigrationCause,
     after: Revision,
-) -> Result<Vec<MigrationView>, Failure> {
+) -> Result<Vec<MigrationView>, CliError> {
     let (mut page, mut found) = (Page::default(), Vec::new());
     loop {
         let list = patiently(async || client.migrations(&page).await).await?;
@@ -177,14 +180,14 @@ async fn migrations_since(
     }
 }
 
-fn failed_move(outcome: &str, migration: &MigrationView) -> Failure {
+fn failed_move(outcome: &str, migration: &MigrationView) -> CliError {
     let MigrationView {
         agent_name,
         replica,
         reason,
         ..
     } = migration;
-    Failure::local(
+    CliError::local(
         format!("{outcome}, but {agent_name}/{replica} was {reason}"),
         format!("see `quorate agent get {agent_name}`, and `quorate migration ls` for the other moves"),
     )
@@ -196,14 +199,14 @@ async fn is_drained(
     name: &str,
     lines: &mut Lines,
     names: &mut BTreeSet<String>,
-) -> Result<bool, Failure> {
+) -> Result<bool, CliError> {
     let container = patiently(async || client.container(name).await).await?;
     let (name, left) = (container.name, container.agents);
     names.insert(name.to_string());
     let Some(drain) = container.drain else {
         let what =
             format!("the drain of container {name} was aborted or cancelled, with {left} replica(s) left");
-        return Err(Failure::local(
+        return Err(CliError::local(
             what,
             "the container accepts agents again; `quorate migration ls` shows what was tried",
         ));
@@ -214,7 +217,7 @@ async fn is_drained(
         .map(|why| format!("; {why}"))
         .unwrap_or_default();
     match drain.state {
-        DrainState::Paused => Err(Failure::local(
+        DrainState::Paused => Err(CliError::local(
             format!("container {name} has {left} replica(s) left at the deadline{obstacle}"),
             format!("drain the container again to continue, or run `quorate container undrain {name}`"),
         )),
@@ -231,7 +234,7 @@ async fn show_migrations(
     client: &Client,
     (cause, after): (MigrationCause, Revision),
     lines: &mut Lines,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let latest = patiently(async || client.migrations(&Page::default()).await)
         .await?
         .items;
@@ -248,8 +251,8 @@ async fn show_migrations(
 
 pub(in crate::cli) async fn undrain(
     Context { client, output }: &Context,
-    which: Which,
-) -> Result<(), Failure> {
+    which: DrainTargets,
+) -> Result<(), CliError> {
     let (containers, revision) = match which.one(client).await? {
         Some(name) => (
             vec![name.clone()],
@@ -258,7 +261,7 @@ pub(in crate::cli) async fn undrain(
         None => some(client.undrain_containers(&which.selection()).await?)?,
     };
     let said = json!({"containers": containers, "revision": revision});
-    output.said(&format!("{} no longer drained", counted(&containers)), &said)
+    output.print_result(&format!("{} no longer drained", counted(&containers)), &said)
 }
 
 /// `quorate cluster rebalance`.
@@ -295,7 +298,7 @@ impl Row for PlannedMove {
 pub(in crate::cli) async fn rebalance(
     Context { client, output }: &Context,
     asked: Rebalance,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     if asked.stop {
         return output.changed(
             "the rebalance was stopped; no new moves will start",
@@ -306,7 +309,7 @@ pub(in crate::cli) async fn rebalance(
     if plan.moves.is_empty() {
         let why =
             "exclusive agents move only with `rebalance = true`, and no replica moves twice in 10 minutes";
-        return output.said(
+        return output.print_result(
             &format!(
                 "the imbalance score is {:.2}, and no move would lower it; {why}",
                 plan.score
@@ -338,14 +341,14 @@ pub(in crate::cli) async fn rebalance(
         }
     }
     let (before, after) = (plan.score, plan.score_after);
-    output.said(
+    output.print_result(
         &format!("the imbalance score {goes} from {before:.2} to {after:.2}; lower means a more even load"),
         &plan,
     )
 }
 
 /// Fails if a move of a rebalance has failed, or if it has ended with fewer moves than `needed`.
-async fn check_rebalance(client: &Client, began: Revision, needed: usize) -> Result<(), Failure> {
+async fn check_rebalance(client: &Client, began: Revision, needed: usize) -> Result<(), CliError> {
     let moves = migrations_since(client, MigrationCause::Rebalance, began).await?;
     if let Some(failed) = moves
         .iter()
@@ -354,7 +357,7 @@ async fn check_rebalance(client: &Client, began: Revision, needed: usize) -> Res
         return Err(failed_move("the rebalance finished", failed));
     }
     if moves.len() < needed {
-        return Err(Failure::local(
+        return Err(CliError::local(
             format!(
                 "the rebalance ended after {} of {needed} moves: it was stopped, or disruption budgets allowed no more",
                 moves.len()

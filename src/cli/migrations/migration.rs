@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         args::listing::{Labelled, Listing},
         connection::timeouts::patiently,
         output::{Row, age, or_dash, progress::Lines, word},
@@ -24,7 +24,7 @@ pub(in crate::cli) const LOOK: Duration = Duration::from_millis(100);
 
 /// What can be done with migrations.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum MigrationCommand {
     /// List migrations, newest first
     #[command(visible_alias = "list")]
     Ls(Listing),
@@ -79,15 +79,15 @@ impl Row for MigrationView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Failure> {
+pub(in crate::cli) async fn run(context: &Context, verb: MigrationCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        Verb::Ls(listing) => {
+        MigrationCommand::Ls(listing) => {
             let fetch = async |page: &Page| client.migrations(page).await;
             listing.show(output, Labelled::Not, fetch).await
         }
-        Verb::Get { id } => output.one(&client.migration(&id).await?),
-        Verb::Cancel { id } => output.changed(
+        MigrationCommand::Get { id } => output.one(&client.migration(&id).await?),
+        MigrationCommand::Cancel { id } => output.changed(
             &format!("migration {id} was cancelled"),
             &client.cancel_migration(&id).await?,
         ),
@@ -98,7 +98,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: Verb) -> Result<(), Fai
 pub(in crate::cli) async fn migrate(
     Context { client, output }: &Context,
     asked: Migrate,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let Migrate {
         name,
         replica,
@@ -116,7 +116,7 @@ pub(in crate::cli) async fn migrate(
         .await?;
     let (id, mut lines) = (begun.id.to_string(), Lines::default());
     if no_wait {
-        return output.said(&format!("migration {id} has started"), &begun);
+        return output.print_result(&format!("migration {id} has started"), &begun);
     }
     loop {
         let now = patiently(async || client.migration(&id).await).await?;
@@ -125,14 +125,14 @@ pub(in crate::cli) async fn migrate(
                 let downtime = now
                     .downtime_millis
                     .map(|millis| format!("; downtime was {millis} ms"));
-                return output.said(
+                return output.print_result(
                     &format!("{name}/{replica} {}{}", now.reason, downtime.unwrap_or_default()),
                     &now,
                 );
             }
             MigrationStep::Undone | MigrationStep::Failed => {
                 let next = format!("`quorate agent get {name}` shows the agent's current state");
-                return Err(Failure::local(
+                return Err(CliError::local(
                     format!("{name}/{replica} was {}", now.reason),
                     next,
                 ));

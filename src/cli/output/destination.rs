@@ -7,9 +7,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::error::Failure;
+use super::error::CliError;
 use crate::{
-    model::with_causes,
+    model::error_chain,
     security::files::{self, Access},
 };
 
@@ -27,7 +27,7 @@ pub(in crate::cli) enum Destination {
 
 impl Destination {
     /// Finds out what a path leads to. Opening a named pipe waits for its reader.
-    pub(in crate::cli) fn open(path: &Path) -> Result<Self, Failure> {
+    pub(in crate::cli) fn open(path: &Path) -> Result<Self, CliError> {
         Self::resolve(path).map_err(|error| unwritable(path, &error))
     }
 
@@ -51,10 +51,10 @@ impl Destination {
     }
 
     /// Writes the whole content. A regular file is replaced atomically. `path` is the name that the user gave.
-    pub(in crate::cli) fn write(&self, path: &Path, content: &[u8], access: Access) -> Result<(), Failure> {
+    pub(in crate::cli) fn write(&self, path: &Path, content: &[u8], access: Access) -> Result<(), CliError> {
         match self {
             Self::File(target) => files::write(target, content, access)
-                .map_err(|error| Failure::local(with_causes(&error), CHECK_THE_PATH)),
+                .map_err(|error| CliError::local(error_chain(&error), CHECK_THE_PATH)),
             Self::Stream(stream) | Self::Stdout(stream) => {
                 let mut stream: &File = stream;
                 stream
@@ -67,8 +67,8 @@ impl Destination {
 
 const CHECK_THE_PATH: &str = "check the path and its permissions";
 
-fn unwritable(path: &Path, error: &io::Error) -> Failure {
-    Failure::local(
+fn unwritable(path: &Path, error: &io::Error) -> CliError {
+    CliError::local(
         format!("cannot write {}: {error}", path.display()),
         CHECK_THE_PATH,
     )

@@ -7,7 +7,7 @@ use crate::{
 
 /// A command that did not work.
 #[derive(Debug)]
-pub struct Failure {
+pub struct CliError {
     what: String,
     next: Option<String>,
     /// Which cluster was asked, where nobody named one.
@@ -23,7 +23,7 @@ pub const UNAVAILABLE: u8 = 5;
 pub const UNKNOWN: u8 = 6;
 pub const UNAUTHORIZED: u8 = 7;
 
-impl Failure {
+impl CliError {
     /// A command that can't be carried out as given.
     pub fn usage(what: impl Into<String>, next: impl Into<String>) -> Self {
         Self {
@@ -134,7 +134,7 @@ impl Failure {
     }
 }
 
-impl From<ClientError> for Failure {
+impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
         let (code, next) = match &error {
             ClientError::Setup(_) => (
@@ -236,10 +236,10 @@ mod tests {
         ] {
             assert_eq!(refused(status, code).0, expected, "{status} {code}");
         }
-        let unknown = Failure::from(ClientError::Unknown("x".into()));
+        let unknown = CliError::from(ClientError::Unknown("x".into()));
         assert_eq!(unknown.exit_code(), UNKNOWN);
         assert_eq!(
-            Failure::from(ClientError::Unavailable("x".into())).exit_code(),
+            CliError::from(ClientError::Unavailable("x".into())).exit_code(),
             UNAVAILABLE
         );
     }

@@ -21,14 +21,14 @@ use serde_json::{
 };
 
 pub use self::format::Format;
-use self::{error::Failure, format::bare};
+use self::{error::CliError, format::bare};
 use crate::{
     client::{
         ClientError, Page, originals,
         types::{Changed, Created, List, NewToken},
     },
     model::{
-        Millis,
+        Timestamp,
         text::{escaped, escaped_json, escaped_lines, escaped_text, is_plain},
     },
 };
@@ -50,20 +50,20 @@ pub struct Output {
     begun: AtomicBool,
 }
 
-fn broken(error: io::Error) -> Failure {
-    Failure::local(
+fn broken(error: io::Error) -> CliError {
+    CliError::local(
         format!("cannot write to standard output: {error}"),
         "any change that the command requested was still applied",
     )
 }
 
 /// Writes all of it; a reader that went away, as `head` does, is no failure.
-pub fn print(bytes: &[u8]) -> Result<(), Failure> {
+pub fn print(bytes: &[u8]) -> Result<(), CliError> {
     print_on(bytes).map(drop)
 }
 
 /// Writes bytes as they are, but to a terminal as a text that it does not act on.
-pub fn print_raw(bytes: &[u8]) -> Result<(), Failure> {
+pub fn print_raw(bytes: &[u8]) -> Result<(), CliError> {
     if io::stdout().is_terminal() {
         return print(escaped_text(&String::from_utf8_lossy(bytes)).as_bytes());
     }
@@ -71,22 +71,22 @@ pub fn print_raw(bytes: &[u8]) -> Result<(), Failure> {
 }
 
 /// Writes lines for people. What a terminal would act on is shown, whoever wrote it.
-pub fn print_lines(text: &str) -> Result<(), Failure> {
+pub fn print_lines(text: &str) -> Result<(), CliError> {
     print(escaped_lines(text).as_bytes())
 }
 
 /// Writes a line of JSON. What a terminal would act on is written in another way, which means the same.
-fn print_json(json: &str) -> Result<(), Failure> {
+fn print_json(json: &str) -> Result<(), CliError> {
     print_json_on(json).map(drop)
 }
 
 /// As [`print_json`], of what goes on and on; whether anybody still reads it.
-fn print_json_on(json: &str) -> Result<bool, Failure> {
+fn print_json_on(json: &str) -> Result<bool, CliError> {
     print_on(format!("{}\n", escaped_json(json)).as_bytes())
 }
 
 /// As [`print`], of what goes on and on; whether anybody still reads it.
-pub fn print_on(bytes: &[u8]) -> Result<bool, Failure> {
+pub fn print_on(bytes: &[u8]) -> Result<bool, CliError> {
     let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
@@ -152,16 +152,16 @@ impl Output {
     }
 
     /// A value as data. An answer is shown as the manager sent it.
-    pub fn value<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
+    pub fn value<T: Serialize>(&self, value: &T) -> Result<(), CliError> {
         match as_sent::both(value) {
             Some((_, sent)) => self.data(&sent),
             None => self.data(value),
         }
     }
 
-    fn data<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
+    fn data<T: Serialize>(&self, value: &T) -> Result<(), CliError> {
         let unwritable =
-            |error: String| Failure::local(format!("cannot format the response: {error}"), "try `-o json`");
+            |error: String| CliError::local(format!("cannot format the response: {error}"), "try `-o json`");
         match self.format {
             Format::JsonLines | Format::JsonPath(_) | Format::Name => {
                 return self.line(&json!(value)).map(drop);
@@ -186,7 +186,7 @@ impl Output {
     }
 
     /// One of many values that follow each other, for programs that read line by line; whether anybody still reads.
-    pub fn line(&self, value: &Value) -> Result<bool, Failure> {
+    pub fn line(&self, value: &Value) -> Result<bool, CliError> {
         match &self.format {
             Format::JsonPath(template) if io::stdout().is_terminal() => {
                 print_on(escaped_text(&template.fill(value)).as_bytes())
@@ -208,7 +208,7 @@ impl Output {
         name: &str,
         raw: &RawValue,
         one_line: bool,
-    ) -> Option<Result<bool, Failure>> {
+    ) -> Option<Result<bool, CliError>> {
         if !matches!(self.format, Format::Json | Format::JsonLines) || object.get(name).is_none() {
             return None;
         }
@@ -225,7 +225,7 @@ impl Output {
     }
 
     /// Objects as a table or by their names, or `whole` as data.
-    pub fn rows<R: Row, T: Serialize>(&self, rows: &[R], whole: &T) -> Result<(), Failure> {
+    pub fn rows<R: Row, T: Serialize>(&self, rows: &[R], whole: &T) -> Result<(), CliError> {
         if self.is_names() {
             let names: Vec<_> = rows
                 .iter()
@@ -245,7 +245,7 @@ impl Output {
         head: &[&str],
         mut rows: Vec<Vec<String>>,
         answer: Option<(Value, Value)>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         if let Some((typed, sent)) = answer {
             as_sent::correct_table(head, &mut rows, &typed, &sent);
         }
@@ -258,7 +258,7 @@ impl Output {
     }
 
     /// A list.
-    pub fn list<R: Row + Serialize>(&self, list: &List<R>) -> Result<(), Failure> {
+    pub fn list<R: Row + Serialize>(&self, list: &List<R>) -> Result<(), CliError> {
         if matches!(self.format, Format::JsonLines) {
             return list.items.iter().try_for_each(|item| self.value(item));
         }
@@ -270,12 +270,12 @@ impl Output {
     }
 
     /// One object.
-    pub fn one<R: Row + Serialize>(&self, object: &R) -> Result<(), Failure> {
+    pub fn one<R: Row + Serialize>(&self, object: &R) -> Result<(), CliError> {
         self.rows(std::slice::from_ref(object), object)
     }
 
     /// A sentence for people, or `value` as data.
-    pub fn said<T: Serialize>(&self, sentence: &str, value: &T) -> Result<(), Failure> {
+    pub fn print_result<T: Serialize>(&self, sentence: &str, value: &T) -> Result<(), CliError> {
         if self.is_table() {
             print_lines(&format!("{sentence}\n"))
         } else {
@@ -284,20 +284,20 @@ impl Output {
     }
 
     /// A new object.
-    pub fn created(&self, kind: &str, created: &Created) -> Result<(), Failure> {
-        self.said(
+    pub fn created(&self, kind: &str, created: &Created) -> Result<(), CliError> {
+        self.print_result(
             &format!("{kind} {} was created with id {}", created.name, created.id),
             created,
         )
     }
 
     /// A change.
-    pub fn changed(&self, sentence: &str, changed: &Changed) -> Result<(), Failure> {
-        self.said(&format!("{sentence} (revision {})", changed.revision), changed)
+    pub fn changed(&self, sentence: &str, changed: &Changed) -> Result<(), CliError> {
+        self.print_result(&format!("{sentence} (revision {})", changed.revision), changed)
     }
 
     /// A new token; for people, its text alone on standard output, so that it can go into a file.
-    pub fn new_token(&self, token: &NewToken) -> Result<(), Failure> {
+    pub fn new_token(&self, token: &NewToken) -> Result<(), CliError> {
         if self.is_table() {
             eprintln!("{} is shown only once; store it in a safe place", token.id);
         }
@@ -305,7 +305,7 @@ impl Output {
             // It would be lost otherwise.
             return print_lines(&format!("{}\n", token.token));
         }
-        self.said(&token.token, token)
+        self.print_result(&token.token, token)
     }
 }
 
@@ -368,17 +368,17 @@ fn span(seconds: u64) -> String {
     }
 }
 
-fn now() -> Millis {
+fn now() -> Timestamp {
     SystemTime::now().into()
 }
 
 /// How long ago a moment was.
-pub fn age(then: Millis) -> String {
+pub fn age(then: Timestamp) -> String {
     span(now().since(then).as_secs())
 }
 
 /// A moment in UTC, as RFC 3339 has it.
-pub fn moment(at: Millis) -> String {
+pub fn moment(at: Timestamp) -> String {
     let time = i64::try_from(at.0)
         .ok()
         .and_then(chrono::DateTime::from_timestamp_millis);
@@ -386,12 +386,12 @@ pub fn moment(at: Millis) -> String {
 }
 
 /// The moment so long ago.
-pub fn ago(span: Duration) -> Millis {
+pub fn ago(span: Duration) -> Timestamp {
     now().before(span)
 }
 
 /// When something ends.
-pub fn end(end: Option<Millis>) -> String {
+pub fn end(end: Option<Timestamp>) -> String {
     match end {
         None => "never".to_owned(),
         Some(end) if end <= now() => "expired".to_owned(),

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use crate::{
-    cli::{Failure, interrupt},
+    cli::{CliError, interrupt},
     client::{Client, ExecReceiver, ExecTarget},
     model::{ExecInput, ExecOutput, ProcessSignal, TerminalSize, text::escaped_text},
 };
@@ -42,7 +42,7 @@ pub struct ExecArgs {
 
 impl ExecArgs {
     /// Ends with the command's exit code.
-    pub async fn run(&self, client: &Client, target: ExecTarget<'_>) -> Result<(), Failure> {
+    pub async fn run(&self, client: &Client, target: ExecTarget<'_>) -> Result<(), CliError> {
         let (mut sender, receiver) = client
             .exec(target, self.command.clone(), self.tty.then(size))
             .await?;
@@ -67,30 +67,30 @@ impl ExecArgs {
         tokio::select! {
             ended = self.show(receiver) => ended,
             ended = sent => ended,
-            Ok(error) = unreadable => Err(Failure::local(
+            Ok(error) = unreadable => Err(CliError::local(
                 format!("cannot read standard input: {error}"),
                 "the command has not received all of its input; check what it has done",
             )),
-            Ok(code) = pass_signals(&inputs) => Failure::exit(code),
+            Ok(code) = pass_signals(&inputs) => CliError::exit(code),
         }
     }
 
-    async fn show(&self, mut receiver: ExecReceiver) -> Result<(), Failure> {
+    async fn show(&self, mut receiver: ExecReceiver) -> Result<(), CliError> {
         loop {
             let written = match receiver.next().await? {
                 ExecOutput::Stdout(bytes) => self.write(io::stdout(), &bytes),
                 ExecOutput::Stderr(bytes) => self.write(io::stderr(), &bytes),
                 ExecOutput::Alive => Ok(()),
-                ExecOutput::Exit(code) => return Failure::exit(code),
+                ExecOutput::Exit(code) => return CliError::exit(code),
                 ExecOutput::Error(why) => {
-                    return Err(Failure::local(
+                    return Err(CliError::local(
                         why,
                         "check the command, and that the container is ready",
                     ));
                 }
             };
             if written.is_err() {
-                return Failure::exit(interrupt::exit_code(SignalKind::pipe()));
+                return CliError::exit(interrupt::exit_code(SignalKind::pipe()));
             }
         }
     }

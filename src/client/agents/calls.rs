@@ -11,7 +11,7 @@ use crate::{
         request::{lenient::decode, send::Outgoing},
         resources::at,
         types::{
-            AgentView, Changed, Created, DryRun, Explained, GenerationView, List, RollbackRequest,
+            AgentView, Changed, Created, DryRun, GenerationView, List, PlacementExplanation, RollbackRequest,
             ScaleRequest, SecretView,
         },
     },
@@ -114,7 +114,11 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`].
-    pub async fn explain_agent(&self, name: &str, page: &Page) -> Result<List<Explained>, ClientError> {
+    pub async fn explain_agent(
+        &self,
+        name: &str,
+        page: &Page,
+    ) -> Result<List<PlacementExplanation>, ClientError> {
         let request = Outgoing::read(format!("{}/explain", at("agents", name)));
         self.json(page.on(request)).await
     }

@@ -6,7 +6,7 @@ use crate::client::{
     Client, ClientError, Condition,
     request::send::Outgoing,
     resources::at,
-    types::{ApproveRequest, Approved, Changed, DiscoveryView, ScanAsked, ScanRequest},
+    types::{ApproveRequest, Approved, Changed, DiscoveryView, ScanRequest, StartScanResponse},
 };
 
 impl Client {
@@ -22,7 +22,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`]; `invalid_field` when it is too much.
-    pub async fn scan(&self, asked: &ScanRequest) -> Result<ScanAsked, ClientError> {
+    pub async fn scan(&self, asked: &ScanRequest) -> Result<StartScanResponse, ClientError> {
         self.json(Outgoing::write(Method::POST, "/api/v1/discovery/scan").json(asked)?)
             .await
     }

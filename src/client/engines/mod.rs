@@ -2,3 +2,4 @@
 
 mod discovery;
 mod networks;
+mod registry;

@@ -14,7 +14,7 @@ const LEAST: Duration = Duration::from_millis(250);
 
 /// What is known of one manager.
 #[derive(Clone, Default)]
-struct Asked {
+struct EndpointStatus {
     /// How long its last attempt took.
     took: Option<Duration>,
     /// Why that attempt had no answer of a manager.
@@ -25,7 +25,7 @@ struct Asked {
 pub(in crate::client) struct Attempts {
     limits: Limits,
     deadline: Instant,
-    managers: Vec<Asked>,
+    managers: Vec<EndpointStatus>,
     /// The most telling refusal.
     refusal: Option<Box<Problem>>,
     /// Why the request may have been taken.
@@ -48,7 +48,7 @@ impl Attempts {
         Self {
             limits,
             deadline: Instant::now() + limits.total,
-            managers: vec![Asked::default(); managers],
+            managers: vec![EndpointStatus::default(); managers],
             refusal: None,
             unsure: None,
             strange: None,
@@ -92,7 +92,7 @@ impl Attempts {
             ClientError::Unavailable(why) => silence = Some(why),
             strange => self.strange = Some(strange),
         }
-        self.managers[manager] = Asked {
+        self.managers[manager] = EndpointStatus {
             took: Some(took),
             silence,
         };

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{attempts::Attempts, lenient::decode};
 use crate::{
     client::{Answer, Client, ClientError, Problem},
-    model::with_causes,
+    model::error_chain,
 };
 
 /// The largest problem that is read: one may show a config of 256 KiB, escaped at worst sixfold.
@@ -319,7 +319,7 @@ pub(in crate::client) async fn refused(mut response: Response) -> ClientError {
 
 /// The causes of an error, which say what really happened; its own words name the address only.
 pub(in crate::client) fn chain(error: &reqwest::Error) -> String {
-    let causes = error.source().map_or_else(|| error.to_string(), with_causes);
+    let causes = error.source().map_or_else(|| error.to_string(), error_chain);
     let no_http = || is_no_http(error).then_some(NO_HTTP);
     match tls_error(error).and_then(meaning).or_else(no_http) {
         Some(meaning) => format!("{meaning} ({causes})"),

@@ -12,7 +12,7 @@ pub enum Principal {
     /// A manager by itself: it founds the cluster, or carries out a change of the managers.
     Manager,
     /// A loop of the leader.
-    Loop(Loop),
+    Loop(ControllerKind),
     /// Whoever holds an API token.
     Token {
         /// The token's id.
@@ -47,7 +47,7 @@ impl Principal {
 
 /// What the leader does by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Loop {
+pub enum ControllerKind {
     /// Places replicas.
     Schedule,
     /// Judges containers by their heartbeats.
@@ -91,7 +91,7 @@ impl fmt::Display for Principal {
     }
 }
 
-impl fmt::Display for Loop {
+impl fmt::Display for ControllerKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Schedule => "schedule",
@@ -127,7 +127,7 @@ mod tests {
             format!("token `ops` ({}) from 10.0.0.7", TokenId(7))
         );
         assert_eq!(
-            Principal::Loop(Loop::Scan).to_string(),
+            Principal::Loop(ControllerKind::Scan).to_string(),
             "the leader's `scan` controller"
         );
         // Every entry carries one.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::{command::Condition, model::Name};
+use crate::{command::Precondition, model::Name};
 
 /// A change of a config.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -18,13 +18,13 @@ pub enum ConfigCommand {
         /// The value.
         value: Bytes,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// Deletes a config.
     Delete {
         /// Which.
         name: Name,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
 }

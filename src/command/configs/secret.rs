@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    command::Condition,
+    command::Precondition,
     model::{Name, Revision, Sealed},
 };
 
@@ -17,14 +17,14 @@ pub enum SecretCommand {
         /// Its value.
         sealed: Sealed,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// Deletes a secret that no agent names.
     Delete {
         /// Which secret.
         name: Name,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// Keeps the same value under another key.
     Reseal {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Finding, Met, ScanCount, ScanId, ScanPlan, ScanState};
+use crate::model::{DiscoveredRunner, Finding, ScanCount, ScanId, ScanPlan, ScanState};
 
 /// A change of the scans.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub enum DiscoveryCommand {
         /// How far it is in all.
         count: ScanCount,
         /// Runners without a token.
-        met: Vec<Met>,
+        met: Vec<DiscoveredRunner>,
         /// What else is there.
         findings: Vec<Finding>,
     },

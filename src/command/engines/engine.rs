@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    command::Condition,
+    command::Precondition,
     model::{EngineId, EngineState, EngineUrl, ManagerId, Name},
 };
 
@@ -24,7 +24,7 @@ pub enum EngineCommand {
         /// Which.
         id: EngineId,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// What the watcher found.
     SetState {

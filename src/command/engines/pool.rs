@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    command::Condition,
+    command::Precondition,
     model::{EngineId, PoolId, PoolSpec},
 };
 
@@ -26,14 +26,14 @@ pub enum PoolCommand {
         /// The spec.
         spec: Arc<PoolSpec>,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// Has a pool remove its containers, and be forgotten then.
     Delete {
         /// Which pool.
         id: PoolId,
         /// What must hold before.
-        condition: Condition,
+        condition: Precondition,
     },
     /// What the leader has decided or found.
     Step {

@@ -14,10 +14,10 @@ use crate::{
         core::Core,
         error::{MembershipError, ProposeError},
         handle::Consensus,
-        replication::requests::{Join, Probe, Probed},
+        replication::requests::{Join, Probe, ProbeResponse},
     },
     model::{ManagerId, Member, PeerInfo, ShutOut},
-    peers::Lane,
+    peers::ConnectionKind,
 };
 
 /// How often a manager without a cluster asks the others.
@@ -141,13 +141,13 @@ async fn blank_members(
 
 /// Asks the manager at an address what it knows, whichever manager that is by now; returns its
 /// incarnation too.
-async fn probe(core: &Core, id: ManagerId, info: &PeerInfo) -> io::Result<(u64, Probed)> {
+async fn probe(core: &Core, id: ManagerId, info: &PeerInfo) -> io::Result<(u64, ProbeResponse)> {
     let incarnation = core.peers.incarnation_at(id, info).await?;
     let member = Member {
         info: info.clone(),
         incarnation,
     };
-    let link = core.peers.link(Lane::JOIN, id, member);
+    let link = core.peers.link(ConnectionKind::JOIN, id, member);
     let probed = link.ask(&Probe, Duration::from_secs(1)).await;
     probed
         .map(|probed| (incarnation, probed))
@@ -155,7 +155,7 @@ async fn probe(core: &Core, id: ManagerId, info: &PeerInfo) -> io::Result<(u64, 
 }
 
 /// As [`probe`]. Who does not let this one in says by that what it knows of it.
-async fn ask_standing(core: &Core, id: ManagerId, info: &PeerInfo) -> io::Result<(u64, Probed)> {
+async fn ask_standing(core: &Core, id: ManagerId, info: &PeerInfo) -> io::Result<(u64, ProbeResponse)> {
     let error = match probe(core, id, info).await {
         Ok(answer) => return Ok(answer),
         Err(error) => error,
@@ -170,7 +170,7 @@ async fn ask_standing(core: &Core, id: ManagerId, info: &PeerInfo) -> io::Result
     // Its own incarnation matters of those alone that have no cluster.
     Ok((
         0,
-        Probed {
+        ProbeResponse {
             id,
             initialized,
             knows,
@@ -212,7 +212,7 @@ async fn join(core: &Core, peers: Vec<(ManagerId, PeerInfo)>, info: PeerInfo) ->
                 info: info.clone(),
                 incarnation,
             };
-            let link = core.peers.link(Lane::JOIN, *id, theirs);
+            let link = core.peers.link(ConnectionKind::JOIN, *id, theirs);
             let member = member.clone();
             match link.ask(&Join { member }, Duration::from_secs(10)).await {
                 Ok(Ok(())) => info!(manager = me.id, "this manager has joined the cluster"),
@@ -300,8 +300,8 @@ async fn watch_removal(core: Arc<Core>, fatal: Fatal) {
         for (other, info) in &others {
             match ask_standing(&core, *other, info).await {
                 Ok((_, probe)) if !probe.initialized => {}
-                Ok((_, Probed { knows: None, .. })) => removed += 1,
-                Ok((_, Probed { knows, .. })) if knows != Some(core.me.incarnation) => replaced += 1,
+                Ok((_, ProbeResponse { knows: None, .. })) => removed += 1,
+                Ok((_, ProbeResponse { knows, .. })) if knows != Some(core.me.incarnation) => replaced += 1,
                 _ => {}
             }
         }

@@ -23,8 +23,8 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::{
-    consensus::{core::Core, replication::requests::AskClock},
-    model::{ManagerId, Millis},
+    consensus::{core::Core, replication::requests::ClockRequest},
+    model::{ManagerId, Timestamp},
     peers::Members,
 };
 
@@ -45,7 +45,7 @@ const FAR_OFF: u64 = 60_000;
 
 /// A manager's wall clock.
 #[derive(Clone)]
-pub struct Clock(Arc<dyn Fn() -> Millis + Send + Sync>);
+pub struct Clock(Arc<dyn Fn() -> Timestamp + Send + Sync>);
 
 impl fmt::Debug for Clock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -60,30 +60,30 @@ impl Clock {
     }
 
     /// One that shows `wall` now.
-    pub fn starting_at(wall: Millis) -> Self {
+    pub fn starting_at(wall: Timestamp) -> Self {
         let began = Instant::now();
         Self(Arc::new(move || wall.after(began.elapsed())))
     }
 
-    pub(in crate::consensus) fn now(&self) -> Millis {
+    pub(in crate::consensus) fn now(&self) -> Timestamp {
         (self.0)()
     }
 }
 
 /// A time that the monotonic clock carries on.
 #[derive(Debug, Clone, Copy)]
-struct Carried {
-    time: Millis,
+struct ExtrapolatedTime {
+    time: Timestamp,
     since: Instant,
 }
 
-impl Carried {
-    fn from(time: Millis) -> Self {
+impl ExtrapolatedTime {
+    fn from(time: Timestamp) -> Self {
         let since = Instant::now();
         Self { time, since }
     }
 
-    fn now(self) -> Millis {
+    fn now(self) -> Timestamp {
         self.time.after(self.since.elapsed())
     }
 }
@@ -98,13 +98,13 @@ pub(in crate::consensus) struct Clocks {
 #[derive(Debug, Default)]
 struct ClockComparison {
     /// What most managers' clocks said when they were last compared.
-    agreed: Option<Carried>,
+    agreed: Option<ExtrapolatedTime>,
     /// How many milliseconds each clock was ahead of that.
     ahead: BTreeMap<ManagerId, i64>,
     /// Whether most voters' clocks are near each other: only then is it known who is wrong.
     most_are_near: bool,
     /// Log time as it was when this manager began to lead, and in which term that was.
-    led: Option<(u64, Carried)>,
+    led: Option<(u64, ExtrapolatedTime)>,
 }
 
 impl Clocks {
@@ -116,7 +116,7 @@ impl Clocks {
     }
 
     /// This manager's wall clock.
-    pub fn own(&self) -> Millis {
+    pub fn own(&self) -> Timestamp {
         self.own.now()
     }
 
@@ -152,22 +152,24 @@ impl Clocks {
         let near = known.iter().filter(|one| !is_far(**one - middle)).count();
         let own = self.own.now().0;
         let mut seen = self.seen();
-        seen.agreed = Some(Carried::from(Millis(own.saturating_add_signed(middle))));
+        seen.agreed = Some(ExtrapolatedTime::from(Timestamp(
+            own.saturating_add_signed(middle),
+        )));
         seen.ahead = ahead;
         seen.most_are_near = near * 2 > voters.len();
     }
 
     /// Log time for the leader of `term`; `reached` is how far it has come by what is applied here.
-    fn log_time(&self, term: u64, reached: Millis) -> Millis {
+    fn log_time(&self, term: u64, reached: Timestamp) -> Timestamp {
         let mut seen = self.seen();
         let led = seen.led.filter(|(led, _)| *led == term).map(|(_, since)| since);
         // A new leader may still apply entries of the one before, and with them a later time. A new cluster has no time yet.
-        let reached = (reached > Millis::default()).then(|| Carried::from(reached));
+        let reached = (reached > Timestamp::default()).then(|| ExtrapolatedTime::from(reached));
         // It goes on from wherever it was moved to: most clocks may be earlier ones at the next comparison. Of equal times
         // the last one is taken, or each entry would drop the part of a millisecond that has passed.
         let times = [seen.agreed, reached, led].into_iter().flatten();
         let latest = times.max_by_key(|time| time.now());
-        let carried = latest.unwrap_or_else(|| Carried::from(self.own.now()));
+        let carried = latest.unwrap_or_else(|| ExtrapolatedTime::from(self.own.now()));
         seen.led = Some((term, carried));
         carried.now()
     }
@@ -184,7 +186,7 @@ fn is_far(ahead: i64) -> bool {
 
 impl Core {
     /// What this leader's next proposals are stamped with.
-    pub(in crate::consensus) async fn log_time(&self) -> Millis {
+    pub(in crate::consensus) async fn log_time(&self) -> Timestamp {
         planted!(LogTimeGoesBack => return self.clocks.own(););
         if !self.clocks.is_known() {
             self.compare_clocks().await;
@@ -199,7 +201,7 @@ impl Core {
     async fn compare_clocks(&self) {
         let asked = self.others().into_iter().map(async |(id, member)| {
             let (mine, began) = (self.clocks.own(), Instant::now());
-            let answer = self.peers.control(id, &member).ask(&AskClock, ANSWER).await;
+            let answer = self.peers.control(id, &member).ask(&ClockRequest, ANSWER).await;
             let mine = mine.after(began.elapsed() / 2);
             // Times are far below 2^63.
             answer
@@ -244,7 +246,7 @@ mod tests {
     use super::*;
 
     const YEAR: i64 = 365 * 24 * 3_600_000;
-    const NOW: Millis = Millis(1_700_000_000_000);
+    const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
     /// Clocks as manager 1 sees them, of three voters.
     fn clocks(ahead: &[(ManagerId, i64)]) -> Clocks {
@@ -256,8 +258,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_leader_whose_clock_is_a_year_ahead_does_not_take_the_log_there() {
         let clocks = clocks(&[(1, 0), (2, -YEAR), (3, 40 - YEAR)]);
-        let true_time = Millis(NOW.0 - YEAR.unsigned_abs());
-        let reached = Millis(true_time.0 - 1_000);
+        let true_time = Timestamp(NOW.0 - YEAR.unsigned_abs());
+        let reached = Timestamp(true_time.0 - 1_000);
         assert_eq!(clocks.log_time(7, reached).0, true_time.0 + 40);
         assert!(clocks.is_far_off(1) && !clocks.is_far_off(2));
         // However many entries there are, it goes as fast as the monotonic clock.
@@ -271,9 +273,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn log_time_catches_up_after_all_managers_were_off_and_never_stands_still() {
         let clocks = clocks(&[(1, 0), (2, 10), (3, -10)]);
-        let days_ago = Millis(NOW.0 - 3 * 24 * 3_600_000);
+        let days_ago = Timestamp(NOW.0 - 3 * 24 * 3_600_000);
         assert_eq!(clocks.log_time(1, days_ago), NOW);
-        let ahead = Millis(NOW.0 + 60_000);
+        let ahead = Timestamp(NOW.0 + 60_000);
         assert_eq!(clocks.log_time(2, ahead), ahead);
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(clocks.log_time(2, ahead).0, ahead.0 + 1_000);
@@ -293,7 +295,7 @@ mod tests {
     async fn log_time_goes_on_from_entries_that_a_new_leader_applies_late() {
         let clocks = clocks(&[(1, 0), (2, 0), (3, 0)]);
         assert_eq!(clocks.log_time(2, NOW), NOW);
-        let late = Millis(NOW.0 + 560_000);
+        let late = Timestamp(NOW.0 + 560_000);
         let mut reached = late;
         for _ in 0..=2_000 {
             reached = reached.max(clocks.log_time(2, reached));
@@ -305,7 +307,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn of_two_clocks_that_disagree_the_earlier_one_counts_and_nobody_is_blamed() {
         let clocks = clocks(&[(1, 0), (2, YEAR)]);
-        assert_eq!(clocks.log_time(1, Millis(1)), NOW);
+        assert_eq!(clocks.log_time(1, Timestamp(1)), NOW);
         assert_eq!(clocks.ahead(2), Some(YEAR));
         assert!(!clocks.is_far_off(1) && !clocks.is_far_off(2));
     }
@@ -313,15 +315,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_new_cluster_begins_with_the_time_of_most() {
         let clocks = clocks(&[(1, 0), (2, -YEAR), (3, -YEAR)]);
-        let most = Millis(NOW.0 - YEAR.unsigned_abs());
-        assert_eq!(clocks.log_time(1, Millis::default()), most);
+        let most = Timestamp(NOW.0 - YEAR.unsigned_abs());
+        assert_eq!(clocks.log_time(1, Timestamp::default()), most);
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_clock_of_three_says_nothing() {
         let clocks = clocks(&[(1, 0)]);
         assert!(!clocks.is_known());
-        let reached = Millis(5);
+        let reached = Timestamp(5);
         assert_eq!(clocks.log_time(1, reached), reached);
     }
 }

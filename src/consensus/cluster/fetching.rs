@@ -5,20 +5,20 @@ use crate::{
     consensus::{
         core::{Core, ROUND},
         error::MembershipError,
-        replication::requests::AskFetching,
+        replication::requests::FetchStatusRequest,
     },
     model::ManagerId,
-    peers::{AskError, Lane},
+    peers::{ConnectionKind, RequestError},
     state::State,
 };
 
 impl Core {
-    async fn is_fetching(&self, state: &State, id: ManagerId) -> Result<bool, AskError> {
+    async fn is_fetching(&self, state: &State, id: ManagerId) -> Result<bool, RequestError> {
         if id == self.me.id || state.blobs().next().is_none() {
             return Ok(false);
         }
         self.peers
-            .ask_on(Lane::BLOB_PARTS, id, &AskFetching, ROUND * 4)
+            .ask_on(ConnectionKind::BLOB_PARTS, id, &FetchStatusRequest, ROUND * 4)
             .await
     }
 

@@ -29,7 +29,7 @@ use crate::{
         types::TypeConfig,
     },
     model::{ManagerId, Member},
-    peers::{AskError, Members, Standing},
+    peers::{Members, MembershipStatus, RequestError},
     state::State,
     task::spawn_boxed,
 };
@@ -67,12 +67,13 @@ async fn route(core: &Core, request: MembershipRequest) -> Result<(), Membership
                 match links.questions.ask(&question, CHANGE + DEADLINE).await {
                     Ok(Err(MembershipError::NotTaken(_))) if Instant::now() < deadline => {}
                     Ok(result) => return result,
-                    Err(AskError::Refused(_) | AskError::NotSent(_)) if Instant::now() < deadline => {}
+                    Err(RequestError::Refused(_) | RequestError::NotSent(_)) if Instant::now() < deadline => {
+                    }
                     // It was refused before anything was done, or never left.
-                    Err(AskError::Refused(why) | AskError::NotSent(why)) => {
+                    Err(RequestError::Refused(why) | RequestError::NotSent(why)) => {
                         return Err(MembershipError::NotTaken(why));
                     }
-                    Err(error @ AskError::Lost(_)) => {
+                    Err(error @ RequestError::Lost(_)) => {
                         return Err(MembershipError::Unconfirmed(error.to_string()));
                     }
                 }
@@ -214,7 +215,7 @@ impl Core {
         let state = self.confirmed_state().await?;
         if self.members().1.contains(&id) {
             return match self.standing(id) {
-                Standing::Member { incarnation } if incarnation == member.incarnation => Ok(()),
+                MembershipStatus::Member { incarnation } if incarnation == member.incarnation => Ok(()),
                 _ => Err(MembershipError::Invalid(format!(
                     "manager {id} is already a member, with a different data directory"
                 ))),
@@ -398,7 +399,7 @@ impl Core {
         }
         // A learner was allowed to join before it became one; a removal takes that back first.
         let state = self.confirmed_state().await?;
-        let retired = |id: &ManagerId| matches!(self.standing(*id), Standing::Member { incarnation } if !state.may_join(*id, incarnation));
+        let retired = |id: &ManagerId| matches!(self.standing(*id), MembershipStatus::Member { incarnation } if !state.may_join(*id, incarnation));
         if let Some(id) = learners.clone().find(retired) {
             info!(manager = id, "completing the interrupted removal of a manager");
             return self.forget(id).await;

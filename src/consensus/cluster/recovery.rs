@@ -25,7 +25,7 @@ use crate::{
 /// The state after the last entry that a manager has. Entries that it does not know to be committed count: they may have been
 /// acknowledged.
 #[derive(Debug)]
-pub struct Remains {
+pub struct RecoveredState {
     /// The state.
     pub state: State,
     /// The managers of the lost cluster.
@@ -35,7 +35,7 @@ pub struct Remains {
     files: SnapshotFiles,
 }
 
-impl Remains {
+impl RecoveredState {
     /// Reads the latest snapshot and the log behind it. Blocks.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use crate::{
     consensus::{
         core::{Core, Route},
         handle::{Leadership, ManagerStatus, Status},
-        replication::requests::AskStatus,
+        replication::requests::StatusRequest,
         types::{Raft, TypeConfig},
     },
     model::{ManagerId, Revision, Versions},
@@ -175,7 +175,7 @@ async fn with_leaders_view(core: &Core, mut status: Status) -> Status {
     };
     if let Ok(view) = links
         .questions
-        .ask(&AskStatus(core.rooms.own()), REFRESH / 2)
+        .ask(&StatusRequest(core.rooms.own()), REFRESH / 2)
         .await
     {
         for (id, manager) in &mut status.managers {

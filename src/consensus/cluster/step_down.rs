@@ -21,7 +21,7 @@ use crate::{
     consensus::{
         core::{Core, Route},
         error::MembershipError,
-        storage::pressure::Room,
+        storage::pressure::ResourcePressure,
     },
     model::ManagerId,
 };
@@ -39,9 +39,9 @@ struct Faults {
 }
 
 impl Faults {
-    fn of(room: &Room, is_behind: bool, is_far_off: bool) -> Self {
+    fn of(room: &ResourcePressure, is_behind: bool, is_far_off: bool) -> Self {
         Self {
-            is_full: matches!(room, Room::None(_)),
+            is_full: matches!(room, ResourcePressure::None(_)),
             is_behind,
             is_far_off,
             is_short: room.is_short(),
@@ -141,9 +141,9 @@ mod tests {
     #[test]
     fn of_two_managers_that_should_not_lead_only_one_hands_over() {
         let (ample, low, none) = (
-            Room::Ample,
-            Room::Low("30 MiB".into()),
-            Room::None("1 MiB".into()),
+            ResourcePressure::Ample,
+            ResourcePressure::Low("30 MiB".into()),
+            ResourcePressure::None("1 MiB".into()),
         );
         let short = Faults::of(&low, false, false);
         let wrong_clock = Faults::of(&ample, false, true);

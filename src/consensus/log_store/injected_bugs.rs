@@ -1,4 +1,4 @@
-//! What a planted bug of the log does; see [`planted`](crate::planted).
+//! What a planted bug of the log does; see [`crate::injected_bugs`].
 
 use super::{row, writer::Writer};
 use openraft::RaftTypeConfig;

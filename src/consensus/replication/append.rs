@@ -26,7 +26,7 @@ use crate::{
         types::{LogId, TypeConfig},
     },
     model::{ManagerId, Member},
-    peers::{BoxedStream, Channel, Lane, Peers, io_error},
+    peers::{BoxedStream, Channel, ConnectionKind, Peers, io_error},
     task::spawn_boxed,
     wire::{FramedReader, FramedWriter},
 };
@@ -97,7 +97,7 @@ impl AppendLane {
             Some(idle) => idle,
             None => self
                 .peers
-                .connect(Lane::APPEND, self.target, &self.member)
+                .connect(ConnectionKind::APPEND, self.target, &self.member)
                 .await?
                 .into(),
         };

@@ -1,11 +1,11 @@
-//! What planted bugs of the proposer do; see [`planted`](crate::planted).
+//! What planted bugs of the proposer do; see [`crate::injected_bugs`].
 
 use std::sync::Arc;
 
 use openraft::{async_runtime::watch::WatchReceiver, raft::WriteOption};
 use tokio::sync::Mutex;
 
-use super::proposer::Offered;
+use super::proposer::ForwardResult;
 use crate::{
     command::Proposal,
     consensus::core::{Core, Route},
@@ -22,8 +22,8 @@ pub(in crate::consensus) fn without_keys(mut proposals: Vec<Proposal>) -> Vec<Pr
 }
 
 /// Appends proposals and answers what they will come to, if all goes well.
-pub(super) async fn answered_early(core: &Core, mut proposals: Vec<Proposal>) -> Vec<Offered> {
-    let refused = |count| (0..count).map(|_| Offered::NotTaken).collect();
+pub(super) async fn answered_early(core: &Core, mut proposals: Vec<Proposal>) -> Vec<ForwardResult> {
+    let refused = |count| (0..count).map(|_| ForwardResult::NotTaken).collect();
     if !matches!(core.route(), Route::Here) {
         return refused(proposals.len());
     }
@@ -44,7 +44,7 @@ pub(super) async fn answered_early(core: &Core, mut proposals: Vec<Proposal>) ->
     let count = proposals.len();
     let replies: Vec<_> = (first..)
         .zip(&proposals)
-        .map(|(revision, proposal)| Offered::Answered(state.apply(revision, term, proposal)))
+        .map(|(revision, proposal)| ForwardResult::Answered(state.apply(revision, term, proposal)))
         .collect();
     if core
         .raft

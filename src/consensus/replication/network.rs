@@ -23,7 +23,7 @@ use openraft::{
 
 use super::{
     append::AppendLane,
-    requests::{AskPreVote, AskVote, Heartbeat, Transfer},
+    requests::{Heartbeat, PreVoteRpc, Transfer, VoteRpc},
     rpc::HeartbeatResponse,
     snapshot_lane::{self, STEP},
     terms::Terms,
@@ -34,7 +34,7 @@ use crate::{
         types::{Snapshot, TypeConfig, Vote},
     },
     model::{ManagerId, Member},
-    peers::{AskError, Link, Peers, Question},
+    peers::{Link, PeerRequest, Peers, RequestError},
 };
 
 /// Votes wait for a durable write on the other side; heartbeats' limit is shorter than that.
@@ -106,23 +106,25 @@ pub(in crate::consensus) struct Peer {
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
 impl Peer {
-    async fn ask<Q: Question>(&self, action: RPCTypes, question: Q, limit: Duration) -> Rpc<Q::Answer> {
+    async fn ask<Q: PeerRequest>(&self, action: RPCTypes, question: Q, limit: Duration) -> Rpc<Q::Answer> {
         let answer = self.control.ask(&question, limit).await;
         answer.map_err(|error| self.failed(action, limit, error))
     }
 
-    fn failed(&self, action: RPCTypes, limit: Duration, error: AskError) -> RPCError<TypeConfig> {
+    fn failed(&self, action: RPCTypes, limit: Duration, error: RequestError) -> RPCError<TypeConfig> {
         // The log counts these lines when they repeat. An answer that is late now and then is no news.
         let (manager, at) = (self.target, &self.member.info.peer);
         match &error {
-            AskError::NotSent(_) => tracing::warn!(manager, %at, %error, "a manager is unreachable"),
-            AskError::Refused(_) => tracing::warn!(manager, %at, %error, "a manager rejected a Raft request"),
-            AskError::Lost(_) => {}
+            RequestError::NotSent(_) => tracing::warn!(manager, %at, %error, "a manager is unreachable"),
+            RequestError::Refused(_) => {
+                tracing::warn!(manager, %at, %error, "a manager rejected a Raft request")
+            }
+            RequestError::Lost(_) => {}
         }
         match error {
-            AskError::Refused(why) => NetworkError::from_string(why).into(),
-            AskError::NotSent(_) => Unreachable::new(&error).into(),
-            AskError::Lost(_) => Timeout {
+            RequestError::Refused(why) => NetworkError::from_string(why).into(),
+            RequestError::NotSent(_) => Unreachable::new(&error).into(),
+            RequestError::Lost(_) => Timeout {
                 action,
                 id: self.peers.me().id,
                 target: self.target,
@@ -169,7 +171,7 @@ impl Peer {
 
     async fn ask_for_vote<Q>(&self, question: Q, limit: Duration) -> Rpc<VoteResponse<TypeConfig>>
     where
-        Q: Question<Answer = VoteResponse<TypeConfig>>,
+        Q: PeerRequest<Answer = VoteResponse<TypeConfig>>,
     {
         let answer = self.ask(RPCTypes::Vote, question, limit).await?;
         self.check(&answer.vote)?;
@@ -237,7 +239,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
         let limit = option.soft_ttl().max(VOTE);
-        self.ask_for_vote(AskVote(rpc.into()), limit).await
+        self.ask_for_vote(VoteRpc(rpc.into()), limit).await
     }
 
     async fn pre_vote(
@@ -245,7 +247,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        self.ask_for_vote(AskPreVote(rpc.into()), option.soft_ttl()).await
+        self.ask_for_vote(PreVoteRpc(rpc.into()), option.soft_ttl()).await
     }
 
     async fn transfer_leader(

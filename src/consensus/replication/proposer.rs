@@ -22,13 +22,13 @@ use tokio::{
 
 use super::requests::{ForwardError, Propose};
 use crate::{
-    command::{Proposal, Reply, RequestKey},
+    command::{IdempotencyKey, Proposal, Reply},
     consensus::{
         core::{Core, LeaderLinks, Route},
         error::ProposeError,
         handle::{DEADLINE, Pending},
     },
-    peers::AskError,
+    peers::RequestError,
     task::spawn_boxed,
 };
 
@@ -130,7 +130,7 @@ async fn carry(core: &Core, mut batch: Vec<Pending>) {
 }
 
 /// What became of one offer.
-pub(in crate::consensus) enum Offered {
+pub(in crate::consensus) enum ForwardResult {
     Answered(Reply),
     NotTaken,
     /// As `NotTaken`, by a leader whose disk has fallen behind. Another one may lead soon.
@@ -160,26 +160,26 @@ impl Pending {
     }
 
     /// Passes the answer on, or gives the proposal back to be offered again.
-    fn settle(mut self, offered: Offered) -> Option<Self> {
+    fn settle(mut self, offered: ForwardResult) -> Option<Self> {
         let answer = match offered {
-            Offered::Answered(reply) => Ok(reply),
-            Offered::NotTaken | Offered::Behind => {
-                self.behind = matches!(offered, Offered::Behind);
+            ForwardResult::Answered(reply) => Ok(reply),
+            ForwardResult::NotTaken | ForwardResult::Behind => {
+                self.behind = matches!(offered, ForwardResult::Behind);
                 return Some(self);
             }
             // An earlier offer may still take effect.
-            Offered::NoRoom(why) if self.uncertain => Err(ProposeError::Unknown(why)),
-            Offered::NoRoom(why) => Err(ProposeError::NoRoom(why)),
-            Offered::Unknown(why) if planted!(TimeoutAsFailed) => Err(ProposeError::NotTaken(why)),
+            ForwardResult::NoRoom(why) if self.uncertain => Err(ProposeError::Unknown(why)),
+            ForwardResult::NoRoom(why) => Err(ProposeError::NoRoom(why)),
+            ForwardResult::Unknown(why) if planted!(TimeoutAsFailed) => Err(ProposeError::NotTaken(why)),
             // With a key the next offer finds the first one's answer, if it had one.
-            Offered::Unknown(_)
+            ForwardResult::Unknown(_)
                 if (self.proposal.key.is_some() || planted!(RetryWithoutKey))
                     && self.deadline > Instant::now() =>
             {
                 self.uncertain = true;
                 return Some(self);
             }
-            Offered::Unknown(why) => Err(ProposeError::Unknown(why)),
+            ForwardResult::Unknown(why) => Err(ProposeError::Unknown(why)),
         };
         failpoint!("reply");
         // Nobody waits any more: the client went away, the effect stays.
@@ -201,7 +201,7 @@ async fn offer_here(core: &Core, batch: Vec<Pending>) -> Vec<Pending> {
 }
 
 /// Appends the proposals that there is room for, and waits for each one's fate until `deadline`.
-async fn admit(core: &Core, proposals: Vec<Proposal>, deadline: Instant) -> Vec<Offered> {
+async fn admit(core: &Core, proposals: Vec<Proposal>, deadline: Instant) -> Vec<ForwardResult> {
     // A repeat adds nothing: it gets the first answer.
     let repeats = |one: &Proposal| {
         one.key
@@ -230,20 +230,20 @@ async fn admit(core: &Core, proposals: Vec<Proposal>, deadline: Instant) -> Vec<
     let mut offered = offered.into_iter();
     let each = refused.into_iter().map(|refused| match refused {
         None => offered.next(),
-        Some((why, None)) => Some(Offered::NoRoom(why)),
-        Some((_, Some(_))) if !applied => Some(Offered::Unknown(
+        Some((why, None)) => Some(ForwardResult::NoRoom(why)),
+        Some((_, Some(_))) if !applied => Some(ForwardResult::Unknown(
             "the managers are low on disk space or memory, but an earlier attempt may still take effect"
                 .into(),
         )),
         Some((why, Some(key))) => {
-            Some(first_answer(core, &key).map_or(Offered::NoRoom(why), Offered::Answered))
+            Some(first_answer(core, &key).map_or(ForwardResult::NoRoom(why), ForwardResult::Answered))
         }
     });
     each.flatten().collect()
 }
 
 /// What a repeat is answered, once the first attempt is applied.
-fn first_answer(core: &Core, key: &RequestKey) -> Option<Reply> {
+fn first_answer(core: &Core, key: &IdempotencyKey) -> Option<Reply> {
     let first = core.shared.state().answered(key)?;
     Some(Reply {
         replayed: true,
@@ -267,11 +267,11 @@ async fn all_applied(core: &Core, deadline: Instant) -> bool {
 }
 
 /// Appends proposals and waits for each one's fate until `deadline`.
-async fn append(core: &Core, mut proposals: Vec<Proposal>, deadline: Instant) -> Vec<Offered> {
+async fn append(core: &Core, mut proposals: Vec<Proposal>, deadline: Instant) -> Vec<ForwardResult> {
     planted!(CommitOnAppend => return super::injected_bugs::answered_early(core, proposals).await;);
     let count = proposals.len();
     if core.log.is_full() {
-        return proposals.iter().map(|_| Offered::Behind).collect();
+        return proposals.iter().map(|_| ForwardResult::Behind).collect();
     }
     // One clock for all: the leader's. A follower's that is wrong must not move log time.
     let now = core.log_time().await;
@@ -285,18 +285,18 @@ async fn append(core: &Core, mut proposals: Vec<Proposal>, deadline: Instant) ->
         // Fused: raft that stops ends it early, and it may not be asked again then.
         Ok(results) => results.fuse(),
         Err(fatal) => {
-            offers.resize_with(count, || Offered::Unknown(fatal.to_string()));
+            offers.resize_with(count, || ForwardResult::Unknown(fatal.to_string()));
             return offers;
         }
     };
     while offers.len() < count {
         offers.push(match timeout_at(deadline, results.next()).await {
-            Ok(Some(Ok(Ok(written)))) => Offered::Answered(written.response),
-            Ok(Some(Ok(Err(ClientWriteError::ForwardToLeader(_))))) => Offered::NotTaken,
-            Ok(Some(Ok(Err(error)))) => Offered::Unknown(error.to_string()),
-            Ok(Some(Err(fatal))) => Offered::Unknown(fatal.to_string()),
-            Ok(None) => Offered::Unknown("Raft returned no result".into()),
-            Err(_) => Offered::Unknown("no quorum confirmed the request in time".into()),
+            Ok(Some(Ok(Ok(written)))) => ForwardResult::Answered(written.response),
+            Ok(Some(Ok(Err(ClientWriteError::ForwardToLeader(_))))) => ForwardResult::NotTaken,
+            Ok(Some(Ok(Err(error)))) => ForwardResult::Unknown(error.to_string()),
+            Ok(Some(Err(fatal))) => ForwardResult::Unknown(fatal.to_string()),
+            Ok(None) => ForwardResult::Unknown("Raft returned no result".into()),
+            Err(_) => ForwardResult::Unknown("no quorum confirmed the request in time".into()),
         });
     }
     offers
@@ -327,7 +327,7 @@ async fn ask_leader(
 ) -> Result<Vec<Pending>, Vec<Pending>> {
     let proposals = Propose(batch.iter().map(|p| p.proposal.clone()).collect());
     let limit = latest(&batch).saturating_duration_since(Instant::now()) + MARGIN;
-    let settle_all = |batch: Vec<Pending>, offered: &dyn Fn() -> Offered| {
+    let settle_all = |batch: Vec<Pending>, offered: &dyn Fn() -> ForwardResult| {
         batch
             .into_iter()
             .filter_map(|pending| pending.settle(offered()))
@@ -337,17 +337,17 @@ async fn ask_leader(
     // A leader that fell silently must not hold its proposals until their deadline.
     let answer = tokio::select! {
         answer = links.proposals.ask(&proposals, limit) => answer,
-        () = core.leads_no_more(links.leader) => Err(AskError::Lost("the leader has changed".into())),
+        () = core.leads_no_more(links.leader) => Err(RequestError::Lost("the leader has changed".into())),
     };
     failpoint!("forwarded");
     Ok(match answer {
         Ok(results) if results.len() == batch.len() => {
             let offered = results.into_iter().map(|result| match result {
-                Ok(reply) => Offered::Answered(reply),
-                Err(ForwardError::NotTaken(_)) => Offered::NotTaken,
-                Err(ForwardError::Behind) => Offered::Behind,
-                Err(ForwardError::Unknown(why)) => Offered::Unknown(why),
-                Err(ForwardError::NoRoom(why)) => Offered::NoRoom(why),
+                Ok(reply) => ForwardResult::Answered(reply),
+                Err(ForwardError::NotTaken(_)) => ForwardResult::NotTaken,
+                Err(ForwardError::Behind) => ForwardResult::Behind,
+                Err(ForwardError::Unknown(why)) => ForwardResult::Unknown(why),
+                Err(ForwardError::NoRoom(why)) => ForwardResult::NoRoom(why),
             });
             batch
                 .into_iter()
@@ -355,13 +355,13 @@ async fn ask_leader(
                 .filter_map(|(pending, offered)| pending.settle(offered))
                 .collect()
         }
-        Err(AskError::NotSent(_)) => batch,
-        Err(AskError::Refused(_)) => return Err(batch),
+        Err(RequestError::NotSent(_)) => batch,
+        Err(RequestError::Refused(_)) => return Err(batch),
         Ok(_) => settle_all(batch, &|| {
-            Offered::Unknown("the leader sent an invalid response".into())
+            ForwardResult::Unknown("the leader sent an invalid response".into())
         }),
         Err(error) => settle_all(batch, &|| {
-            Offered::Unknown(format!(
+            ForwardResult::Unknown(format!(
                 "lost contact with the leader during the request: {error}"
             ))
         }),
@@ -374,11 +374,11 @@ pub(in crate::consensus) async fn take_forwarded(
     proposals: Vec<Proposal>,
 ) -> Vec<Result<Reply, ForwardError>> {
     let into_result = |offered| match offered {
-        Offered::Answered(reply) => Ok(reply),
-        Offered::NotTaken => Err(ForwardError::NotTaken("this manager is not the leader".into())),
-        Offered::Behind => Err(ForwardError::Behind),
-        Offered::NoRoom(why) => Err(ForwardError::NoRoom(why)),
-        Offered::Unknown(why) => Err(ForwardError::Unknown(why)),
+        ForwardResult::Answered(reply) => Ok(reply),
+        ForwardResult::NotTaken => Err(ForwardError::NotTaken("this manager is not the leader".into())),
+        ForwardResult::Behind => Err(ForwardError::Behind),
+        ForwardResult::NoRoom(why) => Err(ForwardError::NoRoom(why)),
+        ForwardResult::Unknown(why) => Err(ForwardError::Unknown(why)),
     };
     planted!(ForwardAnsweredEarly => {
         let early = super::injected_bugs::answered_early(core, proposals).await;

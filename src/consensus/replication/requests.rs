@@ -9,17 +9,17 @@ use crate::{
     consensus::{
         error::MembershipError,
         handle::{MembershipRequest, Status},
-        storage::pressure::Room,
+        storage::pressure::ResourcePressure,
         types::{TypeConfig, Vote},
     },
-    model::{ManagerId, Member, Millis, Revision},
-    peers::{Question, QuestionId, Standing},
+    model::{ManagerId, Member, Revision, Timestamp},
+    peers::{MembershipStatus, PeerRequest, QuestionId},
 };
 
 /// Gives a question its number and the form of its answer.
 macro_rules! question {
     ($name:ident, $id:literal, $answer:ty) => {
-        impl Question for $name {
+        impl PeerRequest for $name {
             const ID: QuestionId = QuestionId($id);
             type Answer = $answer;
         }
@@ -33,13 +33,13 @@ question!(Heartbeat, 10, HeartbeatResponse);
 
 /// A candidate asks for a vote.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) struct AskVote(pub VoteFrame);
-question!(AskVote, 11, VoteResponse<TypeConfig>);
+pub(in crate::consensus) struct VoteRpc(pub VoteFrame);
+question!(VoteRpc, 11, VoteResponse<TypeConfig>);
 
 /// Whether a candidate would get a vote.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) struct AskPreVote(pub VoteFrame);
-question!(AskPreVote, 12, VoteResponse<TypeConfig>);
+pub(in crate::consensus) struct PreVoteRpc(pub VoteFrame);
+question!(PreVoteRpc, 12, VoteResponse<TypeConfig>);
 
 /// The leader hands over.
 #[derive(Debug, Serialize, Deserialize)]
@@ -58,8 +58,8 @@ question!(ReadIndex, 15, Revision);
 
 /// What the leader knows of all managers. It is told how much room there is where it is asked from.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) struct AskStatus(pub Room);
-question!(AskStatus, 16, Status);
+pub(in crate::consensus) struct StatusRequest(pub ResourcePressure);
+question!(StatusRequest, 16, Status);
 
 /// A change of the managers on its way to the leader.
 #[derive(Debug, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ question!(Change, 17, Result<(), MembershipError>);
 /// What a manager knows of the one that asks, which is about to start.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct Probe;
-question!(Probe, 18, Probed);
+question!(Probe, 18, ProbeResponse);
 
 /// A manager that is no member yet wants to be one, under the id that its certificate names.
 #[derive(Debug, Serialize, Deserialize)]
@@ -80,25 +80,25 @@ question!(Join, 19, Result<(), MembershipError>);
 
 /// What time it is by a manager's wall clock.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) struct AskClock;
-question!(AskClock, 20, Millis);
+pub(in crate::consensus) struct ClockRequest;
+question!(ClockRequest, 20, Timestamp);
 
 /// Whether it is the turn of the manager that asks to write a snapshot; not `wanted` once it has done.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) struct SnapshotTurn {
+pub(in crate::consensus) struct SnapshotPermitRequest {
     pub wanted: bool,
 }
-question!(SnapshotTurn, 21, bool);
+question!(SnapshotPermitRequest, 21, bool);
 
 /// What is known there of a manager. Number 22 asked only whether it is a member.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) struct AskStanding(pub ManagerId);
-question!(AskStanding, 23, Standing);
+pub(in crate::consensus) struct MembershipStatusRequest(pub ManagerId);
+question!(MembershipStatusRequest, 23, MembershipStatus);
 
 /// Whether a manager is still fetching blobs that the state names. Those who keep the blobs answer it.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct AskFetching;
-question!(AskFetching, 72, bool);
+pub struct FetchStatusRequest;
+question!(FetchStatusRequest, 72, bool);
 
 /// Why a forwarded proposal has no reply.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -115,7 +115,7 @@ pub(in crate::consensus) enum ForwardError {
 
 /// What a manager says of itself to one that is about to start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::consensus) struct Probed {
+pub(in crate::consensus) struct ProbeResponse {
     /// Who answers: at an address that was known, another manager may live by now.
     pub id: ManagerId,
     /// Whether it has a membership.

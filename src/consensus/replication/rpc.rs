@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     append,
-    requests::{AskClock, AskPreVote, AskVote, Heartbeat, Transfer},
+    requests::{ClockRequest, Heartbeat, PreVoteRpc, Transfer, VoteRpc},
     terms::check_log,
 };
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
         core::Core,
         types::{LogId, TypeConfig, Vote},
     },
-    peers::Lane,
+    peers::ConnectionKind,
 };
 
 /// A request for a vote or a pre-vote.
@@ -85,32 +85,50 @@ impl From<AppendResult<TypeConfig>> for HeartbeatResponse {
 /// Registers the handlers of the control connection.
 pub(in crate::consensus) fn register(core: &Arc<Core>) {
     let peers = &core.peers;
-    peers.answer(Lane::CONTROL, core, |core, _, Heartbeat(rpc)| async move {
-        core.terms.check(&rpc.vote)?;
-        check_log(&rpc.vote, append::places(&rpc))?;
-        let (vote, committed) = (rpc.vote, rpc.leader_commit);
-        let answer = core.raft.append_entries(rpc).await.map_err(|e| e.to_string())?;
-        core.heard_of(&vote, committed);
-        Ok(HeartbeatResponse::from(answer))
-    });
-    peers.answer(Lane::CONTROL, core, |core, _, AskClock| async move {
-        Ok(core.clocks.own())
-    });
-    peers.answer(Lane::CONTROL, core, |core, _, AskVote(frame)| async move {
-        let request = frame.validate(&core)?;
-        core.raft.vote(request).await.map_err(|e| e.to_string())
-    });
-    peers.answer(Lane::CONTROL, core, |core, _, AskPreVote(frame)| async move {
-        let request = frame.validate(&core)?;
-        core.raft.pre_vote(request).await.map_err(|e| e.to_string())
-    });
-    peers.answer(Lane::CONTROL, core, |core, _, Transfer(rpc)| async move {
-        core.terms.check(rpc.from_leader())?;
-        core.raft
-            .handle_transfer_leader(rpc)
-            .await
-            .map_err(|e| e.to_string())
-    });
+    peers.answer(
+        ConnectionKind::CONTROL,
+        core,
+        |core, _, Heartbeat(rpc)| async move {
+            core.terms.check(&rpc.vote)?;
+            check_log(&rpc.vote, append::places(&rpc))?;
+            let (vote, committed) = (rpc.vote, rpc.leader_commit);
+            let answer = core.raft.append_entries(rpc).await.map_err(|e| e.to_string())?;
+            core.heard_of(&vote, committed);
+            Ok(HeartbeatResponse::from(answer))
+        },
+    );
+    peers.answer(
+        ConnectionKind::CONTROL,
+        core,
+        |core, _, ClockRequest| async move { Ok(core.clocks.own()) },
+    );
+    peers.answer(
+        ConnectionKind::CONTROL,
+        core,
+        |core, _, VoteRpc(frame)| async move {
+            let request = frame.validate(&core)?;
+            core.raft.vote(request).await.map_err(|e| e.to_string())
+        },
+    );
+    peers.answer(
+        ConnectionKind::CONTROL,
+        core,
+        |core, _, PreVoteRpc(frame)| async move {
+            let request = frame.validate(&core)?;
+            core.raft.pre_vote(request).await.map_err(|e| e.to_string())
+        },
+    );
+    peers.answer(
+        ConnectionKind::CONTROL,
+        core,
+        |core, _, Transfer(rpc)| async move {
+            core.terms.check(rpc.from_leader())?;
+            core.raft
+                .handle_transfer_leader(rpc)
+                .await
+                .map_err(|e| e.to_string())
+        },
+    );
 }
 
 #[cfg(test)]

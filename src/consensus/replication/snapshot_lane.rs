@@ -18,7 +18,7 @@ use crate::{
         types::{Snapshot, SnapshotMeta, TypeConfig, Vote},
     },
     model::{ManagerId, Member},
-    peers::{AskError, BoxedStream, Channel, Lane, Peers},
+    peers::{BoxedStream, Channel, ConnectionKind, Peers, RequestError},
     wire::FramedWriter,
 };
 
@@ -37,7 +37,7 @@ const ALIVE: Duration = Duration::from_secs(1);
 
 /// What is sent, each answered before the next.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) enum Piece {
+pub(in crate::consensus) enum SnapshotChunk {
     /// The head.
     Begin {
         /// The vote of the leader that sends it.
@@ -53,7 +53,7 @@ pub(in crate::consensus) enum Piece {
 
 /// The answer to a piece.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) enum Taken {
+pub(in crate::consensus) enum ChunkAck {
     /// Go on.
     More,
     /// It is in place.
@@ -67,19 +67,19 @@ pub(in crate::consensus) enum Taken {
 /// Sends a snapshot and waits until it is in place.
 ///
 /// # Errors
-/// [`AskError`].
+/// [`RequestError`].
 pub(in crate::consensus) async fn send(
     peers: &Peers,
     target: ManagerId,
     member: &Member,
     vote: Vote,
     snapshot: Snapshot,
-) -> Result<SnapshotResponse<TypeConfig>, AskError> {
-    let not_sent = |error: std::io::Error| AskError::NotSent(error.to_string());
-    let stream = peers.connect(Lane::SNAPSHOT, target, member).await;
+) -> Result<SnapshotResponse<TypeConfig>, RequestError> {
+    let not_sent = |error: std::io::Error| RequestError::NotSent(error.to_string());
+    let stream = peers.connect(ConnectionKind::SNAPSHOT, target, member).await;
     let mut channel: Channel = stream.map_err(not_sent)?.into();
     let meta = snapshot.meta;
-    step(&mut channel, &Piece::Begin { vote, meta }).await?;
+    step(&mut channel, &SnapshotChunk::Begin { vote, meta }).await?;
     let mut file = snapshot.snapshot.raw_reader();
     loop {
         let read = move || {
@@ -94,25 +94,25 @@ pub(in crate::consensus) async fn send(
             break;
         }
         file = left;
-        step(&mut channel, &Piece::Part(part.into())).await?;
+        step(&mut channel, &SnapshotChunk::Part(part.into())).await?;
     }
-    match step(&mut channel, &Piece::End).await? {
-        Taken::Installed(answer) => Ok(answer),
-        _ => Err(AskError::Refused(
+    match step(&mut channel, &SnapshotChunk::End).await? {
+        ChunkAck::Installed(answer) => Ok(answer),
+        _ => Err(RequestError::Refused(
             "the receiver did not confirm that it installed the snapshot".into(),
         )),
     }
 }
 
-async fn step(channel: &mut Channel, piece: &Piece) -> Result<Taken, AskError> {
+async fn step(channel: &mut Channel, piece: &SnapshotChunk) -> Result<ChunkAck, RequestError> {
     let Channel { reader, writer } = channel;
-    let lost = |why: String| AskError::Lost(why);
+    let lost = |why: String| RequestError::Lost(why);
     let sent = async { writer.send(piece).await.map_err(|error| lost(error.to_string())) };
     let answered = async {
         loop {
-            match timeout(STUCK, reader.read::<Taken>()).await {
-                Ok(Ok(Some(Taken::Busy))) => {}
-                Ok(Ok(Some(Taken::Failed(why)))) => return Err(AskError::Refused(why)),
+            match timeout(STUCK, reader.read::<ChunkAck>()).await {
+                Ok(Ok(Some(ChunkAck::Busy))) => {}
+                Ok(Ok(Some(ChunkAck::Failed(why)))) => return Err(RequestError::Refused(why)),
                 Ok(Ok(Some(taken))) => return Ok(taken),
                 Ok(Ok(None)) => return Err(lost("the connection closed".into())),
                 Ok(Err(error)) => return Err(lost(error.to_string())),
@@ -126,7 +126,7 @@ async fn step(channel: &mut Channel, piece: &Piece) -> Result<Taken, AskError> {
 }
 
 /// A snapshot on its way in.
-struct Arriving {
+struct IncomingSnapshot {
     vote: Vote,
     meta: SnapshotMeta,
     receiver: Incoming,
@@ -138,24 +138,24 @@ pub(in crate::consensus) async fn serve(core: Arc<Core>, stream: BoxedStream) {
         mut reader,
         mut writer,
     } = stream.into();
-    let mut arriving: Option<Arriving> = None;
+    let mut arriving: Option<IncomingSnapshot> = None;
     loop {
         let mut next = pin!(async {
-            let piece = timeout(STEP, reader.read::<Piece>()).await.ok()?.ok()??;
-            if let Some(Arriving { vote, .. }) = &arriving {
+            let piece = timeout(STEP, reader.read::<SnapshotChunk>()).await.ok()?.ok()??;
+            if let Some(IncomingSnapshot { vote, .. }) = &arriving {
                 core.heard(vote);
             }
             Some(
                 take(&core, &mut arriving, piece)
                     .await
-                    .unwrap_or_else(Taken::Failed),
+                    .unwrap_or_else(ChunkAck::Failed),
             )
         });
         let taken = loop {
             match timeout(ALIVE, &mut next).await {
                 Ok(taken) => break taken,
                 // An installation is not broken off, whatever becomes of its sender.
-                Err(_) if !say(&mut writer, &Taken::Busy).await => break next.await,
+                Err(_) if !say(&mut writer, &ChunkAck::Busy).await => break next.await,
                 Err(_) => {}
             }
         };
@@ -167,33 +167,37 @@ pub(in crate::consensus) async fn serve(core: Arc<Core>, stream: BoxedStream) {
 }
 
 /// Whether the sender has taken it.
-async fn say(writer: &mut FramedWriter<WriteHalf<BoxedStream>>, taken: &Taken) -> bool {
+async fn say(writer: &mut FramedWriter<WriteHalf<BoxedStream>>, taken: &ChunkAck) -> bool {
     writer.push(taken).is_ok() && matches!(timeout(STUCK, writer.flush()).await, Ok(Ok(())))
 }
 
-async fn take(core: &Core, arriving: &mut Option<Arriving>, piece: Piece) -> Result<Taken, String> {
+async fn take(
+    core: &Core,
+    arriving: &mut Option<IncomingSnapshot>,
+    piece: SnapshotChunk,
+) -> Result<ChunkAck, String> {
     let begun = arriving.take();
     // The leader tries again, and finds out when there is room.
-    if !matches!(piece, Piece::End) && !core.rooms.takes_entries() {
+    if !matches!(piece, SnapshotChunk::End) && !core.rooms.takes_entries() {
         return Err("this manager's disk is almost full".into());
     }
     match (piece, begun) {
-        (Piece::Begin { vote, meta }, _) => {
+        (SnapshotChunk::Begin { vote, meta }, _) => {
             core.terms.check(&vote)?;
             check_log(&vote, [meta.last_log_id.as_ref()])?;
             let snapshots = core.snapshots.clone();
             let receiver = file_work(move || snapshots.receive()).await?;
-            *arriving = Some(Arriving { vote, meta, receiver });
-            Ok(Taken::More)
+            *arriving = Some(IncomingSnapshot { vote, meta, receiver });
+            Ok(ChunkAck::More)
         }
-        (Piece::Part(part), Some(mut begun)) => {
+        (SnapshotChunk::Part(part), Some(mut begun)) => {
             *arriving = Some(file_work(move || begun.receiver.append(&part).map(|()| begun)).await?);
-            Ok(Taken::More)
+            Ok(ChunkAck::More)
         }
-        (Piece::End, Some(Arriving { vote, meta, receiver })) => {
-            core.install(vote, meta, receiver).await.map(Taken::Installed)
+        (SnapshotChunk::End, Some(IncomingSnapshot { vote, meta, receiver })) => {
+            core.install(vote, meta, receiver).await.map(ChunkAck::Installed)
         }
-        (Piece::Part(_) | Piece::End, None) => {
+        (SnapshotChunk::Part(_) | SnapshotChunk::End, None) => {
             Err("no snapshot transfer was started, or an earlier part failed".into())
         }
     }

@@ -32,7 +32,7 @@ pub(in crate::consensus) fn write(
     meta: &[u8],
     payload: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut out = Summing {
+    let mut out = Checksummed {
         out,
         crc: crc32fast::Hasher::new(),
     };
@@ -54,12 +54,12 @@ pub(in crate::consensus) fn write(
 }
 
 /// Sums up what passes through.
-struct Summing<W> {
+struct Checksummed<W> {
     out: W,
     crc: crc32fast::Hasher,
 }
 
-impl<W: Write> Write for Summing<W> {
+impl<W: Write> Write for Checksummed<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.out.write(bytes)?;
         self.crc.update(&bytes[..written]);

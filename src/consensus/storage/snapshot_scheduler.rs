@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::{
     consensus::{
         core::{Core, Route},
-        replication::requests::SnapshotTurn,
+        replication::requests::SnapshotPermitRequest,
     },
     model::ManagerId,
 };
@@ -31,16 +31,16 @@ const ANSWER: Duration = Duration::from_millis(250);
 
 /// What the leader knows of the turns.
 #[derive(Debug, Default)]
-pub(in crate::consensus) struct Turns(Mutex<Asked>);
+pub(in crate::consensus) struct SnapshotScheduler(Mutex<PermitRequest>);
 
 #[derive(Debug, Default)]
-struct Asked {
+struct PermitRequest {
     /// Who writes or wants to, with the moments at which it asked first and last.
     who: BTreeMap<ManagerId, (Instant, Instant)>,
     writes: Option<ManagerId>,
 }
 
-impl Turns {
+impl SnapshotScheduler {
     /// Whether it is a manager's turn, which has to ask again while it writes. The `last` one waits for all others that ask.
     pub fn take(&self, id: ManagerId, last: bool) -> bool {
         let now = Instant::now();
@@ -61,7 +61,7 @@ impl Turns {
         self.lock().who.remove(&id);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Asked> {
+    fn lock(&self) -> MutexGuard<'_, PermitRequest> {
         // Nothing panics while it is held.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -69,11 +69,11 @@ impl Turns {
 
 /// One manager's way to its turn.
 #[derive(Debug, Default)]
-pub(in crate::consensus) struct MyTurn {
+pub(in crate::consensus) struct SnapshotPermit {
     asked: bool,
 }
 
-impl MyTurn {
+impl SnapshotPermit {
     /// Whether it is this manager's turn; to be asked again while it writes. One that writes in any case does not `wait`
     /// for the others if it leads: they are to wait for it.
     pub async fn take(&mut self, core: &Core, wait: bool) -> bool {
@@ -81,7 +81,7 @@ impl MyTurn {
         match core.route() {
             Route::Here => core.turns.take(core.me.id, wait),
             Route::There(links) => {
-                let question = SnapshotTurn { wanted: true };
+                let question = SnapshotPermitRequest { wanted: true };
                 links.questions.ask(&question, ANSWER).await.unwrap_or(false)
             }
             Route::Nowhere => false,
@@ -97,7 +97,10 @@ impl MyTurn {
             Route::Here => core.turns.end(core.me.id),
             Route::There(links) => {
                 // Where this gets lost the turn lapses.
-                let _ = links.questions.ask(&SnapshotTurn { wanted: false }, ANSWER).await;
+                let _ = links
+                    .questions
+                    .ask(&SnapshotPermitRequest { wanted: false }, ANSWER)
+                    .await;
             }
             Route::Nowhere => {}
         }
@@ -111,7 +114,7 @@ mod tests {
     use super::*;
 
     /// Manager 1 leads. Who writes after all of them have asked, and some time has passed.
-    async fn asked(turns: &Turns, who: &[ManagerId]) -> Option<ManagerId> {
+    async fn asked(turns: &SnapshotScheduler, who: &[ManagerId]) -> Option<ManagerId> {
         advance(Duration::from_millis(250)).await;
         let writes: Vec<_> = who.iter().filter(|id| turns.take(**id, **id == 1)).collect();
         assert!(writes.len() <= 1, "{writes:?}");
@@ -120,7 +123,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn managers_write_their_snapshots_one_after_the_other_and_the_leader_last() {
-        let turns = Turns::default();
+        let turns = SnapshotScheduler::default();
         assert_eq!(asked(&turns, &[1]).await, None);
         for _ in 0..20 {
             assert_eq!(asked(&turns, &[1, 2, 3]).await, Some(2));
@@ -136,7 +139,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_turn_of_a_manager_that_fell_silent_lapses() {
-        let turns = Turns::default();
+        let turns = SnapshotScheduler::default();
         assert_eq!(asked(&turns, &[2, 3]).await, Some(2));
         for _ in 0..7 {
             assert_eq!(asked(&turns, &[3]).await, None);
@@ -146,7 +149,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_single_manager_waits_for_a_moment_only() {
-        let turns = Turns::default();
+        let turns = SnapshotScheduler::default();
         for _ in 0..4 {
             assert_eq!(asked(&turns, &[1]).await, None);
         }

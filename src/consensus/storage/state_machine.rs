@@ -28,7 +28,7 @@ use crate::{
         snapshot_store::{SnapshotFile, SnapshotStore},
         types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
     },
-    model::{Revision, Tables, with_causes},
+    model::{Revision, Tables, error_chain},
     state::{SnapshotError, State},
 };
 
@@ -178,7 +178,7 @@ pub(in crate::consensus) fn apply_entry(
 /// Reads and decodes all of a snapshot; blocks.
 pub(in crate::consensus) fn read_state(file: &SnapshotFile) -> io::Result<State> {
     let unusable = |error: SnapshotError| {
-        let why = format!("cannot use a snapshot: {}", with_causes(&error));
+        let why = format!("cannot use a snapshot: {}", error_chain(&error));
         match error {
             SnapshotError::Newer(_) => newer(why),
             _ => io::Error::new(io::ErrorKind::InvalidData, why),

@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::snapshot_scheduler::MyTurn;
+use super::snapshot_scheduler::SnapshotPermit;
 use crate::{
     consensus::{cluster::status::followers, core::Core},
     model::Revision,
@@ -36,7 +36,7 @@ const WAITS: Duration = Duration::from_secs(60);
 
 /// The log as it is at a look.
 #[derive(Debug, Clone, Copy)]
-struct Look {
+struct LogStatus {
     /// What it holds, and may hold.
     bytes: usize,
     bound: usize,
@@ -66,7 +66,7 @@ enum Step {
     Purge(Revision),
 }
 
-impl Look {
+impl LogStatus {
     fn step(self) -> Step {
         match self.due() {
             // It would end this manager, at each start again.
@@ -94,7 +94,7 @@ impl Look {
     }
 }
 
-fn look(core: &Core, every: u64) -> Look {
+fn look(core: &Core, every: u64) -> LogStatus {
     let snapshot = core.snapshots.latest().map_or(0, |file| file.bytes());
     let of_disk = core.rooms.disk().map_or(u64::MAX, |size| size / DISK_PART);
     let least = usize::try_from(of_disk).unwrap_or(usize::MAX).min(BOUND);
@@ -107,7 +107,7 @@ fn look(core: &Core, every: u64) -> Look {
     let covered = metrics.snapshot.as_ref().map(|id| id.index);
     let purged = metrics.purged.as_ref().map(|id| id.index);
     let takes_it = |holds| purged.is_some() && (holds < purged || holds == covered);
-    Look {
+    LogStatus {
         bytes,
         bound,
         keep_from: keep_from.flatten(),
@@ -124,7 +124,7 @@ pub(in crate::consensus) async fn run(core: Arc<Core>, every: u64) {
     // Not at once: whether the disk takes a snapshot is found out first.
     let mut looks = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut turn = MyTurn::default();
+    let mut turn = SnapshotPermit::default();
     // What was covered when a snapshot was last asked for: until that changes, it is being made.
     let mut asked_at = None;
     let mut not_taken_at = Instant::now();
@@ -164,7 +164,7 @@ mod tests {
 
     /// A snapshot is due after 100 entries, and the log may hold 100 bytes.
     fn step(bytes: usize, keep_from: Option<Revision>, covered: Option<Revision>, applied: Revision) -> Step {
-        let look = Look {
+        let look = LogStatus {
             bytes,
             bound: 100,
             keep_from,
@@ -174,13 +174,13 @@ mod tests {
             fits: true,
             is_taken: false,
         };
-        let taken = Look {
+        let taken = LogStatus {
             is_taken: true,
             ..look
         }
         .step();
         assert_eq!(taken, if bytes > 100 { look.step() } else { Step::Nothing });
-        let full = Look { fits: false, ..look }.step();
+        let full = LogStatus { fits: false, ..look }.step();
         assert!(matches!(full, Step::Nothing | Step::Purge(_)), "{full:?}");
         look.step()
     }

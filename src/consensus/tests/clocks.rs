@@ -1,7 +1,7 @@
 //! What a manager whose wall clock is wrong must not do.
 
 use super::*;
-use crate::model::Millis;
+use crate::model::Timestamp;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -18,11 +18,11 @@ fn leads_with_a_right_clock(managers: &[Manager]) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_clock_is_a_year_ahead_ends_nothing_and_hands_over() {
     let net = Net::default();
-    let now: Millis = std::time::SystemTime::now().into();
+    let now: Timestamp = std::time::SystemTime::now().into();
     let wrong = Clock::starting_at(now.after(YEAR));
     net.clocks.lock().unwrap().insert(1, wrong);
     let managers = three(&net).await;
-    let key = RequestKey {
+    let key = IdempotencyKey {
         principal: TokenId(1),
         key: "once".into(),
         fingerprint: 7,
@@ -30,7 +30,7 @@ async fn a_leader_whose_clock_is_a_year_ahead_ends_nothing_and_hands_over() {
     let create = async || {
         let deadline = Instant::now() + Duration::from_secs(20);
         loop {
-            let create = put("k", "v", Condition::Absent);
+            let create = put("k", "v", Precondition::Absent);
             let by = crate::command::Principal::Manager;
             match managers[1].consensus.propose(by, Some(key.clone()), create).await {
                 Ok(reply) => return reply,

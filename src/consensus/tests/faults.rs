@@ -142,7 +142,7 @@ async fn what_waits_when_raft_ends_is_answered() {
     let writes: Vec<_> = (0..8)
         .map(|i| {
             let consensus = last.consensus.clone();
-            let write = put(&format!("k{i}"), "v", Condition::Any);
+            let write = put(&format!("k{i}"), "v", Precondition::Any);
             tokio::spawn(async move {
                 consensus
                     .propose(crate::command::Principal::Manager, None, write)

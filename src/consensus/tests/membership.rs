@@ -12,7 +12,7 @@ async fn join(net: &Net, at: &Manager, id: ManagerId, known: &[ManagerId]) -> Ma
     // It has ended if a manager was removed.
     let token = Command::Cluster(ClusterCommand::CreateJoinToken(token));
     // Leadership may change hands meanwhile, and leave the outcome unknown: with its key it is asked again.
-    let key = RequestKey {
+    let key = IdempotencyKey {
         principal: TokenId(1),
         key: format!("allocate-{id}"),
         fingerprint: id,

@@ -31,9 +31,9 @@ use tokio::{
 
 use super::{log_store::tests::memory::MemoryDisk, *};
 use crate::{
-    command::{ClusterCommand, Command, Condition, ConfigCommand, Outcome, RequestKey},
+    command::{ClusterCommand, Command, ConfigCommand, IdempotencyKey, Outcome, Precondition},
     model::{JoinRole, JoinToken, JoinTokenId, ManagerId, PeerInfo, Revision, Role, Token, TokenId},
-    peers::{BoxedStream, Dial, Me, Peers},
+    peers::{BoxedStream, Dial, LocalNode, Peers},
 };
 
 /// Takes a listener's streams, each with who it is from.
@@ -162,7 +162,7 @@ impl Manager {
             net: net.clone(),
             me: id,
         };
-        let peers = Peers::new(Arc::new(dial), Me { id, incarnation });
+        let peers = Peers::new(Arc::new(dial), LocalNode { id, incarnation });
         let mut stores = Stores::open(dir.path(), ends.clone()).await.unwrap();
         let disk = net.disks.lock().unwrap().get(&id).cloned();
         stores.log = disk.map_or(stores.log, disks::log_on);
@@ -229,7 +229,7 @@ impl Manager {
     }
 
     async fn put(&self, name: &str, value: &str) -> Result<u64, ProposeError> {
-        let command = put(name, value, Condition::Any);
+        let command = put(name, value, Precondition::Any);
         self.consensus
             .propose(crate::command::Principal::Manager, None, command)
             .await
@@ -247,7 +247,7 @@ impl Manager {
     }
 }
 
-fn put(name: &str, value: &str, condition: Condition) -> Command {
+fn put(name: &str, value: &str, condition: Precondition) -> Command {
     Command::Config(ConfigCommand::Put {
         name: name.parse().unwrap(),
         content_type: "text/plain".into(),
@@ -308,12 +308,12 @@ async fn writes_and_linearizable_reads_work_through_every_manager() {
 async fn a_retry_with_its_key_has_one_effect_through_another_manager() {
     let net = Net::default();
     let managers = three(&net).await;
-    let key = RequestKey {
+    let key = IdempotencyKey {
         principal: TokenId(1),
         key: "once".into(),
         fingerprint: 7,
     };
-    let create = put("k", "v", Condition::Absent);
+    let create = put("k", "v", Precondition::Absent);
     let first = managers[0]
         .consensus
         .propose(
@@ -434,7 +434,7 @@ async fn a_write_is_answered_by_its_own_deadline() {
     let consensus = Consensus {
         shared: Arc::new(shared),
     };
-    let write = put("k", "v", Condition::Any);
+    let write = put("k", "v", Precondition::Any);
     let write = consensus.propose(crate::command::Principal::Manager, None, write);
     // Whoever carries it is still busy with others.
     let answer = timeout(2 * DEADLINE, write).await.unwrap();

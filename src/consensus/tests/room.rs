@@ -3,8 +3,8 @@
 use super::*;
 use crate::{
     command::Principal,
-    consensus::{replication::snapshot_lane, storage::pressure::Room},
-    peers::{AskError, Members},
+    consensus::{replication::snapshot_lane, storage::pressure::ResourcePressure},
+    peers::{Members, RequestError},
 };
 
 /// So many megabytes are left of a gigabyte.
@@ -47,7 +47,7 @@ async fn writes_are_refused_before_disks_are_full_and_go_on_when_there_is_room()
     // What makes room is done.
     let delete = Command::Config(ConfigCommand::Delete {
         name: "old".parse().unwrap(),
-        condition: Condition::Any,
+        condition: Precondition::Any,
     });
     let deleted = managers[1]
         .consensus
@@ -83,7 +83,8 @@ async fn a_leader_whose_disk_is_all_but_full_hands_over_to_one_with_a_little_roo
     let rooms = &managers[old].running.core.rooms;
     eventually("both have told that they have little", || {
         let told = others.map(|other| rooms.of(other.consensus.id()));
-        told.iter().all(|room| matches!(room, Some(Room::Low(_))))
+        told.iter()
+            .all(|room| matches!(room, Some(ResourcePressure::Low(_))))
     })
     .await;
     leave(&managers[old], 1);
@@ -111,7 +112,7 @@ async fn a_follower_whose_disk_is_all_but_full_takes_no_snapshot() {
     let sent = snapshot_lane::send(&core.peers, id, &core.others()[&id], vote, snapshot).await;
     let refused = sent.err();
     assert!(
-        matches!(&refused, Some(AskError::Refused(why)) if why.contains("almost full")),
+        matches!(&refused, Some(RequestError::Refused(why)) if why.contains("almost full")),
         "{refused:?}"
     );
 }
@@ -126,13 +127,13 @@ async fn a_repeat_is_not_refused_for_want_of_room_while_the_first_attempt_may_ta
     let first = BootstrapMode::Form([(1, info(1))].into());
     let one = Manager::start_with(&net, 1, 101, dir, first, settings()).await;
     founded(std::slice::from_ref(&one)).await;
-    let key = RequestKey {
+    let key = IdempotencyKey {
         principal: TokenId(1),
         key: "once".into(),
         fingerprint: 7,
     };
     let create = || {
-        let create = put("once", "v", Condition::Absent);
+        let create = put("once", "v", Precondition::Absent);
         one.consensus
             .propose(Principal::Manager, Some(key.clone()), create)
     };
@@ -194,7 +195,7 @@ async fn what_is_deleted_makes_room() {
     for n in 0..80 {
         let delete = Command::Config(ConfigCommand::Delete {
             name: format!("k{n}").parse().unwrap(),
-            condition: Condition::Any,
+            condition: Precondition::Any,
         });
         let deleted = one.consensus.propose(Principal::Manager, None, delete).await;
         assert_eq!(deleted.unwrap().result, Ok(Outcome::Done));

@@ -162,9 +162,9 @@ async fn a_proposal_that_the_leader_can_t_read_fails_alone() {
     let follower = &managers[(leader(&managers) + 1) % 3];
     let newer = Command::Cluster(ClusterCommand::Newer(crate::model::next::Newer));
     let commands = [
-        put("a", "v", Condition::Any),
+        put("a", "v", Precondition::Any),
         newer,
-        put("b", "v", Condition::Any),
+        put("b", "v", Precondition::Any),
     ];
     // All of them before anybody else has a turn: they travel together.
     let shared = &follower.running.core.shared;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
-    command::{AgentCommand, Command, Loop},
-    control::{Replica, log_clock::LogClock},
+    command::{AgentCommand, Command, ControllerKind},
+    control::{StateHandle, log_clock::LogClock},
     model::{ObjectKind, Tables},
 };
 
@@ -16,7 +16,7 @@ const BATCH: usize = 200;
 /// Between two looks.
 const PERIOD: Duration = Duration::from_millis(100);
 
-pub(in crate::control) async fn run<R: Replica>(replica: R) {
+pub(in crate::control) async fn run<R: StateHandle>(replica: R) {
     let mut applied = replica.watch(Tables::of(&[ObjectKind::Agent]));
     let mut clock = LogClock::new();
     loop {
@@ -35,7 +35,7 @@ pub(in crate::control) async fn run<R: Replica>(replica: R) {
         };
         for agents in due.chunks(BATCH) {
             let command = Command::Agent(AgentCommand::Advance(agents.to_vec()));
-            if let Err(error) = replica.propose(Loop::Rollout, command).await {
+            if let Err(error) = replica.propose(ControllerKind::Rollout, command).await {
                 tracing::warn!(%error, "a rollout step was not confirmed");
                 break;
             }

@@ -10,9 +10,9 @@ use metrics::histogram;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    command::{Loop, Outcome},
-    control::{Replica, log_clock::LogClock},
-    model::{Millis, ObjectKind, Tables},
+    command::{ControllerKind, Outcome},
+    control::{StateHandle, log_clock::LogClock},
+    model::{ObjectKind, Tables, Timestamp},
     plan::{Plan, Planner, Waiting},
     state::State,
     telemetry::PLACEMENT_LATENCY,
@@ -36,7 +36,7 @@ const TOGETHER: usize = 32;
 /// What a plan depends on. A placement that ends makes another agent of its own.
 const PLACING: Tables = Tables::of(&[ObjectKind::Container, ObjectKind::Agent]);
 
-pub(in crate::control) async fn run<R: Replica>(replica: R) {
+pub(in crate::control) async fn run<R: StateHandle>(replica: R) {
     let mut applied = replica.watch(PLACING);
     let mut planner = Planner::default();
     let mut reviewed = Instant::now();
@@ -84,7 +84,7 @@ async fn look(mut planner: Planner, state: Arc<State>) -> (Planner, Plan) {
 }
 
 /// Has the state say why replicas have waited for long.
-async fn review<R: Replica>(replica: &R, mut planner: Planner) -> Planner {
+async fn review<R: StateHandle>(replica: &R, mut planner: Planner) -> Planner {
     let now = replica.state().now().max(SystemTime::now().into());
     let reviewed = tokio::task::spawn_blocking(move || (planner.review(now, BATCH), planner));
     let (commands, planner) = reviewed.await.unwrap_or_else(|_| {
@@ -92,7 +92,7 @@ async fn review<R: Replica>(replica: &R, mut planner: Planner) -> Planner {
         Default::default()
     });
     let proposals = stream::iter(commands).for_each_concurrent(TOGETHER, |command| async move {
-        if let Err(error) = replica.propose(Loop::Schedule, command).await {
+        if let Err(error) = replica.propose(ControllerKind::Schedule, command).await {
             tracing::debug!(%error, "an update of the reasons for waiting replicas was not confirmed");
         }
     });
@@ -101,8 +101,8 @@ async fn review<R: Replica>(replica: &R, mut planner: Planner) -> Planner {
 }
 
 /// Proposes placements. Whether any were made.
-async fn place<R: Replica>(replica: &R, state: &State, plan: Plan) -> bool {
-    let (now, latency) = (Millis::from(SystemTime::now()), histogram!(PLACEMENT_LATENCY));
+async fn place<R: StateHandle>(replica: &R, state: &State, plan: Plan) -> bool {
+    let (now, latency) = (Timestamp::from(SystemTime::now()), histogram!(PLACEMENT_LATENCY));
     for id in plan.bindings.iter().map(|binding| binding.replica) {
         if let Some(waiting) = state.agent(id.agent).and_then(|agent| agent.replica(id.ordinal)) {
             latency.record(now.since(waiting.waiting_since));
@@ -111,7 +111,7 @@ async fn place<R: Replica>(replica: &R, state: &State, plan: Plan) -> bool {
     let Some(command) = plan.command() else {
         return false;
     };
-    match replica.propose(Loop::Schedule, command).await {
+    match replica.propose(ControllerKind::Schedule, command).await {
         Ok(reply) => {
             tracing::debug!(revision = reply.revision, result = ?reply.result, "placed");
             matches!(reply.result, Ok(Outcome::Placed { made, .. }) if made > 0)

@@ -28,15 +28,15 @@ use super::{
     adopt_sightings::Sightings,
 };
 use crate::{
-    command::{Command, ContainerCommand, Loop, Rejection},
-    control::Replica,
+    command::{Command, ContainerCommand, ControllerKind, Rejection},
+    control::StateHandle,
     engine::{
         Endpoint, EngineAccess,
         adopt::{self, AdoptionRequest, Standing},
     },
     model::{
-        Adoption, Container, ContainerId, EngineUrl, JoinRole, JoinToken, JoinTokenId, Labels, Millis,
-        SecretHash, Selector, text::foreign,
+        Adoption, Container, ContainerId, EngineUrl, JoinRole, JoinToken, JoinTokenId, Labels, SecretHash,
+        Selector, Timestamp, text::sanitize,
     },
     state::MAX_TOKENS,
     task::SpawnBoxed,
@@ -97,7 +97,7 @@ impl fmt::Debug for Adopter {
     }
 }
 
-pub(in crate::control) async fn run<R: Replica>(
+pub(in crate::control) async fn run<R: StateHandle>(
     replica: R,
     access: EngineAccess,
     adopter: Arc<Adopter>,
@@ -142,7 +142,7 @@ enum ProposalResult {
     Unknown,
 }
 
-impl<R: Replica> Attempt<R> {
+impl<R: StateHandle> Attempt<R> {
     /// Tries once, and tells what came of it. It always comes to an end, or its slot would stay taken.
     async fn run_out(self, engine: Endpoint) -> (ContainerId, AttemptEnd) {
         let end = AssertUnwindSafe(self.run(&engine)).catch_unwind().await;
@@ -228,8 +228,8 @@ impl<R: Replica> Attempt<R> {
     }
 
     /// This machine's clock; log time stands still while nothing is written.
-    fn clock(&self) -> Millis {
-        Millis::from(SystemTime::now()).max(self.replica.state().now())
+    fn clock(&self) -> Timestamp {
+        Timestamp::from(SystemTime::now()).max(self.replica.state().now())
     }
 
     /// A runner is in the container and has not joined, or is silent.
@@ -255,7 +255,7 @@ impl<R: Replica> Attempt<R> {
     /// That a runner was brought in stays as true as it was: this attempt has changed nothing of it.
     async fn failed(&self, why: String) -> AttemptEnd {
         // An engine's words may be anything of any length.
-        let reason = foreign(&format!("cannot install a runner: {why}"), 400);
+        let reason = sanitize(&format!("cannot install a runner: {why}"), 400);
         metrics::counter!(ADOPTIONS, "result" => "failed").increment(1);
         if self.tell_news(self.was_adopted(), &reason).await {
             tracing::warn!(container = %self.container.name, reason, "cannot adopt a container");
@@ -290,7 +290,7 @@ impl<R: Replica> Attempt<R> {
         };
         match self
             .replica
-            .propose(Loop::Adopt, Command::Container(command))
+            .propose(ControllerKind::Adopt, Command::Container(command))
             .await
         {
             Ok(reply) => match reply.result {

@@ -29,7 +29,7 @@ const SETTLED: Duration = Duration::from_secs(60);
 
 /// What was tried in one container.
 #[derive(Debug)]
-pub(in crate::control) struct Tried {
+pub(in crate::control) struct AttemptHistory {
     engine: EngineId,
     under_way: bool,
     backoff: Backoff,
@@ -57,7 +57,7 @@ struct Due {
 /// The attempts that are under way, and what came of the others.
 #[derive(Debug, Default)]
 pub(in crate::control) struct AdoptionQueue {
-    pub(in crate::control) tried: BTreeMap<ContainerId, Tried>,
+    pub(in crate::control) tried: BTreeMap<ContainerId, AttemptHistory>,
     pub(in crate::control) work: JoinSet<(ContainerId, AttemptEnd)>,
 }
 
@@ -101,7 +101,7 @@ impl AdoptionQueue {
                 continue;
             }
             *there += 1;
-            let tried = self.tried.entry(container.id).or_insert(Tried {
+            let tried = self.tried.entry(container.id).or_insert(AttemptHistory {
                 engine,
                 under_way: true,
                 backoff: PAUSES,
@@ -156,8 +156,8 @@ impl AdoptionQueue {
         let pause = match end {
             // The engine tells when the container goes on; this is for news that were lost.
             AttemptEnd::Idle => IDLE,
-            AttemptEnd::Runs => tried.backoff.whole().max(JOINING),
-            AttemptEnd::Failed => tried.backoff.whole(),
+            AttemptEnd::Runs => tried.backoff.next_max_delay().max(JOINING),
+            AttemptEnd::Failed => tried.backoff.next_max_delay(),
         };
         tried.not_before = Instant::now() + pause;
     }

@@ -11,7 +11,7 @@ use std::{
 use tokio::time::Instant;
 
 use crate::{
-    model::{EngineId, Found, FoundState, Labels},
+    model::{EngineId, Labels, ObservedContainer, ObservedState},
     state::State,
 };
 
@@ -38,11 +38,15 @@ pub(in crate::control) struct Sightings {
 
 impl Sightings {
     /// Notes what an engine told.
-    pub(in crate::control) fn note<'a>(&self, engine: EngineId, found: impl IntoIterator<Item = &'a Found>) {
+    pub(in crate::control) fn note<'a>(
+        &self,
+        engine: EngineId,
+        found: impl IntoIterator<Item = &'a ObservedContainer>,
+    ) {
         let mut all = self.lock();
         let running = all.entry(engine).or_default();
         for one in found {
-            if one.state != FoundState::Running {
+            if one.state != ObservedState::Running {
                 running.remove(&one.container);
             } else if let Some(known) = running.get_mut(&one.container) {
                 if known.labels != one.labels {
@@ -84,8 +88,8 @@ mod tests {
 
     const ENGINE: EngineId = EngineId(1);
 
-    fn found(container: &str, state: FoundState, zone: &str) -> Found {
-        Found {
+    fn found(container: &str, state: ObservedState, zone: &str) -> ObservedContainer {
+        ObservedContainer {
             id: ContainerId(1),
             container: container.into(),
             name: "c".parse().unwrap(),
@@ -109,12 +113,12 @@ mod tests {
     #[test]
     fn the_latest_word_counts_and_what_does_not_run_is_not_kept() {
         let sightings = Sightings::default();
-        sightings.note(ENGINE, &[found("a", FoundState::Running, "1")]);
+        sightings.note(ENGINE, &[found("a", ObservedState::Running, "1")]);
         assert_eq!(zone(&sightings, "a").as_deref(), Some("1"));
-        sightings.note(ENGINE, &[found("a", FoundState::Running, "2")]);
+        sightings.note(ENGINE, &[found("a", ObservedState::Running, "2")]);
         assert_eq!(zone(&sightings, "a").as_deref(), Some("2"));
-        for state in [FoundState::Paused, FoundState::Dead] {
-            sightings.note(ENGINE, &[found("a", FoundState::Running, "1")]);
+        for state in [ObservedState::Paused, ObservedState::Dead] {
+            sightings.note(ENGINE, &[found("a", ObservedState::Running, "1")]);
             sightings.note(ENGINE, &[found("a", state, "1")]);
             assert_eq!(zone(&sightings, "a"), None);
         }
@@ -124,12 +128,12 @@ mod tests {
     fn an_engine_that_tells_without_end_fills_no_memory() {
         let sightings = Sightings::default();
         let many: Vec<_> = (0..MOST + 100)
-            .map(|at| found(&format!("{at}"), FoundState::Running, "1"))
+            .map(|at| found(&format!("{at}"), ObservedState::Running, "1"))
             .collect();
         sightings.note(ENGINE, &many);
         assert_eq!(sightings.lock()[&ENGINE].len(), MOST);
         // Those that are kept still go when they end, and leave room.
-        sightings.note(ENGINE, &[found("0", FoundState::Dead, "1")]);
+        sightings.note(ENGINE, &[found("0", ObservedState::Dead, "1")]);
         sightings.note(ENGINE, &many[MOST..=MOST]);
         assert_eq!(sightings.lock()[&ENGINE].len(), MOST);
         assert!(zone(&sightings, "0").is_none());

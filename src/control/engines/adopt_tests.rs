@@ -4,14 +4,17 @@ use tokio::{sync::watch, time::Instant};
 
 use super::*;
 use crate::{
-    command::{EngineCommand, Loop, Reply},
+    command::{ControllerKind, EngineCommand, Reply},
     consensus::{Leadership, ProposeError},
     control::{
         engines::adopt_queue::JOINING,
-        fixture::{Alone, TERM},
+        fixture::{SingleNode, TERM},
     },
-    engine::fake::{Answer, Pretended},
-    model::{ContainerState, EngineId, EngineState, Found, FoundState, Labels, MAY_ADOPT, Revision, Tables},
+    engine::fake::{Answer, FakeEngine},
+    model::{
+        ContainerState, EngineId, EngineState, Labels, MAY_ADOPT, ObservedContainer, ObservedState, Revision,
+        Tables,
+    },
     state::State,
 };
 
@@ -25,8 +28,8 @@ fn labelled(labels: &[(&str, &str)]) -> Labels {
     Labels::lenient(labels).0
 }
 
-fn found(container: &str, state: FoundState, labels: &[(&str, &str)]) -> Found {
-    Found {
+fn found(container: &str, state: ObservedState, labels: &[(&str, &str)]) -> ObservedContainer {
+    ObservedContainer {
         id: ContainerId(rand::random()),
         container: container.into(),
         name: container.parse().unwrap(),
@@ -56,7 +59,7 @@ fn program(file: &std::path::Path) -> Program {
 
 /// A cluster with an engine, and what decides whom to adopt there.
 struct Bench {
-    alone: Alone,
+    alone: SingleNode,
     sightings: Sightings,
     queue: AdoptionQueue,
     adopter: Adopter,
@@ -64,7 +67,7 @@ struct Bench {
 
 impl Bench {
     fn new(url: &str) -> Self {
-        let alone = Alone::new();
+        let alone = SingleNode::new();
         alone.apply(Command::Engine(EngineCommand::Add {
             id: ENGINE,
             name: "e".parse().unwrap(),
@@ -95,7 +98,7 @@ impl Bench {
         }
     }
 
-    fn tell(&self, one: Found) {
+    fn tell(&self, one: ObservedContainer) {
         self.sightings.note(ENGINE, std::slice::from_ref(&one));
         self.alone.apply(Command::Container(ContainerCommand::Observe {
             engine: ENGINE,
@@ -105,7 +108,7 @@ impl Bench {
     }
 
     fn runs(&self, container: &str) {
-        self.tell(found(container, FoundState::Running, &[]));
+        self.tell(found(container, ObservedState::Running, &[]));
     }
 
     fn id(&self, name: &str) -> ContainerId {
@@ -126,7 +129,7 @@ impl Bench {
 }
 
 /// An attempt at a container as it is now.
-fn attempt<R: Replica>(replica: R, name: &str, adopter: &Arc<Adopter>) -> Attempt<R> {
+fn attempt<R: StateHandle>(replica: R, name: &str, adopter: &Arc<Adopter>) -> Attempt<R> {
     Attempt {
         container: replica.state().find_container(name).unwrap().clone(),
         adopter: adopter.clone(),
@@ -135,7 +138,7 @@ fn attempt<R: Replica>(replica: R, name: &str, adopter: &Arc<Adopter>) -> Attemp
     }
 }
 
-async fn ended<R: Replica>(attempt: Attempt<R>) -> AttemptEnd {
+async fn ended<R: StateHandle>(attempt: Attempt<R>) -> AttemptEnd {
     let engine = access().to(attempt.replica.state().engine(ENGINE).unwrap());
     attempt.run_out(engine).await.1
 }
@@ -145,7 +148,7 @@ fn token(id: u64) -> JoinToken {
         id: JoinTokenId(id),
         role: JoinRole::Runner,
         hash: [0; 32],
-        expires_at: Some(Millis(1_000_000)),
+        expires_at: Some(Timestamp(1_000_000)),
         uses_left: Some(1),
         labels: Default::default(),
         bounds: Default::default(),
@@ -157,13 +160,13 @@ fn token(id: u64) -> JoinToken {
 fn who_runs_and_has_no_runner_is_chosen_once() {
     let mut bench = Bench::new("unix:///nowhere");
     bench.runs("a");
-    bench.tell(found("b", FoundState::Paused, &[]));
-    bench.tell(found("c", FoundState::Running, &[(MAY_ADOPT, "false")]));
+    bench.tell(found("b", ObservedState::Paused, &[]));
+    bench.tell(found("c", ObservedState::Running, &[(MAY_ADOPT, "false")]));
     bench.runs("d");
     bench.alone.ready(bench.id("d"), 7);
     assert_eq!(bench.chosen(), ["a"]);
     assert_eq!(bench.chosen(), [""; 0]);
-    bench.tell(found("b", FoundState::Running, &[]));
+    bench.tell(found("b", ObservedState::Running, &[]));
     assert_eq!(bench.chosen(), ["b"]);
 }
 
@@ -171,8 +174,8 @@ fn who_runs_and_has_no_runner_is_chosen_once() {
 fn only_what_is_selected_is_adopted() {
     let mut bench = Bench::new("unix:///nowhere");
     bench.adopter.selector = "team=a".parse().unwrap();
-    bench.tell(found("a", FoundState::Running, &[("team", "a")]));
-    bench.tell(found("b", FoundState::Running, &[("team", "b")]));
+    bench.tell(found("a", ObservedState::Running, &[("team", "a")]));
+    bench.tell(found("b", ObservedState::Running, &[("team", "b")]));
     bench.runs("c");
     assert_eq!(bench.chosen(), ["a"]);
 }
@@ -199,7 +202,7 @@ fn labels_count_as_the_engine_tells_them_whatever_the_record_has() {
             labels: labelled(registered),
         };
         bench.alone.apply(Command::Container(register)).result.unwrap();
-        bench.tell(found(name, FoundState::Running, told));
+        bench.tell(found(name, ObservedState::Running, told));
     }
     assert_eq!(bench.chosen(), ["d"]);
 }
@@ -239,7 +242,7 @@ fn a_runner_that_came_by_itself_is_waited_for() {
     let mut bench = Bench::new("unix:///nowhere");
     bench.runs("a");
     bench.alone.ready(bench.id("a"), 7);
-    bench.tell(found("a", FoundState::Dead, &[]));
+    bench.tell(found("a", ObservedState::Dead, &[]));
     bench.runs("a");
     assert_eq!(
         bench.alone.state().find_container("a").unwrap().state,
@@ -336,7 +339,7 @@ async fn an_engine_that_does_not_answer_makes_nobody_forget_that_a_runner_was_br
     bench.alone.apply(Command::Container(ContainerCommand::Observe {
         engine: ENGINE,
         as_of: 0,
-        found: vec![found("a", FoundState::Paused, &[])],
+        found: vec![found("a", ObservedState::Paused, &[])],
     }));
     assert_eq!(
         bench.alone.state().container(id).unwrap().state,
@@ -370,7 +373,7 @@ const TAKES_IT: [Answer; 6] = [
 
 #[tokio::test]
 async fn what_the_log_does_not_take_is_not_copied_in_again_at_once() {
-    let engine = Pretended::new(&TAKES_IT).await;
+    let engine = FakeEngine::new(&TAKES_IT).await;
     let mut bench = Bench::new(&engine.url);
     bench.runs("a");
     bench.runs("b");
@@ -409,10 +412,10 @@ async fn what_the_log_does_not_take_is_not_copied_in_again_at_once() {
 
 /// A log that no proposal survives.
 #[derive(Clone)]
-struct Broken(Alone);
+struct Broken(SingleNode);
 
-impl Replica for Broken {
-    async fn propose(&self, _: Loop, _: Command) -> Result<Reply, ProposeError> {
+impl StateHandle for Broken {
+    async fn propose(&self, _: ControllerKind, _: Command) -> Result<Reply, ProposeError> {
         panic!("on purpose")
     }
 

@@ -22,16 +22,16 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
 
-use super::{adopt_sightings::Sightings, round_trips::Noted};
+use super::{adopt_sightings::Sightings, round_trips::RoundTripRecorder};
 use crate::{
-    budget::{Budget, Pace},
-    command::{Command, ContainerCommand, EngineCommand, Loop},
-    control::{EngineTrips, Replica},
-    engine::{self, Endpoint, EngineAccess, EngineNews},
+    command::{Command, ContainerCommand, ControllerKind, EngineCommand},
+    control::{EngineTrips, StateHandle},
+    engine::{self, Endpoint, EngineAccess, EngineEvent},
     model::{
-        Container, Engine, EngineId, EngineState, Found, FoundState, HealthStatus, Networks, ObjectKind,
-        Revision, Tables,
+        Container, Engine, EngineId, EngineState, HealthStatus, Networks, ObjectKind, ObservedContainer,
+        ObservedState, Revision, Tables,
     },
+    rate_limit::{RateLimit, TokenBucket},
     task::SpawnBoxed,
 };
 
@@ -46,7 +46,7 @@ const AT_ONCE: usize = 4;
 
 /// Bytes that may be written for one engine: enough for four thousand containers that end and start again within a minute, and
 /// at once for as many that are new.
-const PROPOSED: Pace = Pace {
+const PROPOSED: RateLimit = RateLimit {
     per_second: 256 << 10,
     saved: 8 << 20,
 };
@@ -66,7 +66,7 @@ const NOTES: usize = 64;
 /// Doubts that may wait for the watcher.
 const ASKS: usize = 64;
 
-pub(in crate::control) async fn run<R: Replica>(
+pub(in crate::control) async fn run<R: StateHandle>(
     replica: R,
     trips: Arc<EngineTrips>,
     access: EngineAccess,
@@ -85,7 +85,7 @@ pub(in crate::control) async fn run<R: Replica>(
         for engine in state.engines() {
             watchers.entry(engine.id).or_insert_with(|| {
                 let (mut task, endpoint) = (JoinSet::new(), access.to(engine));
-                let trips = Noted {
+                let trips = RoundTripRecorder {
                     trips: trips.clone(),
                     engine: engine.id,
                 };
@@ -100,16 +100,21 @@ pub(in crate::control) async fn run<R: Replica>(
 }
 
 /// Proposes what one engine tells, until its watcher ends.
-async fn watch<R: Replica>(replica: R, endpoint: Endpoint, trips: Noted, sightings: Arc<Sightings>) {
+async fn watch<R: StateHandle>(
+    replica: R,
+    endpoint: Endpoint,
+    trips: RoundTripRecorder,
+    sightings: Arc<Sightings>,
+) {
     let (tell, mut news) = mpsc::channel(256);
     let (ask, asks) = mpsc::channel(ASKS);
     let mut watcher = JoinSet::new();
     watcher.spawn_boxed(engine::watch(endpoint, tell, asks));
-    let mut scribe = Scribe {
+    let mut scribe = EngineEventRecorder {
         replica,
         engine: trips.engine,
         trips,
-        proposed: Budget::whole(PROPOSED),
+        proposed: TokenBucket::full(PROPOSED),
         revisions: Revisions::default(),
         doubts: BTreeMap::new(),
         ask,
@@ -156,12 +161,12 @@ impl Revisions {
 }
 
 /// Writes one engine's news down.
-struct Scribe<R> {
+struct EngineEventRecorder<R> {
     replica: R,
     engine: EngineId,
-    trips: Noted,
+    trips: RoundTripRecorder,
     /// What was written for it.
-    proposed: Budget,
+    proposed: TokenBucket,
     revisions: Revisions,
     /// Containers that seem to have ended and have a runner by the state, and when to ask the engine about them.
     doubts: BTreeMap<String, Instant>,
@@ -169,29 +174,29 @@ struct Scribe<R> {
     sightings: Arc<Sightings>,
 }
 
-impl<R: Replica> Scribe<R> {
+impl<R: StateHandle> EngineEventRecorder<R> {
     /// Writes it down; `false` when nothing more may be taken from this watcher.
-    async fn take(&mut self, news: EngineNews) -> bool {
+    async fn take(&mut self, news: EngineEvent) -> bool {
         match news {
-            EngineNews::Met { own_id } => {
+            EngineEvent::Met { own_id } => {
                 let id = self.engine;
                 let command = EngineCommand::Identify { id, own_id };
                 // Another manager may have met another engine at this address, and have been first.
                 return report(&self.replica, Command::Engine(command)).await;
             }
-            EngineNews::Told { asked_at, found } => {
+            EngineEvent::Told { asked_at, found } => {
                 let as_of = self.revisions.at(asked_at);
                 self.observe(as_of, &[&found]).await;
                 self.doubt(&[found]);
             }
-            EngineNews::Removed { mut found } => {
+            EngineEvent::Removed { mut found } => {
                 // It cannot come back, so it is not reported as lost.
                 found.in_order = true;
                 // Whoever was in it by now is dead, however late this is heard.
                 let as_of = self.replica.state().revision();
                 self.observe(as_of, &[&found]).await;
             }
-            EngineNews::Listed {
+            EngineEvent::Listed {
                 asked_at,
                 round_trip,
                 found,
@@ -212,7 +217,7 @@ impl<R: Replica> Scribe<R> {
                 )
                 .await;
             }
-            EngineNews::Unreachable { reason } => {
+            EngineEvent::Unreachable { reason } => {
                 self.trips.trips.forget(self.engine);
                 self.set_state(EngineState::Unreachable, &reason).await;
             }
@@ -221,11 +226,11 @@ impl<R: Replica> Scribe<R> {
     }
 
     /// The containers of the state that the engine does not have.
-    fn gone(&self, has: impl Fn(&str) -> bool) -> Vec<Found> {
+    fn gone(&self, has: impl Fn(&str) -> bool) -> Vec<ObservedContainer> {
         let gone = |container: &Arc<Container>| {
             let place = container.engine.as_ref()?;
             let here = place.engine == self.engine;
-            (here && !has(&place.container)).then(|| Found {
+            (here && !has(&place.container)).then(|| ObservedContainer {
                 id: container.id,
                 container: place.container.clone(),
                 name: container.engine_name.as_ref().unwrap_or(&container.name).clone(),
@@ -234,7 +239,7 @@ impl<R: Replica> Scribe<R> {
                 labels_left_out: container.labels.left_out,
                 networks: Some(Networks::default()),
                 health: Some(HealthStatus::Unchecked),
-                state: FoundState::NotRunning,
+                state: ObservedState::NotRunning,
                 // The event of its removal may have been missed. Only a container that is fenced already is affected.
                 in_order: container.fenced,
                 detail: "gone".into(),
@@ -243,14 +248,14 @@ impl<R: Replica> Scribe<R> {
         self.replica.state().containers(None).filter_map(gone).collect()
     }
 
-    async fn observe(&mut self, as_of: Revision, found: &[&Found]) {
+    async fn observe(&mut self, as_of: Revision, found: &[&ObservedContainer]) {
         self.sightings.note(self.engine, found.iter().copied());
         let (replica, engine) = (&self.replica, self.engine);
         let state = replica.state();
-        let matters = |one: &&&Found| state.observation_matters(engine, as_of, one);
-        let mut news: Vec<&Found> = found.iter().filter(matters).copied().collect();
+        let matters = |one: &&&ObservedContainer| state.observation_matters(engine, as_of, one);
+        let mut news: Vec<&ObservedContainer> = found.iter().filter(matters).copied().collect();
         // Ends first: somebody waits for them, and for their names.
-        news.sort_by_key(|one| matches!(one.state, FoundState::Running | FoundState::Paused));
+        news.sort_by_key(|one| matches!(one.state, ObservedState::Running | ObservedState::Paused));
         for one in &news {
             tracing::info!(%engine, name = %one.name, state = ?one.state, detail = %one.detail, "engine reported a container");
         }
@@ -276,17 +281,17 @@ impl<R: Replica> Scribe<R> {
 
     /// Notes which containers seem to have ended and still have a runner by the state: a list proves nothing, the runner
     /// was too young for the news, or the proposal failed.
-    fn doubt(&mut self, found: &[Found]) {
+    fn doubt(&mut self, found: &[ObservedContainer]) {
         let (state, now) = (self.replica.state(), Instant::now());
         for one in found {
             let ask_at = match one.state {
-                FoundState::NotRunning => now,
+                ObservedState::NotRunning => now,
                 // By then a revision is noted that covers what was too young.
-                FoundState::Dead => now + 2 * TICK,
-                FoundState::Running | FoundState::Paused => continue,
+                ObservedState::Dead => now + 2 * TICK,
+                ObservedState::Running | ObservedState::Paused => continue,
             };
-            let proven = Found {
-                state: FoundState::Dead,
+            let proven = ObservedContainer {
+                state: ObservedState::Dead,
                 ..one.clone()
             };
             if state.observation_matters(self.engine, Revision::MAX, &proven) {
@@ -321,8 +326,8 @@ impl<R: Replica> Scribe<R> {
 }
 
 /// Proposes it; whether it took effect.
-async fn report<R: Replica>(replica: &R, command: Command) -> bool {
-    match replica.propose(Loop::Discover, command).await {
+async fn report<R: StateHandle>(replica: &R, command: Command) -> bool {
+    match replica.propose(ControllerKind::Discover, command).await {
         Ok(reply) => {
             if let Err(rejection) = &reply.result {
                 tracing::debug!(%rejection, "an engine update was rejected");

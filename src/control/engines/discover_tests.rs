@@ -1,13 +1,13 @@
 use super::*;
 use crate::{
-    control::fixture::Alone,
+    control::fixture::SingleNode,
     model::{ContainerId, ContainerState, Labels},
 };
 
 const ENGINE: EngineId = EngineId(1);
 
-fn found(container: &str, state: FoundState) -> Found {
-    Found {
+fn found(container: &str, state: ObservedState) -> ObservedContainer {
+    ObservedContainer {
         id: ContainerId(rand::random()),
         container: container.into(),
         name: container.parse().unwrap(),
@@ -23,22 +23,22 @@ fn found(container: &str, state: FoundState) -> Found {
 }
 
 /// With what the engine is to be asked about.
-fn scribe() -> (Scribe<Alone>, mpsc::Receiver<String>) {
-    let alone = Alone::new();
+fn scribe() -> (EngineEventRecorder<SingleNode>, mpsc::Receiver<String>) {
+    let alone = SingleNode::new();
     alone.apply(Command::Engine(EngineCommand::Add {
         id: ENGINE,
         name: "e".parse().unwrap(),
         url: "unix:///nowhere".parse().unwrap(),
     }));
     let (ask, asks) = mpsc::channel(ASKS);
-    let scribe = Scribe {
+    let scribe = EngineEventRecorder {
         replica: alone,
         engine: ENGINE,
-        trips: Noted {
+        trips: RoundTripRecorder {
             trips: Arc::default(),
             engine: ENGINE,
         },
-        proposed: Budget::whole(PROPOSED),
+        proposed: TokenBucket::full(PROPOSED),
         revisions: Revisions::default(),
         doubts: BTreeMap::new(),
         ask,
@@ -47,11 +47,11 @@ fn scribe() -> (Scribe<Alone>, mpsc::Receiver<String>) {
     (scribe, asks)
 }
 
-impl Scribe<Alone> {
-    async fn list(&mut self, found: Vec<Found>, untold: &[&str]) {
+impl EngineEventRecorder<SingleNode> {
+    async fn list(&mut self, found: Vec<ObservedContainer>, untold: &[&str]) {
         let asked_at = Instant::now();
         let untold = untold.iter().map(|x| (*x).to_owned()).collect();
-        self.take(EngineNews::Listed {
+        self.take(EngineEvent::Listed {
             asked_at,
             round_trip: Duration::from_millis(1),
             found,
@@ -62,8 +62,8 @@ impl Scribe<Alone> {
 
     /// The engine answers that this container has ended.
     async fn ended(&mut self, name: &str, asked_at: Instant) {
-        let found = found(name, FoundState::Dead);
-        self.take(EngineNews::Told { asked_at, found }).await;
+        let found = found(name, ObservedState::Dead);
+        self.take(EngineEvent::Told { asked_at, found }).await;
     }
 
     fn state_of(&self, name: &str) -> Option<ContainerState> {
@@ -85,7 +85,12 @@ impl Scribe<Alone> {
 #[tokio::test]
 async fn an_unchanged_engine_writes_nothing() {
     let (mut scribe, _asks) = scribe();
-    let list = || vec![found("a", FoundState::Running), found("b", FoundState::Paused)];
+    let list = || {
+        vec![
+            found("a", ObservedState::Running),
+            found("b", ObservedState::Paused),
+        ]
+    };
     scribe.list(list(), &[]).await;
     let before = scribe.replica.proposed().len();
     assert_eq!(before, 2, "the containers, and that the engine answers");
@@ -98,7 +103,7 @@ async fn an_unchanged_engine_writes_nothing() {
 #[tokio::test]
 async fn what_is_missing_from_a_list_is_forgotten_unless_it_has_a_runner_or_its_state_is_not_told() {
     let (mut scribe, _asks) = scribe();
-    let list = ["a", "b", "c"].map(|name| found(name, FoundState::Running));
+    let list = ["a", "b", "c"].map(|name| found(name, ObservedState::Running));
     scribe.list(list.to_vec(), &[]).await;
     scribe.join("a", 1);
     scribe.note();
@@ -113,10 +118,12 @@ async fn what_is_missing_from_a_list_is_forgotten_unless_it_has_a_runner_or_its_
 #[tokio::test]
 async fn the_engine_is_asked_about_a_container_that_a_list_has_as_ended() {
     let (mut scribe, mut asks) = scribe();
-    scribe.list(vec![found("a", FoundState::Running)], &[]).await;
+    scribe.list(vec![found("a", ObservedState::Running)], &[]).await;
     scribe.join("a", 1);
     scribe.note();
-    scribe.list(vec![found("a", FoundState::NotRunning)], &[]).await;
+    scribe
+        .list(vec![found("a", ObservedState::NotRunning)], &[])
+        .await;
     assert_eq!(scribe.state_of("a"), Some(ContainerState::Ready));
     scribe.look_into_doubts();
     assert_eq!(asks.try_recv().as_deref(), Ok("a"));
@@ -128,7 +135,7 @@ async fn the_engine_is_asked_about_a_container_that_a_list_has_as_ended() {
 #[tokio::test]
 async fn whoever_does_not_agree_on_which_engine_it_is_is_not_listened_to() {
     let (mut scribe, _asks) = scribe();
-    let met = |own_id: &str| EngineNews::Met {
+    let met = |own_id: &str| EngineEvent::Met {
         own_id: own_id.into(),
     };
     assert!(scribe.take(met("AAAA")).await);
@@ -139,21 +146,23 @@ async fn whoever_does_not_agree_on_which_engine_it_is_is_not_listened_to() {
 #[tokio::test]
 async fn a_container_that_was_removed_takes_its_youngest_runner_along() {
     let (mut scribe, _asks) = scribe();
-    scribe.list(vec![found("a", FoundState::Running)], &[]).await;
+    scribe.list(vec![found("a", ObservedState::Running)], &[]).await;
     scribe.join("a", 1);
-    let found = found("a", FoundState::Dead);
-    scribe.take(EngineNews::Removed { found }).await;
+    let found = found("a", ObservedState::Dead);
+    scribe.take(EngineEvent::Removed { found }).await;
     assert_eq!(scribe.state_of("a"), Some(ContainerState::Stopped));
 }
 
 #[tokio::test]
 async fn a_lost_container_that_its_engine_no_longer_has_is_not_missed() {
     let (mut scribe, _asks) = scribe();
-    scribe.list(vec![found("a", FoundState::Running)], &[]).await;
+    scribe.list(vec![found("a", ObservedState::Running)], &[]).await;
     scribe.join("a", 1);
     scribe.note();
     scribe.ended("a", Instant::now()).await;
-    scribe.list(vec![found("a", FoundState::NotRunning)], &[]).await;
+    scribe
+        .list(vec![found("a", ObservedState::NotRunning)], &[])
+        .await;
     assert_eq!(scribe.state_of("a"), Some(ContainerState::Lost));
     scribe.list(Vec::new(), &[]).await;
     assert_eq!(scribe.state_of("a"), Some(ContainerState::Stopped));
@@ -162,11 +171,11 @@ async fn a_lost_container_that_its_engine_no_longer_has_is_not_missed() {
 #[tokio::test]
 async fn an_engine_that_does_not_answer_changes_no_container() {
     let (mut scribe, _asks) = scribe();
-    scribe.list(vec![found("a", FoundState::Running)], &[]).await;
+    scribe.list(vec![found("a", ObservedState::Running)], &[]).await;
     let reason = || "it hangs".to_owned();
     let known = scribe.replica.state().find_container("a").unwrap().clone();
     for _ in 0..3 {
-        scribe.take(EngineNews::Unreachable { reason: reason() }).await;
+        scribe.take(EngineEvent::Unreachable { reason: reason() }).await;
     }
     let state = scribe.replica.state();
     assert_eq!(state.find_container("a"), Some(&known));
@@ -174,7 +183,7 @@ async fn an_engine_that_does_not_answer_changes_no_container() {
     assert_eq!(scribe.replica.proposed().len(), 3, "one for each transition");
     let long = || format!("another reason{}", "!".repeat(2_000));
     for _ in 0..3 {
-        scribe.take(EngineNews::Unreachable { reason: long() }).await;
+        scribe.take(EngineEvent::Unreachable { reason: long() }).await;
     }
     assert_eq!(scribe.replica.proposed().len(), 4, "and one for another reason");
     let state = scribe.replica.state();
@@ -192,7 +201,7 @@ async fn an_engine_that_does_not_answer_changes_no_container() {
 #[tokio::test(start_paused = true)]
 async fn old_news_does_not_kill_a_runner_that_has_just_come() {
     let (mut scribe, mut asks) = scribe();
-    scribe.list(vec![found("a", FoundState::Running)], &[]).await;
+    scribe.list(vec![found("a", ObservedState::Running)], &[]).await;
     scribe.note();
     let asked_at = Instant::now();
     scribe.join("a", 1);
@@ -213,7 +222,7 @@ async fn old_news_does_not_kill_a_runner_that_has_just_come() {
 #[tokio::test]
 async fn a_death_that_could_not_be_proposed_is_looked_into_again() {
     let (mut scribe, _asks) = scribe();
-    scribe.list(vec![found("a", FoundState::Running)], &[]).await;
+    scribe.list(vec![found("a", ObservedState::Running)], &[]).await;
     scribe.join("a", 1);
     scribe.note();
     scribe.replica.fail(true);
@@ -224,7 +233,7 @@ async fn a_death_that_could_not_be_proposed_is_looked_into_again() {
 #[tokio::test]
 async fn a_death_takes_effect_at_once_for_a_settled_runner() {
     let (mut scribe, _asks) = scribe();
-    scribe.list(vec![found("a", FoundState::Running)], &[]).await;
+    scribe.list(vec![found("a", ObservedState::Running)], &[]).await;
     scribe.join("a", 1);
     scribe.note();
     scribe.ended("a", Instant::now()).await;
@@ -240,12 +249,12 @@ async fn an_engine_that_always_has_other_news_is_heard_no_faster_than_its_budget
     let began = Instant::now();
     for turn in 0..500 {
         let labels = (0..90).map(|n| (format!("l{n}"), format!("{turn:0>250}")));
-        let found = Found {
+        let found = ObservedContainer {
             labels: Labels::lenient(labels).0,
-            ..found("a", FoundState::Running)
+            ..found("a", ObservedState::Running)
         };
         let asked_at = Instant::now();
-        scribe.take(EngineNews::Told { asked_at, found }).await;
+        scribe.take(EngineEvent::Told { asked_at, found }).await;
     }
     let written: usize = scribe.replica.proposed().iter().map(Command::bytes).sum();
     let allowed = PROPOSED.saved + PROPOSED.per_second * began.elapsed().as_secs();
@@ -259,7 +268,7 @@ async fn an_engine_that_always_has_other_news_is_heard_no_faster_than_its_budget
 async fn a_large_list_goes_into_bounded_entries() {
     let (mut scribe, _asks) = scribe();
     let list = (0..100)
-        .map(|n| found(&format!("c{n}"), FoundState::Running))
+        .map(|n| found(&format!("c{n}"), ObservedState::Running))
         .collect();
     scribe.list(list, &[]).await;
     assert_eq!(scribe.replica.state().containers(None).count(), 100);

@@ -16,8 +16,8 @@ use super::{
 };
 use crate::{
     backoff::Backoff,
-    command::{Command, Loop, PoolCommand, PoolStep},
-    control::Replica,
+    command::{Command, ControllerKind, PoolCommand, PoolStep},
+    control::StateHandle,
     engine::EngineAccess,
     model::{Container, EngineId, EngineState, ObjectKind, Pool, PoolId, Tables},
     plan::{self, Demand},
@@ -53,21 +53,21 @@ struct TrackedContainer {
 
 /// What is remembered of one pool.
 #[derive(Debug)]
-struct Tended {
+struct PoolProgress {
     members: BTreeMap<u64, TrackedContainer>,
     pauses: Backoff,
     grows_from: Instant,
     swept: Instant,
 }
 
-pub(in crate::control) async fn run<R: Replica>(
+pub(in crate::control) async fn run<R: StateHandle>(
     replica: R,
     access: EngineAccess,
     adopter: Option<Arc<Adopter>>,
     unseal: Unseal,
 ) {
     let mut applied = replica.watch(Tables::of(&[ObjectKind::Pool]));
-    let (mut all, mut work) = (BTreeMap::<PoolId, Tended>::new(), Work::new(access, unseal));
+    let (mut all, mut work) = (BTreeMap::<PoolId, PoolProgress>::new(), Work::new(access, unseal));
     loop {
         applied.mark_unchanged();
         let (state, began) = (replica.state(), Instant::now());
@@ -95,7 +95,10 @@ pub(in crate::control) async fn run<R: Replica>(
         drop(state);
         for (id, step) in steps {
             if let Err(error) = replica
-                .propose(Loop::Pool, Command::Pool(PoolCommand::Step { id, step }))
+                .propose(
+                    ControllerKind::Pool,
+                    Command::Pool(PoolCommand::Step { id, step }),
+                )
                 .await
             {
                 tracing::warn!(%error, "a pool update was not confirmed");
@@ -129,7 +132,7 @@ fn trouble(pool: &Pool, why: String) -> Option<PoolStep> {
     why.map(|why| PoolStep::Trouble(Some(why)))
 }
 
-impl Default for Tended {
+impl Default for PoolProgress {
     fn default() -> Self {
         Self {
             members: BTreeMap::new(),
@@ -140,7 +143,7 @@ impl Default for Tended {
     }
 }
 
-impl Tended {
+impl PoolProgress {
     /// Takes in what an engine has said of a container that was to be made.
     fn note(&mut self, number: u64, made: Result<(), String>) {
         let seen = self.members.entry(number).or_default();
@@ -176,7 +179,7 @@ impl Tended {
                     let why = broken.unwrap_or_default();
                     // Those that fail together count once.
                     if self.grows_from <= Instant::now() {
-                        self.grows_from = Instant::now() + self.pauses.whole();
+                        self.grows_from = Instant::now() + self.pauses.next_max_delay();
                     }
                     steps.extend([retire(false, &why)].into_iter().chain(trouble(pool, why)));
                 }
@@ -272,7 +275,10 @@ fn surplus(state: &State, pool: &Pool) -> impl Iterator<Item = PoolStep> {
     let agents = |number: &u64| {
         let record = state.pool_container(pool, *number);
         record.map_or(0, |one| {
-            state.placements_in(one.id).filter(|one| !one.is_over()).count()
+            state
+                .placements_in(one.id)
+                .filter(|one| !one.is_terminal())
+                .count()
         })
     };
     let mut staying: Vec<_> = pool.staying().rev().collect();

@@ -34,12 +34,12 @@ impl EngineTrips {
 
 /// Notes one engine's round trips for as long as it is watched.
 #[derive(Debug)]
-pub(in crate::control) struct Noted {
+pub(in crate::control) struct RoundTripRecorder {
     pub trips: std::sync::Arc<EngineTrips>,
     pub engine: EngineId,
 }
 
-impl Drop for Noted {
+impl Drop for RoundTripRecorder {
     fn drop(&mut self) {
         self.trips.forget(self.engine);
     }

@@ -16,13 +16,13 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use super::scan_pace::Pace;
+use super::scan_pace::ScanLimiter;
 use crate::{
-    command::{Command, DiscoveryCommand, Loop},
-    control::Replica,
+    command::{Command, ControllerKind, DiscoveryCommand},
+    control::StateHandle,
     model::{
-        ContainerId, Finding, FindingKind, JoinRole, JoinTokenId, Met, ObjectKind, Scan, ScanCount, ScanId,
-        ScanPlan, ScanState, SecretHash, Tables,
+        ContainerId, DiscoveredRunner, Finding, FindingKind, JoinRole, JoinTokenId, ObjectKind, Scan,
+        ScanCount, ScanId, ScanPlan, ScanState, SecretHash, Tables,
     },
     probe::{ProbeError, ProbeResult, Prober},
     state::{MAX_CANDIDATES, MAX_FINDINGS, State},
@@ -72,7 +72,7 @@ impl Scanning {
     }
 }
 
-pub(in crate::control) async fn run<R: Replica>(replica: R, scanning: Scanning, term: u64) {
+pub(in crate::control) async fn run<R: StateHandle>(replica: R, scanning: Scanning, term: u64) {
     let mut applied = replica.watch(SCANS);
     let mut due = Instant::now();
     loop {
@@ -113,7 +113,7 @@ pub(in crate::control) async fn run<R: Replica>(replica: R, scanning: Scanning, 
 }
 
 /// Scans that are said to run are over: between two looks of this loop none does.
-async fn interrupt_left<R: Replica>(replica: &R, state: &State, term: u64) {
+async fn interrupt_left<R: StateHandle>(replica: &R, state: &State, term: u64) {
     let left = |scan: &&Arc<Scan>| scan.state == ScanState::Running;
     let left: Vec<ScanId> = state.scans().filter(left).map(|scan| scan.id).collect();
     for id in left {
@@ -130,8 +130,11 @@ async fn interrupt_left<R: Replica>(replica: &R, state: &State, term: u64) {
     }
 }
 
-async fn report<R: Replica>(replica: &R, command: DiscoveryCommand) -> bool {
-    match replica.propose(Loop::Scan, Command::Discovery(command)).await {
+async fn report<R: StateHandle>(replica: &R, command: DiscoveryCommand) -> bool {
+    match replica
+        .propose(ControllerKind::Scan, Command::Discovery(command))
+        .await
+    {
         Ok(reply) => match reply.result {
             Ok(_) => return true,
             Err(rejection) => tracing::debug!(%rejection, "a scan update was rejected"),
@@ -148,7 +151,7 @@ struct Run<'a, R> {
     scan: &'a Scan,
     term: u64,
     count: ScanCount,
-    met: Vec<Met>,
+    met: Vec<DiscoveredRunner>,
     findings: Vec<Finding>,
     gaps: Gaps,
     /// The visits that are under way, and where. They end with the run.
@@ -194,7 +197,7 @@ impl Gaps {
     }
 }
 
-impl<'a, R: Replica> Run<'a, R> {
+impl<'a, R: StateHandle> Run<'a, R> {
     fn new(replica: &'a R, scanning: &'a Scanning, scan: &'a Scan, term: u64) -> Self {
         Self {
             replica,
@@ -215,7 +218,7 @@ impl<'a, R: Replica> Run<'a, R> {
         tracing::info!(scan = %id, networks = self.scan.plan.cidrs().len(), ports = ?self.scan.plan.ports(), total, "scan started");
         let replica = self.replica;
         let mut applied = replica.watch(SCANS);
-        let wanted = |state: &State| state.scan(id).is_some_and(|scan| !scan.state.is_over());
+        let wanted = |state: &State| state.scan(id).is_some_and(|scan| !scan.state.is_terminal());
         let looking = async {
             self.look().await;
             while !self.tell().await {
@@ -257,7 +260,10 @@ impl<'a, R: Replica> Run<'a, R> {
         };
         while !report(self.replica, end.clone()).await {
             let state = self.replica.state();
-            if state.scan(self.scan.id).is_none_or(|scan| scan.state.is_over()) {
+            if state
+                .scan(self.scan.id)
+                .is_none_or(|scan| scan.state.is_terminal())
+            {
                 return;
             }
             sleep(REPORT).await;
@@ -269,7 +275,7 @@ impl<'a, R: Replica> Run<'a, R> {
         // At once, so that it is seen to run.
         self.tell().await;
         let prober = self.scanning.prober.clone();
-        let mut pace = Pace::new(self.scanning.rate, Instant::now());
+        let mut pace = ScanLimiter::new(self.scanning.rate, Instant::now());
         let mut places = self.scan.plan.places().peekable();
         let mut next_report = Instant::now() + REPORT;
         loop {
@@ -334,7 +340,7 @@ impl<'a, R: Replica> Run<'a, R> {
                     self.gaps.dropped = true;
                     return;
                 }
-                self.met.push(Met {
+                self.met.push(DiscoveredRunner {
                     id: ContainerId(rand::random()),
                     name,
                     address: place,
@@ -404,7 +410,7 @@ fn odd(error: &ProbeError) -> String {
     format!("responds like a runner, but the probe failed: {error}")
 }
 
-async fn visit<R: Replica>(replica: R, prober: Prober, place: SocketAddr) -> ProbeResult {
+async fn visit<R: StateHandle>(replica: R, prober: Prober, place: SocketAddr) -> ProbeResult {
     let known = |token| usable(&replica.state(), JoinTokenId(token));
     prober.visit(place, known, replica.session_addresses()).await
 }

@@ -9,13 +9,13 @@ const KEPT: Duration = Duration::from_millis(100);
 
 /// Gives out leave to look.
 #[derive(Debug)]
-pub(in crate::control) struct Pace {
+pub(in crate::control) struct ScanLimiter {
     /// Between two.
     each: Duration,
     next: Instant,
 }
 
-impl Pace {
+impl ScanLimiter {
     pub(in crate::control) fn new(rate: u32, now: Instant) -> Self {
         Self {
             each: Duration::from_secs(1) / rate.max(1),
@@ -46,9 +46,9 @@ mod tests {
     #[tokio::test]
     async fn no_second_has_more_than_the_rate_and_what_was_kept() {
         let start = Instant::now();
-        let mut pace = Pace::new(100, start);
+        let mut pace = ScanLimiter::new(100, start);
         let step = Duration::from_millis(1);
-        let taken = |pace: &mut Pace, from: u32, to: u32| {
+        let taken = |pace: &mut ScanLimiter, from: u32, to: u32| {
             let moments = (from..to).map(|n| start + step * n);
             moments.filter(|now| pace.take(*now)).count()
         };

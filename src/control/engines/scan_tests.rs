@@ -9,9 +9,9 @@ use tokio::{io::AsyncReadExt, net::TcpListener, task::JoinSet};
 
 use super::*;
 use crate::{
-    command::{Loop, Outcome, Reply},
+    command::{ControllerKind, Outcome, Reply},
     consensus::{Leadership, ProposeError},
-    control::fixture::{Alone, TERM},
+    control::fixture::{SingleNode, TERM},
     model::{Revision, Tables},
 };
 
@@ -19,7 +19,7 @@ fn plan(cidr: &str, port: u16) -> ScanPlan {
     ScanPlan::new(vec![cidr.parse().unwrap()], Some(vec![port])).unwrap()
 }
 
-fn asked(alone: &Alone, id: u64, plan: &ScanPlan) {
+fn asked(alone: &SingleNode, id: u64, plan: &ScanPlan) {
     let scan = DiscoveryCommand::Scan {
         id: ScanId(id),
         plan: plan.clone(),
@@ -33,7 +33,7 @@ fn state_of(state: &State, id: u64) -> Option<ScanState> {
     state.scan(ScanId(id)).map(|scan| scan.state)
 }
 
-fn start(alone: &Alone, plan: Option<ScanPlan>, rate: u32, term: u64) -> JoinSet<()> {
+fn start(alone: &SingleNode, plan: Option<ScanPlan>, rate: u32, term: u64) -> JoinSet<()> {
     let scanning = Scanning::new(Prober::anywhere().unwrap(), plan, Duration::from_secs(300), rate);
     let mut task = JoinSet::new();
     task.spawn(run(alone.clone(), scanning, term));
@@ -42,7 +42,7 @@ fn start(alone: &Alone, plan: Option<ScanPlan>, rate: u32, term: u64) -> JoinSet
 
 #[tokio::test]
 async fn scans_run_one_after_the_other_to_their_end() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     let listener = TcpListener::bind("127.77.0.3:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     for id in [1, 2] {
@@ -66,7 +66,7 @@ async fn scans_run_one_after_the_other_to_their_end() {
 
 #[tokio::test]
 async fn the_configured_networks_are_looked_at_unasked() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     let _task = start(&alone, Some(plan("127.77.1.0/30", 1)), 1_000, TERM);
     alone
         .until("a scan is done", |s| {
@@ -79,7 +79,7 @@ async fn the_configured_networks_are_looked_at_unasked() {
 /// All connections of a cancelled scan end with it, and the next one is not held up.
 #[tokio::test]
 async fn a_cancelled_scan_is_left_at_once() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     let listener = TcpListener::bind("127.77.2.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     asked(&alone, 1, &plan("127.77.2.1/32", port));
@@ -99,7 +99,7 @@ async fn a_cancelled_scan_is_left_at_once() {
     assert_eq!(state_of(&alone.state(), 1), Some(ScanState::Cancelled));
 }
 
-fn begun(alone: &Alone, id: u64) {
+fn begun(alone: &SingleNode, id: u64) {
     asked(alone, id, &plan("127.77.3.0/30", 1));
     let begun = DiscoveryCommand::Progress {
         id: ScanId(id),
@@ -114,7 +114,7 @@ fn begun(alone: &Alone, id: u64) {
 /// A loop of this leader that panicked left a scan that nobody ran and nobody ended.
 #[tokio::test]
 async fn what_an_earlier_loop_left_is_interrupted_and_the_next_runs() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     begun(&alone, 1);
     asked(&alone, 2, &plan("127.77.3.4/32", 1));
     let _task = start(&alone, None, 1_000, TERM);
@@ -126,7 +126,7 @@ async fn what_an_earlier_loop_left_is_interrupted_and_the_next_runs() {
 
 #[tokio::test]
 async fn what_a_former_leader_ran_is_interrupted() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     begun(&alone, 1);
     // The state of one process has one term only, so this is refused there; that it is asked for counts.
     let _task = start(&alone, None, 1_000, TERM + 1);
@@ -144,7 +144,7 @@ async fn what_a_former_leader_ran_is_interrupted() {
 /// What was met while nothing could be written is not lost, and the scan ends when it can.
 #[tokio::test]
 async fn a_scan_waits_for_the_log() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     asked(&alone, 1, &plan("127.77.4.0/30", 1));
     alone.fail(true);
     let _task = start(&alone, None, 1_000, TERM);
@@ -159,7 +159,7 @@ async fn a_scan_waits_for_the_log() {
 }
 
 /// How the scan says it ended: whether it was complete, and its words.
-async fn ended(alone: &Alone, id: u64) -> (bool, String) {
+async fn ended(alone: &SingleNode, id: u64) -> (bool, String) {
     alone
         .until("it is done", |s| state_of(s, id) == Some(ScanState::Done))
         .await;
@@ -177,7 +177,7 @@ async fn ended(alone: &Alone, id: u64) -> (bool, String) {
 
 #[tokio::test]
 async fn a_scan_that_looked_everywhere_says_so() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     let _task = start(&alone, None, 1_000, TERM);
     asked(&alone, 1, &plan("127.77.5.0/30", 1));
     let (complete, words) = ended(&alone, 1).await;
@@ -188,7 +188,7 @@ async fn a_scan_that_looked_everywhere_says_so() {
 /// were gone.
 #[tokio::test]
 async fn a_scan_that_drops_what_it_met_is_not_complete() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     asked(&alone, 1, &plan("127.77.6.0/30", 1));
     let state = alone.state();
     let scanning = Scanning::new(Prober::anywhere().unwrap(), None, Duration::from_secs(300), 1);
@@ -218,12 +218,12 @@ async fn a_scan_that_drops_what_it_met_is_not_complete() {
 /// Fails inside the first visit.
 #[derive(Clone)]
 struct Stumbling {
-    alone: Alone,
+    alone: SingleNode,
     stumbled: Arc<AtomicBool>,
 }
 
-impl Replica for Stumbling {
-    async fn propose(&self, by: Loop, command: Command) -> Result<Reply, ProposeError> {
+impl StateHandle for Stumbling {
+    async fn propose(&self, by: ControllerKind, command: Command) -> Result<Reply, ProposeError> {
         self.alone.propose(by, command).await
     }
 
@@ -251,7 +251,7 @@ impl Replica for Stumbling {
 /// It took the control loops down with it.
 #[tokio::test]
 async fn a_visit_that_panics_is_one_odd_place() {
-    let alone = Alone::new();
+    let alone = SingleNode::new();
     let stumbling = Stumbling {
         alone: alone.clone(),
         stumbled: Arc::default(),
@@ -272,14 +272,14 @@ async fn a_visit_that_panics_is_one_odd_place() {
 fn only_a_runner_s_token_that_is_good_now_is_proved() {
     use crate::{
         command::{ClusterCommand, Proposal},
-        model::{JoinToken, Millis},
+        model::{JoinToken, Timestamp},
     };
     let mut state = State::default();
     let token = |id, role, expires_at: Option<u64>, uses_left| JoinToken {
         id: JoinTokenId(id),
         role,
         hash: [7; 32],
-        expires_at: expires_at.map(Millis),
+        expires_at: expires_at.map(Timestamp),
         uses_left,
         labels: Default::default(),
         bounds: Default::default(),
@@ -293,7 +293,7 @@ fn only_a_runner_s_token_that_is_good_now_is_proved() {
         token(5, JoinRole::Runner, None, Some(0)),
     ]) {
         let proposal = Proposal {
-            at: Millis(100),
+            at: Timestamp(100),
             by: crate::command::Principal::Manager,
             key: None,
             command: Command::Cluster(ClusterCommand::CreateJoinToken(token)),

@@ -7,9 +7,9 @@
 use tokio::time::Instant;
 
 use crate::{
-    command::{ClusterCommand, Command, Loop},
-    control::Replica,
-    model::{Breaker, Mass, Revision},
+    command::{ClusterCommand, Command, ControllerKind},
+    control::StateHandle,
+    model::{Breaker, BreakerThreshold, Revision},
     plan::Tally,
 };
 
@@ -33,7 +33,7 @@ impl Watch {
         &mut self,
         breaker: &Breaker,
         tally: &Tally,
-        mass: &Mass,
+        mass: &BreakerThreshold,
         term: u64,
         now: Instant,
     ) -> Option<ClusterCommand> {
@@ -86,8 +86,11 @@ impl Watch {
 }
 
 /// Proposes a change of the breaker. What fails is decided anew by the next look.
-pub(in crate::control) async fn propose<R: Replica>(replica: R, command: ClusterCommand) {
-    match replica.propose(Loop::Breaker, Command::Cluster(command)).await {
+pub(in crate::control) async fn propose<R: StateHandle>(replica: R, command: ClusterCommand) {
+    match replica
+        .propose(ControllerKind::Breaker, Command::Cluster(command))
+        .await
+    {
         Ok(reply) => {
             if let Err(rejection) = reply.result {
                 tracing::debug!(%rejection, "a circuit breaker change was rejected as outdated");

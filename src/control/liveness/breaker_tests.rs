@@ -12,12 +12,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::Digest;
+use super::HeartbeatBatch;
 use crate::{
-    command::{ClusterCommand, Command, Condition, ContainerCommand},
+    command::{ClusterCommand, Command, ContainerCommand, Precondition},
     control::{
-        Controller, LivenessTable, Replica as _,
-        fixture::{Alone, deps},
+        Controller, LivenessTable, StateHandle as _,
+        fixture::{SingleNode, deps},
     },
     model::{ContainerId, ContainerState},
     state::State,
@@ -27,7 +27,7 @@ const ALL: u64 = 10;
 
 /// Ready containers, each with an agent, whose runners send heartbeats unless they are silent.
 struct Bench {
-    alone: Alone,
+    alone: SingleNode,
     silent: Arc<Mutex<BTreeSet<u64>>>,
     beating: JoinHandle<()>,
     _stop: CancellationToken,
@@ -42,7 +42,7 @@ impl Drop for Bench {
 
 impl Bench {
     async fn start() -> Self {
-        let alone = Alone::new();
+        let alone = SingleNode::new();
         for n in 1..=ALL {
             alone.ready(ContainerId(n), n);
             alone.deploy(n, "");
@@ -75,7 +75,7 @@ impl Bench {
     }
 
     fn lift(&self) {
-        let condition = Condition::Version(vec![self.alone.state().breaker().version]);
+        let condition = Precondition::Version(vec![self.alone.state().breaker().version]);
         self.alone
             .apply(Command::Cluster(ClusterCommand::LiftBreaker { condition }))
             .result
@@ -117,7 +117,7 @@ async fn beat(table: Arc<LivenessTable>, silent: Arc<Mutex<BTreeSet<u64>>>) {
         seq += 1;
         let silent = silent.lock().unwrap().clone();
         let heard = (1..=ALL).filter(|n| !silent.contains(n));
-        table.count(&Digest {
+        table.count(&HeartbeatBatch {
             from: 1,
             heartbeats: heard.map(|n| (ContainerId(n), n, seq)).collect(),
         });

@@ -6,8 +6,8 @@
 use tokio::{task::JoinSet, time::Instant};
 
 use crate::{
-    command::{ClusterCommand, Command, Loop},
-    control::Replica,
+    command::{ClusterCommand, Command, ControllerKind},
+    control::StateHandle,
     model::{Liveness, Revision},
     task::SpawnBoxed,
 };
@@ -22,7 +22,7 @@ pub(in crate::control) struct Waiting {
 
 impl Waiting {
     /// Proposes the end of the earlier fence once that is due.
-    pub(in crate::control) fn look<R: Replica>(&mut self, replica: &R, liveness: &Liveness, term: u64) {
+    pub(in crate::control) fn look<R: StateHandle>(&mut self, replica: &R, liveness: &Liveness, term: u64) {
         while self.proposing.try_join_next().is_some() {}
         // Not a clock that was read before this state.
         let due = self.due(liveness, term, Instant::now());
@@ -42,8 +42,11 @@ impl Waiting {
 }
 
 /// What fails is proposed anew after the next look.
-async fn propose<R: Replica>(replica: R, change: ClusterCommand) {
-    match replica.propose(Loop::Liveness, Command::Cluster(change)).await {
+async fn propose<R: StateHandle>(replica: R, change: ClusterCommand) {
+    match replica
+        .propose(ControllerKind::Liveness, Command::Cluster(change))
+        .await
+    {
         Ok(reply) if reply.result.is_ok() => {
             tracing::info!(
                 "leases granted under longer liveness timeouts have expired; only the current timeouts apply"
@@ -64,26 +67,26 @@ mod tests {
 
     use super::*;
     use crate::{
-        command::Condition,
-        control::fixture::{Alone, TERM},
-        model::Windows,
+        command::Precondition,
+        control::fixture::{SingleNode, TERM},
+        model::LivenessTimeouts,
     };
 
-    fn set(alone: &Alone, self_stop: u64) {
-        let windows = Windows {
+    fn set(alone: &SingleNode, self_stop: u64) {
+        let windows = LivenessTimeouts {
             self_stop: Duration::from_secs(self_stop),
             fence: Duration::from_secs(self_stop) * 5 / 4,
             lost: Duration::from_secs(4),
-            ..Windows::default()
+            ..LivenessTimeouts::default()
         };
-        let condition = Condition::Any;
+        let condition = Precondition::Any;
         let set = ClusterCommand::SetWindows { windows, condition };
         alone.apply(Command::Cluster(set)).result.unwrap();
     }
 
     #[test]
     fn it_waits_for_all_of_the_earlier_fence_and_anew_under_another_leader() {
-        let alone = Alone::new();
+        let alone = SingleNode::new();
         set(&alone, 24);
         set(&alone, 8);
         let liveness = *alone.state().liveness();
@@ -108,7 +111,7 @@ mod tests {
         fn nobody_is_fenced_within_a_lease_however_the_windows_change(
             steps in proptest::collection::vec((0..6_u8, 0..40_u64, 4..40_u64), 1..80),
         ) {
-            let alone = Alone::new();
+            let alone = SingleNode::new();
             let mut waiting = Waiting::default();
             let mut now = Instant::now();
             let (mut heard, mut lease) = (now, now);

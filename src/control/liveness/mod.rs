@@ -15,6 +15,7 @@
 mod breaker;
 #[cfg(test)]
 mod breaker_tests;
+mod deprecated;
 mod earlier_fence;
 
 use std::{
@@ -30,12 +31,13 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::Replica;
+pub use self::deprecated::*;
+use super::StateHandle;
 use crate::{
-    command::{Command, ContainerCommand, Loop},
-    model::{Container, ContainerId, ContainerState, ManagerId, Revision, Windows},
-    peers::{Question, QuestionId},
-    plan::{self, Judgement, Quiet, Tally},
+    command::{Command, ContainerCommand, ControllerKind},
+    model::{Container, ContainerId, ContainerState, LivenessTimeouts, ManagerId, Revision},
+    peers::{PeerRequest, QuestionId},
+    plan::{self, LivenessTransition, Quiet, Tally},
     state::State,
     task::SpawnBoxed,
 };
@@ -60,28 +62,28 @@ const TIDY: Duration = Duration::from_secs(60);
 /// whose heartbeats are of another start than the one that the state holds, or of one that is fenced. They are neither
 /// counted nor acknowledged.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Digest {
+pub struct HeartbeatBatch {
     /// Who sends it.
     pub from: ManagerId,
     /// Container, start of its runner, latest heartbeat.
     pub heartbeats: Vec<(ContainerId, u64, u64)>,
 }
 
-impl Question for Digest {
+impl PeerRequest for HeartbeatBatch {
     const ID: QuestionId = QuestionId(50);
-    type Answer = Counted;
+    type Answer = HeartbeatBatchAck;
 }
 
 /// The leader's word on a digest that it has counted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counted {
+pub struct HeartbeatBatchAck {
     /// So long after the sending of these heartbeats their runners' exclusive agents may act.
     pub lease: Duration,
     /// The containers whose heartbeats did not count all the same.
     pub strangers: Vec<ContainerId>,
 }
 
-impl Digest {
+impl HeartbeatBatch {
     /// Takes out the heartbeats that must not be counted or acknowledged, and gives their containers.
     pub fn take_strangers(&mut self, state: &State) -> Vec<ContainerId> {
         let held = |id, boot| state.container(id).is_some_and(|known| known.holds(boot));
@@ -99,11 +101,11 @@ pub struct LivenessTable {
 #[derive(Debug, Default)]
 struct Inner {
     granted: Option<Instant>,
-    heard: HashMap<(ContainerId, u64), Heard>,
+    heard: HashMap<(ContainerId, u64), LastHeartbeat>,
 }
 
 #[derive(Debug)]
-struct Heard {
+struct LastHeartbeat {
     at: Instant,
     /// When a manager last told of it, be it with nothing new: while one repeats a heartbeat, its number
     /// must be known, or the repetition would pass for a sign of life.
@@ -116,18 +118,21 @@ struct Heard {
 impl LivenessTable {
     /// Counts the heartbeats of a digest as heard now. Call it before the quorum round that confirms
     /// this leader, and acknowledge the digest only after that round.
-    pub fn count(&self, digest: &Digest) {
+    pub fn count(&self, digest: &HeartbeatBatch) {
         self.count_at(digest, Instant::now());
     }
 
-    fn count_at(&self, digest: &Digest, now: Instant) {
+    fn count_at(&self, digest: &HeartbeatBatch, now: Instant) {
         let mut inner = self.lock();
         for (container, boot, seq) in &digest.heartbeats {
-            let heard = inner.heard.entry((*container, *boot)).or_insert_with(|| Heard {
-                at: now,
-                told: now,
-                seqs: Vec::new(),
-            });
+            let heard = inner
+                .heard
+                .entry((*container, *boot))
+                .or_insert_with(|| LastHeartbeat {
+                    at: now,
+                    told: now,
+                    seqs: Vec::new(),
+                });
             heard.told = now;
             match heard.seqs.iter_mut().find(|(from, _)| *from == digest.from) {
                 Some((_, known)) if *known == *seq => continue,
@@ -175,9 +180,9 @@ struct Tracked {
 
 /// What one look found.
 #[derive(Debug)]
-struct Look {
+struct CheckResult {
     /// The verdicts that are due.
-    verdicts: Vec<(Arc<Container>, Judgement)>,
+    verdicts: Vec<(Arc<Container>, LivenessTransition)>,
     /// How many are silent.
     tally: Tally,
 }
@@ -207,10 +212,10 @@ impl Watched {
         &mut self,
         state: &Arc<State>,
         table: &LivenessTable,
-        windows: &Windows,
+        windows: &LivenessTimeouts,
         opening: bool,
         now: Instant,
-    ) -> Look {
+    ) -> CheckResult {
         self.follow(state, now);
         if mem::replace(&mut self.suspect, windows.suspect) != windows.suspect {
             self.wake(None);
@@ -247,7 +252,7 @@ impl Watched {
             let judgement = plan::judge(container, quiet.silence, back_for, one_of_many, windows)?;
             Some((container.clone(), judgement))
         });
-        Look {
+        CheckResult {
             verdicts: judged.collect(),
             tally,
         }
@@ -306,7 +311,7 @@ impl Watched {
 
 impl Tracked {
     /// How long ago it fell silent. A lost one falls no more: it stays fallen, or was lost before.
-    fn fall(&mut self, silence: Duration, windows: &Windows, now: Instant) -> Option<Duration> {
+    fn fall(&mut self, silence: Duration, windows: &LivenessTimeouts, now: Instant) -> Option<Duration> {
         match silence.checked_sub(windows.suspect) {
             None => self.fell = None,
             Some(ago) if self.fell.is_none() && self.state != ContainerState::Lost => {
@@ -318,7 +323,7 @@ impl Tracked {
     }
 }
 
-pub(super) async fn run<R: Replica>(replica: R, table: Arc<LivenessTable>, term: u64) {
+pub(super) async fn run<R: StateHandle>(replica: R, table: Arc<LivenessTable>, term: u64) {
     let mut watched = Watched::default();
     let mut breaker = breaker::Watch::default();
     let mut breaking = JoinSet::new();
@@ -356,7 +361,8 @@ pub(super) async fn run<R: Replica>(replica: R, table: Arc<LivenessTable>, term:
         }
         earlier.look(&replica, state.liveness(), term);
         let windows = state.liveness().in_force();
-        let Look { verdicts, tally } = watched.look(&state, &table, &windows, !breaking.is_empty(), now);
+        let CheckResult { verdicts, tally } =
+            watched.look(&state, &table, &windows, !breaking.is_empty(), now);
         let change = breaker.look(state.breaker(), &tally, &windows.mass, term, now);
         if let Some(change) = change.filter(|_| breaking.is_empty()) {
             breaking.spawn_boxed(breaker::propose(replica.clone(), change));
@@ -372,13 +378,13 @@ pub(super) async fn run<R: Replica>(replica: R, table: Arc<LivenessTable>, term:
     }
 }
 
-async fn propose<R: Replica>(
+async fn propose<R: StateHandle>(
     replica: R,
     term: u64,
     container: Arc<Container>,
-    judgement: Judgement,
+    judgement: LivenessTransition,
 ) -> ContainerId {
-    let Judgement {
+    let LivenessTransition {
         state,
         fenced,
         reason,
@@ -391,7 +397,10 @@ async fn propose<R: Replica>(
         fenced,
         reason: reason.clone(),
     };
-    match replica.propose(Loop::Liveness, Command::Container(command)).await {
+    match replica
+        .propose(ControllerKind::Liveness, Command::Container(command))
+        .await
+    {
         Ok(reply) => {
             // Not before: without a quorum the same verdict is proposed again and again.
             tracing::info!(container = %container.name, ?state, fenced, %reason, "proposed a liveness change for a container");

@@ -1,16 +1,16 @@
-use super::{super::fixture::Alone, *};
+use super::{super::fixture::SingleNode, *};
 
 const ID: ContainerId = ContainerId(1);
 
-fn digest(from: ManagerId, boot: u64, seq: u64) -> Digest {
-    Digest {
+fn digest(from: ManagerId, boot: u64, seq: u64) -> HeartbeatBatch {
+    HeartbeatBatch {
         from,
         heartbeats: vec![(ID, boot, seq)],
     }
 }
 
 struct Bench {
-    alone: Alone,
+    alone: SingleNode,
     table: LivenessTable,
     watched: Watched,
     start: Instant,
@@ -18,7 +18,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let alone = Alone::new();
+        let alone = SingleNode::new();
         alone.ready(ID, 7);
         let table = LivenessTable::default();
         let start = Instant::now();
@@ -37,7 +37,7 @@ impl Bench {
         self.start + Duration::from_secs_f64(seconds)
     }
 
-    fn hear(&self, seconds: f64, digest: &Digest) {
+    fn hear(&self, seconds: f64, digest: &HeartbeatBatch) {
         self.table.count_at(digest, self.at(seconds));
     }
 
@@ -46,7 +46,7 @@ impl Bench {
         let (now, state) = (self.at(seconds), self.alone.state());
         let look = self
             .watched
-            .look(&state, &self.table, &Windows::default(), false, now);
+            .look(&state, &self.table, &LivenessTimeouts::default(), false, now);
         let (container, judgement) = look.verdicts.into_iter().next()?;
         let (state, fenced) = (judgement.state, judgement.fenced);
         self.alone
@@ -154,7 +154,7 @@ fn a_late_heartbeat_does_not_revive_a_paused_container() {
 #[test]
 fn the_table_forgets_whom_nobody_speaks_of() {
     let bench = Bench::new();
-    let stranger = Digest {
+    let stranger = HeartbeatBatch {
         from: 1,
         heartbeats: vec![(ContainerId(99), 1, 1)],
     };
@@ -171,7 +171,7 @@ fn the_table_forgets_whom_nobody_speaks_of() {
 
 /// Two memories of the same containers: one looks at those who need it, the other at all.
 struct Twins {
-    alone: Alone,
+    alone: SingleNode,
     table: LivenessTable,
     few: Watched,
     all: Watched,
@@ -183,7 +183,7 @@ impl Twins {
             self.all.seen.get_mut(&id).unwrap().calm_until = None;
             self.all.restless.insert(id);
         }
-        let (state, windows) = (self.alone.state(), Windows::default());
+        let (state, windows) = (self.alone.state(), LivenessTimeouts::default());
         let mut looks = [&mut self.few, &mut self.all]
             .map(|watched| watched.look(&state, &self.table, &windows, false, now));
         let [few, all] = looks.each_mut();
@@ -212,7 +212,7 @@ impl Twins {
             4 => {
                 let remove = ContainerCommand::Remove {
                     id,
-                    condition: crate::command::Condition::Any,
+                    condition: crate::command::Precondition::Any,
                 };
                 // There may be none.
                 self.alone.apply(Command::Container(remove));
@@ -220,7 +220,7 @@ impl Twins {
             _ => {
                 let boot = self.alone.state().container(id).map_or(1, |known| known.boot);
                 let heartbeats = vec![(id, boot, seq)];
-                self.table.count_at(&Digest { from: 1, heartbeats }, now);
+                self.table.count_at(&HeartbeatBatch { from: 1, heartbeats }, now);
             }
         }
     }
@@ -234,7 +234,7 @@ proptest::proptest! {
         steps in proptest::collection::vec((0..12_u8, 1..6_u64, 0..9_u64), 1..120),
     ) {
         let mut twins = Twins {
-            alone: Alone::new(),
+            alone: SingleNode::new(),
             table: LivenessTable::default(),
             few: Watched::default(),
             all: Watched::default(),

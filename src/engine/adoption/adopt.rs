@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use super::{
     archive::{self, Entry},
-    inside::{Inside, InsideError, Run, of_end},
+    inside::{InsideError, Run, RunningContainer, of_end},
     install_dir::{InstallDir, install_dirs},
     resident::runner_in,
 };
@@ -28,7 +28,7 @@ use crate::{
         Endpoint, Program,
         connection::{calls::Connection, error::CallError, responses::Inspection},
     },
-    model::{MAY_ADOPT, Name, Selector, text::foreign},
+    model::{MAY_ADOPT, Name, Selector, text::sanitize},
 };
 
 /// Under which directory everything is.
@@ -104,7 +104,7 @@ impl From<InsideError> for AdoptError {
 /// A container with the binary in it, tried out.
 #[derive(Debug)]
 pub struct Prepared {
-    inside: Inside,
+    inside: RunningContainer,
     command: Vec<String>,
     data: String,
     /// Why the runner that was brought in before ended, if one was and said so.
@@ -121,7 +121,7 @@ pub fn is_meant<'a>(selector: &Selector, label: impl Fn(&str) -> Option<&'a str>
 /// # Errors
 /// [`AdoptError`]; nothing was started then.
 pub async fn prepare(engine: &Endpoint, request: &AdoptionRequest) -> Result<Standing, AdoptError> {
-    let inside = Inside {
+    let inside = RunningContainer {
         connection: Connection::open(engine)
             .await
             .map_err(|error| AdoptError::Engine(format!("{}: {}", engine.url, error.told())))?,
@@ -159,7 +159,7 @@ pub async fn prepare(engine: &Endpoint, request: &AdoptionRequest) -> Result<Sta
 
 /// Copies the binary into the first directory that takes it.
 async fn bring(
-    inside: Inside,
+    inside: RunningContainer,
     request: &AdoptionRequest,
     owner: u32,
     dirs: Vec<InstallDir>,
@@ -228,7 +228,11 @@ impl Prepared {
     }
 }
 
-async fn check_machine(inside: &Inside, found: &Inspection, program: &Program) -> Result<(), AdoptError> {
+async fn check_machine(
+    inside: &RunningContainer,
+    found: &Inspection,
+    program: &Program,
+) -> Result<(), AdoptError> {
     let platform = found.platform.as_deref().unwrap_or_default();
     if !matches!(platform, "" | "linux") {
         return Err(AdoptError::Impossible(format!(
@@ -248,7 +252,7 @@ async fn check_machine(inside: &Inside, found: &Inspection, program: &Program) -
 }
 
 /// The id of the user that the container runs as.
-async fn owner(inside: &Inside, found: &Inspection) -> Result<u32, AdoptError> {
+async fn owner(inside: &RunningContainer, found: &Inspection) -> Result<u32, AdoptError> {
     let user = found.config.as_ref().and_then(|config| config.user.as_deref());
     let user = user.unwrap_or_default();
     let name = user.split(':').next().unwrap_or_default();
@@ -312,7 +316,12 @@ impl Way {
     }
 
     /// Copies the binary in and sees whether it runs there and takes its configuration.
-    async fn bring(&self, inside: &Inside, program: &Program, owner: u32) -> Result<(), InsideError> {
+    async fn bring(
+        &self,
+        inside: &RunningContainer,
+        program: &Program,
+        owner: u32,
+    ) -> Result<(), InsideError> {
         if self.dir.by_shell {
             self.feed(inside, program).await?;
         } else {
@@ -327,7 +336,12 @@ impl Way {
         inside.run(run).await.map(drop)
     }
 
-    async fn upload(&self, inside: &Inside, program: &Program, owner: u32) -> Result<(), InsideError> {
+    async fn upload(
+        &self,
+        inside: &RunningContainer,
+        program: &Program,
+        owner: u32,
+    ) -> Result<(), InsideError> {
         let (_, size) = archive::open(program.path()).await?;
         let data = self.data.rsplit('/').next().unwrap_or_default();
         let headers = [
@@ -341,7 +355,7 @@ impl Way {
     }
 
     /// With the container's own `sh`. The paths are arguments, so that no name is taken for a command.
-    async fn feed(&self, inside: &Inside, program: &Program) -> Result<(), InsideError> {
+    async fn feed(&self, inside: &RunningContainer, program: &Program) -> Result<(), InsideError> {
         const SCRIPT: &str = "umask 077 && mkdir -p \"$2\" && cat > \"$1.new\" && chmod 755 \"$1.new\" && mv -f \"$1.new\" \"$1\"";
         let command = ["sh", "-c", SCRIPT, "sh", &self.binary, &self.data];
         let command = command.map(str::to_owned);
@@ -353,9 +367,9 @@ impl Way {
     }
 }
 
-async fn last_words(inside: &Inside, data: &str) -> Option<String> {
+async fn last_words(inside: &RunningContainer, data: &str) -> Option<String> {
     let said = inside.read(&format!("{data}/{LAST_WORDS}"), 512).await.ok()?;
-    let said = foreign(&String::from_utf8_lossy(&said), 512);
+    let said = sanitize(&String::from_utf8_lossy(&said), 512);
     Some(said).filter(|said| !said.is_empty())
 }
 

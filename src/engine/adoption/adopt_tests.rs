@@ -1,7 +1,7 @@
 use std::io::Write as _;
 
 use super::*;
-use crate::engine::fake::{Answer, Pretended};
+use crate::engine::fake::{Answer, FakeEngine};
 
 const INSPECT: &str = "GET /containers/ab12/json";
 const TOP: &str = "GET /containers/ab12/top";
@@ -21,7 +21,7 @@ fn users_are_found_by_name() {
 }
 
 /// What is prepared with a program that is gone: nothing can be copied in.
-async fn prepare_with(engine: &Pretended, selector: &str) -> Result<Standing, AdoptError> {
+async fn prepare_with(engine: &FakeEngine, selector: &str) -> Result<Standing, AdoptError> {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     let mut text = [0; 64];
     text[..6].copy_from_slice(b"\x7fELF\x02\x01");
@@ -50,7 +50,7 @@ async fn an_engine_that_does_not_say_what_runs_gets_no_second_runner() {
         [RUNS, (TOP, 404, broken)],
         [inspected, (LOOK, 500, broken)],
     ] {
-        let engine = Pretended::new(&answers).await;
+        let engine = FakeEngine::new(&answers).await;
         let error = prepare_with(&engine, "").await.unwrap_err().to_string();
         assert!(error.contains("processes in the container"), "{error}");
         let changes = |asked: &String| !asked.starts_with("GET ");
@@ -58,7 +58,7 @@ async fn an_engine_that_does_not_say_what_runs_gets_no_second_runner() {
     }
     // Only one that is not known any more has ended.
     let brought = r#"{"Processes":[["1","sleep 9"],["7","/.quorate/quorate runner --name c"]]}"#;
-    let engine = Pretended::new(&[inspected, (LOOK, 404, broken), (TOP, 200, brought)]).await;
+    let engine = FakeEngine::new(&[inspected, (LOOK, 404, broken), (TOP, 200, brought)]).await;
     let standing = prepare_with(&engine, "").await.unwrap();
     assert!(
         matches!(standing, Standing::Taken { brought: true }),
@@ -69,11 +69,11 @@ async fn an_engine_that_does_not_say_what_runs_gets_no_second_runner() {
 #[tokio::test]
 async fn labels_count_as_the_engine_tells_them_at_the_attempt() {
     let refused = r#"{"State":{"Running":true},"Config":{"Labels":{"quorate.adopt":"false","team":"a"}}}"#;
-    let engine = Pretended::new(&[(INSPECT, 200, refused), NO_RUNNER]).await;
+    let engine = FakeEngine::new(&[(INSPECT, 200, refused), NO_RUNNER]).await;
     let standing = prepare_with(&engine, "team=a").await.unwrap();
     assert!(matches!(standing, Standing::Unmeant), "{standing:?}");
     let another = r#"{"State":{"Running":true},"Config":{"Labels":{"team":"b"}}}"#;
-    let engine = Pretended::new(&[(INSPECT, 200, another), NO_RUNNER]).await;
+    let engine = FakeEngine::new(&[(INSPECT, 200, another), NO_RUNNER]).await;
     let standing = prepare_with(&engine, "team=a").await.unwrap();
     assert!(matches!(standing, Standing::Unmeant), "{standing:?}");
     // This one is meant: the binary is what is missing.
@@ -92,7 +92,7 @@ async fn a_volume_that_another_container_has_gets_no_key() {
         (r#"[{"Id":"ab12"},{"Id":"cd34"}]"#, false),
         ("[]", false),
     ] {
-        let engine = Pretended::new(&[inspected, NO_RUNNER, (LIST, 200, having)]).await;
+        let engine = FakeEngine::new(&[inspected, NO_RUNNER, (LIST, 200, having)]).await;
         let error = prepare_with(&engine, "").await.unwrap_err().to_string();
         let why = if alone {
             "in /v: the binary cannot be read"
@@ -106,15 +106,15 @@ async fn a_volume_that_another_container_has_gets_no_key() {
 #[tokio::test]
 async fn a_user_whose_file_can_not_be_read_is_told_apart_from_one_that_is_not_in_it() {
     let found = r#"{"State":{"Running":true},"Config":{"User":"app"}}"#;
-    let engine = Pretended::new(&[(INSPECT, 200, found), NO_RUNNER]).await;
+    let engine = FakeEngine::new(&[(INSPECT, 200, found), NO_RUNNER]).await;
     let error = prepare_with(&engine, "").await.unwrap_err().to_string();
     assert!(error.contains("/etc/passwd cannot be read"), "{error}");
 }
 
 async fn start(answers: &[Answer]) -> Result<(), AdoptError> {
-    let engine = Pretended::new(answers).await;
+    let engine = FakeEngine::new(answers).await;
     let prepared = Prepared {
-        inside: Inside {
+        inside: RunningContainer {
             connection: Connection::open(&engine.endpoint()).await.unwrap(),
             container: "ab12".into(),
         },

@@ -25,7 +25,7 @@ use crate::{
         error::CallError,
         responses::Inspection,
     },
-    model::text::foreign,
+    model::text::sanitize,
 };
 
 /// For the binary to go over.
@@ -52,12 +52,12 @@ pub(in crate::engine) enum InsideError {
 
 /// A running container of an engine.
 #[derive(Clone)]
-pub(in crate::engine) struct Inside {
+pub(in crate::engine) struct RunningContainer {
     pub connection: Connection,
     pub container: String,
 }
 
-impl fmt::Debug for Inside {
+impl fmt::Debug for RunningContainer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Inside({})", self.container)
     }
@@ -69,7 +69,7 @@ pub(in crate::engine) struct Run<'a> {
     pub env: Vec<String>,
 }
 
-impl Inside {
+impl RunningContainer {
     /// What the engine knows of it.
     pub(in crate::engine) async fn inspect(&self) -> Result<Inspection, CallError> {
         self.connection.inspect(&self.container).await
@@ -253,7 +253,7 @@ enum Attached {
 pub(super) fn of_end(code: Option<i64>, said: &str) -> String {
     let code = code.map_or_else(|| "unknown".to_owned(), |code| code.to_string());
     let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
-    let said = foreign(&said, 240);
+    let said = sanitize(&said, 240);
     if said.is_empty() {
         format!("exit code {code}")
     } else {

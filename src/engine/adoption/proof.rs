@@ -16,7 +16,7 @@ use std::{
 
 use tokio::time::timeout;
 
-use super::inside::{Inside, InsideError, Run};
+use super::inside::{InsideError, Run, RunningContainer};
 use crate::{
     engine::{
         Endpoint, EngineAccess,
@@ -80,7 +80,7 @@ async fn find(endpoint: &Endpoint, container: &str, proof: &EngineProof) -> Resu
     if !is_straight(&proof.dir) {
         return Err(ProofError::Missing("the runner did not report a canonical path"));
     }
-    let inside = Inside {
+    let inside = RunningContainer {
         connection: Connection::open(endpoint).await?,
         container: container.to_owned(),
     };
@@ -121,7 +121,7 @@ fn is_straight(dir: &str) -> bool {
 
 /// Why somebody in another container may have put a file there, if that may be.
 async fn doubt(
-    inside: &Inside,
+    inside: &RunningContainer,
     found: &Inspection,
     location: FileLocation<'_>,
     path: &str,
@@ -145,7 +145,7 @@ async fn doubt(
 }
 
 /// Whether no other container can write to a path that is in a mount.
-async fn is_alone(inside: &Inside, mount: &Mount, path: &str) -> Result<bool, CallError> {
+async fn is_alone(inside: &RunningContainer, mount: &Mount, path: &str) -> Result<bool, CallError> {
     let (connection, container) = (&inside.connection, &inside.container);
     let name = mount.name.as_deref().filter(|name| !name.is_empty());
     if let Some(name) = name {

@@ -1,7 +1,7 @@
 use super::*;
 use crate::{
     destinations::Destinations,
-    engine::fake::{Answer, Pretended},
+    engine::fake::{Answer, FakeEngine},
 };
 
 const INSPECT: &str = "GET /containers/ab12/json";
@@ -19,7 +19,7 @@ fn proof(dir: &str) -> EngineProof {
 }
 
 async fn proven(answers: &[Answer], dir: &str) -> Result<(), ProofError> {
-    let engine = Pretended::new(answers).await;
+    let engine = FakeEngine::new(answers).await;
     let access = EngineAccess::new("/nowhere".into(), Destinations::own());
     access.prove(&engine.endpoint(), "ab12", &proof(dir)).await
 }

@@ -4,7 +4,7 @@
 
 use bollard::models::ExecInspectResponse;
 
-use super::inside::{Inside, InsideError};
+use super::inside::{InsideError, RunningContainer};
 use crate::engine::connection::responses::Inspection;
 
 /// Programs started by the engine that are looked at for a runner. One that was brought in is found among
@@ -16,7 +16,7 @@ const MOST_EXECS: usize = 64;
 /// # Errors
 /// [`InsideError`] when the engine does not say; a runner may be there or not.
 pub(super) async fn runner_in(
-    inside: &Inside,
+    inside: &RunningContainer,
     found: &Inspection,
     home: &str,
 ) -> Result<Option<bool>, InsideError> {

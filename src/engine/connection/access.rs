@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use super::{
     call_limits::Calls,
     error::NotSent,
-    transport::{Heard, Stream},
+    transport::{ReceivedBytes, Stream},
 };
 use crate::{
     destinations::Destinations,
@@ -131,7 +131,7 @@ pub struct Endpoint {
     /// Where it is noted that it is looked at.
     pub(in crate::engine) look: Option<Note>,
     /// What has come from it, where that has a bound.
-    pub(in crate::engine) heard: Option<Heard>,
+    pub(in crate::engine) heard: Option<ReceivedBytes>,
     pub(in crate::engine) elsewhere: Option<SocketElsewhere>,
 }
 

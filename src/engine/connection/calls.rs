@@ -15,17 +15,17 @@ use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use super::{
-    error::{CallError, Excess},
+    error::{CallError, ResponseTooLarge},
     query::{self, escaped},
     responses::{Event, Image, Info, Inspection, Network, Summary, Version},
-    transport::{ANSWER, Meter, Way},
+    transport::{ANSWER, Destination, Meter},
 };
 use crate::{
     engine::{
         Endpoint,
         observed::{self, ENABLED, EVENTS, NETWORK_EVENTS},
     },
-    model::{Found, Labels, Millis},
+    model::{Labels, ObservedContainer, Timestamp},
 };
 
 /// The longest an engine may take to answer a call in full.
@@ -55,10 +55,10 @@ pub(in crate::engine) fn count_labels(
     so_far: &mut usize,
     labels: &Labels,
     most: usize,
-) -> Result<(), Excess> {
+) -> Result<(), ResponseTooLarge> {
     *so_far += labels.iter().count();
     if *so_far > most {
-        return Err(Excess::Things(most));
+        return Err(ResponseTooLarge::Things(most));
     }
     Ok(())
 }
@@ -72,7 +72,7 @@ pub(in crate::engine) async fn limited<T>(
 /// A connection to one engine, at an API version that both sides speak.
 #[derive(Clone)]
 pub(in crate::engine) struct Connection {
-    way: Way,
+    way: Destination,
     /// The engine's own id, if it is known to have one.
     own_id: Option<String>,
     pub(in crate::engine) docker: Docker,
@@ -83,7 +83,7 @@ impl Connection {
     pub(in crate::engine) async fn open(endpoint: &Endpoint) -> Result<Self, CallError> {
         let own_id = endpoint.own_id.as_ref();
         let here = async {
-            let way = Way::to(endpoint).await.map_err(CallError::NotSent)?;
+            let way = Destination::to(endpoint).await.map_err(CallError::NotSent)?;
             Self::by(way, own_id).await
         };
         let Some(socket) = &endpoint.elsewhere else {
@@ -95,10 +95,10 @@ impl Connection {
         {
             return Ok(connection);
         }
-        Self::by(Way::elsewhere(endpoint, socket), own_id).await
+        Self::by(Destination::elsewhere(endpoint, socket), own_id).await
     }
 
-    async fn by(way: Way, own_id: Option<&String>) -> Result<Self, CallError> {
+    async fn by(way: Destination, own_id: Option<&String>) -> Result<Self, CallError> {
         let through = way.clone();
         let send = move |request: BollardRequest| {
             let most = if request.uri().path().ends_with("/images/create") {
@@ -108,7 +108,7 @@ impl Connection {
             };
             through.clone().send(Meter::new(most), request)
         };
-        // The address only makes addresses whole; `Way` knows where requests go.
+        // The address only makes addresses whole; `Destination` knows where requests go.
         let docker = Docker::connect_with_custom_transport(
             send,
             Some("http://engine"),
@@ -166,7 +166,7 @@ impl Connection {
 
     /// The events of labelled containers, and of any containers on networks, from a moment ago on.
     pub(in crate::engine) fn events(&self) -> BoxStream<'static, Result<Event, CallError>> {
-        let since = Millis::from(SystemTime::now()).before(BEFORE).0 / 1_000;
+        let since = Timestamp::from(SystemTime::now()).before(BEFORE).0 / 1_000;
         let stream = |filters: serde_json::Value| {
             let filters = escaped(&filters.to_string());
             let target = self.versioned(&format!("/events?since={since}&filters={filters}"));
@@ -179,7 +179,9 @@ impl Connection {
     }
 
     /// All labelled containers, running or not: the engine's id of each, and what is known of it.
-    pub(in crate::engine) async fn list(&self) -> Result<Vec<(String, Option<Found>)>, CallError> {
+    pub(in crate::engine) async fn list(
+        &self,
+    ) -> Result<Vec<(String, Option<ObservedContainer>)>, CallError> {
         let (mut list, mut labels) = (Vec::new(), 0);
         let take = |one| {
             let Some((container, told)) = observed::of_summary(one) else {
@@ -200,7 +202,7 @@ impl Connection {
     pub(in crate::engine) async fn list_with(
         &self,
         filters: serde_json::Value,
-        take: impl FnMut(Summary) -> Result<(), Excess>,
+        take: impl FnMut(Summary) -> Result<(), ResponseTooLarge>,
     ) -> Result<(), CallError> {
         let filters = escaped(&filters.to_string());
         let target = self.versioned(&format!("/containers/json?all=true&filters={filters}"));
@@ -257,7 +259,7 @@ impl Connection {
     /// Has `take` take each network.
     pub(in crate::engine) async fn networks(
         &self,
-        take: impl FnMut(Network) -> Result<(), Excess>,
+        take: impl FnMut(Network) -> Result<(), ResponseTooLarge>,
     ) -> Result<(), CallError> {
         query::each(&self.way, &self.versioned("/networks"), MOST, take).await
     }
@@ -281,7 +283,7 @@ impl Connection {
 }
 
 /// The API version that both sides speak.
-async fn spoken(way: &Way) -> Result<ClientVersion, CallError> {
+async fn spoken(way: &Destination) -> Result<ClientVersion, CallError> {
     let told: Version = query::answer(way, "/version", ABOUT).await?;
     let told = told.api_version.unwrap_or_default();
     let numbers = told.split_once('.').and_then(|(major, minor)| {

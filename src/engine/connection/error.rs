@@ -11,7 +11,7 @@ use bollard::errors::Error as Bollard;
 use super::calls::CALL;
 use crate::{
     destinations::DialError,
-    model::{ManagerId, text::foreign, with_causes},
+    model::{ManagerId, error_chain, text::sanitize},
 };
 
 /// Characters of what others said that go into the log.
@@ -49,7 +49,7 @@ pub(in crate::engine) enum NotSent {
 
 /// An engine sends more than is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(in crate::engine) enum Excess {
+pub(in crate::engine) enum ResponseTooLarge {
     #[error("the engine's response exceeds the limit of {} KiB; retrying later", .0 >> 10)]
     Bytes(u64),
     #[error("the engine reported more than the limit of {0} items at once; retrying later")]
@@ -74,7 +74,7 @@ pub(in crate::engine) enum CallError {
     #[error("the server's response is not a valid Docker Engine response")]
     Nonsense(#[source] Box<dyn Error + Send + Sync>),
     #[error(transparent)]
-    Excess(Excess),
+    Excess(ResponseTooLarge),
     #[error("the engine's event stream closed")]
     StreamEnded,
     #[error(
@@ -116,14 +116,14 @@ impl From<serde_json::Error> for CallError {
     }
 }
 
-impl From<Excess> for CallError {
-    fn from(excess: Excess) -> Self {
+impl From<ResponseTooLarge> for CallError {
+    fn from(excess: ResponseTooLarge) -> Self {
         Self::Excess(excess)
     }
 }
 
 /// The bound that a stream broke, wherever in the causes it is.
-fn excess(error: &Bollard) -> Option<Excess> {
+fn excess(error: &Bollard) -> Option<ResponseTooLarge> {
     // These two are passed over among the causes.
     let first: &(dyn Error + 'static) = match error {
         Bollard::IOError { err } => err,
@@ -133,7 +133,7 @@ fn excess(error: &Bollard) -> Option<Excess> {
     let mut causes = std::iter::successors(Some(first), |error| (**error).source());
     causes.find_map(|cause| {
         let inner = cause.downcast_ref::<io::Error>()?.get_ref()?;
-        inner.downcast_ref::<Excess>().copied()
+        inner.downcast_ref::<ResponseTooLarge>().copied()
     })
 }
 
@@ -164,9 +164,9 @@ impl CallError {
     pub(in crate::engine) fn detail(&self) -> String {
         let text = match self {
             Self::Refused { status, words } => format!("status {status}: {words}"),
-            other => with_causes(other),
+            other => error_chain(other),
         };
-        foreign(&text, DETAIL)
+        sanitize(&text, DETAIL)
     }
 
     /// The error in words of our own; what else there is to know of it goes into the log.
@@ -221,8 +221,11 @@ mod tests {
 
     #[test]
     fn a_bound_that_was_broken_is_told_wherever_it_is_among_the_causes() {
-        let broken = io::Error::other(Excess::Bytes(1 << 20));
+        let broken = io::Error::other(ResponseTooLarge::Bytes(1 << 20));
         let error = CallError::from(Bollard::IOError { err: broken });
-        assert!(matches!(error, CallError::Excess(Excess::Bytes(_))), "{error:?}");
+        assert!(
+            matches!(error, CallError::Excess(ResponseTooLarge::Bytes(_))),
+            "{error:?}"
+        );
     }
 }

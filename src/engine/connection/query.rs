@@ -14,10 +14,10 @@ use tokio::time::timeout;
 
 use super::{
     calls::CALL,
-    error::{CallError, Excess},
+    error::{CallError, ResponseTooLarge},
     responses::{Event, FileStat},
     streaming::{Body, Element, Pieces},
-    transport::{ANSWER, Meter, Way},
+    transport::{ANSWER, Destination, Meter},
 };
 
 /// The longest list, in bytes: of four thousand containers, each with four times what it takes.
@@ -49,7 +49,7 @@ pub(super) fn escaped(text: &str) -> String {
 
 /// Asks and reads the whole answer, which is one object of so many bytes at most.
 pub(in crate::engine) async fn answer<T: DeserializeOwned>(
-    way: &Way,
+    way: &Destination,
     target: &str,
     most: u64,
 ) -> Result<T, CallError> {
@@ -65,7 +65,7 @@ pub(in crate::engine) async fn answer<T: DeserializeOwned>(
 }
 
 /// Asks what is at a path in a container, which the head of the answer says.
-pub(super) async fn stat(way: &Way, target: &str) -> Result<FileStat, CallError> {
+pub(super) async fn stat(way: &Destination, target: &str) -> Result<FileStat, CallError> {
     let asking = async {
         let response = send(way, Method::HEAD, target, Meter::new(ANSWER)).await?;
         let told = response.headers().get("x-docker-container-path-stat");
@@ -79,10 +79,10 @@ pub(super) async fn stat(way: &Way, target: &str) -> Result<FileStat, CallError>
 
 /// Asks for a list and has `take` take each of its elements, of which there may be so many, until it refuses one.
 pub(in crate::engine) async fn each<T: DeserializeOwned>(
-    way: &Way,
+    way: &Destination,
     target: &str,
     most: usize,
-    mut take: impl FnMut(T) -> Result<(), Excess>,
+    mut take: impl FnMut(T) -> Result<(), ResponseTooLarge>,
 ) -> Result<(), CallError> {
     let asking = async {
         let mut pieces = Pieces::of(get(way, target, Meter::new(LIST)).await?);
@@ -102,7 +102,7 @@ pub(in crate::engine) async fn each<T: DeserializeOwned>(
                 break;
             }
             if count == most {
-                return Err(Excess::Things(most).into());
+                return Err(ResponseTooLarge::Things(most).into());
             }
             take(serde_json::from_slice(&text)?)?;
             if last {
@@ -119,7 +119,10 @@ fn is_blank(text: &[u8]) -> bool {
 }
 
 /// Events from now on, one a line, until the stream ends or makes no sense any more.
-pub(in crate::engine) fn events(way: Way, target: String) -> BoxStream<'static, Result<Event, CallError>> {
+pub(in crate::engine) fn events(
+    way: Destination,
+    target: String,
+) -> BoxStream<'static, Result<Event, CallError>> {
     let meter = Meter::new(EVENT);
     let opened = async move {
         match get(&way, &target, meter.clone()).await {
@@ -145,12 +148,12 @@ fn lines(pieces: Pieces, meter: Meter) -> impl futures::Stream<Item = Result<Eve
     })
 }
 
-async fn get(way: &Way, target: &str, meter: Meter) -> Result<Response<Incoming>, CallError> {
+async fn get(way: &Destination, target: &str, meter: Meter) -> Result<Response<Incoming>, CallError> {
     send(way, Method::GET, target, meter).await
 }
 
 async fn send(
-    way: &Way,
+    way: &Destination,
     method: Method,
     target: &str,
     meter: Meter,

@@ -10,7 +10,7 @@ use hyper::{
     body::{Body as _, Frame, Incoming},
 };
 
-use super::error::{CallError, Excess};
+use super::error::{CallError, ResponseTooLarge};
 
 /// The longest piece, in bytes. A container in a list takes two or three thousand, and so does an event; with all the
 /// labels that are kept of one it is a tenth of this.
@@ -41,7 +41,7 @@ impl Body {
                 Ok(Ok(data)) => {
                     self.parts += data.len() / PARTS.1;
                     let Some(left) = self.parts.checked_sub(1) else {
-                        return Some(Err(Excess::Parts.into()));
+                        return Some(Err(ResponseTooLarge::Parts.into()));
                     };
                     self.parts = left;
                     return Some(Ok(data));
@@ -84,7 +84,7 @@ impl Pieces {
             }
             looked = self.begun.len();
             if looked > PIECE {
-                return Err(Excess::Bytes(PIECE as u64).into());
+                return Err(ResponseTooLarge::Bytes(PIECE as u64).into());
             }
             match self.body.next().await {
                 Some(part) => self.begun.extend_from_slice(&part?),

@@ -3,7 +3,7 @@
 //! It is here, and not left to bollard, for four reasons: what was never sent is told apart from what
 //! may have had an effect; only the CA of an engine's own files is trusted; nothing is dialled that no engine may
 //! be at ([`Destinations`]); and an engine that sends without end fills no memory ([`Meter`]) and takes no processor
-//! ([`Heard`]).
+//! ([`ReceivedBytes`]).
 
 use std::{
     io,
@@ -35,13 +35,13 @@ use tokio_rustls::TlsConnector;
 
 use super::{
     access::SocketElsewhere,
-    error::{Excess, NotSent},
+    error::{NotSent, ResponseTooLarge},
 };
 use crate::{
-    budget::{Budget, Pace},
     destinations::{Destinations, DialError},
     engine::Endpoint,
     model::EngineUrl,
+    rate_limit::{RateLimit, TokenBucket},
     security::engine_client,
     task::spawn_boxed,
     wire,
@@ -59,7 +59,7 @@ const UNDELIVERED: Duration = Duration::from_secs(30);
 
 /// What may come from an engine that is watched. With four thousand containers that all end and start again it takes some
 /// hundred MiB to hear of it, and a list each half minute takes a tenth of what comes.
-const HEARD: Pace = Pace {
+const HEARD: RateLimit = RateLimit {
     per_second: 4 << 20,
     saved: 256 << 20,
 };
@@ -70,11 +70,11 @@ const READ: u64 = 256;
 
 /// What came from one engine, over all connections.
 #[derive(Debug, Clone)]
-pub(in crate::engine) struct Heard(Arc<Mutex<Budget>>);
+pub(in crate::engine) struct ReceivedBytes(Arc<Mutex<TokenBucket>>);
 
-impl Heard {
+impl ReceivedBytes {
     pub(in crate::engine) fn nothing() -> Self {
-        Self(Arc::new(Mutex::new(Budget::whole(HEARD))))
+        Self(Arc::new(Mutex::new(TokenBucket::full(HEARD))))
     }
 
     fn count(&self, bytes: u64) -> io::Result<()> {
@@ -83,16 +83,16 @@ impl Heard {
         if budget.spend(bytes).is_zero() {
             Ok(())
         } else {
-            Err(io::Error::other(Excess::Pace))
+            Err(io::Error::other(ResponseTooLarge::Pace))
         }
     }
 }
 
 /// Where requests go, and what may come back.
 #[derive(Clone)]
-pub(in crate::engine) struct Way {
+pub(in crate::engine) struct Destination {
     route: Route,
-    heard: Option<Heard>,
+    heard: Option<ReceivedBytes>,
 }
 
 #[derive(Clone)]
@@ -104,7 +104,7 @@ enum Route {
     Tls(Destinations, String, ServerName<'static>, TlsConnector),
 }
 
-impl Way {
+impl Destination {
     /// Makes out the way to an engine, and reads its keys if it needs some.
     pub(in crate::engine) async fn to(endpoint: &Endpoint) -> Result<Self, NotSent> {
         Ok(Self {
@@ -192,7 +192,7 @@ impl Route {
         }
     }
 
-    async fn dial(&self, heard: Option<Heard>) -> Result<Box<dyn Stream>, NotSent> {
+    async fn dial(&self, heard: Option<ReceivedBytes>) -> Result<Box<dyn Stream>, NotSent> {
         // All that comes over the wire: TLS may carry a single byte in each of its records.
         let counted = |stream: Box<dyn Stream>| -> Box<dyn Stream> {
             let Some(heard) = heard else { return stream };
@@ -257,7 +257,7 @@ impl Meter {
         let less = |left: u64| left.checked_sub(bytes as u64);
         match self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) {
             Ok(_) => Ok(()),
-            Err(_) => Err(io::Error::other(Excess::Bytes(self.full))),
+            Err(_) => Err(io::Error::other(ResponseTooLarge::Bytes(self.full))),
         }
     }
 }
@@ -302,12 +302,15 @@ mod tests {
     /// Each answer was within its bound, and there was always another one: it had a processor for itself.
     #[tokio::test(start_paused = true)]
     async fn an_engine_that_never_stops_sending_is_heard_to_the_end_of_its_budget() {
-        let heard = Heard::nothing();
+        let heard = ReceivedBytes::nothing();
         for _ in 0..HEARD.saved / ANSWER {
             heard.count(ANSWER).unwrap();
         }
         let error = CallError::from(Error::from(heard.count(1).unwrap_err()));
-        assert!(matches!(error, CallError::Excess(Excess::Pace)), "{error:?}");
+        assert!(
+            matches!(error, CallError::Excess(ResponseTooLarge::Pace)),
+            "{error:?}"
+        );
         tokio::time::advance(Duration::from_secs(2)).await;
         heard.count(HEARD.per_second).unwrap();
     }

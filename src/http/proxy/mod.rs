@@ -35,7 +35,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::rules::text;
 use super::{Code, Lasting, PeerAddress, Problem, splice};
-use crate::model::{ProxyChoice, ProxyError, ProxyPeer, with_causes};
+use crate::model::{ProxyChoice, ProxyError, ProxyPeer, error_chain};
 
 /// The longest that the head of an answer may take, in seconds. The server cuts a connection off on which nothing is answered for 150.
 const LONGEST_WAIT: u64 = 120;
@@ -363,7 +363,7 @@ fn late(wait: Duration) -> Problem {
 }
 
 fn broken(error: hyper::Error) -> Problem {
-    let cause = with_causes(&error);
+    let cause = error_chain(&error);
     // hyper also counts a connection task that was dropped, which is how a call is cut off, among the errors of its user.
     if std::error::Error::source(&error).is_some_and(|source| source.is::<axum::Error>()) {
         return Problem::new(

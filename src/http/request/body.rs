@@ -14,7 +14,7 @@ use tokio::{fs::File, io::AsyncReadExt, time::timeout};
 use tokio_util::io::ReaderStream;
 
 use crate::{
-    http::{Code, Problem, quota::Share},
+    http::{Code, Problem, quota::QuotaPermit},
     model::{unknown_field, unknown_variant},
 };
 
@@ -41,7 +41,7 @@ pub async fn read(
     body: Body,
     limit: usize,
     within: Duration,
-    room: &mut Share,
+    room: &mut QuotaPermit,
 ) -> Result<Bytes, Problem> {
     expect_identity(headers)?;
     let told = headers.get(header::CONTENT_LENGTH).and_then(|l| l.to_str().ok());
@@ -72,7 +72,7 @@ pub fn expect_identity(headers: &HeaderMap) -> Result<(), Problem> {
     Err(Problem::new(Code::UnsupportedMediaType, detail))
 }
 
-async fn collect(mut chunks: BodyDataStream, limit: usize, room: &mut Share) -> Result<Bytes, Problem> {
+async fn collect(mut chunks: BodyDataStream, limit: usize, room: &mut QuotaPermit) -> Result<Bytes, Problem> {
     let mut first = Bytes::new();
     let mut all = BytesMut::new();
     while let Some(chunk) = chunks.next().await {
@@ -249,7 +249,7 @@ mod tests {
     async fn bodies_take_room_as_they_arrive_and_there_is_no_more_than_so_much() {
         let (quota, within) = (Quota::new(4096), Duration::from_secs(60));
         let of = |token| quota.share(TokenId(token), Role::Admin);
-        let read = async |size: usize, room: &mut Share| {
+        let read = async |size: usize, room: &mut QuotaPermit| {
             read(&HeaderMap::new(), Body::from(vec![0; size]), 4096, within, room).await
         };
         let (mut first, mut second) = (of(1), of(2));

@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use crate::{
     http::{Code, Problem},
-    model::{Condition, Revision},
+    model::{Precondition, Revision},
 };
 
 /// The most tags in one header.
@@ -110,14 +110,14 @@ fn version(tag: &str) -> Option<Revision> {
 ///
 /// # Errors
 /// `invalid_precondition`.
-pub fn for_write(headers: &HeaderMap) -> Result<Condition, Problem> {
+pub fn for_write(headers: &HeaderMap) -> Result<Precondition, Problem> {
     let matching = tags(headers, &header::IF_MATCH, false)?;
     let none = tags(headers, &header::IF_NONE_MATCH, true)?;
     match (matching, none) {
-        (None, None) => Ok(Condition::Any),
-        (Some(Tags::Any), None) => Ok(Condition::Exists),
-        (Some(Tags::Versions(versions)), None) => Ok(Condition::Version(versions)),
-        (None, Some(Tags::Any)) => Ok(Condition::Absent),
+        (None, None) => Ok(Precondition::Any),
+        (Some(Tags::Any), None) => Ok(Precondition::Exists),
+        (Some(Tags::Versions(versions)), None) => Ok(Precondition::Version(versions)),
+        (None, Some(Tags::Any)) => Ok(Precondition::Absent),
         (None, Some(Tags::Versions(_))) => Err(Problem::new(
             Code::InvalidPrecondition,
             "`If-None-Match` must be `*` for this write: use `If-Match` to expect a version",
@@ -142,11 +142,11 @@ pub fn excluded(headers: &HeaderMap) -> Result<Option<Vec<Revision>>, Problem> {
 
 /// The condition of a write that excludes some versions, given a linearizable read of the current one. Versions never repeat,
 /// so an object that has left them cannot be at one of them when the write is applied.
-pub fn none_of(excluded: &[Revision], current: Option<Revision>) -> Condition {
+pub fn none_of(excluded: &[Revision], current: Option<Revision>) -> Precondition {
     if current.is_some_and(|current| excluded.contains(&current)) {
-        Condition::Version(Vec::new())
+        Precondition::Version(Vec::new())
     } else {
-        Condition::Any
+        Precondition::Any
     }
 }
 
@@ -154,9 +154,9 @@ pub fn none_of(excluded: &[Revision], current: Option<Revision>) -> Condition {
 ///
 /// # Errors
 /// `invalid_precondition`, also for `If-None-Match`.
-pub fn for_change(headers: &HeaderMap) -> Result<Condition, Problem> {
+pub fn for_change(headers: &HeaderMap) -> Result<Precondition, Problem> {
     match for_write(headers)? {
-        Condition::Absent => Err(Problem::new(
+        Precondition::Absent => Err(Problem::new(
             Code::InvalidPrecondition,
             "`If-None-Match` is not supported when the object must already exist: omit the header",
         )),
@@ -170,7 +170,7 @@ pub fn for_change(headers: &HeaderMap) -> Result<Condition, Problem> {
 /// `invalid_precondition` when there is one.
 pub fn none(headers: &HeaderMap) -> Result<(), Problem> {
     match for_write(headers)? {
-        Condition::Any => Ok(()),
+        Precondition::Any => Ok(()),
         _ => Err(Problem::new(
             Code::InvalidPrecondition,
             "this endpoint does not support `If-Match` or `If-None-Match`: omit both headers",
@@ -242,21 +242,24 @@ mod tests {
     fn conditions_of_writes() {
         use header::{IF_MATCH, IF_NONE_MATCH};
         for (given, expected) in [
-            (vec![], Condition::Any),
-            (vec![(IF_MATCH, "*")], Condition::Exists),
-            (vec![(IF_MATCH, "\"7\"")], Condition::Version(vec![7])),
-            (vec![(IF_MATCH, "\"7\" ,  \"9\"")], Condition::Version(vec![7, 9])),
+            (vec![], Precondition::Any),
+            (vec![(IF_MATCH, "*")], Precondition::Exists),
+            (vec![(IF_MATCH, "\"7\"")], Precondition::Version(vec![7])),
+            (
+                vec![(IF_MATCH, "\"7\" ,  \"9\"")],
+                Precondition::Version(vec![7, 9]),
+            ),
             (
                 vec![(IF_MATCH, "\"7\""), (IF_MATCH, "\"9\"")],
-                Condition::Version(vec![7, 9]),
+                Precondition::Version(vec![7, 9]),
             ),
-            (vec![(IF_MATCH, ", \"7\",,")], Condition::Version(vec![7])),
-            (vec![(IF_MATCH, "W/\"7\"")], Condition::Version(vec![])),
+            (vec![(IF_MATCH, ", \"7\",,")], Precondition::Version(vec![7])),
+            (vec![(IF_MATCH, "W/\"7\"")], Precondition::Version(vec![])),
             (
                 vec![(IF_MATCH, "\"a,b\", \"07\", \"+7\", \"7\"")],
-                Condition::Version(vec![7]),
+                Precondition::Version(vec![7]),
             ),
-            (vec![(IF_NONE_MATCH, "*")], Condition::Absent),
+            (vec![(IF_NONE_MATCH, "*")], Precondition::Absent),
         ] {
             assert_eq!(for_write(&headers(&given)).unwrap(), expected, "{given:?}");
         }

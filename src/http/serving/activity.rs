@@ -85,19 +85,19 @@ impl Drop for UnderWay {
 }
 
 /// A connection that notes when something comes.
-pub(in crate::http) struct Noted<T> {
+pub(in crate::http) struct TrackedConnection<T> {
     stream: T,
     activity: Arc<Activity>,
 }
 
-impl<T> Noted<T> {
+impl<T> TrackedConnection<T> {
     pub fn new(stream: T, activity: &Arc<Activity>) -> Self {
         let activity = Arc::clone(activity);
         Self { stream, activity }
     }
 }
 
-impl<T: Read + Unpin> Read for Noted<T> {
+impl<T: Read + Unpin> Read for TrackedConnection<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -111,7 +111,7 @@ impl<T: Read + Unpin> Read for Noted<T> {
     }
 }
 
-impl<T: Write + Unpin> Write for Noted<T> {
+impl<T: Write + Unpin> Write for TrackedConnection<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

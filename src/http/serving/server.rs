@@ -39,7 +39,7 @@ use tokio_util::{
 use tower::Service;
 
 use super::{
-    activity::{Activity, HeadTimer, Noted, UnderWay, Watch},
+    activity::{Activity, HeadTimer, TrackedConnection, UnderWay, Watch},
     close_signal::{CloseMode, CloseSignal, Receiver},
     hosts::Hosts,
     listener::{Accepted, Listener, Transport},
@@ -337,7 +337,7 @@ where
     // One protocol for a connection, known before its first byte: a client that sends nothing must not hold it open, as
     // it could while the protocol is guessed.
     let ended = if http2 {
-        let noted = Noted::new(TokioIo::new(Unvectored::new(stream)), &activity);
+        let noted = TrackedConnection::new(TokioIo::new(Unvectored::new(stream)), &activity);
         let connection = http2_builder().serve_connection(noted, service);
         let mut served = pin!(until_closed(
             connection,
@@ -351,7 +351,7 @@ where
         })
         .await
     } else {
-        let noted = Noted::new(TokioIo::new(stream), &activity);
+        let noted = TrackedConnection::new(TokioIo::new(stream), &activity);
         let connection = http1::Builder::new()
             .timer(HeadTimer(activity))
             .header_read_timeout(front.limits.head)

@@ -33,10 +33,10 @@ const THROW_AWAY: Duration = Duration::from_secs(1);
 const LINGER: Duration = Duration::from_secs(30);
 
 /// Where the rest of a request's body comes back to.
-pub(in crate::http) struct Rest<B>(Option<oneshot::Receiver<B>>);
+pub(in crate::http) struct BodyRemainder<B>(Option<oneshot::Receiver<B>>);
 
 /// A body that comes back when whoever has it lets go of it before its end.
-struct Lent<B> {
+struct ReclaimableBody<B> {
     body: Option<B>,
     back: Option<oneshot::Sender<B>>,
     /// Who asks first sends nothing until somebody wants it.
@@ -44,24 +44,24 @@ struct Lent<B> {
 }
 
 /// Gives a request's body away, but for what is left of it in the end.
-pub(super) fn lend<B>(headers: &HeaderMap, body: B) -> (Body, Rest<B>)
+pub(super) fn lend<B>(headers: &HeaderMap, body: B) -> (Body, BodyRemainder<B>)
 where
     B: HttpBody<Data = Bytes> + Unpin + Send + 'static,
     B::Error: Into<axum::BoxError>,
 {
     if body.is_end_stream() {
-        return (Body::empty(), Rest(None));
+        return (Body::empty(), BodyRemainder(None));
     }
     let (back, rest) = oneshot::channel();
-    let lent = Lent {
+    let lent = ReclaimableBody {
         body: Some(body),
         back: Some(back),
         is_wanted: !headers.contains_key(header::EXPECT),
     };
-    (Body::new(lent), Rest(Some(rest)))
+    (Body::new(lent), BodyRemainder(Some(rest)))
 }
 
-impl<B: HttpBody<Data = Bytes> + Unpin + Send + 'static> Rest<B> {
+impl<B: HttpBody<Data = Bytes> + Unpin + Send + 'static> BodyRemainder<B> {
     /// Discards the unread part of the body. Does nothing while a handler still holds it.
     pub async fn throw_away(self) {
         if let Some(Ok(Some(body))) = self.0.map(|mut rest| rest.try_recv()) {
@@ -93,7 +93,7 @@ async fn discard<B: HttpBody<Data = Bytes> + Unpin>(mut body: B, mut left: usize
     let _ = timeout(within, all).await;
 }
 
-impl<B> Drop for Lent<B> {
+impl<B> Drop for ReclaimableBody<B> {
     fn drop(&mut self) {
         if let (Some(body), Some(back), true) = (self.body.take(), self.back.take(), self.is_wanted) {
             // Nobody waits for it once the connection has ended.
@@ -102,7 +102,7 @@ impl<B> Drop for Lent<B> {
     }
 }
 
-impl<B: HttpBody + Unpin> HttpBody for Lent<B> {
+impl<B: HttpBody + Unpin> HttpBody for ReclaimableBody<B> {
     type Data = B::Data;
     type Error = B::Error;
 

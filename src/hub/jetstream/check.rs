@@ -20,7 +20,7 @@ use crate::{
     hub::lock,
     model::{
         hub::{HubError, HubErrorKind, MailboxId, SEQUENCES, TopicPattern},
-        text::foreign,
+        text::sanitize,
     },
 };
 
@@ -188,7 +188,7 @@ impl NatsStream {
         let answers: Vec<_> = answers.into_iter().collect::<Result<_, _>>()?;
         let told = || servers.iter().zip(&answers);
         if let Some(((name, _), _)) = told().find(|(_, syncs)| **syncs == Some(false)) {
-            let name = foreign(name, 80);
+            let name = sanitize(name, 80);
             return Err(self.settings.unfit(format!(
                 "the server `{name}` does not sync its writes: set `sync_interval: always` in its `jetstream` block"
             )));

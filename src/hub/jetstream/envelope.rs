@@ -73,8 +73,8 @@ impl Signer {
 mod tests {
     use super::*;
     use crate::model::{
-        Millis,
-        hub::{Address, Post},
+        Timestamp,
+        hub::{Address, OutgoingMessage},
     };
 
     #[test]
@@ -83,7 +83,7 @@ mod tests {
             Signer::new(&[1; 32], "A"),
             MailboxId::Inbox("ops".parse().unwrap()),
         );
-        let message = Message::of_cluster(0, Millis(1), Post::new("1", Address::All, "hello"));
+        let message = Message::of_cluster(0, Timestamp(1), OutgoingMessage::new("1", Address::All, "hello"));
         let (_, bytes) = signer.sign(vec![inbox.clone()], message.clone()).unwrap();
         assert_eq!(signer.open(&bytes, &inbox), Ok(Some(message)));
         assert_eq!(signer.open(&bytes, &MailboxId::FIRST), Ok(None));

@@ -30,7 +30,7 @@ use zeroize::Zeroizing;
 use self::{connection::NatsConnection, envelope::Signer, nats::KnownEnds};
 use crate::{
     consensus::Consensus,
-    model::hub::{Address, HubError, HubErrorKind, Post, TopicPattern},
+    model::hub::{Address, HubError, HubErrorKind, OutgoingMessage, TopicPattern},
 };
 
 /// A user of NATS, and the password.
@@ -98,8 +98,11 @@ impl NatsStreams {
     }
 
     /// The first of these durable ones that go the same way, and their stream unless that way is the log.
-    pub(super) fn way_of<'a>(&self, posts: &'a [Post]) -> (&'a [Post], Option<&NatsStream>) {
-        let place = |post: &Post| match &post.to {
+    pub(super) fn way_of<'a>(
+        &self,
+        posts: &'a [OutgoingMessage],
+    ) -> (&'a [OutgoingMessage], Option<&NatsStream>) {
+        let place = |post: &OutgoingMessage| match &post.to {
             Address::Topic(topic) => self
                 .0
                 .iter()

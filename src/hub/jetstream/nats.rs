@@ -11,9 +11,9 @@ use tokio::time::{Instant, timeout};
 
 use super::{NatsStream, check::NatsStreamConfig};
 use crate::model::{
-    Millis,
+    Timestamp,
     hub::{HubError, HubErrorKind, SEQUENCES, Topic},
-    text::foreign,
+    text::sanitize,
 };
 
 /// For an answer of NATS.
@@ -38,7 +38,7 @@ pub(super) struct ApiError {
 
 impl ApiError {
     pub(super) fn words(&self) -> String {
-        format!("NATS error: {}", foreign(&self.description, 200))
+        format!("NATS error: {}", sanitize(&self.description, 200))
     }
 }
 
@@ -95,13 +95,13 @@ pub(super) struct Outgoing<'a> {
 /// A message as a stream has it. Anybody may have written it.
 pub(super) struct NatsMessage {
     pub sequence: u64,
-    pub at: Option<Millis>,
+    pub at: Option<Timestamp>,
     pub bytes: Bytes,
 }
 
 impl NatsStream {
     pub(super) fn failed(&self, why: impl Display) -> HubError {
-        self.settings.away(foreign(&why.to_string(), 300))
+        self.settings.away(sanitize(&why.to_string(), 300))
     }
 
     fn connected(&self) -> Result<Client, HubError> {
@@ -171,7 +171,7 @@ impl NatsStream {
                     header("Nats-Time-Stamp").and_then(|at| chrono::DateTime::parse_from_rfc3339(at).ok());
                 let at = at
                     .and_then(|at| at.timestamp_millis().try_into().ok())
-                    .map(Millis);
+                    .map(Timestamp);
                 read.push(NatsMessage {
                     sequence,
                     at,
@@ -193,7 +193,7 @@ impl NatsStream {
     }
 
     fn unknown(&self, why: impl Display) -> HubError {
-        let (name, why) = (&self.settings.name, foreign(&why.to_string(), 300));
+        let (name, why) = (&self.settings.name, sanitize(&why.to_string(), 300));
         HubErrorKind::Unknown.because(format!(
             "the stream `{name}` did not acknowledge the message: {why}; send it again with the same `id`"
         ))

@@ -10,17 +10,16 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{NatsStream, check::REPEATS_KNOWN, nats::NatsMessage};
 use crate::{
-    command::Errand,
     consensus::DEADLINE,
-    hub::{Hub, batch::ENTRY_BYTES, misunderstood},
+    hub::{Hub, batch::ENTRY_BYTES},
     model::{
-        Millis, Revision,
+        Revision, Timestamp,
         hub::{
-            DEFAULT_TTL_SECONDS, Delivery, Fetch, Fetched, HubAnswer, HubError, MAX_BATCH, MailboxId,
-            Message, NatsReading, Party, Sender, Series, first_number_of,
+            DEFAULT_TTL_SECONDS, Delivery, Fetch, FetchResult, HubCaller, HubError, MAX_BATCH, MailboxId,
+            Message, NatsReading, OrderingKey, Sender, first_number_of,
         },
     },
-    state::{Correspondent, Position},
+    state::{Position, ResolvedCaller},
 };
 
 /// Between two looks at a stream while a receiver waits. All who wait at one manager share a look.
@@ -39,8 +38,8 @@ const TURN: Duration = Duration::from_secs(1);
 type Live = BTreeMap<u64, (Message, bool)>;
 
 /// What came of reading a stream.
-enum Look {
-    Got(Fetched),
+enum ReadResult {
+    Got(FetchResult),
     /// The position has changed, and there may be more.
     Moved,
     /// There is nothing now. It is worth looking again after this.
@@ -86,7 +85,10 @@ impl NatsStream {
         (id, position): (&MailboxId, &Position),
         reading: &mut NatsReading,
     ) -> Result<Live, HubError> {
-        let (first, now) = (first_number_of(&reading.stream), Millis::from(SystemTime::now()));
+        let (first, now) = (
+            first_number_of(&reading.stream),
+            Timestamp::from(SystemTime::now()),
+        );
         let (mut live, mut dead_bytes) = (Live::new(), 0);
         for NatsMessage { sequence, at, bytes } in stored {
             let (note, is_new) = (position.unsettled.get(&sequence), sequence >= position.next);
@@ -101,7 +103,7 @@ impl NatsStream {
                 if is_new && live.len() >= reading.max as usize || dead_bytes >= ENTRY_BYTES {
                     break;
                 }
-                let series = Series((u64::from(message.series.rank()) << 62) | first);
+                let series = OrderingKey((u64::from(message.series.rank()) << 62) | first);
                 (message.number, message.series) = (first + sequence, series);
                 let ttl = message.post.ttl_seconds.unwrap_or(DEFAULT_TTL_SECONDS);
                 let is_expired = message.at.after(Duration::from_secs(ttl.into())) <= now;
@@ -126,10 +128,10 @@ impl Hub {
     /// a change of the receiver's mailbox will tell.
     pub(in crate::hub) async fn receive_from_nats(
         &self,
-        (party, who): (&Party, &Correspondent),
+        (caller, who): (&HubCaller, &ResolvedCaller),
         fetch: &Fetch,
         began: Instant,
-        fetched: &mut Fetched,
+        fetched: &mut FetchResult,
     ) -> Result<Option<Instant>, HubError> {
         let streams = &self.streams.0;
         let Some(id) = who.mailboxes.last().filter(|_| !streams.is_empty()) else {
@@ -147,17 +149,17 @@ impl Hub {
                     read = stream.reading((id, &position), fetch, count, as_of) => read,
                     () = self.other_mail(who, fetch.after) => return Ok(Some(Instant::now())),
                 };
-                let next = match self.take_read(stream, party, (id, &position), read).await? {
-                    Look::Got(got) => {
+                let next = match self.take_read(stream, caller, (id, &position), read).await? {
+                    ReadResult::Got(got) => {
                         *fetched = got;
                         return Ok(None);
                     }
-                    Look::Moved if now.elapsed() < TURN && !self.has_other_mail(who, fetch.after) => {
+                    ReadResult::Moved if now.elapsed() < TURN && !self.has_other_mail(who, fetch.after) => {
                         count = (8 * count).min(MAX_BATCH as u64);
                         continue;
                     }
-                    Look::Moved => Duration::ZERO,
-                    Look::Nothing(next) => next,
+                    ReadResult::Moved => Duration::ZERO,
+                    ReadResult::Nothing(next) => next,
                 };
                 pause = Some(pause.map_or(next, |pause| pause.min(next)));
                 break;
@@ -174,13 +176,13 @@ impl Hub {
     }
 
     /// Whether something waits for a receiver that does not come from a stream.
-    fn has_other_mail(&self, who: &Correspondent, after: Option<u64>) -> bool {
+    fn has_other_mail(&self, who: &ResolvedCaller, after: Option<u64>) -> bool {
         self.consensus.objects().has_mail(who, after)
             || matches!(who.sender, Sender::Replica(replica) if self.transients.has_some_for(replica))
     }
 
     /// Ends when such mail has come while NATS is slow. A server that is cut off says nothing for seconds.
-    async fn other_mail(&self, who: &Correspondent, after: Option<u64>) {
+    async fn other_mail(&self, who: &ResolvedCaller, after: Option<u64>) {
         loop {
             sleep(PATIENCE).await;
             if self.has_other_mail(who, after) {
@@ -193,31 +195,25 @@ impl Hub {
     async fn take_read(
         &self,
         stream: &NatsStream,
-        party: &Party,
+        caller: &HubCaller,
         (id, before): (&MailboxId, &Position),
         read: Result<Option<(NatsReading, Live)>, HubError>,
-    ) -> Result<Look, HubError> {
+    ) -> Result<ReadResult, HubError> {
         let (reading, mut live) = match read {
             Ok(Some(read)) => read,
-            Ok(None) => return Ok(Look::Nothing(POLL)),
+            Ok(None) => return Ok(ReadResult::Nothing(POLL)),
             Err(why) => {
                 tracing::debug!("{why}");
-                return Ok(Look::Nothing(LULL));
+                return Ok(ReadResult::Nothing(LULL));
             }
         };
-        let (HubAnswer::Fetched(taken), revision) = self
-            .receives
-            .run_errand(party, Errand::TakeFromNats(reading))
-            .await?
-        else {
-            return Err(misunderstood());
-        };
+        let (taken, revision) = self.receives.submit(caller, reading).await?;
         // Where it fails the answer counts as lost: the receiver's next call gets the same messages.
         self.consensus
             .at_least(revision, Instant::now() + DEADLINE)
             .await?;
         let Some(position) = self.position(id, stream) else {
-            return Ok(Look::Nothing(POLL));
+            return Ok(ReadResult::Nothing(POLL));
         };
         let handed_out = taken
             .cursor
@@ -235,17 +231,17 @@ impl Hub {
             })
             .collect();
         Ok(match deliveries.is_empty() {
-            false => Look::Got(Fetched { deliveries, ..taken }),
-            true if *position == *before => Look::Nothing(POLL),
-            true => Look::Moved,
+            false => ReadResult::Got(FetchResult { deliveries, ..taken }),
+            true if *position == *before => ReadResult::Nothing(POLL),
+            true => ReadResult::Moved,
         })
     }
 
     /// Makes dead letters of what a receiver has just refused for the last time. What fails here is done by its next receive.
-    pub(in crate::hub) async fn bury_from_nats(&self, party: &Party, revision: Revision) {
+    pub(in crate::hub) async fn bury_from_nats(&self, caller: &HubCaller, revision: Revision) {
         let began = Instant::now();
         let _ = self.consensus.at_least(revision, began + DEADLINE).await;
-        let who = self.consensus.objects().correspondent(party);
+        let who = self.consensus.objects().resolve_caller(caller);
         let Some(id) = who.ok().and_then(|mut who| who.mailboxes.pop()) else {
             return;
         };
@@ -260,7 +256,7 @@ impl Hub {
             while let Some(position) = self.position(&id, stream).filter(is_doomed)
                 && let Ok(read) =
                     timeout_at(began + TURN, stream.reading((&id, &position), &fetch, 0, began)).await
-                && let Ok(Look::Moved) = self.take_read(stream, party, (&id, &position), read).await
+                && let Ok(ReadResult::Moved) = self.take_read(stream, caller, (&id, &position), read).await
                 && began.elapsed() < TURN
             {}
         }

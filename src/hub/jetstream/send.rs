@@ -6,13 +6,12 @@ use tokio::time::Instant;
 
 use super::{NatsStream, nats::Outgoing};
 use crate::{
-    command::Errand,
-    hub::{Hub, lock},
+    hub::{Hub, lock, ops::OpenPositions},
     model::hub::{
-        Accepted, Address, HubError, HubErrorKind, MAX_BATCH, MAX_INLINE_BYTES, MailboxId, Message,
-        MessageKind, MessagePriority, Party, Post, Topic, first_number_of,
+        Address, HubCaller, HubError, HubErrorKind, MAX_BATCH, MAX_INLINE_BYTES, MailboxId, Message,
+        MessageKind, MessagePriority, OutgoingMessage, SendAck, Topic, first_number_of,
     },
-    state::{Correspondent, State},
+    state::{ResolvedCaller, State},
 };
 
 /// No further message joins those that are stored together once they have so many bytes. Their recipients count, too.
@@ -29,7 +28,7 @@ struct Signed<'a> {
 }
 
 /// Refuses what only the log can do.
-fn topic_of(post: &Post) -> Result<&Topic, HubError> {
+fn topic_of(post: &OutgoingMessage) -> Result<&Topic, HubError> {
     let refused = |kind: HubErrorKind, what| {
         kind.because(format!(
             "`{}` is stored in JetStream, which does not support {what}: use another topic",
@@ -54,8 +53,8 @@ impl NatsStream {
     fn sign<'a>(
         &self,
         state: &State,
-        who: &Correspondent,
-        posts: &'a [Post],
+        who: &ResolvedCaller,
+        posts: &'a [OutgoingMessage],
     ) -> Result<Signed<'a>, HubError> {
         let (mut signed, mut size, now) = (Signed::default(), 0, SystemTime::now().into());
         for post in posts {
@@ -104,9 +103,9 @@ impl Hub {
     pub(in crate::hub) async fn send_to_nats(
         &self,
         stream: &NatsStream,
-        party: &Party,
-        posts: &[Post],
-        accepted: &mut Vec<Accepted>,
+        caller: &HubCaller,
+        posts: &[OutgoingMessage],
+        accepted: &mut Vec<SendAck>,
     ) -> Result<(), HubError> {
         let Signed {
             messages,
@@ -114,7 +113,7 @@ impl Hub {
             newcomers,
         } = {
             let state = self.consensus.read().await?;
-            stream.sign(&state, &state.correspondent(party)?, posts)?
+            stream.sign(&state, &state.resolve_caller(caller)?, posts)?
         };
         lock(&stream.fitness).clone()?;
         let name = &stream.settings.name;
@@ -124,9 +123,9 @@ impl Hub {
             for some in Vec::from_iter(newcomers).chunks(MAX_BATCH) {
                 let (stream, mailboxes) = (name.clone(), some.to_vec());
                 self.sends
-                    .run_errand(
-                        party,
-                        Errand::OpenPositions {
+                    .submit(
+                        caller,
+                        OpenPositions {
                             stream,
                             mailboxes,
                             next,
@@ -140,7 +139,7 @@ impl Hub {
         let first = first_number_of(name);
         for ((post, recipients), (sequence, repeated)) in posts.iter().zip(recipients).zip(stored) {
             let (id, number) = (post.id.clone(), first + sequence);
-            accepted.push(Accepted {
+            accepted.push(SendAck {
                 id,
                 number,
                 recipients,
@@ -148,7 +147,7 @@ impl Hub {
                 repeated,
             });
         }
-        self.show_durable(party, posts, &accepted[before..]);
+        self.show_durable(caller, posts, &accepted[before..]);
         outcome
     }
 }

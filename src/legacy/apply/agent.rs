@@ -7,7 +7,7 @@ use super::{
     quota::{MAX_AGENTS, bounded, room},
 };
 use crate::legacy::{
-    command::{AgentCommand, Condition, Kind, Outcome, Placement, Rejection},
+    command::{AgentCommand, Kind, Outcome, Placement, Precondition, Rejection},
     model::{Agent, AgentId, AgentReport, AgentSpec, AgentState, Container, ContainerId, Desired, Selector},
 };
 
@@ -67,7 +67,7 @@ impl State {
         Ok(Outcome::AgentDeployed(id))
     }
 
-    fn set_desired(&mut self, id: AgentId, desired: Desired, condition: &Condition) -> Decision {
+    fn set_desired(&mut self, id: AgentId, desired: Desired, condition: &Precondition) -> Decision {
         let known = self.agents.get(&id).cloned();
         let known = known.ok_or_else(|| Rejection::NotFound {
             kind: Kind::Agent,

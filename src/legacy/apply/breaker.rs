@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Decision, State, quota::bounded};
 use crate::legacy::{
-    command::{ClusterCommand, Condition, Outcome, Rejection},
+    command::{ClusterCommand, Outcome, Precondition, Rejection},
     model::{Container, ContainerState, MassSilence, Revision},
 };
 const UNKNOWN: &str = "; whether it is gone is unknown, as too many fell silent with it: the breaker is open";
@@ -43,7 +43,7 @@ impl State {
         self.settle_breaker()
     }
 
-    pub(super) fn lift_breaker(&mut self, condition: &Condition) -> Decision {
+    pub(super) fn lift_breaker(&mut self, condition: &Precondition) -> Decision {
         condition.check(Some(self.breaker.version))?;
         self.settle_breaker()
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Decision, State};
 use crate::legacy::{
-    command::{Condition, ConfigCommand, Kind, Outcome, Rejection},
+    command::{ConfigCommand, Kind, Outcome, Precondition, Rejection},
     model::{Config, Name},
 };
 
@@ -41,7 +41,7 @@ impl State {
         }
     }
 
-    fn delete_config(&mut self, name: &Name, condition: &Condition) -> Decision {
+    fn delete_config(&mut self, name: &Name, condition: &Precondition) -> Decision {
         let old = self.configs.get(name).cloned();
         condition.check(old.as_ref().map(|c| c.version))?;
         let old = old.ok_or_else(|| Rejection::NotFound {

@@ -7,7 +7,7 @@ use super::{
     quota::{MAX_CONTAINERS, bounded, room},
 };
 use crate::legacy::{
-    command::{Condition, ContainerCommand, Kind, Outcome, Rejection},
+    command::{ContainerCommand, Kind, Outcome, Precondition, Rejection},
     model::{
         Assessment, Capabilities, Container, ContainerId, ContainerState, DisconnectPolicy, HealthStatus,
         Labels, Name, Networks, Resources,
@@ -222,7 +222,7 @@ impl State {
         self.replace_container(&dead, silent);
     }
 
-    fn cordon(&mut self, id: ContainerId, why: Option<&str>, condition: &Condition) -> Decision {
+    fn cordon(&mut self, id: ContainerId, why: Option<&str>, condition: &Precondition) -> Decision {
         let known = self.known_container(id)?;
         condition.check(Some(known.version))?;
         let cordoned = why.map(bounded);
@@ -250,7 +250,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    fn remove_container(&mut self, id: ContainerId, condition: &Condition) -> Decision {
+    fn remove_container(&mut self, id: ContainerId, condition: &Precondition) -> Decision {
         let known = self.known_container(id)?;
         condition.check(Some(known.version))?;
         let agents = self.placed(id).map_or(0, |p| p.agents.len());

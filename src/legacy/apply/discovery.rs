@@ -28,7 +28,11 @@ impl State {
     pub(super) fn decide_discovery(&mut self, command: &DiscoveryCommand) -> Decision {
         match command {
             DiscoveryCommand::Scan { id, plan, scheduled } => {
-                let under_way = self.scans.values().filter(|scan| !scan.state.is_over()).count();
+                let under_way = self
+                    .scans
+                    .values()
+                    .filter(|scan| !scan.state.is_terminal())
+                    .count();
                 if under_way >= MAX_SCANS_UNDER_WAY {
                     return Err(Rejection::Quota(format!(
                         "{under_way} scans wait or run already: let one end, or cancel it"
@@ -87,7 +91,7 @@ impl State {
             kind: Kind::Scan,
             name: id.to_string(),
         })?;
-        if scan.state.is_over() {
+        if scan.state.is_terminal() {
             return Err(Rejection::Busy(format!("scan {id} is over: {}", scan.reason)));
         }
         Ok(scan.clone())
@@ -252,7 +256,7 @@ impl State {
             ..scan.clone()
         };
         self.scans.insert(scan.id, Arc::new(over));
-        let over = self.scans.values().filter(|scan| scan.state.is_over());
+        let over = self.scans.values().filter(|scan| scan.state.is_terminal());
         let mut over: Vec<_> = over.map(|scan| (scan.version, scan.id)).collect();
         over.sort_unstable();
         let many = over.len().saturating_sub(MAX_SCANS_OVER);

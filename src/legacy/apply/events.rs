@@ -10,10 +10,10 @@ use crate::legacy::{
     command::{ClusterCommand, Command, ContainerCommand},
     model::{
         Agent, AgentId, AgentState, Breaker, Container, ContainerId, ContainerState, Engine, EngineId,
-        EngineState, Event, EventId, EventType, HealthStatus, Millis, Name, Revision, Subject,
+        EngineState, Event, EventId, EventType, HealthStatus, Name, Revision, Subject, Timestamp,
     },
 };
-use crate::model::text::foreign;
+use crate::model::text::sanitize;
 
 const KEEP_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 const KEEP_AT_MOST: usize = 100_000;
@@ -25,7 +25,7 @@ pub struct Events {
 }
 
 impl Events {
-    fn forget_old(&mut self, now: Millis, revision: Revision) {
+    fn forget_old(&mut self, now: Timestamp, revision: Revision) {
         while let Some(oldest) = self.kept.front() {
             let full = self.kept.len() > KEEP_AT_MOST;
             let old = full || now.since(oldest.at) >= KEEP_FOR;
@@ -83,7 +83,7 @@ impl State {
                 subject,
                 name,
                 what,
-                reason: foreign(&reason, MAX_REASON),
+                reason: sanitize(&reason, MAX_REASON),
             });
         }
         self.events.forget_old(self.now, self.revision);

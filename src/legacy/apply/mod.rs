@@ -29,10 +29,10 @@ use serde::Deserialize;
 
 use self::events::Events;
 use super::{
-    command::{Command, Outcome, Proposal, Rejection, Reply, RequestKey},
+    command::{Command, IdempotencyKey, Outcome, Proposal, Rejection, Reply},
     model::{
         Agent, AgentId, Breaker, Config, Container, ContainerId, Engine, EngineId, Finding, JoinToken,
-        JoinTokenId, ManagerId, Millis, Name, Resources, Revision, Scan, ScanId, Token, TokenId,
+        JoinTokenId, ManagerId, Name, Resources, Revision, Scan, ScanId, Timestamp, Token, TokenId,
     },
 };
 
@@ -49,7 +49,7 @@ pub struct State {
     pub revision: Revision,
     pub term: u64,
     _objects_revision: Revision,
-    pub now: Millis,
+    pub now: Timestamp,
     pub cluster_id: String,
     pub next_manager: ManagerId,
     pub allocated: BTreeMap<ManagerId, u64>,
@@ -61,7 +61,7 @@ pub struct State {
     pub tokens: BTreeMap<TokenId, Arc<Token>>,
     pub join_tokens: BTreeMap<JoinTokenId, Arc<JoinToken>>,
     /// Replies by idempotency key, oldest first.
-    pub answers: VecDeque<(RequestKey, Millis, Reply)>,
+    pub answers: VecDeque<(IdempotencyKey, Timestamp, Reply)>,
     pub breaker: Breaker,
     pub scans: BTreeMap<ScanId, Arc<Scan>>,
     pub findings: BTreeMap<SocketAddr, Arc<Finding>>,
@@ -115,7 +115,7 @@ impl State {
 
     /// Applies a proposal at the current revision and term.
     pub fn apply(&mut self, Proposal { at, key, command }: Proposal) {
-        let first = self.now == Millis::default();
+        let first = self.now == Timestamp::default();
         let bound = if first { at } else { self.now.after(MAX_STEP) };
         self.now = self.now.max(at.min(bound));
         if let Some(key) = &key {

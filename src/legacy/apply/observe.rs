@@ -9,7 +9,7 @@ use super::{
 };
 use crate::legacy::{
     command::{Kind, Outcome, Rejection},
-    model::{Container, ContainerState, EngineId, EngineRef, Found, FoundState, Labels, Name, Revision},
+    model::{Container, ContainerState, EngineId, EngineRef, Found, Labels, Name, ObservedState, Revision},
 };
 const DIGITS: usize = 8;
 
@@ -31,7 +31,7 @@ impl State {
         let known = self.index.engine_containers.get(&one.container);
         match known.and_then(|id| self.containers.get(id)).cloned() {
             Some(known) => self.observe_known(known, engine, as_of, one),
-            None if one.state == FoundState::Dead => {}
+            None if one.state == ObservedState::Dead => {}
             None => self.observe_new(engine, one),
         }
     }
@@ -57,10 +57,10 @@ impl State {
             self.replace_container(&known, met)
         };
         match one.state {
-            FoundState::Dead if known.started <= as_of => {
+            ObservedState::Dead if known.started <= as_of => {
                 self.bury(&known, &format!("its engine reports it {}", bounded(&one.detail)));
             }
-            FoundState::Paused if known.state == ContainerState::Ready => {
+            ObservedState::Paused if known.state == ContainerState::Ready => {
                 self.set_container(
                     &known,
                     ContainerState::Suspect,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Millis, Revision, containers::session::RUNNER_LIFETIME, encoding::named::named};
+use crate::model::{Revision, Timestamp, containers::session::RUNNER_LIFETIME, encoding::named::named};
 
 /// The CAs of a cluster, by fingerprint. Their keys are the managers' and in no log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ named!(Authority, omit & ["cas", "wanted", "version"]);
 
 impl Authority {
     /// How many of the first ones are not needed any more: all that they have signed for runners has ended.
-    pub fn ended(&self, now: Millis) -> usize {
+    pub fn ended(&self, now: Timestamp) -> usize {
         let later = self.cas.iter().skip(1);
         later
             .take_while(|ca| ca.since.after(RUNNER_LIFETIME) <= now)
@@ -37,7 +37,7 @@ pub struct TrustedCa {
     /// SHA-256 of its certificate.
     pub fingerprint: [u8; 32],
     /// Log time since which it signs, or did.
-    pub since: Millis,
+    pub since: Timestamp,
 }
 
 named!(TrustedCa, omit & []);

@@ -9,15 +9,15 @@ use crate::model::encoding::named::named;
 
 /// SHA-256 of a public key, with its algorithm. A certificate comes and goes; by its key its holder stays the same.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct KeyPrint(pub [u8; 32]);
+pub struct KeyFingerprint(pub [u8; 32]);
 
-impl fmt::Display for KeyPrint {
+impl fmt::Display for KeyFingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&HEXLOWER.encode(&self.0))
     }
 }
 
-impl fmt::Debug for KeyPrint {
+impl fmt::Debug for KeyFingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "KeyPrint({self})")
     }
@@ -28,7 +28,7 @@ impl fmt::Debug for KeyPrint {
 #[serde(remote = "Self")]
 pub struct ManagerPin {
     /// Its public key, once it has told it.
-    pub key: Option<KeyPrint>,
+    pub key: Option<KeyFingerprint>,
     /// Whether it is being removed, or was: nobody may come under this id any more.
     #[serde(default)]
     pub retired: bool,
@@ -41,7 +41,7 @@ named!(ManagerPin, omit & ["key", "retired"]);
 #[serde(remote = "Self")]
 pub struct RunnerPin {
     /// Its public key.
-    pub key: KeyPrint,
+    pub key: KeyFingerprint,
     /// SHA-256 of the certificate of the CA that its last certificate is of.
     pub ca: [u8; 32],
     /// Whether it has come with a certificate that had ended, and gets another one once an operator takes the cordon away.

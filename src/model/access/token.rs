@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    Labels, Millis, Name, NamePattern, Resources, Revision, encoding::named::named, primitives::id::typed_id,
+    Labels, Name, NamePattern, Resources, Revision, Timestamp, encoding::named::named,
+    primitives::id::typed_id,
 };
 
 typed_id!(
@@ -47,7 +48,7 @@ pub struct Token {
     /// The secret half, hashed.
     pub hash: SecretHash,
     /// Log time after which it is refused.
-    pub expires_at: Option<Millis>,
+    pub expires_at: Option<Timestamp>,
     /// The revision of its creation.
     pub version: Revision,
 }
@@ -90,7 +91,7 @@ pub struct JoinToken {
     /// The secret half, hashed.
     pub hash: SecretHash,
     /// Log time after which it is refused.
-    pub expires_at: Option<Millis>,
+    pub expires_at: Option<Timestamp>,
     /// How often it may still be used; `None` is without limit.
     pub uses_left: Option<u32>,
     /// The labels of containers whose runners join with it.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    AgentSpec, Generation, Millis, PastSpec, Placement, Replica, ReplicaId, Replicas, Revision, Rollout,
+    AgentSpec, Generation, PastSpec, Placement, Replica, ReplicaId, Replicas, Revision, Rollout, Timestamp,
     encoding::named::named, primitives::id::typed_id,
 };
 
@@ -74,7 +74,7 @@ impl AgentState {
     ];
 
     /// Whether the process ended for good: it is not started again in that placement.
-    pub fn is_over(self) -> bool {
+    pub fn is_terminal(self) -> bool {
         matches!(self, Self::Stopped | Self::Failed | Self::CrashLoop)
     }
 
@@ -101,7 +101,7 @@ pub struct Agent {
     /// The revision of its last change, those of its placements among them.
     pub version: Revision,
     /// Log time of its deployment.
-    pub deployed_at: Millis,
+    pub deployed_at: Timestamp,
     /// Earlier specs, oldest first: the last ten, and those that are still needed.
     #[serde(default)]
     pub history: Box<[PastSpec]>,

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    AgentId, AgentState, ContainerId, Millis, Revision, encoding::named::named, primitives::id::typed_id,
+    AgentId, AgentState, ContainerId, Revision, Timestamp, encoding::named::named, primitives::id::typed_id,
 };
 
 typed_id!(
@@ -50,7 +50,7 @@ pub struct Replica {
     pub reason: Option<Arc<str>>,
     /// Log time since which it has no placement.
     #[serde(default)]
-    pub waiting_since: Millis,
+    pub waiting_since: Timestamp,
     /// Whether it has waited for long. The reason then says what for.
     #[serde(default)]
     pub unschedulable: bool,
@@ -65,7 +65,7 @@ pub struct Replica {
     pub moves: u8,
     /// Log time at which the last of these moves was due, or is.
     #[serde(default)]
-    pub move_at: Millis,
+    pub move_at: Timestamp,
 }
 
 named!(
@@ -85,7 +85,7 @@ named!(
 
 impl Replica {
     /// Forgets how it has fared: an operator wants it tried again.
-    pub fn begin_anew(&mut self, now: Millis) {
+    pub fn begin_anew(&mut self, now: Timestamp) {
         *self = Self {
             epoch: self.epoch,
             previous: self.previous,
@@ -141,7 +141,7 @@ pub struct Placement {
     /// The revision of its last change.
     pub version: Revision,
     /// Log time since which it is running without a break.
-    pub running_since: Option<Millis>,
+    pub running_since: Option<Timestamp>,
     /// Whether it is to stop, so that its replica is placed anew or goes.
     #[serde(default)]
     pub leaving: bool,
@@ -166,11 +166,11 @@ named!(
 impl Placement {
     /// Whether it counts against what its container can host.
     pub fn takes_room(&self) -> bool {
-        !self.is_over() && self.displaced.is_none()
+        !self.is_terminal() && self.displaced.is_none()
     }
 
     /// Whether its process ended for good: it is not started again in this placement.
-    pub fn is_over(&self) -> bool {
-        self.state.is_over()
+    pub fn is_terminal(&self) -> bool {
+        self.state.is_terminal()
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{AgentSpec, Generation, Millis, Revision, encoding::named::named};
+use crate::model::{AgentSpec, Generation, Revision, Timestamp, encoding::named::named};
 
 /// What happens when a rollout fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -97,7 +97,7 @@ pub struct Rollout {
     #[schema(value_type = u64)]
     pub began: Revision,
     /// When the rollout last made progress.
-    pub stepped_at: Millis,
+    pub stepped_at: Timestamp,
     /// The reason why the next replica is left running: its replacement would not be able to start. Null if the rollout is not
     /// blocked.
     #[serde(default)]
@@ -115,7 +115,7 @@ pub struct PastSpec {
     /// The spec.
     pub spec: Arc<AgentSpec>,
     /// Log time at which the next one replaced it.
-    pub until: Millis,
+    pub until: Timestamp,
     /// Whether it was not known to work then: its roll-out had not finished, or all of its replicas were failing.
     #[serde(default)]
     pub unproven: bool,

@@ -4,6 +4,7 @@ use std::{fmt, str::FromStr};
 
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// The largest blob, in bytes.
 pub const MAX_BLOB_BYTES: u64 = 64 << 20;
@@ -11,6 +12,17 @@ pub const MAX_BLOB_BYTES: u64 = 64 << 20;
 /// SHA-256 of a blob's bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlobId(pub [u8; 32]);
+
+/// Blob storage statistics of one manager.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BlobCounts {
+    /// Bytes of blobs on the manager's disk, including blobs that await garbage collection.
+    pub bytes: u64,
+    /// Blobs that the cluster state references but the manager does not have, as of its last check.
+    pub missing: u64,
+    /// Damaged files that the manager has found and deleted since it started. Each counts as missing until it is fetched again.
+    pub damaged: u64,
+}
 
 /// Why a text names no blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

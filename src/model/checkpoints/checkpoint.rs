@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Blob, Millis, PlacementId, ProcessSignal, Revision, encoding::named::named};
+use crate::model::{Blob, PlacementId, ProcessSignal, Revision, Timestamp, encoding::named::named};
 
 /// One saved state of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub struct Checkpoint {
     #[serde(default)]
     pub epoch: Revision,
     /// Log time of that entry.
-    pub at: Millis,
+    pub at: Timestamp,
 }
 
 named!(Checkpoint, omit & ["epoch"]);
@@ -59,7 +59,7 @@ impl Default for CheckpointPolicy {
 /// The header of a stream that a runner opens to its manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunnerCall {
-    /// Saves a checkpoint. The manager asks for its bytes with [`CallAnswer::Bytes`], and then answers once more.
+    /// Saves a checkpoint. The manager asks for its bytes with [`CallResponse::Bytes`], and then answers once more.
     PutCheckpoint {
         /// Who writes it.
         placement: PlacementId,
@@ -70,7 +70,7 @@ pub enum RunnerCall {
         /// The version that it follows. So a write that was given up can't overtake a later one.
         after: Option<Revision>,
     },
-    /// Reads a checkpoint. Its bytes follow [`CallAnswer::Bytes`].
+    /// Reads a checkpoint. Its bytes follow [`CallResponse::Bytes`].
     GetCheckpoint {
         /// Who is to have it.
         placement: PlacementId,
@@ -87,7 +87,7 @@ pub enum RunnerCall {
 
 /// What a manager says on such a stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CallAnswer {
+pub enum CallResponse {
     /// The bytes from this one on are to follow.
     Bytes {
         /// How many are left out.
@@ -105,5 +105,5 @@ pub enum CallAnswer {
     Failed(String),
 }
 
-/// The largest [`CallAnswer`], in bytes.
+/// The largest [`CallResponse`], in bytes.
 pub const MAX_CALL_ANSWER_BYTES: usize = 4 << 10;

@@ -7,9 +7,9 @@ use serde_json::json;
 use utoipa::ToSchema;
 
 use crate::model::{
-    AgentId, ContainerId, EngineId, Millis, Name, ObjectKind, PoolId, Revision,
+    AgentId, ContainerId, EngineId, Name, ObjectKind, PoolId, Revision, Timestamp,
     encoding::schema::text_schema,
-    hub::{Address, CLUSTER_TOKEN, MessageKind, PayloadForm, Post, Topic},
+    hub::{Address, CLUSTER_TOKEN, MessageKind, OutgoingMessage, PayloadForm, Topic},
 };
 
 /// Where an event stands: the revision of its entry, and its place among that entry's events.
@@ -266,7 +266,7 @@ pub struct Event {
     /// Its place in the order of all events.
     pub id: EventId,
     /// Log time.
-    pub at: Millis,
+    pub at: Timestamp,
     /// What it is about.
     pub subject: Subject,
     /// The object's name, if it has one.
@@ -285,13 +285,13 @@ impl Event {
     }
 
     /// It as a message. It is part of the state, so every version of this program must write the same.
-    pub fn as_post(&self, to: Address) -> Post {
+    pub fn as_post(&self, to: Address) -> OutgoingMessage {
         let (kind, object) = (self.subject.kind(), self.subject.id());
         let told = json!({"event": self.what, "id": self.id, "kind": kind, "name": self.name, "object": object, "reason": self.reason});
-        Post {
+        OutgoingMessage {
             kind: MessageKind::Event,
             form: PayloadForm::Json,
-            ..Post::new(self.id.to_string(), to, told.to_string())
+            ..OutgoingMessage::new(self.id.to_string(), to, told.to_string())
         }
     }
 }

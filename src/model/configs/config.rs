@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::model::{Millis, Name, Revision, encoding::named::named};
+use crate::model::{Name, Revision, Timestamp, encoding::named::named};
 
 /// The largest config value, in bytes.
 pub const MAX_CONFIG_BYTES: usize = 256 * 1024;
@@ -27,7 +27,7 @@ pub struct Config {
     /// The revision of the put that created it.
     pub created: Revision,
     /// Log time of the last put.
-    pub updated_at: Millis,
+    pub updated_at: Timestamp,
     /// The revision at which it got this value, if that was before the last put.
     #[serde(default)]
     pub unchanged_since: Option<Revision>,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Millis, Name, Revision, encoding::named::named};
+use crate::model::{Name, Revision, Timestamp, encoding::named::named};
 
 /// The largest secret, in bytes.
 pub const MAX_SECRET_BYTES: usize = 64 * 1024;
@@ -109,7 +109,7 @@ pub struct Secret {
     /// The revision of the last put; the ETag. Sealing it with another key does not change it.
     pub version: Revision,
     /// Log time of the last put.
-    pub updated_at: Millis,
+    pub updated_at: Timestamp,
     /// The revision at which it got this value, if that was before the last put.
     #[serde(default)]
     pub unchanged_since: Option<Revision>,

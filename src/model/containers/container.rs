@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    Adoption, Assessment, CapacityBounds, ContainerLabels, Drain, EngineId, JoinTokenId, Labels, ManagerId,
-    Millis, Name, Networks, Revision, Starts, encoding::named::named, primitives::id::typed_id,
+    Adoption, CapacityBounds, ContainerLabels, Drain, EngineId, HostInfo, IncarnationRecord, JoinTokenId,
+    Labels, ManagerId, Name, Networks, Revision, Timestamp, encoding::named::named, primitives::id::typed_id,
 };
 
 typed_id!(
@@ -172,7 +172,7 @@ pub struct Container {
     pub state: ContainerState,
     /// Log time since when it is in this state.
     #[serde(default)]
-    pub since: Millis,
+    pub since: Timestamp,
     /// Why it is in this state, for a person to read.
     #[serde(default)]
     pub reason: String,
@@ -223,7 +223,7 @@ pub struct Container {
     #[serde(default)]
     pub bounds: CapacityBounds,
     /// What this start of its runner found when it looked; `None` until it has.
-    pub assessment: Option<Arc<Assessment>>,
+    pub assessment: Option<Arc<HostInfo>>,
     /// How far managers have come with bringing a runner into it; `None` when they have not tried, or it
     /// turned out to have one of its own.
     pub adoption: Option<Adoption>,
@@ -245,7 +245,7 @@ pub struct Container {
     pub manager: Option<ManagerId>,
     /// The starts of its runner: which one counts, and which must not.
     #[serde(default)]
-    pub starts: Starts,
+    pub starts: IncarnationRecord,
     /// Why its runner's key is known to exist twice. It stays so until a runner joins anew.
     pub cloned: Option<String>,
     /// For what a manager has sent this start of its runner away.
@@ -255,7 +255,7 @@ pub struct Container {
     /// The revision of its last change.
     pub version: Revision,
     /// Log time of its registration.
-    pub registered_at: Millis,
+    pub registered_at: Timestamp,
 }
 
 named!(
@@ -377,7 +377,7 @@ impl Container {
 
     /// From when on its record is of no use, if it is `stopped` for so long then; never while an operator's word
     /// stands in it.
-    pub fn forgotten_at(&self, after: Duration) -> Option<Millis> {
+    pub fn forgotten_at(&self, after: Duration) -> Option<Timestamp> {
         let kept = self.cordoned.is_some() || !self.labels.operator.is_empty();
         (self.state == ContainerState::Stopped && !kept).then(|| self.since.after(after))
     }
@@ -386,7 +386,7 @@ impl Container {
 /// What an engine says of a container's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum FoundState {
+pub enum ObservedState {
     /// It runs.
     Running,
     /// It exists and can't act: paused.
@@ -401,7 +401,7 @@ pub enum FoundState {
 /// What an engine told about one labelled container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub struct Found {
+pub struct ObservedContainer {
     /// The id a new record gets; fixed by the proposer.
     pub id: ContainerId,
     /// The engine's own id of the container.
@@ -421,7 +421,7 @@ pub struct Found {
     /// What its health check says; `None` when this news says nothing of it.
     pub health: Option<HealthStatus>,
     /// What the engine says of its process.
-    pub state: FoundState,
+    pub state: ObservedState,
     /// Whether a process that does not run ended in order: by itself and without an error, or because
     /// somebody asked it to.
     #[serde(default)]
@@ -432,7 +432,7 @@ pub struct Found {
 }
 
 named!(
-    Found,
+    ObservedContainer,
     omit & [
         "networks",
         "health",

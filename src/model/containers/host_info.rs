@@ -1,6 +1,6 @@
 //! What a runner finds when it looks at its container.
 //!
-//! It is a runner's word, and a runner may lie: [`Assessment::bounded`] makes of any assessment one that
+//! It is a runner's word, and a runner may lie: [`HostInfo::bounded`] makes of any assessment one that
 //! can't fill the state, a log or a screen. Nothing here proves that a figure is true.
 
 use std::collections::BTreeMap;
@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    Resources, Separation,
+    Isolation, Resources,
     encoding::named::named,
-    primitives::text::{foreign, is_plain},
+    primitives::text::{is_plain, sanitize},
 };
 
 /// What constraints call a declared capability: `capability/NAME`.
@@ -47,7 +47,8 @@ const DISK_STEPS: u64 = 20;
 /// The host information that a runner detects from inside its container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self")]
-pub struct Assessment {
+#[schema(as = Assessment)]
+pub struct HostInfo {
     /// A sequence number that increases with each inspection by the same runner process.
     pub number: u64,
     /// The kernel's release, such as `6.1.0`.
@@ -76,11 +77,11 @@ pub struct Assessment {
     pub declared: Vec<String>,
     /// How agents are isolated from the runner and from each other.
     #[serde(default)]
-    pub separation: Separation,
+    pub separation: Isolation,
 }
 
 named!(
-    Assessment,
+    HostInfo,
     omit & [
         "kernel",
         "cpu_limit_millis",
@@ -92,7 +93,7 @@ named!(
     ]
 );
 
-impl Assessment {
+impl HostInfo {
     /// Whether `name` can be a declared capability: what a selector's key may be made of, and short.
     pub fn is_capability(name: &str) -> bool {
         let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
@@ -200,7 +201,7 @@ fn lower_some(figure: &mut Option<u64>, most: u64) -> bool {
 fn clean(text: &mut String, most: usize) -> bool {
     let fine = text.chars().nth(most).is_none() && is_plain(text);
     if !fine {
-        *text = foreign(text, most);
+        *text = sanitize(text, most);
     }
     !fine
 }
@@ -209,8 +210,8 @@ fn clean(text: &mut String, most: usize) -> bool {
 mod tests {
     use super::*;
 
-    fn honest() -> Assessment {
-        Assessment {
+    fn honest() -> HostInfo {
+        HostInfo {
             number: 3,
             kernel: "6.1.0-13-amd64".into(),
             cpus: 8,
@@ -222,7 +223,7 @@ mod tests {
             gpus: vec![],
             interpreters: [("python3".into(), "3.11.2".into())].into(),
             declared: vec!["camera".into()],
-            separation: Separation::default(),
+            separation: Isolation::default(),
         }
     }
 
@@ -233,7 +234,7 @@ mod tests {
 
     #[test]
     fn a_lie_is_cut_to_what_can_be_kept_and_named() {
-        let liar = Assessment {
+        let liar = HostInfo {
             number: u64::MAX,
             kernel: format!("6.1\u{1b}[2J{}", "x".repeat(1 << 20)),
             cpus: u32::MAX,
@@ -251,9 +252,9 @@ mod tests {
                 .map(|n| format!("c{n}"))
                 .chain(["a b".into()])
                 .collect(),
-            separation: Separation {
+            separation: Isolation {
                 reason: "r\n".repeat(1 << 20),
-                ..Separation::default()
+                ..Isolation::default()
             },
         };
         let (kept, cut) = liar.bounded();
@@ -289,7 +290,7 @@ mod tests {
     #[test]
     fn only_what_matters_is_a_difference() {
         let one = honest();
-        let mut other = Assessment {
+        let mut other = HostInfo {
             number: 9,
             disk_free_bytes: one.disk_free_bytes - (4 << 30),
             ..one.clone()
@@ -297,7 +298,7 @@ mod tests {
         assert!(one.says_the_same(&other), "a little less disk");
         other.disk_free_bytes -= 2 << 30;
         assert!(!one.says_the_same(&other));
-        other = Assessment {
+        other = HostInfo {
             interpreters: [("python3".into(), "3.12.0".into())].into(),
             ..one.clone()
         };
@@ -307,7 +308,7 @@ mod tests {
     #[test]
     fn constraints_may_ask_for_what_was_declared_or_found() {
         let mut found = honest();
-        let facts = |found: &Assessment| {
+        let facts = |found: &HostInfo| {
             [
                 "capability/camera",
                 "capability/gpu",

@@ -12,7 +12,7 @@ use crate::model::{Container, Revision, encoding::named::named};
 /// What a start of a runner shows with each session that it asks for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub struct Start {
+pub struct IncarnationClaim {
     /// The latest number that its directory holds: its own once it has one, before that the one of the start that it
     /// follows. Zero without any.
     #[serde(default)]
@@ -30,12 +30,12 @@ pub struct Start {
     pub session: u64,
 }
 
-named!(Start, omit & ["after", "claim", "lock", "session"]);
+named!(IncarnationClaim, omit & ["after", "claim", "lock", "session"]);
 
 /// The starts of a container's runner, as the cluster knows them. They outlive the runner's life.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub struct Starts {
+pub struct IncarnationRecord {
     /// The last one that was admitted, by its random number; zero before the first.
     #[serde(default)]
     pub last: u64,
@@ -44,27 +44,27 @@ pub struct Starts {
     pub number: Revision,
     /// What it showed for its latest session.
     #[serde(default)]
-    pub shown: Start,
+    pub shown: IncarnationClaim,
     /// The revision at which it was proven unable to act; zero while it is not. What was asked for before tells
     /// nothing of now.
     #[serde(default)]
     pub ended: Revision,
     /// Who wants to follow it while it may still act.
-    pub rival: Option<Rival>,
+    pub rival: Option<PendingIncarnation>,
     /// The last one that was refused because the key exists twice, by its random number.
     #[serde(default)]
     pub refused: u64,
 }
 
 named!(
-    Starts,
+    IncarnationRecord,
     omit & ["last", "number", "shown", "ended", "rival", "refused"]
 );
 
 /// A start that has to wait until the one before it is proven stopped.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub struct Rival {
+pub struct PendingIncarnation {
     /// Its random number.
     pub boot: u64,
     /// Where it calls from.
@@ -72,7 +72,7 @@ pub struct Rival {
     pub from: String,
 }
 
-named!(Rival, omit & ["from"]);
+named!(PendingIncarnation, omit & ["from"]);
 
 impl Container {
     /// Whether its runner joined under release `0d13ebb` and has not connected since. That release recorded neither

@@ -8,7 +8,8 @@ use crate::model::encoding::named::named;
 /// The isolation features in effect for the agents in a container, as reported by its runner.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self")]
-pub struct Separation {
+#[schema(as = Separation)]
+pub struct Isolation {
     /// Whether each agent runs as a separate user, so that it cannot read, signal or trace the runner or other agents.
     #[serde(default)]
     pub own_users: bool,
@@ -24,11 +25,11 @@ pub struct Separation {
 }
 
 named!(
-    Separation,
+    Isolation,
     omit & ["own_users", "unprivileged", "filtered", "reason"]
 );
 
-impl Separation {
+impl Isolation {
     /// What holds, in words.
     pub fn words(&self) -> Vec<&'static str> {
         let all = [

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::Millis;
+use crate::model::Timestamp;
 
 /// A container's resource usage. Values that its cgroup does not provide are measured for the whole machine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -37,7 +37,7 @@ pub struct SampleHistory {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sampled {
     /// When.
-    pub at: Millis,
+    pub at: Timestamp,
     /// What.
     pub sample: Sample,
 }

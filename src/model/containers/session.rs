@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::model::agents::report::PlacementReport;
 use crate::model::{
-    AgentId, AgentSpec, Assessment, Capabilities, Checkpoint, ContainerId, Generation, InputKey, InputValue,
-    KeyPrint, Labels, ManagerId, Name, PeerInfo, PlacementId, PlacementRole, ReplicaId, Resources, Revision,
-    Sample, Start, StreamTicket, Versions, encoding::named::named,
+    AgentId, AgentSpec, Capabilities, Checkpoint, ContainerId, Generation, HostInfo, IncarnationClaim,
+    InputKey, InputValue, KeyFingerprint, Labels, ManagerId, Name, PeerInfo, PlacementId, PlacementRole,
+    ReplicaId, Resources, Revision, Sample, StreamTicket, Versions, encoding::named::named,
 };
 
 /// The versions of these types that are spoken here. What came with a later one is only sent in a session whose
@@ -64,7 +64,7 @@ pub enum FromRunner {
         /// Its data directory's random number.
         incarnation: u64,
         /// The key by which the managers will know it.
-        key: KeyPrint,
+        key: KeyFingerprint,
     },
     /// First frame of a runner with a certificate.
     Hello {
@@ -90,7 +90,7 @@ pub enum FromRunner {
     /// The runner leaves on purpose; its agents are stopped.
     Goodbye,
     /// The runner looked at its container again and found something else than it told before.
-    Assessed(Assessment),
+    Assessed(HostInfo),
     /// What is in use in the container; each 5 s.
     Sample(Sample),
     /// An echo, back as it came.
@@ -130,7 +130,7 @@ pub struct Hello {
     pub boot: u64,
     /// What tells this start from others, and from a copy's.
     #[serde(default)]
-    pub start: Start,
+    pub start: IncarnationClaim,
     /// The engine's own id of the container the runner finds itself in.
     pub engine_container: Option<String>,
     /// What shows that it is there; without it nobody believes it.
@@ -145,7 +145,7 @@ pub struct Hello {
     #[serde(default)]
     pub resources: Resources,
     /// What the runner found when it last looked, if it has looked yet.
-    pub assessment: Option<Assessment>,
+    pub assessment: Option<HostInfo>,
     /// The placements the runner holds right now, so that the manager's picture is made whole at once; of more than
     /// [`LIST_PART`] the others are reported in the session.
     #[serde(default)]

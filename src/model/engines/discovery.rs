@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    Cidr, ContainerId, Millis, Name, Revision, encoding::named::named, primitives::id::typed_id,
+    Cidr, ContainerId, Name, Revision, Timestamp, encoding::named::named, primitives::id::typed_id,
 };
 
 /// Addresses that one scan looks at, at most.
@@ -180,7 +180,7 @@ pub enum ScanState {
 
 impl ScanState {
     /// Whether nothing more will come of it.
-    pub fn is_over(self) -> bool {
+    pub fn is_terminal(self) -> bool {
         !matches!(self, Self::Waiting | Self::Running)
     }
 }
@@ -226,9 +226,9 @@ pub struct Scan {
     /// The revision of its last change.
     pub version: Revision,
     /// Log time of the question.
-    pub asked_at: Millis,
+    pub asked_at: Timestamp,
     /// Log time of its end.
-    pub ended_at: Option<Millis>,
+    pub ended_at: Option<Timestamp>,
 }
 
 named!(Scan, omit & ["scheduled", "reason", "seen", "ended_at"]);
@@ -236,7 +236,7 @@ named!(Scan, omit & ["scheduled", "reason", "seen", "ended_at"]);
 /// A runner without a token that a scan met.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub struct Met {
+pub struct DiscoveredRunner {
     /// The id a new record gets; fixed by the proposer.
     pub id: ContainerId,
     /// What it calls itself.
@@ -247,7 +247,7 @@ pub struct Met {
     pub fingerprint: String,
 }
 
-named!(Met, omit & []);
+named!(DiscoveredRunner, omit & []);
 
 /// The kind of a finding: something other than one of this cluster's runners that a scan found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
@@ -275,7 +275,7 @@ pub struct Finding {
     /// The last scan that met it.
     pub scan: ScanId,
     /// Log time of that.
-    pub seen_at: Millis,
+    pub seen_at: Timestamp,
 }
 
 named!(Finding, omit & ["detail"]);

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use utoipa::ToSchema;
 
 use crate::model::{
-    ManagerId, Millis, Name, Revision,
+    ManagerId, Name, Revision, Timestamp,
     encoding::{named::named, schema::text_schema},
     primitives::{id::typed_id, text::is_plain},
 };
@@ -144,7 +144,7 @@ pub struct Engine {
     /// The revision of its last change.
     pub version: Revision,
     /// Log time of its addition.
-    pub added_at: Millis,
+    pub added_at: Timestamp,
 }
 
 named!(Engine, omit & ["own_id", "manager", "reason"]);

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use utoipa::ToSchema;
 
-use crate::model::{encoding::schema::text_schema, primitives::text::foreign};
+use crate::model::{encoding::schema::text_schema, primitives::text::sanitize};
 
 /// The longest name or id of a network, in bytes.
 const MAX_NAME: usize = 128;
@@ -75,7 +75,7 @@ impl Networks {
     /// Takes an engine's word: names are cut at 128 bytes, and of more than 16 the first by name are kept.
     pub fn lenient(names: impl IntoIterator<Item = String>) -> Self {
         let cut = |name: String| {
-            let mut kept: String = foreign(&name, MAX_NAME);
+            let mut kept: String = sanitize(&name, MAX_NAME);
             while kept.len() > MAX_NAME {
                 kept.pop();
             }

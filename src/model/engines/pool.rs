@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    Assessment, EngineId, Labels, Millis, Name, NetworkName, Resources, Revision, encoding::named::named,
+    EngineId, HostInfo, Labels, Name, NetworkName, Resources, Revision, Timestamp, encoding::named::named,
     primitives::id::typed_id,
 };
 
@@ -130,7 +130,7 @@ pub struct Pool {
     /// The digest that its image had when it was first used.
     pub digest: Option<String>,
     /// What the runner of the last container that it gave up had found. It tells an empty pool what the next one will have.
-    pub found: Option<Arc<Assessment>>,
+    pub found: Option<Arc<HostInfo>>,
     /// Why it last grew or shrank.
     pub reason: String,
     /// Why its last container did not get ready, until one does.
@@ -141,7 +141,7 @@ pub struct Pool {
     /// The revision of its last change.
     pub version: Revision,
     /// Log time of its creation.
-    pub created_at: Millis,
+    pub created_at: Timestamp,
 }
 
 named!(Pool, omit & ["digest", "found", "trouble", "deleted"]);

@@ -7,10 +7,10 @@ use smol_str::SmolStr;
 use utoipa::ToSchema;
 
 use super::{
-    Address, MAX_BATCH, MAX_PAYLOAD_BYTES, MAX_SUBSCRIPTIONS, MAX_TTL_SECONDS, Message, Post, TopicPattern,
-    is_transient,
+    Address, MAX_BATCH, MAX_PAYLOAD_BYTES, MAX_SUBSCRIPTIONS, MAX_TTL_SECONDS, Message, OutgoingMessage,
+    TopicPattern, is_transient,
 };
-use crate::model::{ContainerId, Name, PlacementId, Revision, TokenId, primitives::text::foreign};
+use crate::model::{ContainerId, Name, PlacementId, Revision, TokenId, primitives::text::sanitize};
 
 /// The largest [`HubFrame`], and the largest answer to one, in bytes.
 pub const MAX_HUB_FRAME_BYTES: usize = MAX_PAYLOAD_BYTES + (4 << 20);
@@ -20,7 +20,7 @@ pub const MAX_HUB_WAIT: Duration = Duration::from_secs(60);
 
 /// One process of a placement, as its runner stamps it on each call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp {
+pub struct ProcessIdentity {
     /// Its placement.
     pub placement: PlacementId,
     /// The epoch that it acts under.
@@ -31,11 +31,11 @@ pub struct Stamp {
 
 /// Who calls the hub. Nothing in it is the caller's own word.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Party {
+pub enum HubCaller {
     /// A process of an agent.
     Replica {
         /// What its runner says of it.
-        stamp: Stamp,
+        stamp: ProcessIdentity,
         /// The container of that runner, by its certificate.
         container: ContainerId,
         /// The start of that runner, by its session.
@@ -52,7 +52,7 @@ pub enum Party {
 
 /// What a receiver says of messages that it got.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verdict {
+pub enum Disposition {
     /// It is done with them.
     Ack,
     /// Their attempt has failed. They are handed out again after a delay, and nothing overtakes them meanwhile.
@@ -83,13 +83,13 @@ pub struct Fetch {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HubCall {
     /// Sends messages in their order, up to the first one that is refused.
-    Send(Vec<Post>),
+    Send(Vec<OutgoingMessage>),
     /// Sends a request, and waits for so long for the first reply.
-    Request(Box<Post>, Duration),
+    Request(Box<OutgoingMessage>, Duration),
     /// Takes messages, and waits for so long for the first one.
     Receive(Fetch, Duration),
     /// Settles messages by their numbers.
-    Settle(Vec<u64>, Verdict),
+    Settle(Vec<u64>, Disposition),
     /// Changes the subscriptions of the caller's agent. With nothing to change it reads them.
     Subscribe {
         /// What it subscribes to.
@@ -154,13 +154,13 @@ impl HubCall {
             }
             Self::Settle(
                 numbers,
-                Verdict::Nack {
+                Disposition::Nack {
                     delay_seconds,
                     reason,
                     ..
                 },
             ) => {
-                *reason = foreign(reason, 200).into();
+                *reason = sanitize(reason, 200).into();
                 rule(
                     *delay_seconds <= MAX_TTL_SECONDS,
                     "`delay_seconds` must be at most 2592000 (30 days)",
@@ -197,7 +197,8 @@ impl HubCall {
 
 /// The acknowledgement of a sent message. A durable message has been written to disk on a quorum of managers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Accepted {
+#[schema(as = Accepted)]
+pub struct SendAck {
     /// The message's id, as supplied by the sender or generated.
     #[schema(value_type = String)]
     pub id: SmolStr,
@@ -236,16 +237,16 @@ impl Delivery {
 
 /// What came of sending some messages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sent {
+pub struct SendResult {
     /// The first ones, which were accepted.
-    pub accepted: Vec<Accepted>,
+    pub accepted: Vec<SendAck>,
     /// Why the next one was not. Those behind it were not tried.
     pub refusal: Option<HubError>,
 }
 
 /// What came of a [`Fetch`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fetched {
+pub struct FetchResult {
     /// The messages, in the order in which they are to be handled.
     pub deliveries: Vec<Delivery>,
     /// For [`Fetch::after`], where durable messages are among them.
@@ -256,13 +257,13 @@ pub struct Fetched {
 
 /// What the hub answers. Variants are only added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HubAnswer {
+pub enum HubResponse {
     /// To [`HubCall::Send`].
-    Sent(Sent),
+    Sent(SendResult),
     /// To [`HubCall::Request`]: the reply, or none in that time.
     Replied(Option<Delivery>),
     /// To [`HubCall::Receive`] and [`HubCall::Settle`].
-    Fetched(Fetched),
+    Fetched(FetchResult),
     /// To [`HubCall::Subscribe`]: all subscriptions of the agent.
     Subscribed(Vec<TopicPattern>),
 }
@@ -321,9 +322,9 @@ pub struct HubError {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HubFrame {
     /// A call of a process, under a number that its answer has, too.
-    Call(u64, Stamp, HubCall),
+    Call(u64, ProcessIdentity, HubCall),
     /// Nobody waits for the answer with this number any more.
     Cancel(u64),
     /// The local API of this process was called with a token that is not its own.
-    ForeignToken(Stamp),
+    ForeignToken(ProcessIdentity),
 }

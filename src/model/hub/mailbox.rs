@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 use utoipa::ToSchema;
 
 use super::{Address, Message, Sender};
-use crate::model::{AgentId, Millis, Name, ReplicaId, encoding::named::named};
+use crate::model::{AgentId, Name, ReplicaId, Timestamp, encoding::named::named};
 
 /// A healthy leader commits the end of a deadline at once. One that is committed this much later has passed during an outage.
 pub const OUTAGE_DELAY: Duration = Duration::from_secs(2);
@@ -84,7 +84,7 @@ pub struct DeadLetter {
     /// How its last attempt has failed.
     pub detail: SmolStr,
     /// Log time at which it died.
-    pub at: Millis,
+    pub at: Timestamp,
     /// How often it was handed out.
     pub deliveries: u32,
     /// How many attempts have failed.

@@ -8,7 +8,7 @@ use smol_str::SmolStr;
 use utoipa::ToSchema;
 
 use super::{Address, MailboxId, is_default};
-use crate::model::{Blob, BlobId, Millis, ReplicaId, TokenId, encoding::named::named};
+use crate::model::{Blob, BlobId, ReplicaId, Timestamp, TokenId, encoding::named::named};
 
 /// A larger payload is kept as a blob, and no transient message has one.
 pub const MAX_INLINE_BYTES: usize = 64 << 10;
@@ -102,7 +102,7 @@ pub enum PayloadForm {
 /// What a sender says of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub struct Post {
+pub struct OutgoingMessage {
     /// A second message of the same sender with this id is a repeat, and is not delivered.
     pub id: SmolStr,
     /// Where it goes.
@@ -146,9 +146,9 @@ pub struct Post {
 }
 
 // A post is written many times on its way, so what is empty is skipped before it is written.
-named!(Post, omit & []);
+named!(OutgoingMessage, omit & []);
 
-impl Post {
+impl OutgoingMessage {
     /// A durable message of some bytes, with nothing else.
     pub fn new(id: impl Into<SmolStr>, to: Address, payload: impl Into<Bytes>) -> Self {
         Self {
@@ -217,11 +217,11 @@ impl Post {
 
 /// The letters of a mailbox that stay in order: those of one sender with the same priority and the same key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Series(pub u64);
+pub struct OrderingKey(pub u64);
 
-impl Series {
+impl OrderingKey {
     /// By FNV-1a. Two series that meet become one, which keeps both in order.
-    pub fn of(sender: Sender, post: &Post) -> Self {
+    pub fn of(sender: Sender, post: &OutgoingMessage) -> Self {
         let (whose, which) = match sender {
             Sender::Cluster => (0, 0),
             Sender::Replica(replica) => (replica.agent.0, replica.ordinal),
@@ -252,33 +252,33 @@ pub struct Message {
     /// That sender in words: `x/1`, `operator:NAME` or `cluster`.
     pub from: SmolStr,
     /// Log time at which it was accepted.
-    pub at: Millis,
+    pub at: Timestamp,
     /// What it stays in order with.
-    pub series: Series,
+    pub series: OrderingKey,
     /// Where its receipts go.
     pub receipts_to: Option<MailboxId>,
     /// What the sender has said.
-    pub post: Post,
+    pub post: OutgoingMessage,
 }
 
 named!(Message, omit & ["receipts_to"]);
 
 impl Message {
     /// Stamps what a sender has said.
-    pub fn new(number: u64, (sender, from): (Sender, SmolStr), at: Millis, post: Post) -> Self {
+    pub fn new(number: u64, (sender, from): (Sender, SmolStr), at: Timestamp, post: OutgoingMessage) -> Self {
         Self {
             number,
             sender,
             from,
             at,
-            series: Series::of(sender, &post),
+            series: OrderingKey::of(sender, &post),
             receipts_to: None,
             post,
         }
     }
 
     /// One that the cluster itself sends.
-    pub fn of_cluster(number: u64, at: Millis, post: Post) -> Self {
+    pub fn of_cluster(number: u64, at: Timestamp, post: OutgoingMessage) -> Self {
         Self::new(number, (Sender::Cluster, "cluster".into()), at, post)
     }
 }

@@ -8,14 +8,18 @@
 
 mod address;
 mod call;
+mod deprecated;
 mod jetstream;
 mod mailbox;
 mod message;
 mod policy;
+#[cfg(feature = "program")]
+pub(crate) mod request;
 mod rules;
 mod shapes;
 mod topic;
 
+pub use self::deprecated::*;
 pub use self::{
     address::*, call::*, jetstream::*, mailbox::*, message::*, policy::*, rules::*, shapes::*, topic::*,
 };
@@ -41,7 +45,7 @@ use as_text;
 
 /// The beginning of a text that was refused. A hostile one must not fill an answer.
 fn shortened(text: &str) -> String {
-    super::primitives::text::foreign(text, 80)
+    super::text::sanitize(text, 80)
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -4,7 +4,7 @@ use serde::de::IgnoredAny;
 
 use super::{
     Address, HubError, HubErrorKind, MAX_INLINE_BYTES, MAX_PAYLOAD_BYTES, MAX_TTL_SECONDS, MessageKind,
-    PayloadForm, Post,
+    OutgoingMessage, PayloadForm,
 };
 use crate::model::primitives::text::is_plain;
 
@@ -12,7 +12,7 @@ const MAX_ID_BYTES: usize = 128;
 const MAX_HEADERS: usize = 32;
 const MAX_HEADER_BYTES: usize = 8 << 10;
 
-impl Post {
+impl OutgoingMessage {
     /// Checks all that a sender can get wrong. A manager does so again: a runner may lie.
     ///
     /// # Errors
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn what_a_sender_gets_wrong_is_named() {
-        type Change = fn(&mut Post);
+        type Change = fn(&mut OutgoingMessage);
         let changes: [(Change, &str); 12] = [
             (|post| post.id = "a b".into(), "`id`"),
             (|post| post.key = Some("".into()), "`key`"),
@@ -175,7 +175,7 @@ mod tests {
             ),
         ];
         for (change, words) in changes {
-            let mut post = Post::new("1", Address::All, "{");
+            let mut post = OutgoingMessage::new("1", Address::All, "{");
             post.check().unwrap();
             change(&mut post);
             let error = post.check().unwrap_err();
@@ -193,9 +193,9 @@ mod tests {
             ("1".repeat(401), false),
             (quoted, true),
         ] {
-            let post = Post {
+            let post = OutgoingMessage {
                 form: PayloadForm::Json,
-                ..Post::new("1", Address::All, json)
+                ..OutgoingMessage::new("1", Address::All, json)
             };
             assert_eq!(post.check().is_ok(), is_taken, "{post:?}");
         }

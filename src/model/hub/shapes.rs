@@ -10,10 +10,10 @@ use smol_str::SmolStr;
 use utoipa::ToSchema;
 
 use super::{
-    Accepted, Address, Delivery, HubError, HubErrorKind, MessageKind, MessagePriority, PayloadForm, Post,
-    TopicPattern, is_default,
+    Address, Delivery, HubError, HubErrorKind, MessageKind, MessagePriority, OutgoingMessage, PayloadForm,
+    SendAck, TopicPattern, is_default,
 };
-use crate::model::Millis;
+use crate::model::Timestamp;
 
 /// A message to send. Set at most one of `text`, `json` and `base64` as its payload.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -100,8 +100,8 @@ impl NewMessage {
     /// It as the hub takes it. `made_up` gives an id where it has none.
     ///
     /// # Errors
-    /// As [`Post::check`].
-    pub fn into_post(self, made_up: impl FnOnce() -> SmolStr) -> Result<Post, HubError> {
+    /// As [`OutgoingMessage::check`].
+    pub fn into_post(self, made_up: impl FnOnce() -> SmolStr) -> Result<OutgoingMessage, HubError> {
         let invalid = |why| HubErrorKind::Invalid.because(why);
         // Generated clients send the fields that they do not use as null.
         let has_other = self.text.is_some() || self.base64.is_some();
@@ -123,7 +123,7 @@ impl NewMessage {
             }
         };
         let seconds = |seconds: u64| u32::try_from(seconds).unwrap_or(u32::MAX);
-        let post = Post {
+        let post = OutgoingMessage {
             id: self.id.unwrap_or_else(made_up),
             kind: match self.to {
                 Address::Reply(_) => MessageKind::Reply,
@@ -159,7 +159,7 @@ pub struct NewMessages {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AcceptedMessages {
     /// The messages that were accepted, from the start of the batch.
-    pub accepted: Vec<Accepted>,
+    pub accepted: Vec<SendAck>,
     /// The reason why the next message was rejected; null if all were accepted. Resend that message and those after it, with the
     /// same ids.
     pub refusal: Option<MessageRefusal>,
@@ -190,7 +190,7 @@ pub struct MessageView {
     /// The kind of message.
     pub kind: MessageKind,
     /// When the message was accepted.
-    pub at: Millis,
+    pub at: Timestamp,
     /// The ordering group. Messages with the same `series` must be processed in order.
     pub series: String,
     /// The number of this delivery attempt, starting at 1.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Millis, Revision, encoding::named::named};
+use crate::model::{Revision, Timestamp, encoding::named::named};
 
 /// Whether silence means anything just now.
 ///
@@ -38,7 +38,7 @@ pub struct MassSilence {
     #[serde(default)]
     pub reason: String,
     /// Log time of the opening.
-    pub at: Millis,
+    pub at: Timestamp,
 }
 
 named!(MassSilence, omit & ["reason"]);

@@ -9,7 +9,7 @@ use crate::model::{Revision, encoding::named::named};
 /// The silences that mean something. All but `self_stop` are measured on the leader's monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub struct Windows {
+pub struct LivenessTimeouts {
     /// From here on a container gets no new placement.
     pub suspect: Duration,
     /// From here on it is lost: `at_least_once` agents are replaced.
@@ -20,15 +20,15 @@ pub struct Windows {
     /// From here on its runner has stopped them for certain, so that they are replaced.
     pub fence: Duration,
     /// From when on a silence is one of many, and makes nobody lost.
-    pub mass: Mass,
+    pub mass: BreakerThreshold,
 }
 
-named!(Windows, omit & []);
+named!(LivenessTimeouts, omit & []);
 
 /// From when on a silence is one of many.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub struct Mass {
+pub struct BreakerThreshold {
     /// The share of the fleet, in percent.
     pub share: u32,
     /// At least so many, whatever the share.
@@ -38,21 +38,21 @@ pub struct Mass {
     pub within: Duration,
 }
 
-named!(Mass, omit & []);
+named!(BreakerThreshold, omit & []);
 
-impl Default for Windows {
+impl Default for LivenessTimeouts {
     fn default() -> Self {
         Self {
             suspect: Duration::from_secs(3),
             lost: Duration::from_secs(6),
             self_stop: Duration::from_secs(8),
             fence: Duration::from_secs(10),
-            mass: Mass::default(),
+            mass: BreakerThreshold::default(),
         }
     }
 }
 
-impl Default for Mass {
+impl Default for BreakerThreshold {
     fn default() -> Self {
         Self {
             share: 20,
@@ -65,7 +65,7 @@ impl Default for Mass {
 /// More is no protection but a mistake, and further than clocks can be asked to count.
 const LONGEST: Duration = Duration::from_secs(24 * 3600);
 
-impl Windows {
+impl LivenessTimeouts {
     /// How long heartbeats must have been coming again before a container is trusted again: one that
     /// was on its way when the container was paused is not a sign of life.
     pub fn settle(&self) -> Duration {
@@ -150,7 +150,7 @@ impl Windows {
 #[serde(remote = "Self")]
 pub struct Liveness {
     /// As they were last set.
-    pub windows: Windows,
+    pub windows: LivenessTimeouts,
     /// The `fence` of before, where that was longer and leases of before may still run.
     pub earlier_fence: Option<Duration>,
     /// The revision of the last change; zero if there was none.
@@ -161,8 +161,8 @@ named!(Liveness, omit & ["earlier_fence"]);
 
 impl Liveness {
     /// What silences are judged by.
-    pub fn in_force(&self) -> Windows {
-        Windows {
+    pub fn in_force(&self) -> LivenessTimeouts {
+        LivenessTimeouts {
             fence: self.windows.fence.max(self.earlier_fence.unwrap_or_default()),
             ..self.windows
         }

@@ -4,7 +4,7 @@ use std::error::Error;
 
 /// The words of an error and of each of its causes. A cause whose words were said already is left out, as other
 /// people's errors often repeat theirs.
-pub fn with_causes(error: &dyn Error) -> String {
+pub fn error_chain(error: &dyn Error) -> String {
     let mut words = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
@@ -39,7 +39,7 @@ mod tests {
         let error = chain
             .into_iter()
             .fold(None, |source, words| Some(Box::new(Chained { words, source })));
-        let told = with_causes(&*error.unwrap());
+        let told = error_chain(&*error.unwrap());
         assert_eq!(told, "no session: can't connect: can't connect: no route");
     }
 }

@@ -6,7 +6,7 @@ use crate::model::ObjectKind;
 
 impl fmt::Display for ObjectKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.word())
+        f.pad(self.as_str())
     }
 }
 
@@ -20,7 +20,7 @@ impl FromStr for ObjectKind {
 
     fn from_str(text: &str) -> Result<Self, ObjectKindError> {
         let mut all = Self::ALL.into_iter();
-        all.find(|kind| kind.word() == text).ok_or(ObjectKindError)
+        all.find(|kind| kind.as_str() == text).ok_or(ObjectKindError)
     }
 }
 
@@ -84,7 +84,7 @@ mod tests {
         for (at, kind) in ObjectKind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, at, "{kind}");
             assert_eq!(kind.to_string().parse(), Ok(kind));
-            assert!(kind.plural().starts_with(kind.word()) && kind.plural().ends_with('s'));
+            assert!(kind.plural().starts_with(kind.as_str()) && kind.plural().ends_with('s'));
             let alone = Tables::of(&[kind]);
             assert_eq!(alone.kinds().collect::<Vec<_>>(), [kind]);
             assert_eq!(alone.meets(Tables::OBJECTS), kind != ObjectKind::Config);

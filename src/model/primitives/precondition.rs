@@ -6,7 +6,7 @@ use crate::model::Revision;
 
 /// What must hold of the object for the write to take effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Condition {
+pub enum Precondition {
     /// Nothing.
     #[default]
     Any,
@@ -18,7 +18,7 @@ pub enum Condition {
     Absent,
 }
 
-impl Condition {
+impl Precondition {
     /// Whether it holds of an object at this version, or of none.
     pub fn holds(&self, current: Option<Revision>) -> bool {
         match self {

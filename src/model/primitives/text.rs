@@ -2,7 +2,7 @@
 //!
 //! A terminal acts on some characters: they colour, move the cursor, begin a line or turn the order of what follows.
 //! Others it does not show at all, so that two texts look the same. Whoever writes a reason could so make up a row in
-//! somebody else's table. Such a text is refused where a person gives it, made plain where a program does ([`foreign`]),
+//! somebody else's table. Such a text is refused where a person gives it, made plain where a program does ([`sanitize`]),
 //! and escaped wherever it is shown: [`escaped`] in tables and logs, [`escaped_json`] in JSON.
 
 use std::{
@@ -79,7 +79,7 @@ fn plain(text: &str) -> impl Iterator<Item = char> {
 
 /// What a program of somebody else said, to be kept: one plain line of at most so many characters. Whatever a runner, an
 /// engine or an agent says goes through this before it becomes a reason, a part of an error or anything else.
-pub fn foreign(text: &str, most: usize) -> String {
+pub fn sanitize(text: &str, most: usize) -> String {
     plain(text.trim()).take(most).collect()
 }
 
@@ -195,6 +195,12 @@ pub fn read_text(reader: impl Read) -> io::Result<String> {
         )));
     }
     written(bytes).map_err(io::Error::other)
+}
+
+/// The former name of [`sanitize`].
+#[deprecated(note = "use `model::text::sanitize`")]
+pub fn foreign(text: &str, most: usize) -> String {
+    sanitize(text, most)
 }
 
 #[cfg(test)]

@@ -13,9 +13,10 @@ use utoipa::ToSchema;
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
 )]
 #[serde(transparent)]
-pub struct Millis(pub u64);
+#[schema(as = Millis)]
+pub struct Timestamp(pub u64);
 
-impl Millis {
+impl Timestamp {
     /// This moment plus `span`, saturating.
     pub fn after(self, span: Duration) -> Self {
         Self(self.0.saturating_add(whole_millis(span)))
@@ -33,7 +34,7 @@ impl Millis {
 }
 
 /// What a wall clock says; one that is before 1970 says zero.
-impl From<SystemTime> for Millis {
+impl From<SystemTime> for Timestamp {
     fn from(clock: SystemTime) -> Self {
         Self(whole_millis(clock.duration_since(UNIX_EPOCH).unwrap_or_default()))
     }
@@ -44,7 +45,7 @@ pub fn whole_millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl fmt::Display for Millis {
+impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{:03}s", self.0 / 1000, self.0 % 1000)
     }
@@ -56,12 +57,12 @@ mod tests {
 
     #[test]
     fn clocks_and_spans_become_milliseconds() {
-        let moment = Millis::from(UNIX_EPOCH + Duration::from_micros(1_234_567));
-        assert_eq!(moment, Millis(1_234));
-        assert_eq!(Millis::from(UNIX_EPOCH - Duration::from_secs(1)), Millis(0));
-        assert_eq!(moment.after(Duration::from_millis(6)), Millis(1_240));
-        assert_eq!(moment.before(Duration::from_millis(4)), Millis(1_230));
-        assert_eq!(moment.before(Duration::MAX), Millis(0));
-        assert_eq!(moment.after(Duration::MAX), Millis(u64::MAX));
+        let moment = Timestamp::from(UNIX_EPOCH + Duration::from_micros(1_234_567));
+        assert_eq!(moment, Timestamp(1_234));
+        assert_eq!(Timestamp::from(UNIX_EPOCH - Duration::from_secs(1)), Timestamp(0));
+        assert_eq!(moment.after(Duration::from_millis(6)), Timestamp(1_240));
+        assert_eq!(moment.before(Duration::from_millis(4)), Timestamp(1_230));
+        assert_eq!(moment.before(Duration::MAX), Timestamp(0));
+        assert_eq!(moment.after(Duration::MAX), Timestamp(u64::MAX));
     }
 }

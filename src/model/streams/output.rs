@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Millis, PlacementId};
+use crate::model::{PlacementId, Timestamp};
 
 /// The largest frame of a stream of logs or of an exec, in bytes.
 pub const MAX_STREAM_FRAME_BYTES: usize = 128 << 10;
@@ -27,7 +27,7 @@ pub struct OutputLine {
     /// Counts the placement's lines, from 1.
     pub number: u64,
     /// When it was written, by the container's clock.
-    pub at: Millis,
+    pub at: Timestamp,
     /// Who wrote it.
     pub source: OutputSource,
     /// Whether the line goes on in the next one of its source.
@@ -59,7 +59,7 @@ pub struct OutputQuery {
     /// Only lines with a greater number.
     pub after: u64,
     /// Only lines from this time on.
-    pub since: Millis,
+    pub since: Timestamp,
     /// Only so many of the lines that are there already.
     pub tail: Option<u64>,
 }

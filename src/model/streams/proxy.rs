@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{
     Name, PlacementId, Revision,
-    hub::{HubError, Stamp},
+    hub::{HubError, ProcessIdentity},
 };
 
 /// The largest frame of these, in bytes.
@@ -45,7 +45,7 @@ pub struct ProxyChoice {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyCall {
     /// Who calls.
-    pub stamp: Stamp,
+    pub stamp: ProcessIdentity,
     /// The name or id of the agent that is called.
     pub agent: Name,
     /// Which replica and port.

@@ -39,7 +39,7 @@ pub struct StreamHeader {
 
 /// The first frame on a stream, from the side that accepted it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StreamAnswer {
+pub enum StreamResponse {
     /// What follows is the service's.
     Open,
     /// The manager that was asked does not hold the container's session.

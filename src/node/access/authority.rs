@@ -19,9 +19,9 @@ use tracing::{info, warn};
 use super::identity::Identity;
 use crate::{
     consensus::Consensus,
-    model::{ManagerId, ObjectKind, Revision, Tables, with_causes},
+    model::{ManagerId, ObjectKind, Revision, Tables, error_chain},
     node::base::Base,
-    peers::{Lane, Peers, Question, QuestionId},
+    peers::{ConnectionKind, PeerRequest, Peers, QuestionId},
     security::{Credentials, Fingerprint, Keyring, Leaf, SecurityError},
     task::run_blocking,
     telemetry::CERTIFICATE_END,
@@ -38,9 +38,9 @@ const ANSWER: Duration = Duration::from_secs(2);
 
 /// The keys of a CA, by its fingerprint.
 #[derive(Debug, Serialize, Deserialize)]
-struct AskCa([u8; 32]);
+struct CaRequest([u8; 32]);
 
-impl Question for AskCa {
+impl PeerRequest for CaRequest {
     const ID: QuestionId = QuestionId(53);
     type Answer = String;
 }
@@ -49,7 +49,7 @@ impl Question for AskCa {
 #[derive(Serialize, Deserialize)]
 pub(in crate::node) struct KeepCa(pub String);
 
-impl Question for KeepCa {
+impl PeerRequest for KeepCa {
     const ID: QuestionId = QuestionId(54);
     type Answer = ();
 }
@@ -57,17 +57,23 @@ impl Question for KeepCa {
 /// Answers what other managers ask about CAs.
 pub(in crate::node) fn answer(peers: &Peers, keyring: &Arc<Keyring>, consensus: &Consensus) {
     let consensus = consensus.clone();
-    peers.answer(Lane::FORWARD, keyring, move |keyring, from, AskCa(ca)| {
-        // It has a connection until it is out of the membership.
-        let retired = consensus.objects().manager_pin(from).retired;
-        async move {
-            let shared = keyring.share(Fingerprint::from_bytes(ca)).filter(|_| !retired);
-            shared.ok_or_else(|| "this manager does not have the keys of that CA".to_owned())
-        }
-    });
-    peers.answer(Lane::FORWARD, keyring, |keyring, _, KeepCa(coming)| async move {
-        on_disk(move || keyring.keep(&coming)).await
-    });
+    peers.answer(
+        ConnectionKind::FORWARD,
+        keyring,
+        move |keyring, from, CaRequest(ca)| {
+            // It has a connection until it is out of the membership.
+            let retired = consensus.objects().manager_pin(from).retired;
+            async move {
+                let shared = keyring.share(Fingerprint::from_bytes(ca)).filter(|_| !retired);
+                shared.ok_or_else(|| "this manager does not have the keys of that CA".to_owned())
+            }
+        },
+    );
+    peers.answer(
+        ConnectionKind::FORWARD,
+        keyring,
+        |keyring, _, KeepCa(coming)| async move { on_disk(move || keyring.keep(&coming)).await },
+    );
 }
 
 /// Does what waits for a disk where it holds nobody up; an error is told with its causes.
@@ -75,7 +81,7 @@ pub(super) async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, SecurityError> + Send + 'static,
 ) -> Result<T, String> {
     match run_blocking(work).await {
-        Ok(done) => done.map_err(|error| with_causes(&error)),
+        Ok(done) => done.map_err(|error| error_chain(&error)),
         // The process is ending.
         Err(error) => Err(error.to_string()),
     }
@@ -154,7 +160,7 @@ impl Follower {
             let keyring = self.keyring.clone();
             if on_disk(move || keyring.follow(&cas)).await? {
                 let trusted = self.credentials.trust(&self.keyring.trusted());
-                trusted.map_err(|error| with_causes(&error))?;
+                trusted.map_err(|error| error_chain(&error))?;
             }
         }
         self.renew().await?;
@@ -167,7 +173,7 @@ impl Follower {
         if self.keyring.share(ca).is_some() {
             return;
         }
-        let answers = self.peers.ask_others(&AskCa(ca.bytes()), ANSWER).await;
+        let answers = self.peers.ask_others(&CaRequest(ca.bytes()), ANSWER).await;
         for text in answers.answered.into_values() {
             let keyring = self.keyring.clone();
             match on_disk(move || keyring.keep(&text)).await {
@@ -185,7 +191,7 @@ impl Follower {
             return Ok(());
         }
         info!("this manager is switching to a new certificate");
-        self.credentials.show(leaf).map_err(|error| with_causes(&error))
+        self.credentials.show(leaf).map_err(|error| error_chain(&error))
     }
 
     fn show_ends(&self) {

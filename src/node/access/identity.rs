@@ -19,13 +19,13 @@ use super::{
     join::{self, JoinError, Joiner},
 };
 use crate::{
-    command::{ClusterCommand, Condition},
+    command::{ClusterCommand, Precondition},
     config::ManagerConfig,
     consensus::BootstrapMode,
     legacy,
     model::{
-        JoinRole, JoinToken, JoinTokenId, Labels, ManagerId, Member, Millis, Name, PeerInfo, Role, Token,
-        TokenId, Windows,
+        JoinRole, JoinToken, JoinTokenId, Labels, LivenessTimeouts, ManagerId, Member, Name, PeerInfo, Role,
+        Timestamp, Token, TokenId,
     },
     security::{
         self, Ca, Founding, KeyRequest, Keyring, KnownToken, MANAGER_KEY_FILE, SecurityError, encode_id,
@@ -96,7 +96,7 @@ pub(in crate::node) struct Identity {
     pub tokens: Option<FirstTokens>,
     founding: Option<(Token, JoinToken, ManagerId)>,
     /// How long runners may be silent in a cluster that it founds.
-    windows: Windows,
+    windows: LivenessTimeouts,
     dir: PathBuf,
     begun: bool,
     joined: bool,
@@ -197,7 +197,7 @@ impl Identity {
             first,
             tokens: None,
             founding: None,
-            windows: Windows::default(),
+            windows: LivenessTimeouts::default(),
             dir,
             begun,
             joined,
@@ -235,7 +235,7 @@ impl Identity {
         let windows = ClusterCommand::SetWindows {
             windows: self.windows,
             // Those of another founder, which fell before it was done, stand.
-            condition: Condition::Version(vec![0]),
+            condition: Precondition::Version(vec![0]),
         };
         let cluster = ClusterCommand::Bootstrap {
             cluster_id: encode_id(rand::random()),
@@ -295,7 +295,7 @@ fn stored_admin(token: KnownToken) -> Token {
 }
 
 fn stored_join(token: KnownToken, life: Duration) -> JoinToken {
-    let end = || Millis::from(SystemTime::now()).after(life);
+    let end = || Timestamp::from(SystemTime::now()).after(life);
     JoinToken {
         id: JoinTokenId(token.id),
         role: JoinRole::Runner,

@@ -14,7 +14,7 @@ use super::identity::IdentityError;
 use crate::{
     config::BootstrapConfig,
     model::{
-        KeyPrint, ManagerId, PeerInfo, dns,
+        KeyFingerprint, ManagerId, PeerInfo, dns,
         session::{FromManager, FromRunner, MAX_FRAME_BYTES, spoken},
         text::read_text,
     },
@@ -64,7 +64,7 @@ pub(in crate::node) struct Joiner {
     /// Its data directory's random number.
     pub incarnation: u64,
     /// The key by which it will be known.
-    pub key: KeyPrint,
+    pub key: KeyFingerprint,
 }
 
 /// What the cluster gave.

@@ -9,7 +9,7 @@ use tracing::debug;
 use crate::{
     command::{ClusterCommand, Command, Principal},
     consensus::Consensus,
-    model::{KeyPrint, ManagerId, ManagerPin, ObjectKind, Tables},
+    model::{KeyFingerprint, ManagerId, ManagerPin, ObjectKind, Tables},
     node::base::Base,
     security::{KeyPins, Leaf},
 };
@@ -41,7 +41,7 @@ impl KeyPins for KnownKeys {
         ManagerPin { retired, ..pin }
     }
 
-    fn runner(&self, name: &str) -> Option<KeyPrint> {
+    fn runner(&self, name: &str) -> Option<KeyFingerprint> {
         let state = self.0.get()?.objects();
         state.runner_pin(name.parse().ok()?).map(|pin| pin.key)
     }
@@ -61,7 +61,7 @@ impl Base {
     }
 }
 
-async fn tell_key(consensus: Consensus, key: KeyPrint) {
+async fn tell_key(consensus: Consensus, key: KeyFingerprint) {
     let id = consensus.id();
     let mut changes = consensus.watch(Tables::of(&[ObjectKind::Cluster]));
     loop {

@@ -22,9 +22,9 @@ use tracing::{debug, info, warn};
 
 use super::authority::{KeepCa, on_disk};
 use crate::{
-    command::{ClusterCommand, Command, Loop, Principal, SecretCommand},
+    command::{ClusterCommand, Command, ControllerKind, Principal, SecretCommand},
     consensus::Consensus,
-    model::{Authority, ManagerId, Revision, Secret, with_causes},
+    model::{Authority, ManagerId, Revision, Secret, error_chain},
     node::base::Base,
     peers::Peers,
     security::{Fingerprint, Keyring},
@@ -125,7 +125,7 @@ impl Rotation {
         let value = self.keyring.unseal(&name, &secret.sealed);
         let sealed = value
             .and_then(|value| self.keyring.seal(&name, &value))
-            .map_err(|error| with_causes(&error))?;
+            .map_err(|error| error_chain(&error))?;
         let command = Command::Secret(SecretCommand::Reseal {
             name,
             version,
@@ -133,7 +133,7 @@ impl Rotation {
         });
         let reply = self
             .consensus
-            .propose(Principal::Loop(Loop::Authority), None, command)
+            .propose(Principal::Loop(ControllerKind::Authority), None, command)
             .await;
         // One that is rejected was put or deleted meanwhile.
         reply.map(drop).map_err(|error| error.to_string())
@@ -168,7 +168,7 @@ impl Rotation {
         let made = self.made.take().filter(|(of, ..)| *of == version);
         let (ca, text) = match made {
             Some((_, ca, text)) => (ca, text),
-            None => self.keyring.successor().map_err(|error| with_causes(&error))?,
+            None => self.keyring.successor().map_err(|error| error_chain(&error))?,
         };
         self.made = Some((version, ca, text.clone()));
         let (keyring, kept) = (self.keyring.clone(), text.clone());
@@ -198,7 +198,7 @@ impl Rotation {
     }
 
     async fn propose(&self, command: ClusterCommand) -> Result<(), String> {
-        let by = Principal::Loop(Loop::Authority);
+        let by = Principal::Loop(ControllerKind::Authority);
         let reply = self.consensus.propose(by, None, Command::Cluster(command)).await;
         let reply = reply.map_err(|error| error.to_string())?;
         // The next look must not find what was there before.

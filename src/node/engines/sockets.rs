@@ -16,7 +16,7 @@ use crate::{
     consensus::Consensus,
     engine::{self, Relay},
     model::{EngineId, EngineUrl, ManagerId},
-    peers::{self, BoxedStream, Lane, Peers},
+    peers::{self, BoxedStream, ConnectionKind, Peers},
     wire,
 };
 
@@ -45,7 +45,7 @@ impl EngineSockets {
     /// From here on other managers reach the sockets of this machine, for as long as the result lives.
     pub fn start(peers: Peers, consensus: Consensus) -> Arc<Self> {
         let sockets = Arc::new(Self { consensus, peers });
-        sockets.peers.take(Lane::ENGINES, &sockets, Self::lend);
+        sockets.peers.take(ConnectionKind::ENGINES, &sockets, Self::lend);
         sockets
     }
 
@@ -100,7 +100,7 @@ impl Relay for EngineSockets {
                 )
             };
             let member = others.get(&manager).ok_or_else(gone)?;
-            let mut stream = peers.connect(Lane::ENGINES, manager, member).await?;
+            let mut stream = peers.connect(ConnectionKind::ENGINES, manager, member).await?;
             let asked = wire::write_frame(&mut stream, &engine, MAX_FIRST).await;
             asked.map_err(peers::io_error)?;
             let answer = timeout(FIRST, wire::read_frame(&mut stream, MAX_FIRST)).await?;

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    consensus::{Fatal, Remains, StartError, Stores},
+    consensus::{Fatal, RecoveredState, StartError, Stores},
     model::{ManagerId, PeerInfo, Revision, dns},
     node::{IdentityError, access::identity},
     security::{Fingerprint, encode_id},
@@ -65,7 +65,7 @@ pub enum RecoveryError {
 pub struct Recovery {
     /// The manager that goes on.
     pub id: ManagerId,
-    remains: Remains,
+    remains: RecoveredState,
     force: bool,
 }
 
@@ -77,7 +77,7 @@ impl Recovery {
     pub async fn prepare(dir: &Path, force: bool, fatal: Fatal) -> Result<Self, RecoveryError> {
         identity::refuse_old_format(dir).map_err(RecoveryError::OldFormat)?;
         let (id, keyring) = identity::manager_of(dir)?;
-        let remains = Remains::read(Stores::open(dir, fatal).await?).await?;
+        let remains = RecoveredState::read(Stores::open(dir, fatal).await?).await?;
         let state = &remains.state;
         if state.cluster_id().is_none() || !remains.members.contains_key(&id) || state.manager_pin(id).retired
         {

@@ -17,8 +17,8 @@ use zeroize::Zeroizing;
 use super::recover::nobody_listens;
 use crate::{
     config::ManagerConfig,
-    consensus::{Fatal, Remains, Stores},
-    model::{ManagerId, Member, Millis, PeerInfo, Versions},
+    consensus::{Fatal, RecoveredState, Stores},
+    model::{ManagerId, Member, PeerInfo, Timestamp, Versions},
     node::{NodeError, RecoveryError, access::identity, base::BLOBS, ports::Ports},
     security::{
         Keyring,
@@ -152,7 +152,7 @@ impl Restore {
         sleep(wait).await;
         let old = &self.manifest.managers;
         nobody_listens(old.iter().filter(|_| !self.force).map(|(id, info)| (*id, info))).await?;
-        let (cluster_id, now) = (encode_id(rand::random()), Millis::from(SystemTime::now()));
+        let (cluster_id, now) = (encode_id(rand::random()), Timestamp::from(SystemTime::now()));
         let members = old.iter().map(|(id, _)| *id).collect();
         let id = self
             .state
@@ -165,7 +165,7 @@ impl Restore {
         identity::restored(&self.dir, id, &member).map_err(written)?;
         self.write_blobs()?;
         let stores = Stores::open(&self.dir, fatal).await.map_err(written)?;
-        Remains::restore(stores, self.state, (id, member))
+        RecoveredState::restore(stores, self.state, (id, member))
             .await
             .map_err(written)?;
         Keyring::import(&identity::tls_dir(&self.dir), &self.keys).map_err(written)?;

@@ -11,7 +11,7 @@ use std::{
 };
 
 use crate::{
-    consensus::{Fatal, Remains, Stores},
+    consensus::{Fatal, RecoveredState, Stores},
     legacy::{self, Converted, OldManager},
     model::{ManagerId, Revision},
     node::access::identity,
@@ -151,7 +151,7 @@ async fn verify(cluster: &Converted, id: ManagerId, dir: &Path, fatal: Fatal) ->
     let (found, keyring) = identity::manager_of(dir).map_err(failed)?;
     let stores = Stores::open(dir, fatal).await.map_err(failed)?;
     let log = stores.log.clone();
-    let read = Remains::read(stores).await.map_err(failed)?;
+    let read = RecoveredState::read(stores).await.map_err(failed)?;
     log.close().await;
     read.state.check().map_err(failed)?;
     let same = found == id

@@ -6,7 +6,7 @@
 use std::{cmp::Reverse, sync::Arc};
 
 use super::{
-    filter_summary::Refusals,
+    filter_summary::FilterSummary,
     fleet::Host,
     score::{Score, score},
 };
@@ -14,7 +14,7 @@ use crate::{
     model::{Agent, Container, ContainerId, Domain, Replica, Strategy},
     state::{
         State,
-        fit::{Applicant, Company, Why},
+        fit::{FeasibilityChecker, FilterFailure, TopologyCounts},
     },
 };
 
@@ -29,7 +29,7 @@ pub(super) fn is_particular(agent: &Agent) -> bool {
 
 /// How good a container is that fits. The fields count in their order, and the smaller one is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::plan) struct Merit {
+pub(in crate::plan) struct CandidateRank {
     crashed_here: bool,
     /// The agent's own replicas in its domain, and in itself.
     crowd: [usize; 2],
@@ -40,19 +40,19 @@ pub(in crate::plan) struct Merit {
 /// Weighs containers for one replica.
 pub(in crate::plan) struct Choice<'a> {
     state: &'a State,
-    applicant: Applicant<'a>,
+    applicant: FeasibilityChecker<'a>,
     strategy: Strategy,
     crashed_in: Option<ContainerId>,
-    crowd: Option<[Company<'a>; 2]>,
-    friends: Vec<Company<'a>>,
+    crowd: Option<[TopologyCounts<'a>; 2]>,
+    friends: Vec<TopologyCounts<'a>>,
 }
 
 impl<'a> Choice<'a> {
     pub(in crate::plan) fn of(state: &'a State, agent: &'a Agent, replica: Option<&Replica>) -> Self {
         let spec = &agent.spec;
-        let own = |by| Company::of(state, &spec.name, by);
+        let own = |by| TopologyCounts::of(state, &spec.name, by);
         let by_container = (spec.strategy == Strategy::Spread).then_some(Domain::CONTAINER);
-        let mut friends = Company::named(state, agent, &spec.affinity);
+        let mut friends = TopologyCounts::named(state, agent, &spec.affinity);
         if friends.is_empty() && spec.strategy == Strategy::Affinity {
             friends.push(own(Domain::CONTAINER));
         }
@@ -61,7 +61,7 @@ impl<'a> Choice<'a> {
             .and_then(|replica| replica.previous);
         Self {
             state,
-            applicant: Applicant::of(state, agent),
+            applicant: FeasibilityChecker::of(state, agent),
             strategy: spec.strategy,
             crashed_in: crashed.map(|(_, container)| container),
             crowd: spec
@@ -75,10 +75,10 @@ impl<'a> Choice<'a> {
 
     /// # Errors
     /// The first filter that says no.
-    pub(super) fn weigh(&self, container: &'a Container) -> Result<Merit, Why<'a>> {
+    pub(super) fn weigh(&self, container: &'a Container) -> Result<CandidateRank, FilterFailure<'a>> {
         self.applicant.check(container)?;
-        let near = |company: &Company<'a>| company.near(container);
-        Ok(Merit {
+        let near = |company: &TopologyCounts<'a>| company.near(container);
+        Ok(CandidateRank {
             crashed_here: self.crashed_in == Some(container.id),
             crowd: self
                 .crowd
@@ -106,7 +106,7 @@ impl<'a> Choice<'a> {
         &self,
         which: impl Fn(ContainerId) -> bool,
     ) -> Result<ContainerId, Arc<str>> {
-        let mut refusals = Refusals::default();
+        let mut refusals = FilterSummary::default();
         let containers = self.state.containers(None).filter(|one| which(one.id));
         let fitting = containers.filter_map(|container| {
             let merit = self.weigh(container).map_err(|why| refusals.add(why));

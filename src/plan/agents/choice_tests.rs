@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 use super::*;
 use crate::{
     command::{AgentCommand, Command, Outcome},
-    model::{AgentId, AgentState, Assessment, Millis},
+    model::{AgentId, AgentState, HostInfo, Timestamp},
     plan::{Planner, explain},
-    state::fixture::StateBench,
+    state::fixture::StateFixture,
 };
 
-fn deploy(bench: &mut StateBench, n: u64, mut fields: Value) {
+fn deploy(bench: &mut StateFixture, n: u64, mut fields: Value) {
     (fields["name"], fields["command"]) = (json!(format!("a{n}")), json!("x"));
     bench
         .deploy(n, |spec| *spec = serde_json::from_value(fields).unwrap())
@@ -18,7 +18,7 @@ fn deploy(bench: &mut StateBench, n: u64, mut fields: Value) {
 }
 
 /// Plans and applies until nothing more can be done. Apply refuses nothing that was planned on the same state.
-fn settle(bench: &mut StateBench, planner: &mut Planner) {
+fn settle(bench: &mut StateFixture, planner: &mut Planner) {
     for _ in 0..20 {
         let Some(command) = planner.plan(&Arc::new(bench.state.clone()), 100).command() else {
             return;
@@ -32,7 +32,7 @@ fn settle(bench: &mut StateBench, planner: &mut Planner) {
 }
 
 /// Deploys an agent, and gives the containers of its replicas.
-fn placed(bench: &mut StateBench, n: u64, fields: Value) -> Vec<u64> {
+fn placed(bench: &mut StateFixture, n: u64, fields: Value) -> Vec<u64> {
     deploy(bench, n, fields);
     settle(bench, &mut Planner::default());
     bench
@@ -42,8 +42,8 @@ fn placed(bench: &mut StateBench, n: u64, fields: Value) -> Vec<u64> {
         .collect()
 }
 
-fn zones() -> StateBench {
-    let mut bench = StateBench::default();
+fn zones() -> StateFixture {
+    let mut bench = StateFixture::default();
     for (n, zone) in (1..).zip(["zone=a", "zone=a", "zone=a", "zone=b"]) {
         bench.ready_with(n, zone, 1_000);
     }
@@ -69,10 +69,10 @@ fn each_strategy_chooses_what_no_other_does() {
                 .assess(
                     n,
                     1,
-                    Assessment {
+                    HostInfo {
                         number: 1,
                         declared,
-                        ..Assessment::default()
+                        ..HostInfo::default()
                     },
                 )
                 .unwrap();
@@ -118,12 +118,12 @@ fn replicas_are_spread_kept_apart_and_kept_close_by_a_label() {
 
 #[test]
 fn a_port_is_given_once_and_who_waits_for_it_is_woken() {
-    let (mut bench, mut planner) = (StateBench::with_containers(1), Planner::default());
+    let (mut bench, mut planner) = (StateFixture::with_containers(1), Planner::default());
     (1..=2).for_each(|n| deploy(&mut bench, n, json!({"ports": [80]})));
     settle(&mut bench, &mut planner);
-    assert_eq!(planner.review(Millis(119_000), 10), []);
+    assert_eq!(planner.review(Timestamp(119_000), 10), []);
     bench.revision += 120_000;
-    for command in planner.review(Millis(bench.revision), 10) {
+    for command in planner.review(Timestamp(bench.revision), 10) {
         bench.apply(command).unwrap();
     }
     let waiting = bench.agent(2);
@@ -139,7 +139,7 @@ fn a_port_is_given_once_and_who_waits_for_it_is_woken() {
 
 #[test]
 fn the_important_come_first_and_displace_only_whom_they_must_and_may() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     bench.ready_with(1, "", 900);
     let fields = |priority: u16, preemptible: bool| json!({"priority": priority, "preemptible": preemptible, "resources": {"cpu_millis": 300}});
     for (n, (priority, preemptible)) in (1..).zip([(0, true), (1, false), (3, true), (2, true)]) {

@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     filter_summary,
-    fleet::{At, Fleet, Followed},
+    fleet::{Fleet, HostIndex, TrackedStrategy},
     score::{Score, score},
 };
 use crate::{
@@ -25,13 +25,13 @@ pub(in crate::plan) struct Key<'a> {
 
 /// The same, to be kept from plan to plan.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::plan) struct Asked {
+pub(in crate::plan) struct OwnedKey {
     resources: Resources,
     constraints: Constraints,
     strategy: Strategy,
 }
 
-impl Asked {
+impl OwnedKey {
     pub(in crate::plan) fn of(spec: &AgentSpec) -> Self {
         Self {
             resources: spec.resources,
@@ -58,7 +58,7 @@ impl Asked {
 /// A class in one plan.
 pub(in crate::plan) struct Class<'a> {
     key: Key<'a>,
-    followed: Followed,
+    followed: TrackedStrategy,
     /// The containers that are what the class asks for and had room when they were last looked at; the best
     /// first.
     heap: BinaryHeap<Reverse<Entry>>,
@@ -72,7 +72,7 @@ pub(in crate::plan) struct Class<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     score: Score,
-    at: At,
+    at: HostIndex,
     rise: u32,
 }
 
@@ -92,7 +92,7 @@ impl<'a> Class<'a> {
     }
 
     /// The entry of a container if the class may use it as it is now.
-    fn entry(&self, fleet: &Fleet<'a>, at: At) -> Option<Entry> {
+    fn entry(&self, fleet: &Fleet<'a>, at: HostIndex) -> Option<Entry> {
         let Key { needs, strategy } = self.key;
         let host = fleet.host(at);
         fit::suited(needs, host.offer()).ok()?;
@@ -121,7 +121,7 @@ impl<'a> Class<'a> {
     ///
     /// # Errors
     /// Why there is none.
-    pub(super) fn choose(&mut self, fleet: &mut Fleet<'a>) -> Result<At, Arc<str>> {
+    pub(super) fn choose(&mut self, fleet: &mut Fleet<'a>) -> Result<HostIndex, Arc<str>> {
         self.catch_up(fleet);
         let (Key { needs, strategy }, followed) = (self.key, self.followed);
         while let Some(mut top) = self.heap.peek_mut() {

@@ -3,7 +3,7 @@ use proptest::prelude::{Strategy as Generator, any, prop_assert, prop_assert_eq,
 use super::*;
 use crate::{
     model::Resources,
-    state::{State, fixture::StateBench},
+    state::{State, fixture::StateFixture},
 };
 
 fn resources(cpu_millis: u64) -> Resources {
@@ -15,7 +15,7 @@ fn resources(cpu_millis: u64) -> Resources {
 }
 
 /// The best by looking at each.
-fn best<'a>(key: Key<'a>, fleet: &Fleet<'a>) -> Option<At> {
+fn best<'a>(key: Key<'a>, fleet: &Fleet<'a>) -> Option<HostIndex> {
     let fitting = fleet.hosts().filter(|(_, host)| {
         let offer = host.offer();
         fit::check(key.needs, offer).is_ok()
@@ -27,7 +27,7 @@ fn best<'a>(key: Key<'a>, fleet: &Fleet<'a>) -> Option<At> {
 
 /// Containers of different sizes, and one waiting agent a class.
 fn state() -> State {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     for n in 1..=6 {
         let labels = if n % 2 == 0 { "zone=a" } else { "" };
         bench.ready_with(n, labels, 400 + 100 * (n % 3));
@@ -67,10 +67,10 @@ proptest! {
     #[test]
     fn a_class_chooses_the_best_whatever_became_of_loads(steps in steps()) {
         let state = state();
-        let asked: Vec<_> = state.pending().map(|(_, agent)| Asked::of(&agent.spec)).collect();
+        let asked: Vec<_> = state.pending().map(|(_, agent)| OwnedKey::of(&agent.spec)).collect();
         let mut fleet = Fleet::of(&state);
         let mut classes: Vec<Option<Class>> = asked.iter().map(|_| None).collect();
-        let mut placed: Vec<(At, Resources)> = Vec::new();
+        let mut placed: Vec<(HostIndex, Resources)> = Vec::new();
         for step in steps {
             match step {
                 Step::Choose(n) => {
@@ -95,13 +95,13 @@ proptest! {
 
 #[test]
 fn who_waited_is_placed_once_room_is_back_and_told_anew_before() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     bench.ready_with(1, "", 500);
     bench.waiting(1, "", 400);
     let state = bench.state;
     let (_, agent) = state.pending().next().unwrap();
     let mut fleet = Fleet::of(&state);
-    let asked = Asked::of(&agent.spec);
+    let asked = OwnedKey::of(&agent.spec);
     let mut class = Class::of(asked.key(), &mut fleet);
     assert_eq!(class.choose(&mut fleet), Ok(0));
     let reason = class.choose(&mut fleet).unwrap_err();

@@ -15,7 +15,7 @@ use crate::{
 /// The rejection that the command would get.
 pub fn dry_run(state: &State, command: &Command, agent: AgentId) -> Result<Arc<State>, Rejection> {
     let mut state = Arc::new(state.clone());
-    Arc::make_mut(&mut state).suppose(command)?;
+    Arc::make_mut(&mut state).simulate(command)?;
     // Each round places a replica at least.
     for _ in 0..MAX_REPLICAS {
         let Some(command) = Planner::of_agent(&state, agent)
@@ -24,7 +24,7 @@ pub fn dry_run(state: &State, command: &Command, agent: AgentId) -> Result<Arc<S
         else {
             break;
         };
-        Arc::make_mut(&mut state).suppose(&command)?;
+        Arc::make_mut(&mut state).simulate(&command)?;
     }
     Ok(state)
 }

@@ -5,13 +5,13 @@ use std::fmt;
 use serde::Serialize;
 
 use super::{
-    choice::{Choice, Merit},
+    choice::{CandidateRank, Choice},
     fleet::Host,
     load::Load,
 };
 use crate::{
     model::{Agent, Container, ContainerId},
-    state::{State, fit::Why},
+    state::{State, fit::FilterFailure},
 };
 
 /// What speaks for or against one container.
@@ -27,7 +27,7 @@ pub enum Verdict<'a> {
     },
     /// It can't, for this reason.
     #[serde(untagged)]
-    Refused(Why<'a>),
+    Refused(FilterFailure<'a>),
 }
 
 impl fmt::Display for Verdict<'_> {
@@ -88,7 +88,7 @@ pub fn explain<'a>(state: &'a State, agent: &'a Agent) -> Vec<(ContainerId, Verd
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Here,
-    Fits(Merit),
+    Fits(CandidateRank),
     Refused,
 }
 

@@ -1,15 +1,15 @@
 //! Why an agent waits: what the filters said of all containers, in one sentence.
 
 use super::fleet::Fleet;
-use crate::state::fit::{self, Needs, Why};
+use crate::state::fit::{self, FilterFailure, Needs};
 
 /// How many containers each filter refused.
 #[derive(Debug, Clone, Default)]
-pub(in crate::plan) struct Refusals<'a>(Vec<(Why<'a>, usize)>);
+pub(in crate::plan) struct FilterSummary<'a>(Vec<(FilterFailure<'a>, usize)>);
 
-impl<'a> Refusals<'a> {
+impl<'a> FilterSummary<'a> {
     /// Counts one more.
-    pub(in crate::plan) fn add(&mut self, why: Why<'a>) {
+    pub(in crate::plan) fn add(&mut self, why: FilterFailure<'a>) {
         for (known, count) in &mut self.0 {
             if known.merge(&why) {
                 *count += 1;
@@ -25,15 +25,18 @@ impl<'a> Refusals<'a> {
 
     /// Why nothing fits, once all containers are counted.
     pub(in crate::plan) fn reason(&self) -> String {
-        let closed = |(why, _): &(Why<'_>, usize)| {
+        let closed = |(why, _): &(FilterFailure<'_>, usize)| {
             matches!(
                 why,
-                Why::NotReady { .. } | Why::Cordoned { .. } | Why::Drained | Why::Unhealthy
+                FilterFailure::NotReady { .. }
+                    | FilterFailure::Cordoned { .. }
+                    | FilterFailure::Drained
+                    | FilterFailure::Unhealthy
             )
         };
         match self.0.as_slice() {
             [] => "no container has joined yet".into(),
-            [(Why::NotReady { .. }, _)] => format!("no container is ready: {}", self.sentence()),
+            [(FilterFailure::NotReady { .. }, _)] => format!("no container is ready: {}", self.sentence()),
             all if all.iter().all(closed) => format!("no container accepts agents: {}", self.sentence()),
             [(_, 1)] => format!("1 container: {}", self.sentence()),
             _ => format!("{} containers: {}", self.total(), self.sentence()),
@@ -45,7 +48,7 @@ impl<'a> Refusals<'a> {
         let furthest = self.0.iter().map(|(why, _)| why).max();
         furthest.map_or(
             "start a runner with a token from `quorate cluster join-token create`",
-            Why::remedy,
+            FilterFailure::remedy,
         )
     }
 

@@ -7,7 +7,7 @@
 //! that replaced them.
 
 use super::{
-    filter_summary::Refusals,
+    filter_summary::FilterSummary,
     load::{Load, Usage},
     score::score,
 };
@@ -60,37 +60,37 @@ impl<'a> Host<'a> {
 }
 
 /// A host's place in the fleet.
-pub(in crate::plan) type At = u32;
+pub(in crate::plan) type HostIndex = u32;
 
 /// All containers of a state.
 pub(in crate::plan) struct Fleet<'a> {
     /// Those that take agents, by id.
     hosts: Vec<Host<'a>>,
     /// The others.
-    closed: Refusals<'a>,
-    rises: Vec<Rises>,
+    closed: FilterSummary<'a>,
+    rises: Vec<ImprovedHosts>,
     /// The latest turn of any host.
     turn: u64,
 }
 
 /// Which hosts became better for a strategy, or have room again.
-struct Rises {
+struct ImprovedHosts {
     strategy: Strategy,
     /// In order, with the number of the rise.
-    log: Vec<(At, u32)>,
+    log: Vec<(HostIndex, u32)>,
     /// How often each host rose.
     counts: Vec<u32>,
 }
 
 /// A strategy whose rises a fleet notes.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::plan) struct Followed(usize);
+pub(in crate::plan) struct TrackedStrategy(usize);
 
 impl<'a> Fleet<'a> {
     pub(in crate::plan) fn of(state: &'a State) -> Self {
         let mut fleet = Self {
             hosts: Vec::new(),
-            closed: Refusals::default(),
+            closed: FilterSummary::default(),
             rises: Vec::new(),
             turn: 0,
         };
@@ -105,25 +105,25 @@ impl<'a> Fleet<'a> {
     }
 
     /// Those that take agents, by id.
-    pub(in crate::plan) fn hosts(&self) -> impl Iterator<Item = (At, &Host<'a>)> {
-        // A state holds far fewer containers than `At` counts.
+    pub(in crate::plan) fn hosts(&self) -> impl Iterator<Item = (HostIndex, &Host<'a>)> {
+        // A state holds far fewer containers than `HostIndex` counts.
         (0..).zip(&self.hosts)
     }
 
-    pub(super) fn host(&self, at: At) -> &Host<'a> {
+    pub(super) fn host(&self, at: HostIndex) -> &Host<'a> {
         &self.hosts[at as usize]
     }
 
     /// Why the others take none.
-    pub(super) fn closed(&self) -> &Refusals<'a> {
+    pub(super) fn closed(&self) -> &FilterSummary<'a> {
         &self.closed
     }
 
     /// Notes rises for this strategy from now on.
-    pub(super) fn follow(&mut self, strategy: Strategy) -> Followed {
+    pub(super) fn follow(&mut self, strategy: Strategy) -> TrackedStrategy {
         let known = self.rises.iter().position(|rises| rises.strategy == strategy);
-        Followed(known.unwrap_or_else(|| {
-            self.rises.push(Rises {
+        TrackedStrategy(known.unwrap_or_else(|| {
+            self.rises.push(ImprovedHosts {
                 strategy,
                 log: Vec::new(),
                 counts: vec![0; self.hosts.len()],
@@ -133,17 +133,17 @@ impl<'a> Fleet<'a> {
     }
 
     /// The hosts that rose, each with the number of the rise.
-    pub(super) fn rises(&self, Followed(n): Followed) -> &[(At, u32)] {
+    pub(super) fn rises(&self, TrackedStrategy(n): TrackedStrategy) -> &[(HostIndex, u32)] {
         &self.rises[n].log
     }
 
     /// How often a host rose.
-    pub(super) fn rise(&self, Followed(n): Followed, at: At) -> u32 {
+    pub(super) fn rise(&self, TrackedStrategy(n): TrackedStrategy, at: HostIndex) -> u32 {
         self.rises[n].counts[at as usize]
     }
 
     /// Puts one more agent into a host.
-    pub(in crate::plan) fn take(&mut self, at: At, resources: Resources) {
+    pub(in crate::plan) fn take(&mut self, at: HostIndex, resources: Resources) {
         self.turn += 1;
         self.hosts[at as usize].turn = self.turn;
         self.change(at, |usage| usage.take(resources));
@@ -151,11 +151,11 @@ impl<'a> Fleet<'a> {
 
     /// Takes an agent out of a host.
     #[cfg(test)]
-    pub(super) fn give(&mut self, at: At, resources: Resources) {
+    pub(super) fn give(&mut self, at: HostIndex, resources: Resources) {
         self.change(at, |usage| usage.give(resources));
     }
 
-    fn change(&mut self, at: At, change: impl FnOnce(&mut Usage)) {
+    fn change(&mut self, at: HostIndex, change: impl FnOnce(&mut Usage)) {
         let host = &mut self.hosts[at as usize];
         let before = *host;
         change(&mut host.usage);

@@ -21,13 +21,13 @@ use std::{
 
 use super::{
     choice::{Choice, is_particular},
-    class::{Asked, Class},
+    class::{Class, OwnedKey},
     fleet::Fleet,
     preempt,
 };
 use crate::{
     command::{AgentCommand, Binding, Command, Preemption},
-    model::{Agent, AgentId, ContainerId, Millis, ReplicaId, Resources},
+    model::{Agent, AgentId, ContainerId, ReplicaId, Resources, Timestamp},
     state::{
         State, UNSCHEDULABLE_AFTER,
         fit::{self, Offer},
@@ -87,7 +87,7 @@ struct LineKey {
     tier: Tier,
     /// Whose line it is, if it is one agent's.
     agent: Option<AgentId>,
-    asked: Asked,
+    asked: OwnedKey,
 }
 
 /// Lines that are planned together.
@@ -109,7 +109,7 @@ struct Line {
 
 /// A line in one plan.
 struct Turn<'a> {
-    asked: &'a Asked,
+    asked: &'a OwnedKey,
     replicas: btree_set::Iter<'a, ReplicaId>,
     sleeps: &'a mut bool,
     /// Once somebody of it is looked at.
@@ -181,7 +181,7 @@ impl Planner {
                     Ok(bindings) => {
                         plan.bindings.extend(&bindings);
                         // Bindings are refused one by one; the command never is.
-                        let _ = supposed.suppose(&Command::Agent(AgentCommand::Place(bindings)));
+                        let _ = supposed.simulate(&Command::Agent(AgentCommand::Place(bindings)));
                     }
                     Err(reason) => {
                         // What this plan supposes may never come true.
@@ -238,7 +238,7 @@ impl Planner {
 
     /// Looks at what no change wakes: it says of at most `limit` replicas of each line that they have waited for long, and
     /// has important lines look again for whom to displace. It is meant to be called every few seconds.
-    pub fn review(&mut self, now: Millis, limit: usize) -> Vec<Command> {
+    pub fn review(&mut self, now: Timestamp, limit: usize) -> Vec<Command> {
         let Some(state) = &self.seen else {
             return Vec::new();
         };
@@ -316,14 +316,14 @@ impl LineKey {
                 by_class: own.is_none(),
             },
             agent: own,
-            asked: Asked::of(&agent.spec),
+            asked: OwnedKey::of(&agent.spec),
         }
     }
 }
 
 impl Line {
     /// The command that tells of those who have waited for long, and why.
-    fn overdue(&mut self, state: &State, now: Millis, limit: usize) -> Option<Command> {
+    fn overdue(&mut self, state: &State, now: Timestamp, limit: usize) -> Option<Command> {
         let all = self
             .replicas
             .iter()
@@ -341,7 +341,7 @@ impl Line {
 }
 
 impl<'a> Turn<'a> {
-    fn of(asked: &'a Asked, line: &'a mut Line) -> Self {
+    fn of(asked: &'a OwnedKey, line: &'a mut Line) -> Self {
         Self {
             asked,
             replicas: line.replicas.iter(),

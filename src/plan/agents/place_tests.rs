@@ -1,9 +1,9 @@
 use super::*;
 use crate::{
-    command::{AgentCommand, Command, Condition, ContainerCommand, Outcome},
-    model::{Agent, AgentId, Assessment, ContainerId, FoundState, HealthStatus, Strategy},
+    command::{AgentCommand, Command, ContainerCommand, Outcome, Precondition},
+    model::{Agent, AgentId, ContainerId, HealthStatus, HostInfo, ObservedState, Strategy},
     plan::{Verdict, explain},
-    state::{fit::Why, fixture::StateBench},
+    state::{fit::FilterFailure, fixture::StateFixture},
 };
 
 fn chosen(plan: &Plan) -> Vec<(u64, u64)> {
@@ -14,14 +14,14 @@ fn chosen(plan: &Plan) -> Vec<(u64, u64)> {
 }
 
 /// What is said of the container `c<n>`.
-fn verdict<'a>(bench: &'a StateBench, agent: &'a Agent, n: u64) -> Verdict<'a> {
+fn verdict<'a>(bench: &'a StateFixture, agent: &'a Agent, n: u64) -> Verdict<'a> {
     let mut told = explain(&bench.state, agent).into_iter();
     told.find(|(id, _)| *id == ContainerId(n)).unwrap().1
 }
 
 #[test]
 fn the_least_loaded_is_chosen_and_the_plan_counts_itself() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     for n in 1..=3 {
         bench.ready_with(n, "", 1_000);
     }
@@ -47,7 +47,7 @@ fn the_least_loaded_is_chosen_and_the_plan_counts_itself() {
 
 #[test]
 fn a_bigger_container_takes_a_bigger_share() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     bench.ready_with(1, "", 1_000);
     bench.ready_with(2, "", 3_000);
     for n in 1..=40 {
@@ -60,7 +60,7 @@ fn a_bigger_container_takes_a_bigger_share() {
 
 #[test]
 fn agents_that_ask_for_nothing_spread_by_number() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     for n in 1..=4 {
         bench.ready_with(n, "", 0);
     }
@@ -77,9 +77,9 @@ fn agents_that_ask_for_nothing_spread_by_number() {
 
 #[test]
 fn who_fits_nowhere_is_told_why() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     bench.waiting(1, "", 100);
-    let reason = |bench: &StateBench| place(&bench.state, 9).waiting[0].reason.to_string();
+    let reason = |bench: &StateFixture| place(&bench.state, 9).waiting[0].reason.to_string();
     assert_eq!(reason(&bench), "no container has joined yet");
 
     bench.ready_with(1, "gpu=yes", 200);
@@ -96,17 +96,17 @@ fn who_fits_nowhere_is_told_why() {
 
 #[test]
 fn what_a_runner_declared_or_found_can_be_asked_for() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     bench.ready_with(1, "", 900);
     bench.ready_with(2, "", 900);
     bench.waiting(1, "capability/camera,interpreter/python3", 100);
     let reason = place(&bench.state, 9).waiting[0].reason.to_string();
     assert_eq!(reason, "2 containers: 2 do not match `capability/camera`");
-    let assessment = Assessment {
+    let assessment = HostInfo {
         number: 1,
         interpreters: [("python3".into(), "3.11.2".into())].into(),
         declared: vec!["camera".into()],
-        ..Assessment::default()
+        ..HostInfo::default()
     };
     let (id, boot) = (ContainerId(2), 1);
     bench.reply(
@@ -126,9 +126,9 @@ fn what_a_runner_declared_or_found_can_be_asked_for() {
     // Apply asks again: the container may have changed since the plan.
     bench.waiting(2, "capability/camera", 100);
     let plan = place(&bench.state, 9);
-    let assessment = Assessment {
+    let assessment = HostInfo {
         number: 2,
-        ..Assessment::default()
+        ..HostInfo::default()
     };
     bench.reply(
         None,
@@ -140,7 +140,7 @@ fn what_a_runner_declared_or_found_can_be_asked_for() {
 
 #[test]
 fn one_that_fits_nowhere_does_not_stand_in_the_way() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     bench.ready_with(1, "", 1_000);
     for n in 1..=50 {
         bench.waiting(n, "zone=nowhere", 0);
@@ -153,7 +153,7 @@ fn one_that_fits_nowhere_does_not_stand_in_the_way() {
 
 #[test]
 fn a_plan_never_overfills() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     bench.ready_with(1, "", 1_000);
     bench.ready_with(2, "", 250);
     for n in 1..=20 {
@@ -175,7 +175,7 @@ fn a_plan_never_overfills() {
 
 #[test]
 fn explain_has_a_word_for_every_container() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     bench.ready_with(1, "gpu=yes", 1_000);
     bench.ready_with(2, "", 1_000);
     bench.ready_with(3, "gpu=yes", 10);
@@ -210,12 +210,12 @@ fn explain_has_a_word_for_every_container() {
 
 #[test]
 fn an_unhealthy_container_keeps_its_agents_and_gets_no_new_ones() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     bench.ready_with(1, "", 1_000);
     bench.waiting(1, "", 100);
     let bindings = place(&bench.state, 9).bindings;
     bench.reply(None, Command::Agent(AgentCommand::Place(bindings)));
-    bench.observe_known(1, FoundState::Running, Some(HealthStatus::Unhealthy));
+    bench.observe_known(1, ObservedState::Running, Some(HealthStatus::Unhealthy));
     assert_eq!(bench.agent(1).container, Some(ContainerId(1)));
 
     bench.waiting(2, "", 100);
@@ -226,26 +226,29 @@ fn an_unhealthy_container_keeps_its_agents_and_gets_no_new_ones() {
         "no container accepts agents: 1 is unhealthy"
     );
     let waiting = bench.state.pending().next().unwrap().1.clone();
-    assert_eq!(verdict(&bench, &waiting, 1), Verdict::Refused(Why::Unhealthy));
+    assert_eq!(
+        verdict(&bench, &waiting, 1),
+        Verdict::Refused(FilterFailure::Unhealthy)
+    );
     // A plan made while it was well comes too late.
     assert!(!bench.place(2, 1));
     assert_eq!(bench.state.pending().count(), 1);
 
-    bench.observe_known(1, FoundState::Running, Some(HealthStatus::Starting));
+    bench.observe_known(1, ObservedState::Running, Some(HealthStatus::Starting));
     assert_eq!(chosen(&place(&bench.state, 9)), [(2, 1)]);
 }
 
 #[test]
 fn a_cordoned_container_gets_nothing_new_and_says_so() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     bench.ready_with(1, "", 1_000);
     bench.ready_with(2, "", 1_000);
     bench.waiting(1, "", 100);
-    let cordon = |bench: &mut StateBench, n, reason: &str| {
+    let cordon = |bench: &mut StateFixture, n, reason: &str| {
         let command = ContainerCommand::Cordon {
             id: ContainerId(n),
             reason: reason.into(),
-            condition: Condition::Any,
+            condition: Precondition::Any,
         };
         bench.reply(None, Command::Container(command)).result.unwrap();
     };
@@ -275,7 +278,7 @@ fn a_cordoned_container_gets_nothing_new_and_says_so() {
 
 #[test]
 fn resource_fit_fills_one_before_it_opens_the_next() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     for n in 1..=3 {
         bench.ready_with(n, "", 1_000);
     }
@@ -292,7 +295,7 @@ fn resource_fit_fills_one_before_it_opens_the_next() {
         Command::Agent(AgentCommand::SetDesired {
             id: first,
             desired: crate::model::Desired::Removed,
-            condition: Condition::Any,
+            condition: Precondition::Any,
         }),
     );
     for n in 10..=14 {
@@ -323,18 +326,18 @@ fn resource_fit_fills_one_before_it_opens_the_next() {
 
 #[test]
 fn all_that_keep_one_waiting_are_counted_in_the_order_of_the_filters() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     bench.ready_with(1, "gpu=yes", 10);
     bench.ready_with(2, "", 1_000);
     bench.ready_with(3, "gpu=yes", 20);
     bench.ready_with(4, "gpu=yes", 1_000);
     bench.ready_with(5, "gpu=yes", 1_000);
-    bench.observe_known(4, FoundState::Running, Some(HealthStatus::Unhealthy));
+    bench.observe_known(4, ObservedState::Running, Some(HealthStatus::Unhealthy));
     bench
         .apply(Command::Container(ContainerCommand::Cordon {
             id: ContainerId(5),
             reason: String::new(),
-            condition: Condition::Any,
+            condition: Precondition::Any,
         }))
         .unwrap();
     bench.register(6, "c6").unwrap();
@@ -347,12 +350,12 @@ fn all_that_keep_one_waiting_are_counted_in_the_order_of_the_filters() {
     // Each says of itself what it was counted for.
     let agent = bench.state.agent(AgentId(1)).unwrap();
     let told = (1..=6).map(|n| match verdict(&bench, agent, n) {
-        Verdict::Refused(Why::NotReady { .. }) => "state",
-        Verdict::Refused(Why::Cordoned { .. } | Why::Drained) => "cordon",
-        Verdict::Refused(Why::Unhealthy) => "health",
-        Verdict::Refused(Why::Mismatch { .. }) => "constraints",
-        Verdict::Refused(Why::NoRoom { .. }) => "room",
-        Verdict::Refused(Why::AntiAffinity { .. } | Why::PortTaken { .. }) => "company",
+        Verdict::Refused(FilterFailure::NotReady { .. }) => "state",
+        Verdict::Refused(FilterFailure::Cordoned { .. } | FilterFailure::Drained) => "cordon",
+        Verdict::Refused(FilterFailure::Unhealthy) => "health",
+        Verdict::Refused(FilterFailure::Mismatch { .. }) => "constraints",
+        Verdict::Refused(FilterFailure::NoRoom { .. }) => "room",
+        Verdict::Refused(FilterFailure::AntiAffinity { .. } | FilterFailure::PortTaken { .. }) => "company",
         Verdict::Here | Verdict::Fits { .. } => "none",
     });
     let told: Vec<_> = told.collect();

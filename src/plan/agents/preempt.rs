@@ -6,7 +6,7 @@ use crate::{
     model::{Agent, Container, ContainerId, PlacementId, Resources},
     state::{
         State,
-        fit::{Applicant, Offer, Why},
+        fit::{FeasibilityChecker, FilterFailure, Offer},
     },
 };
 
@@ -23,10 +23,10 @@ pub(super) fn victims(state: &State, agent: &Agent) -> Option<(ContainerId, Vec<
     if agent.spec.priority == 0 {
         return None;
     }
-    let applicant = Applicant::of(state, agent);
+    let applicant = FeasibilityChecker::of(state, agent);
     let full = state
         .containers(None)
-        .filter(|one| matches!(applicant.check(one), Err(Why::NoRoom { .. })));
+        .filter(|one| matches!(applicant.check(one), Err(FilterFailure::NoRoom { .. })));
     let ways =
         full.filter_map(|container| Some((container.id, needed(state, agent, &applicant, container)?)));
     let (container, victims) =
@@ -39,7 +39,7 @@ pub(super) fn victims(state: &State, agent: &Agent) -> Option<(ContainerId, Vec<
 fn needed<'a>(
     state: &State,
     agent: &Agent,
-    applicant: &Applicant<'a>,
+    applicant: &FeasibilityChecker<'a>,
     container: &'a Container,
 ) -> Option<Vec<Victim>> {
     let yielding = state

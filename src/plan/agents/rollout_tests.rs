@@ -3,20 +3,20 @@
 use serde_json::json;
 
 use crate::{
-    command::{AgentCommand, AgentEdit, Command, Condition, MigrationCommand, PoolStep},
-    model::{AgentId, AgentState, FoundState, Labels, POOL_LABEL, RolloutState},
+    command::{AgentCommand, AgentEdit, Command, MigrationCommand, PoolStep, Precondition},
+    model::{AgentId, AgentState, Labels, ObservedState, POOL_LABEL, RolloutState},
     plan::{
         drains, handovers,
         migrations::tests::{POOL, demand, grow, healthy, planned, run, step, with_pool},
     },
     state::{
         MAX_MOVING,
-        fixture::{StateBench, found},
+        fixture::{StateFixture, found},
     },
 };
 
-fn edit(bench: &mut StateBench, change: AgentEdit) {
-    let (id, condition) = (AgentId(1), Condition::Any);
+fn edit(bench: &mut StateFixture, change: AgentEdit) {
+    let (id, condition) = (AgentId(1), Precondition::Any);
     bench
         .apply(Command::Agent(AgentCommand::Change {
             id,
@@ -26,13 +26,13 @@ fn edit(bench: &mut StateBench, change: AgentEdit) {
         .unwrap();
 }
 
-fn resize(bench: &mut StateBench, cpu_millis: u64) {
+fn resize(bench: &mut StateFixture, cpu_millis: u64) {
     let mut spec = (*bench.state.agent(AgentId(1)).unwrap().spec).clone();
     spec.resources.cpu_millis = cpu_millis;
     edit(bench, AgentEdit::Update(spec.into()));
 }
 
-fn finish(bench: &mut StateBench) {
+fn finish(bench: &mut StateFixture) {
     run(bench, 1, 100);
     let rollout = bench.state.agent(AgentId(1)).unwrap().rollout.as_ref().unwrap();
     assert_eq!((rollout.state, &rollout.obstacle), (RolloutState::Done, &None));
@@ -53,7 +53,7 @@ fn a_pool_grows_for_an_update_while_the_old_replica_runs() {
 
 #[test]
 fn an_update_can_use_the_room_of_its_predecessor_and_of_less_important_replicas() {
-    let mut bench = StateBench::with_room(1);
+    let mut bench = StateFixture::with_room(1);
     bench.running_in(&[1], 1, 500, json!({"priority": 9, "ports": [80]}));
     bench.running_in(&[1], 2, 500, json!({"preemptible": true}));
     resize(&mut bench, 900);
@@ -63,7 +63,7 @@ fn an_update_can_use_the_room_of_its_predecessor_and_of_less_important_replicas(
 #[test]
 fn a_preemption_waits_until_another_replica_has_settled() {
     for version in [1, 2] {
-        let mut bench = StateBench::with_room(1).at_version(version);
+        let mut bench = StateFixture::with_room(1).at_version(version);
         bench.ready_with(2, "disk=fast", 1_000);
         bench.running_in(
             &[2],
@@ -84,7 +84,7 @@ fn a_preemption_waits_until_another_replica_has_settled() {
 
 #[test]
 fn a_standby_roll_out_waits_while_the_cluster_is_at_its_limit_of_migrations() {
-    let mut bench = StateBench::with_room(2);
+    let mut bench = StateFixture::with_room(2);
     bench.unchecked = true;
     bench.running_in(&[2], 1, 1, json!({"handover": "standby"}));
     bench.running_in(
@@ -115,7 +115,7 @@ fn a_finished_job_does_not_keep_the_container_of_a_pool() {
         let mut bench = with_pool().at_version(version);
         bench.apply(grow(1, 1, 2)).unwrap();
         let name = bench.state.pool(POOL).unwrap().member_name(1);
-        let mut one = found("aa", &name, FoundState::Running);
+        let mut one = found("aa", &name, ObservedState::Running);
         one.labels = Labels::lenient([(POOL_LABEL.to_owned(), POOL.to_string())]).0;
         bench.register(1, &name).unwrap();
         bench.observe_as_of(bench.revision, 1, one).unwrap();

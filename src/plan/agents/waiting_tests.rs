@@ -4,17 +4,17 @@ use proptest::prelude::{Strategy as Generator, any, prop_assert, prop_assert_eq,
 
 use super::*;
 use crate::{
-    command::{AgentCommand, Command, Condition, ContainerCommand},
+    command::{AgentCommand, Command, ContainerCommand, Precondition},
     model::{AgentId, ContainerState, Desired, Strategy},
-    state::fixture::StateBench,
+    state::fixture::StateFixture,
 };
 
 /// Plans on the state as it is.
-fn plan(planner: &mut Planner, bench: &StateBench, limit: usize) -> Plan {
+fn plan(planner: &mut Planner, bench: &StateFixture, limit: usize) -> Plan {
     planner.plan(&Arc::new(bench.state.clone()), limit)
 }
 
-fn apply(bench: &mut StateBench, plan: Plan) {
+fn apply(bench: &mut StateFixture, plan: Plan) {
     bench
         .apply(Command::Agent(AgentCommand::Place(plan.bindings)))
         .unwrap();
@@ -23,7 +23,7 @@ fn apply(bench: &mut StateBench, plan: Plan) {
 /// Each plan looked at all of them again: with many of them, planning was most of what the leader did.
 #[test]
 fn who_waits_in_vain_is_not_looked_at_in_every_plan() {
-    let (mut bench, mut planner) = (StateBench::default(), Planner::default());
+    let (mut bench, mut planner) = (StateFixture::default(), Planner::default());
     bench.ready_with(1, "", 1_000);
     for n in 1..=200 {
         bench.waiting(n, "zone=b", 100);
@@ -51,7 +51,7 @@ fn who_waits_in_vain_is_not_looked_at_in_every_plan() {
 /// What a plan had put into a container is free again when nobody took the plan.
 #[test]
 fn who_waited_for_what_a_lost_plan_took_is_planned_again() {
-    let (mut bench, mut planner) = (StateBench::default(), Planner::default());
+    let (mut bench, mut planner) = (StateFixture::default(), Planner::default());
     bench.ready_with(1, "", 100);
     bench.waiting(1, "", 100);
     bench.waiting(2, "", 60);
@@ -99,7 +99,7 @@ fn steps() -> impl Generator<Value = Vec<Step>> {
     proptest::collection::vec(step, 0..100)
 }
 
-fn container(bench: &mut StateBench, command: ContainerCommand) {
+fn container(bench: &mut StateFixture, command: ContainerCommand) {
     // Refused where it changes nothing.
     let _ = bench.apply(Command::Container(command));
 }
@@ -108,13 +108,13 @@ proptest! {
     /// Whoever sleeps would have got nothing: with its memory a planner places whom it would place without.
     #[test]
     fn what_is_remembered_changes_no_plan(steps in steps()) {
-        let (mut bench, mut planner) = (StateBench::default(), Planner::default());
+        let (mut bench, mut planner) = (StateFixture::default(), Planner::default());
         for (n, labels) in (1..).zip(["", "zone=a", "zone=b", "zone=a"]) {
             bench.ready_with(n, labels, 300 + 100 * n);
         }
         let mut agents = 0;
         for step in steps {
-            let condition = Condition::Any;
+            let condition = Precondition::Any;
             match step {
                 Step::Deploy { strategy, zone, cpu_millis } => {
                     agents += 1;
@@ -173,9 +173,9 @@ fn plan_speed() {
         (Strategy::ResourceFit, 0),
         (Strategy::LeastLoaded, 50_000),
     ] {
-        let mut bench = StateBench {
+        let mut bench = StateFixture {
             unchecked: true,
-            ..StateBench::default()
+            ..StateFixture::default()
         };
         for n in 1..=5_000 {
             bench.ready_with(n, "", 64_000);

@@ -5,12 +5,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::filter_summary::Refusals;
+use super::filter_summary::FilterSummary;
 use crate::{
-    model::{Agent, MAX_REPLICAS, text::foreign},
+    model::{Agent, MAX_REPLICAS, text::sanitize},
     state::{
         State,
-        fit::{Applicant, Needs},
+        fit::{FeasibilityChecker, Needs},
     },
 };
 
@@ -74,7 +74,10 @@ impl<'a> Waits<'a> {
     }
 
     fn look(&self, agent: &'a Agent) -> Wait {
-        let (applicant, mut refusals) = (Applicant::of(self.state, agent), Refusals::default());
+        let (applicant, mut refusals) = (
+            FeasibilityChecker::of(self.state, agent),
+            FilterSummary::default(),
+        );
         for container in self.state.containers(None) {
             match applicant.check(container) {
                 Ok(()) => return Wait::Fits,
@@ -82,7 +85,7 @@ impl<'a> Waits<'a> {
             }
         }
         Wait::Refused {
-            why: foreign(&refusals.reason(), LONGEST).into(),
+            why: sanitize(&refusals.reason(), LONGEST).into(),
             remedy: refusals.remedy(),
         }
     }
@@ -91,11 +94,11 @@ impl<'a> Waits<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{model::AgentId, state::fixture::StateBench};
+    use crate::{model::AgentId, state::fixture::StateFixture};
 
     #[test]
     fn a_reader_gets_a_bounded_number_of_looks_and_equal_agents_share_one() {
-        let mut bench = StateBench::default();
+        let mut bench = StateFixture::default();
         bench.ready_with(1, "zone=b", 900);
         for (n, constraints) in [(1, "zone=a"), (2, "zone=a"), (3, "zone=b")] {
             bench.waiting(n, constraints, 100);

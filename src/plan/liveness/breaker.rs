@@ -29,7 +29,9 @@
 
 use std::time::Duration;
 
-use crate::model::{Breaker, Container, ContainerState, Mass, MassSilence, Revision, Windows};
+use crate::model::{
+    Breaker, BreakerThreshold, Container, ContainerState, LivenessTimeouts, MassSilence, Revision,
+};
 
 /// What the leader's clock says of one container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -55,7 +57,7 @@ pub struct Tally {
 
 impl Tally {
     /// Whether that is a mass silence.
-    pub fn is_mass(&self, mass: &Mass) -> bool {
+    pub fn is_mass(&self, mass: &BreakerThreshold) -> bool {
         let share = u64::from(self.silent) * 100 >= u64::from(self.fleet) * u64::from(mass.share);
         self.silent >= mass.least && share
     }
@@ -65,7 +67,7 @@ impl Tally {
 /// silent.
 pub fn tally<'a>(
     breaker: &Breaker,
-    windows: &Windows,
+    windows: &LivenessTimeouts,
     containers: impl IntoIterator<Item = (&'a Container, Quiet)>,
 ) -> Tally {
     let mut tally = Tally {
@@ -88,12 +90,12 @@ pub fn tally<'a>(
     tally
 }
 
-fn fell(container: &Container, quiet: Quiet, settled: Revision, windows: &Windows) -> bool {
+fn fell(container: &Container, quiet: Quiet, settled: Revision, windows: &LivenessTimeouts) -> bool {
     let again = container.silent_since == 0 || container.silent_since > settled;
     again && quiet.fell.is_some_and(|ago| ago < windows.mass.within)
 }
 
-fn is_silent(container: &Container, quiet: Quiet, open: &MassSilence, windows: &Windows) -> bool {
+fn is_silent(container: &Container, quiet: Quiet, open: &MassSilence, windows: &LivenessTimeouts) -> bool {
     match container.state {
         ContainerState::Candidate | ContainerState::Registered | ContainerState::Stopped => false,
         ContainerState::Ready => quiet.silence >= windows.suspect,

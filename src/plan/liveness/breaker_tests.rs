@@ -1,5 +1,5 @@
 use super::*;
-use crate::{model::ContainerId, state::fixture::StateBench};
+use crate::{model::ContainerId, state::fixture::StateFixture};
 
 const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
@@ -13,7 +13,7 @@ struct Fleet {
 
 impl Fleet {
     fn of(size: u64) -> Self {
-        let mut bench = StateBench::default();
+        let mut bench = StateFixture::default();
         (1..=size).for_each(|n| bench.ready_with(n, "", 1000));
         let all = (1..=size).map(|n| (**bench.state.container(ContainerId(n)).unwrap()).clone());
         Self {
@@ -25,7 +25,7 @@ impl Fleet {
     /// The first `count` fell silent so long ago.
     fn silent(mut self, count: usize, ago: Duration) -> Self {
         for (_, quiet) in &mut self.containers[..count] {
-            quiet.silence = ago + Windows::default().suspect;
+            quiet.silence = ago + LivenessTimeouts::default().suspect;
             quiet.fell = Some(ago);
         }
         self
@@ -45,7 +45,7 @@ impl Fleet {
             fleet: 10,
             since,
             reason: String::new(),
-            at: crate::model::Millis(1),
+            at: crate::model::Timestamp(1),
         });
         self
     }
@@ -55,7 +55,7 @@ impl Fleet {
             .containers
             .iter()
             .map(|(container, quiet)| (container, *quiet));
-        tally(&self.breaker, &Windows::default(), all)
+        tally(&self.breaker, &LivenessTimeouts::default(), all)
     }
 
     fn counted(&self) -> (u32, u32) {
@@ -63,7 +63,7 @@ impl Fleet {
     }
 
     fn is_mass(&self) -> bool {
-        self.tally().is_mass(&Mass::default())
+        self.tally().is_mass(&BreakerThreshold::default())
     }
 }
 

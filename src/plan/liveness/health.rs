@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::model::{Container, ContainerState, Windows};
+use crate::model::{Container, ContainerState, LivenessTimeouts};
 
 /// What a silence means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,7 +18,7 @@ pub enum Health {
 }
 
 /// What a silence of this length means.
-pub fn verdict(silence: Duration, windows: &Windows) -> Health {
+pub fn verdict(silence: Duration, windows: &LivenessTimeouts) -> Health {
     if silence >= windows.fence {
         Health::Fenced
     } else if silence >= windows.lost {
@@ -32,7 +32,7 @@ pub fn verdict(silence: Duration, windows: &Windows) -> Health {
 
 /// A change of a container's state that its silence or its return calls for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Judgement {
+pub struct LivenessTransition {
     /// `Ready`, `Suspect` or `Lost`.
     pub state: ContainerState,
     /// Whether exclusive agents may be replaced.
@@ -52,8 +52,8 @@ pub fn judge(
     silence: Duration,
     back_for: Duration,
     one_of_many: bool,
-    windows: &Windows,
-) -> Option<Judgement> {
+    windows: &LivenessTimeouts,
+) -> Option<LivenessTransition> {
     if container.boot == 0 {
         return None;
     }
@@ -79,7 +79,7 @@ pub fn judge(
         Health::Lost => (ContainerState::Lost, false, silent()),
         Health::Suspect | Health::Ready => (ContainerState::Suspect, false, silent()),
     };
-    Some(Judgement {
+    Some(LivenessTransition {
         state,
         fenced,
         reason,
@@ -89,7 +89,7 @@ pub fn judge(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{model::ContainerId, state::fixture::StateBench};
+    use crate::{model::ContainerId, state::fixture::StateFixture};
 
     const fn secs(n: u64) -> Duration {
         Duration::from_secs(n)
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn silence_is_judged_by_the_windows() {
-        let windows = Windows::default();
+        let windows = LivenessTimeouts::default();
         for (silence, expected) in [
             (Duration::from_millis(2_999), Health::Ready),
             (secs(3), Health::Suspect),
@@ -116,14 +116,14 @@ mod tests {
             secs(silence),
             secs(back_for),
             false,
-            &Windows::default(),
+            &LivenessTimeouts::default(),
         );
         judged.map(|j| (j.state, j.fenced))
     }
 
     #[test]
     fn one_of_many_is_suspect_and_no_more_but_comes_back() {
-        let mut bench = StateBench::default();
+        let mut bench = StateFixture::default();
         bench.ready_with(1, "", 1000);
         let mut container = (**bench.state.container(ContainerId(1)).unwrap()).clone();
         let among_many = |container: &Container, silence, back_for| {
@@ -132,7 +132,7 @@ mod tests {
                 secs(silence),
                 secs(back_for),
                 true,
-                &Windows::default(),
+                &LivenessTimeouts::default(),
             );
             judged.map(|j| (j.state, j.fenced))
         };
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_container_goes_down_step_by_step_or_at_once_and_comes_back() {
-        let mut bench = StateBench::default();
+        let mut bench = StateFixture::default();
         bench.ready_with(1, "", 1000);
         let mut container = (**bench.state.container(ContainerId(1)).unwrap()).clone();
         assert_eq!(judged(&container, 0, 0), None);
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn who_has_no_runner_is_not_judged() {
-        let mut bench = StateBench::default();
+        let mut bench = StateFixture::default();
         bench.ready_with(1, "", 1000);
         let mut container = (**bench.state.container(ContainerId(1)).unwrap()).clone();
         container.boot = 0;

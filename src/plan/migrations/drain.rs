@@ -6,7 +6,7 @@ use crate::{
     command::{Command, MigrationCommand, Move},
     model::{
         AgentId, ContainerId, DrainState, Migration, MigrationCause, MigrationStep, Placement,
-        text::{foreign, without_output},
+        text::{sanitize, without_output},
     },
     plan::agents::choice::Choice,
     state::State,
@@ -88,7 +88,7 @@ pub fn handovers(state: &State) -> Vec<MigrationCommand> {
                 cause,
             })
         });
-        let begin = begins.find(|begin| supposed.suppose(&Command::Migration(begin.clone())).is_ok());
+        let begin = begins.find(|begin| supposed.simulate(&Command::Migration(begin.clone())).is_ok());
         Some(begin.unwrap_or(MigrationCommand::Evict(source.id)))
     };
     state.giving_way().into_iter().filter_map(plan).collect()
@@ -117,7 +117,7 @@ fn plan_move(
         to,
         cause: MigrationCause::Drain,
     });
-    let begun = supposed.suppose(&Command::Migration(begin.clone()));
+    let begun = supposed.simulate(&Command::Migration(begin.clone()));
     begun.map(|_| begin).map_err(|rejection| rejection.to_string())
 }
 
@@ -125,5 +125,5 @@ fn plan_move(
 fn words(state: &State, source: &Placement, why: &str) -> Option<String> {
     let name = &state.agent(source.replica.agent)?.spec.name;
     let words = format!("cannot move {name}/{}: {why}", source.replica.ordinal);
-    Some(foreign(&words, 400).trim_end().into())
+    Some(sanitize(&words, 400).trim_end().into())
 }

@@ -124,7 +124,7 @@ fn improve(state: &State, source: &Arc<Placement>) -> Option<(ContainerId, State
         container: to,
     };
     after
-        .suppose(&Command::Agent(AgentCommand::Place(vec![binding])))
+        .simulate(&Command::Agent(AgentCommand::Place(vec![binding])))
         .ok()?;
     let (full, gap) = (
         share(state, from)?,

@@ -7,25 +7,25 @@ use serde_json::{Value, json};
 use crate::{
     command::{Command, MigrationCommand, PoolCommand, PoolStep, Rejection, Selection},
     model::{
-        AgentId, AgentState, DrainState, EngineId, FoundState, Labels, OnDeadline, POOL_LABEL, PlacementRole,
-        PoolId, PoolSpec, RolloutState,
+        AgentId, AgentState, DrainState, EngineId, Labels, ObservedState, OnDeadline, POOL_LABEL,
+        PlacementRole, PoolId, PoolSpec, RolloutState,
     },
     plan::{Planner, demands, drains, handovers, imbalance, rebalance},
-    state::fixture::{StateBench, found, replica},
+    state::fixture::{StateFixture, found, replica},
 };
 
 /// How many replicas of the first agent serve.
-pub(in crate::plan) fn healthy(bench: &StateBench) -> usize {
+pub(in crate::plan) fn healthy(bench: &StateFixture) -> usize {
     let all = bench.state.placements_of(AgentId(1));
     all.filter(|one| (one.role, one.state) == (PlacementRole::Active, AgentState::Running))
         .count()
 }
 
-fn drain_of(bench: &StateBench, id: u64) -> Option<DrainState> {
+fn drain_of(bench: &StateFixture, id: u64) -> Option<DrainState> {
     bench.container(id).drain.as_ref().map(|drain| drain.state)
 }
 
-pub(in crate::plan) fn planned(bench: &StateBench) -> Option<Command> {
+pub(in crate::plan) fn planned(bench: &StateFixture) -> Option<Command> {
     Planner::default()
         .plan(&Arc::new(bench.state.clone()), 100)
         .command()
@@ -33,7 +33,7 @@ pub(in crate::plan) fn planned(bench: &StateBench) -> Option<Command> {
 
 /// Runners and the leader say what they have to, until nothing is left to do. In each round some of that arrives, in an order
 /// that follows from the seed. Gives how few replicas were healthy meanwhile.
-pub(in crate::plan) fn run(bench: &mut StateBench, mut seed: u64, rounds: usize) -> usize {
+pub(in crate::plan) fn run(bench: &mut StateFixture, mut seed: u64, rounds: usize) -> usize {
     // Knuth's generator of MMIX.
     let mut below = |bound: usize| {
         seed = seed
@@ -75,7 +75,7 @@ fn two_stay_healthy(seed: u64) -> Value {
 #[test]
 fn two_drains_at_once_keep_the_budget() {
     for seed in 0..100 {
-        let mut bench = StateBench::with_room(5);
+        let mut bench = StateFixture::with_room(5);
         bench.running_in(&[1, 2, 3], 1, 100, two_stay_healthy(seed));
         bench.drain(1);
         bench.drain(2);
@@ -92,7 +92,7 @@ fn two_drains_at_once_keep_the_budget() {
 #[test]
 fn a_roll_out_in_the_middle_of_drains_keeps_the_budget() {
     for seed in 0..30 {
-        let mut bench = StateBench::with_room(5);
+        let mut bench = StateFixture::with_room(5);
         bench.running_in(&[1, 2, 3], 1, 100, two_stay_healthy(seed));
         bench.drain(1);
         bench.drain(2);
@@ -113,8 +113,8 @@ fn a_roll_out_in_the_middle_of_drains_keeps_the_budget() {
 }
 
 /// Containers 1 to 3 in a zone, and a large one outside of it.
-fn zone_and_refuge() -> StateBench {
-    let mut bench = StateBench::default();
+fn zone_and_refuge() -> StateFixture {
+    let mut bench = StateFixture::default();
     (1..=3).for_each(|n| bench.ready_with(n, "zone=a", 1_000));
     bench.ready_with(4, "zone=b", 4_000);
     bench
@@ -165,7 +165,7 @@ fn a_drain_of_everything_says_what_is_in_the_way_and_does_at_its_deadline_as_it_
         (OnDeadline::Force, Some(DrainState::Drained), AgentState::Pending),
         (OnDeadline::Abort, None, AgentState::Running),
     ] {
-        let mut bench = StateBench::with_room(2);
+        let mut bench = StateFixture::with_room(2);
         bench.running_in(&[1], 1, 100, json!({}));
         let containers = Selection::Matching {
             engine: None,
@@ -212,7 +212,7 @@ fn a_drain_of_everything_says_what_is_in_the_way_and_does_at_its_deadline_as_it_
 
 #[test]
 fn a_rebalance_evens_the_load_out_with_no_more_moves_than_it_was_given() {
-    let mut bench = StateBench::with_room(3);
+    let mut bench = StateFixture::with_room(3);
     bench.running_in(
         &[1; 6],
         1,
@@ -244,7 +244,7 @@ fn a_rebalance_moves_exclusive_agents_only_if_they_ask_for_it() {
         (json!({"rebalance": true}), 1),
         (json!({"on_disconnect": "at_least_once", "rebalance": false}), 0),
     ] {
-        let mut bench = StateBench::with_room(2);
+        let mut bench = StateFixture::with_room(2);
         bench.running_in(&[1, 1], 1, 100, fields);
         assert_eq!(rebalance(&bench.state, 100).moves.len(), moves);
     }
@@ -252,7 +252,7 @@ fn a_rebalance_moves_exclusive_agents_only_if_they_ask_for_it() {
 
 #[test]
 fn a_replica_that_has_moved_stays_for_ten_minutes() {
-    let mut bench = StateBench::with_room(2);
+    let mut bench = StateFixture::with_room(2);
     bench.running_in(&[2], 1, 100, json!({"rebalance": true}));
     bench.running_in(&[1], 2, 100, json!({}));
     bench.apply(bench.moving(replica(1), 1)).unwrap();
@@ -276,8 +276,8 @@ fn a_rebalance_does_not_undo_a_spread() {
 pub(in crate::plan) const POOL: PoolId = PoolId(1_000);
 
 /// A pool of 1 to 20 containers of 1000m, which has none yet.
-pub(in crate::plan) fn with_pool() -> StateBench {
-    let mut bench = StateBench::default();
+pub(in crate::plan) fn with_pool() -> StateFixture {
+    let mut bench = StateFixture::default();
     bench.engine(1).unwrap();
     let mut spec = PoolSpec::named("p".parse().unwrap());
     (spec.engines, spec.image) = (vec!["e1".parse().unwrap()], "image".into());
@@ -304,7 +304,7 @@ pub(in crate::plan) fn grow(first: u64, engine: u64, count: usize) -> Command {
     })
 }
 
-pub(in crate::plan) fn demand(bench: &StateBench) -> Option<usize> {
+pub(in crate::plan) fn demand(bench: &StateFixture) -> Option<usize> {
     demands(&Arc::new(bench.state.clone()))
         .get(&POOL)
         .map(|one| one.containers)
@@ -366,7 +366,7 @@ fn a_container_of_another_cluster_s_pool_is_not_recorded() {
     bench.apply(grow(1, 1, 1)).unwrap();
     let pool = bench.state.pool(POOL).unwrap().clone();
     for (owner, number, recorded) in [(PoolId(7), 1, 0), (POOL, 2, 0), (POOL, 1, 1)] {
-        let mut one = found("aa", &pool.member_name(number), FoundState::Running);
+        let mut one = found("aa", &pool.member_name(number), ObservedState::Running);
         one.labels = Labels::lenient([(POOL_LABEL.to_owned(), owner.to_string())]).0;
         bench.observe_as_of(bench.revision, 1, one).unwrap();
         assert_eq!(bench.state.containers(None).count(), recorded);

@@ -17,7 +17,7 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, TlsConnector, server::TlsStream};
 
 use super::{
-    message::{Ask, Refusal, Reply, Say, Tell, read, write},
+    message::{ProbeFollowUp, ProbeHello, ProbeReply, Refusal, Reply, read, write},
     *,
 };
 use crate::{
@@ -167,11 +167,11 @@ async fn a_scanner_without_the_token_moves_nothing() {
         let opened = prober.again(runner.place, &runner.key.to_string()).await;
         assert!(matches!(opened, Err(ProbeError::HasToken)), "{opened:?}");
         let mut stream = dialled(runner.place).await;
-        let _: Tell = greet(&mut stream, PROTOCOL).await;
+        let _: ProbeReply = greet(&mut stream, PROTOCOL).await;
         let token = handed.clone();
         write(
             &mut stream,
-            &Say::Invite {
+            &ProbeFollowUp::Invite {
                 managers: managers(),
                 token,
             },
@@ -183,12 +183,12 @@ async fn a_scanner_without_the_token_moves_nothing() {
     }
     // Nor does a proof that is none, whatever follows it.
     let mut stream = dialled(runner.place).await;
-    let _: Tell = greet(&mut stream, PROTOCOL).await;
-    write(&mut stream, &Say::Prove([7; 32])).await.unwrap();
+    let _: ProbeReply = greet(&mut stream, PROTOCOL).await;
+    write(&mut stream, &ProbeFollowUp::Prove([7; 32])).await.unwrap();
     let managers = managers();
     let _ = write(
         &mut stream,
-        &Say::Invite {
+        &ProbeFollowUp::Invite {
             managers,
             token: None,
         },
@@ -205,9 +205,9 @@ async fn dialled(place: SocketAddr) -> tokio_rustls::client::TlsStream<TcpStream
     connector.connect(security::manager_name(), stream).await.unwrap()
 }
 
-async fn greet(stream: &mut tokio_rustls::client::TlsStream<TcpStream>, protocol: Versions) -> Tell {
+async fn greet(stream: &mut tokio_rustls::client::TlsStream<TcpStream>, protocol: Versions) -> ProbeReply {
     let nonce = [5; 32];
-    write(stream, &Ask { protocol, nonce }).await.unwrap();
+    write(stream, &ProbeHello { protocol, nonce }).await.unwrap();
     read(stream).await.unwrap()
 }
 
@@ -225,12 +225,12 @@ async fn a_proof_that_is_passed_on_proves_nothing() {
             let count = count.clone();
             async move {
                 let mut far = dialled(there).await;
-                let ask: Ask = read(&mut near).await.unwrap();
+                let ask: ProbeHello = read(&mut near).await.unwrap();
                 write(&mut far, &ask).await.unwrap();
-                let tell: Tell = read(&mut far).await.unwrap();
+                let tell: ProbeReply = read(&mut far).await.unwrap();
                 write(&mut near, &tell).await.unwrap();
-                let say: Say = read(&mut near).await.unwrap();
-                assert!(matches!(say, Say::Prove(_)));
+                let say: ProbeFollowUp = read(&mut near).await.unwrap();
+                assert!(matches!(say, ProbeFollowUp::Prove(_)));
                 write(&mut far, &say).await.unwrap();
                 let reply: Reply = read(&mut far).await.unwrap();
                 assert!(matches!(reply, Reply::Refused(_)), "{reply:?}");
@@ -251,21 +251,21 @@ async fn a_proof_that_is_passed_on_proves_nothing() {
 async fn a_runner_that_pretends_is_not_proven() {
     for echo in [true, false] {
         let (place, task) = serve("127.0.0.1:0", key(), move |mut stream| async move {
-            let _: Ask = read(&mut stream).await.unwrap();
-            let tell = Tell::Runner {
+            let _: ProbeHello = read(&mut stream).await.unwrap();
+            let tell = ProbeReply::Runner {
                 version: 1,
                 name: "box".parse().unwrap(),
                 token: Some(3),
                 nonce: [1; 32],
             };
             write(&mut stream, &tell).await.unwrap();
-            let Ok(Say::Prove(proof)) = read(&mut stream).await else {
+            let Ok(ProbeFollowUp::Prove(proof)) = read(&mut stream).await else {
                 panic!("no proof");
             };
             let shown = if echo { proof } else { [0; 32] };
             write(&mut stream, &Reply::Proved(shown)).await.unwrap();
             // It is not told where the managers are.
-            assert!(read::<Say>(&mut stream).await.is_err());
+            assert!(read::<ProbeFollowUp>(&mut stream).await.is_err());
         })
         .await;
         let seen = visit(place, Some([7; 32])).await;

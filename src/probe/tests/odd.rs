@@ -8,11 +8,11 @@ async fn another_version_is_told_as_one_on_both_sides() {
     let mut stream = dialled(runner.place).await;
     assert_eq!(
         greet(&mut stream, Versions::only(9)).await,
-        Tell::Versions(PROTOCOL)
+        ProbeReply::Versions(PROTOCOL)
     );
     let (place, task) = serve("127.0.0.1:0", key(), |mut stream| async move {
-        let _: Ask = read(&mut stream).await.unwrap();
-        write(&mut stream, &Tell::Versions(Versions::only(9)))
+        let _: ProbeHello = read(&mut stream).await.unwrap();
+        write(&mut stream, &ProbeReply::Versions(Versions::only(9)))
             .await
             .unwrap();
     })
@@ -27,7 +27,7 @@ async fn another_version_is_told_as_one_on_both_sides() {
     task.abort();
 }
 
-/// The frame of a `Tell::Runner` with this name, as whoever obeys no rule writes it.
+/// The frame of a `ProbeReply::Runner` with this name, as whoever obeys no rule writes it.
 fn named(name: &str) -> Vec<u8> {
     // The number of the variant, and its fields.
     let body = postcard::to_stdvec(&(1_u8, 1_u16, name, None::<u64>, [0_u8; 32])).unwrap();

@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use crate::{
-    model::KeyPrint,
+    model::KeyFingerprint,
     runner::connection::{link::dial, pace::WRITE},
     security::{self, Fingerprint, PeerIdentity, Trust},
 };
@@ -30,11 +30,11 @@ const LOOK_EVERY: Range<Duration> = Duration::from_secs(25)..Duration::from_secs
 const AGAIN: Duration = Duration::from_secs(5);
 
 /// A manager, by its key, and the CA that it has.
-type Shown = (KeyPrint, Fingerprint);
+type Shown = (KeyFingerprint, Fingerprint);
 
 /// The managers that a runner looks at.
 #[derive(Clone)]
-pub(in crate::runner) struct SecondOpinion {
+pub(in crate::runner) struct CaCrossCheck {
     /// Where the one is that it listens to.
     pub own: String,
     /// Where all are that it knew of before that one told it of others.
@@ -45,7 +45,7 @@ pub(in crate::runner) struct SecondOpinion {
     pub trusted: Fingerprint,
 }
 
-impl SecondOpinion {
+impl CaCrossCheck {
     /// Returns once the others have outvoted the manager that this runner listens to.
     pub(super) async fn against(self) {
         loop {
@@ -86,7 +86,7 @@ impl SecondOpinion {
     }
 
     /// The CA of the runner's own manager, and those of all that answer.
-    async fn look_at_all(&self) -> (Option<Fingerprint>, BTreeMap<KeyPrint, Fingerprint>) {
+    async fn look_at_all(&self) -> (Option<Fingerprint>, BTreeMap<KeyFingerprint, Fingerprint>) {
         let looks = join_all(self.all.iter().map(|address| self.look(address))).await;
         let own = self
             .all
@@ -109,7 +109,7 @@ impl SecondOpinion {
 }
 
 /// Whether more managers have another CA than this one. Each has one vote, under however many addresses it is known.
-fn outvoted(ca: Fingerprint, shown: &BTreeMap<KeyPrint, Fingerprint>) -> bool {
+fn outvoted(ca: Fingerprint, shown: &BTreeMap<KeyFingerprint, Fingerprint>) -> bool {
     let mut votes: BTreeMap<[u8; 32], usize> = BTreeMap::new();
     for shown in shown.values() {
         *votes.entry(shown.bytes()).or_default() += 1;
@@ -135,7 +135,10 @@ mod tests {
             (&[1, 1, 2, 2], false),
             (&[1, 1, 2, 2, 2], true),
         ] {
-            let managers = shown.iter().zip(1..).map(|(n, at)| (KeyPrint([at; 32]), ca(*n)));
+            let managers = shown
+                .iter()
+                .zip(1..)
+                .map(|(n, at)| (KeyFingerprint([at; 32]), ca(*n)));
             assert_eq!(outvoted(ca(1), &managers.collect()), expected, "{shown:?}");
         }
     }

@@ -27,7 +27,7 @@ const RENEW: std::ops::Range<f64> = 0.5..0.8;
 /// The file's content. All of it is as secret as the key.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Kept {
+struct IdentityFile {
     container: ContainerId,
     ca: String,
     chain: String,
@@ -58,7 +58,7 @@ impl Identity {
         chain: String,
         key: String,
     ) -> Result<Self, SecurityError> {
-        let kept = Kept {
+        let kept = IdentityFile {
             container,
             ca: ca.to_owned(),
             chain,
@@ -88,7 +88,8 @@ impl Identity {
                 "{reason}; if a newer release wrote it, start the runner with that release; if it is damaged, move it aside to join as a new container"
             ),
         };
-        let kept: Kept = serde_json::from_str(&files::read(&path)?).map_err(|e| unusable(e.to_string()))?;
+        let kept: IdentityFile =
+            serde_json::from_str(&files::read(&path)?).map_err(|e| unusable(e.to_string()))?;
         Self::from_kept(&kept)
             .map(Some)
             .map_err(|e| unusable(e.to_string()))
@@ -103,7 +104,7 @@ impl Identity {
         fs::remove_file(&path).map_err(|source| SecurityError::Write { path, source })
     }
 
-    fn from_kept(kept: &Kept) -> Result<Self, SecurityError> {
+    fn from_kept(kept: &IdentityFile) -> Result<Self, SecurityError> {
         let leaf = Leaf::from_pem(&kept.chain, &kept.key)?;
         let identity = leaf.identity()?;
         if identity.name != kept.container.to_string() {

@@ -3,7 +3,7 @@
 //! A token lets it join at once, as a new container. Without one, or with one that is spent, the managers still know its
 //! key: it is the same container again once an operator has let it in.
 
-use super::{ca_cross_check::SecondOpinion, identity::Identity, token::join_token};
+use super::{ca_cross_check::CaCrossCheck, identity::Identity, token::join_token};
 use crate::{
     config::RunnerConfig,
     model::session::{FromManager, FromRunner},
@@ -62,7 +62,7 @@ impl Runner {
             return Err(SessionError::Unexpected("expected a certificate"));
         };
         let ca = Trust::of_chain(&chain)?;
-        let opinion = SecondOpinion {
+        let opinion = CaCrossCheck {
             own: address.to_owned(),
             all: self.managers.all().to_vec(),
             tls,

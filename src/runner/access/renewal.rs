@@ -6,7 +6,7 @@ use rustls::ClientConfig;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::ca_cross_check::SecondOpinion;
+use super::ca_cross_check::CaCrossCheck;
 use crate::{
     model::ContainerId,
     runner::error::SessionError,
@@ -44,14 +44,14 @@ pub(in crate::runner) struct Renewal {
     at: Instant,
     /// Whether one was asked for.
     asked: bool,
-    opinion: SecondOpinion,
+    opinion: CaCrossCheck,
     against: AbortOnDropHandle<()>,
     /// The last one, until it is known whether its CA is to be trusted.
     issued: Option<(Issued, AbortOnDropHandle<bool>)>,
 }
 
 impl Renewal {
-    pub(in crate::runner) fn new(request: KeyRequest, at: Instant, opinion: SecondOpinion) -> Self {
+    pub(in crate::runner) fn new(request: KeyRequest, at: Instant, opinion: CaCrossCheck) -> Self {
         Self {
             request,
             at,

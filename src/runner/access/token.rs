@@ -46,7 +46,7 @@ pub(in crate::runner) fn forget(config: &mut RunnerConfig) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Hidden;
+    use crate::config::SecretString;
 
     #[test]
     fn a_runner_without_a_token_is_told_why_it_needs_one_and_what_to_do() {
@@ -68,7 +68,7 @@ mod tests {
             fs::write(&file, "qjt_x").unwrap();
             let mut config = RunnerConfig {
                 data_dir: data_dir.clone(),
-                join_token: Some(Hidden::new("qjt_x")),
+                join_token: Some(SecretString::new("qjt_x")),
                 join_token_file: Some(file.clone()),
                 ..RunnerConfig::default()
             };

@@ -19,7 +19,7 @@ use crate::{
         connection::reports::Reports,
         containers::{host_info, incarnation},
         hub::link::HubLink,
-        isolation::{gpus::Gpus, groups::Groups, level::Separation, limits::Cgroups, user_db::UserDb},
+        isolation::{gpus::Gpus, groups::Groups, level::Isolator, limits::Cgroups, user_db::UserDb},
         liveness::lease::Lease,
         process::{
             handle::{Launch, Spawner},
@@ -31,10 +31,10 @@ use crate::{
 };
 
 /// What the container has for agents. It lasts as long as the runner.
-pub(in crate::runner) struct Facilities {
+pub(in crate::runner) struct RunnerServices {
     pub dirs: Dirs,
     pub spawner: Spawner,
-    pub separation: Separation,
+    pub separation: Isolator,
     /// Where agents' own users are registered.
     pub users: Option<UserDb>,
     pub groups: Groups,
@@ -50,7 +50,7 @@ pub(in crate::runner) struct Facilities {
     launches: Mutex<BTreeMap<PlacementId, Arc<Launch>>>,
 }
 
-impl Facilities {
+impl RunnerServices {
     /// Finds out what there is. `lock` is that on the data directory, and `shim` the `quorate` binary. Blocks.
     pub(in crate::runner) fn new(
         config: &RunnerConfig,
@@ -63,7 +63,7 @@ impl Facilities {
         // Only then are the runner's working directory and control group known to be a container's.
         let by_engine = config.adopted.is_some() || std::process::id() == 1;
         let in_container = by_engine || host_info::engine_container(Path::new("/")).is_some();
-        let separation = Separation::find(&config.agents, &dirs.agents);
+        let separation = Isolator::find(&config.agents, &dirs.agents);
         let registers = separation.told.own_users && !config.agents.unnamed_users;
         Ok(Arc::new(Self {
             spawner: Spawner::start(shim)?,
@@ -127,7 +127,7 @@ impl Facilities {
 #[derive(Clone)]
 pub(in crate::runner) struct AgentContext {
     pub container: ContainerId,
-    pub facilities: Arc<Facilities>,
+    pub facilities: Arc<RunnerServices>,
     pub lease: Lease,
     pub reports: Reports,
     /// Ends all graces: the runner itself has to end.

@@ -22,7 +22,7 @@ use nix::unistd::Uid;
 use super::removal;
 use crate::{
     model::{AgentId, PlacementId},
-    runner::process::{output::Archive, shim_link::Ending},
+    runner::process::{output::Archive, shim_link::ShimExit},
     security::files::AGENTS_DIR,
 };
 
@@ -73,7 +73,7 @@ impl Dirs {
         // Keepers may have been killed with the last runner, and no manager may ever say what is to become of these.
         let unkept = placements_in(&dirs.memory)
             .into_iter()
-            .filter(|id| !Ending::has_keeper(&dirs.home(*id)));
+            .filter(|id| !ShimExit::has_keeper(&dirs.home(*id)));
         unkept.for_each(|id| dirs.clear_memory(id));
         Ok(dirs)
     }

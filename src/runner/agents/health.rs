@@ -11,7 +11,7 @@ use tokio::{
 use crate::{
     model::{
         CheckKind, HealthCheck,
-        text::{LAST_WORDS, foreign},
+        text::{LAST_WORDS, sanitize},
     },
     runner::{
         blocking,
@@ -29,7 +29,7 @@ const EAGER: Duration = Duration::from_millis(500);
 
 /// What an agent has told its local API.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::runner) struct Signs {
+pub(in crate::runner) struct AgentReports {
     pub ready: bool,
     pub heartbeats: u64,
     pub checkpoints: u64,
@@ -40,7 +40,7 @@ pub(in crate::runner) struct Signs {
     pub busy_until: Option<Instant>,
 }
 
-impl Signs {
+impl AgentReports {
     fn is_busy(self) -> bool {
         self.busy_until.is_some_and(|until| Instant::now() < until)
     }
@@ -51,7 +51,7 @@ pub(in crate::runner) struct Checker<'a> {
     pub check: &'a HealthCheck,
     pub launch: &'a Launch,
     pub spawner: &'a Spawner,
-    pub signs: watch::Receiver<Signs>,
+    pub signs: watch::Receiver<AgentReports>,
 }
 
 impl Checker<'_> {
@@ -147,11 +147,11 @@ async fn first_words(mut from: impl AsyncRead + Unpin) -> Option<String> {
     let mut words = Vec::new();
     (&mut from).take(200).read_to_end(&mut words).await.ok()?;
     copy(&mut from, &mut sink()).await.ok()?;
-    Some(foreign(String::from_utf8_lossy(&words).trim(), 200)).filter(|words| !words.is_empty())
+    Some(sanitize(String::from_utf8_lossy(&words).trim(), 200)).filter(|words| !words.is_empty())
 }
 
 /// Waits until an agent has shown no progress for so many seconds, and says so; with zero for ever.
-pub(super) async fn stuck(deadline: u32, log: PathBuf, signs: watch::Receiver<Signs>) -> String {
+pub(super) async fn stuck(deadline: u32, log: PathBuf, signs: watch::Receiver<AgentReports>) -> String {
     if deadline == 0 {
         return pending().await;
     }

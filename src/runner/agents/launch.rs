@@ -6,8 +6,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    lifecycle::{Life, Origin, ProcessEnd},
-    placement::{Actor, Order},
+    lifecycle::{Lifecycle, Origin, ProcessEnd},
+    placement::{Actor, DesiredPlacement},
     record::Record,
     setup::Setup,
 };
@@ -19,7 +19,7 @@ use crate::runner::{
         output::{Dropped, last_words},
         program::{ending, exit_code},
         shim::signals::Scope,
-        shim_link::Ending,
+        shim_link::ShimExit,
     },
 };
 
@@ -39,7 +39,7 @@ impl Actor {
     /// Starts a process, and stays with it to its end.
     pub(in crate::runner) async fn start(
         &self,
-        order: &mut Order,
+        order: &mut DesiredPlacement,
         restarts: u32,
         origin: Origin,
     ) -> ProcessEnd {
@@ -59,7 +59,7 @@ impl Actor {
         }
         match self.context.facilities.spawner.spawn(launch, wiring).await {
             Ok(process) => {
-                Life {
+                Lifecycle {
                     actor: self,
                     order,
                     setup,
@@ -77,7 +77,7 @@ impl Actor {
     ///
     /// # Errors
     /// Why not, for a person to act on.
-    pub(super) async fn try_start(&self, order: &Order) -> Result<(), String> {
+    pub(super) async fn try_start(&self, order: &DesiredPlacement) -> Result<(), String> {
         let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
         let tried = blocking(move || Setup::ready(&context, who, &asked, 0).map(drop)).await;
         self.context.facilities.clone().take_back(self.id).await;
@@ -87,7 +87,7 @@ impl Actor {
     /// Stays with a process of an earlier start of the runner to its end.
     pub(in crate::runner) async fn take_up(
         &self,
-        order: &mut Order,
+        order: &mut DesiredPlacement,
         record: Record,
         mut process: Process,
     ) -> ProcessEnd {
@@ -96,7 +96,7 @@ impl Actor {
             Ok((setup, listener)) => {
                 // The file may be missing or old. The process has read what it needs, and one that asks gets the latest.
                 let _ = self.checkpoint.give_to(setup.files.owner).await;
-                Life {
+                Lifecycle {
                     actor: self,
                     order,
                     setup,
@@ -131,19 +131,21 @@ impl Actor {
     pub(super) async fn how_it_ended(&self, keeper: Option<ExitStatus>) -> ProcessEnd {
         let dirs = &self.context.facilities.dirs;
         let (home, log) = (dirs.home(self.id), dirs.log(self.id));
-        blocking(move || match Ending::read(&home).or(keeper.map(Ending::Status)) {
-            Some(Ending::Status(status)) => ProcessEnd::Itself {
-                code: exit_code(status),
-                words: ending(status, last_words(&log).as_deref()),
+        blocking(
+            move || match ShimExit::read(&home).or(keeper.map(ShimExit::Status)) {
+                Some(ShimExit::Status(status)) => ProcessEnd::Itself {
+                    code: exit_code(status),
+                    words: ending(status, last_words(&log).as_deref()),
+                },
+                Some(ShimExit::Failed(words)) => ProcessEnd::not_started(words),
+                Some(ShimExit::Abandoned) => ProcessEnd::Abandoned,
+                None => {
+                    // The whole container may have died, and a message may have been the cause.
+                    Record::forget_receiver(&home);
+                    ProcessEnd::Abandoned
+                }
             },
-            Some(Ending::Failed(words)) => ProcessEnd::not_started(words),
-            Some(Ending::Abandoned) => ProcessEnd::Abandoned,
-            None => {
-                // The whole container may have died, and a message may have been the cause.
-                Record::forget_receiver(&home);
-                ProcessEnd::Abandoned
-            }
-        })
+        )
         .await
     }
 }

@@ -10,9 +10,9 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    health::{Checker, Signs, seconds, stuck},
-    local_api::{AgentApi, Wanted},
-    placement::{Actor, Order, Want},
+    health::{AgentReports, Checker, seconds, stuck},
+    local_api::{AgentApi, CheckpointReason},
+    placement::{Actor, DesiredPlacement, TargetState},
     record::Record,
     setup::Setup,
 };
@@ -22,7 +22,7 @@ use crate::{
     runner::{
         blocking,
         hub::AgentHub,
-        liveness::boot_instant::Moment,
+        liveness::boot_instant::BootInstant,
         process::{
             handle::Process,
             program::exit_code,
@@ -30,7 +30,7 @@ use crate::{
                 control::{Request, StopPolicy},
                 signals::Scope,
             },
-            shim_link::Ending,
+            shim_link::ShimExit,
         },
         streams::proxy::Endpoint,
     },
@@ -73,29 +73,29 @@ impl Origin {
 }
 
 /// What a process is told by its local API.
-struct Cues {
+struct AgentNotices {
     /// Zero while it stands by.
     epoch: watch::Sender<Revision>,
-    wanted: watch::Sender<Option<Wanted>>,
+    wanted: watch::Sender<Option<CheckpointReason>>,
 }
 
-pub(in crate::runner) struct Life<'a> {
+pub(in crate::runner) struct Lifecycle<'a> {
     pub actor: &'a Actor,
     /// The order that it began under, or that of the cutover if it has stood by.
-    pub order: &'a mut Order,
+    pub order: &'a mut DesiredPlacement,
     pub setup: Setup,
     pub process: Process,
     pub origin: Origin,
 }
 
-impl Life<'_> {
+impl Lifecycle<'_> {
     pub(in crate::runner) async fn run(mut self, listener: Listener) -> ProcessEnd {
         let (actor, facilities) = (self.actor, &self.actor.context.facilities);
-        let (signs, seen) = watch::channel(Signs {
+        let (signs, seen) = watch::channel(AgentReports {
             ready: self.setup.record.healthy,
-            ..Signs::default()
+            ..AgentReports::default()
         });
-        let cues = Cues {
+        let cues = AgentNotices {
             epoch: watch::Sender::new(self.setup.record.epoch),
             wanted: watch::Sender::default(),
         };
@@ -140,7 +140,7 @@ impl Life<'_> {
         end
     }
 
-    async fn watch(&mut self, mut signs: watch::Receiver<Signs>, cues: &Cues) -> ProcessEnd {
+    async fn watch(&mut self, mut signs: watch::Receiver<AgentReports>, cues: &AgentNotices) -> ProcessEnd {
         let (healthy, mut passed) = watch::channel(self.setup.record.healthy);
         let mut unwell = pin!(self.unwell(signs.clone(), healthy));
         let mut fenced = pin!(self.fenced());
@@ -151,9 +151,9 @@ impl Life<'_> {
             if latest.promotes(self.order) {
                 self.order.clone_from(&latest);
             }
-            let runs = matches!(latest.want, Want::Run | Want::StandBy);
+            let runs = matches!(latest.want, TargetState::Run | TargetState::StandBy);
             if !runs || !latest.continues(self.order) || orders.has_changed().is_err() {
-                cues.wanted.send_replace(Some(Wanted::Last));
+                cues.wanted.send_replace(Some(CheckpointReason::Last));
                 return match self.stop("stopping as requested", fenced).await {
                     Some(end @ ProcessEnd::Itself { code, .. }) if !latest.spec.restarts_after(code == 0) => {
                         end
@@ -181,7 +181,7 @@ impl Life<'_> {
                     self.save().await;
                 }
                 Ok(()) = signs.changed(), if !acts && !waits => {}
-                () = &mut provided, if !acts && latest.want == Want::Run => {
+                () = &mut provided, if !acts && latest.want == TargetState::Run => {
                     self.setup.record.epoch = latest.epoch;
                     self.save().await;
                     cues.epoch.send_replace(latest.epoch);
@@ -189,7 +189,7 @@ impl Life<'_> {
                 }
                 () = sleep_until(asked + seconds(policy.every_seconds)), if acts && policy.every_seconds > 0 => {
                     asked = Instant::now();
-                    cues.wanted.send_replace(Some(Wanted::Periodic));
+                    cues.wanted.send_replace(Some(CheckpointReason::Periodic));
                     // One that is still starting may have no handler yet.
                     let signal = policy.signal.filter(|_| self.setup.record.healthy);
                     signal.into_iter().for_each(|signal| self.notify(signal));
@@ -236,7 +236,7 @@ impl Life<'_> {
     /// Waits until the process fails its check, is stuck or has run for too long; gives its exit code and the reason.
     fn unwell(
         &self,
-        signs: watch::Receiver<Signs>,
+        signs: watch::Receiver<AgentReports>,
         healthy: watch::Sender<bool>,
     ) -> impl Future<Output = (u8, String)> + use<> {
         let (spec, launch) = (self.order.spec.clone(), self.setup.launch.clone());
@@ -246,7 +246,7 @@ impl Life<'_> {
             facilities.dirs.log(self.actor.id),
             signs.clone(),
         );
-        let ends = Moment(self.setup.record.started) + seconds(spec.timeout_seconds);
+        let ends = BootInstant(self.setup.record.started) + seconds(spec.timeout_seconds);
         async move {
             let checked = async {
                 let Some(check) = &spec.health else {
@@ -272,7 +272,7 @@ impl Life<'_> {
     }
 
     /// Replaces the files of inputs that have changed. Those whose change is a restart stay as the process found them.
-    async fn refresh(&mut self, latest: &Order) {
+    async fn refresh(&mut self, latest: &DesiredPlacement) {
         let (before, mut signal) = (self.setup.record.inputs.clone(), false);
         let live = latest
             .spec
@@ -371,9 +371,9 @@ impl Life<'_> {
             let _ = self.process.kill().await;
         }
         let home = self.actor.context.facilities.dirs.home(self.actor.id);
-        match blocking(move || Ending::read(&home)).await {
+        match blocking(move || ShimExit::read(&home)).await {
             // After a plain signal the status may be the program's answer to it.
-            Some(Ending::Status(_)) if requested => Some(self.ended(None).await),
+            Some(ShimExit::Status(_)) if requested => Some(self.ended(None).await),
             _ => None,
         }
     }
@@ -398,8 +398,8 @@ impl Life<'_> {
     fn report_running(&self, acts: bool, waits: bool) {
         if !acts {
             let (state, words) = match self.order.want {
-                Want::StandBy if waits => (AgentState::Running, "on standby"),
-                Want::StandBy => (
+                TargetState::StandBy if waits => (AgentState::Running, "on standby"),
+                TargetState::StandBy => (
                     AgentState::Starting,
                     "running, but has not called `GET /v1/active` yet",
                 ),

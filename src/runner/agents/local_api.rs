@@ -23,8 +23,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    health::{Signs, seconds},
-    placement::Order,
+    health::{AgentReports, seconds},
+    placement::DesiredPlacement,
     record::Record,
 };
 use crate::{
@@ -41,7 +41,7 @@ use crate::{
         hub::{self, AgentHub},
         isolation::account::Account,
         liveness::lease::Lease,
-        process::program::Who,
+        process::program::AgentIdentity,
         streams::proxy::{self, Endpoint},
     },
 };
@@ -95,7 +95,7 @@ pub(in crate::runner) fn listen(
 
 /// Why a checkpoint is asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runner) enum Wanted {
+pub(in crate::runner) enum CheckpointReason {
     /// It is time for the next one.
     Periodic,
     /// The process is being stopped.
@@ -104,19 +104,19 @@ pub(in crate::runner) enum Wanted {
 
 /// What answers one process.
 pub(in crate::runner) struct AgentApi {
-    pub who: Who,
+    pub who: AgentIdentity,
     /// The epoch that it acts under; zero while it stands by.
     pub epoch: watch::Receiver<Revision>,
     pub token: String,
-    pub orders: watch::Receiver<Order>,
-    pub signs: watch::Sender<Signs>,
+    pub orders: watch::Receiver<DesiredPlacement>,
+    pub signs: watch::Sender<AgentReports>,
     /// Of an exclusive agent.
     pub lease: Option<Lease>,
     pub checkpoint: Arc<CheckpointFile>,
     pub hub: Arc<AgentHub>,
     pub endpoint: Arc<Endpoint>,
     /// Set until it begins to save the next one.
-    pub wanted: watch::Sender<Option<Wanted>>,
+    pub wanted: watch::Sender<Option<CheckpointReason>>,
 }
 
 impl Serve for AgentApi {
@@ -239,12 +239,12 @@ impl AgentApi {
         if timeout(WATCH, wanted.wait_for(Option::is_some)).await.is_err() {
             return StatusCode::NOT_MODIFIED.into_response();
         }
-        Json(json!({"last": self.settle(Wanted::Last)})).into_response()
+        Json(json!({"last": self.settle(CheckpointReason::Last)})).into_response()
     }
 
     /// Takes a request back, and says whether there was that one. A periodic one is met by a write. The last one is met by being
     /// told: a write that was under way before has not got the last state.
-    fn settle(&self, request: Wanted) -> bool {
+    fn settle(&self, request: CheckpointReason) -> bool {
         self.wanted
             .send_if_modified(|wanted| wanted.take_if(|wanted| *wanted == request).is_some())
     }
@@ -276,7 +276,7 @@ impl AgentApi {
         if let Some(announced) = announced.filter(|bytes| *bytes > 0) {
             Blob::check_size(announced).map_err(|why| Problem::new(Code::TooLarge, why))?;
         }
-        self.settle(Wanted::Periodic);
+        self.settle(CheckpointReason::Periodic);
         let saved = self
             .checkpoint
             .save(epoch, &condition, body.into_data_stream())
@@ -309,7 +309,7 @@ impl AgentApi {
     async fn input(&self, key: InputKey, request: &Request<()>) -> Result<Response, Problem> {
         let after: Option<Revision> = Params::of(request.uri(), &["after"])?.parse("after", "a version")?;
         let mut orders = self.orders.clone();
-        let is_news = |order: &Order| {
+        let is_news = |order: &DesiredPlacement| {
             order
                 .inputs
                 .get(&key)

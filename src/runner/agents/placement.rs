@@ -30,7 +30,7 @@ use super::{
     context::AgentContext,
     inputs::Inputs,
     lifecycle::{Origin, ProcessEnd},
-    record::Earlier,
+    record::PreviousProcess,
 };
 use crate::{
     backoff::Backoff,
@@ -40,7 +40,7 @@ use crate::{
     },
     runner::{
         checkpoints::checkpoint::{self, CheckpointFile},
-        process::{program::Who, shim_link::Ending},
+        process::{program::AgentIdentity, shim_link::ShimExit},
     },
 };
 
@@ -60,7 +60,7 @@ const LOOK: Duration = Duration::from_millis(100);
 
 /// What shall be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runner) enum Want {
+pub(in crate::runner) enum TargetState {
     /// The process runs.
     Run,
     /// It runs, and waits for the cutover.
@@ -75,17 +75,17 @@ pub(in crate::runner) enum Want {
 
 /// The latest order for a placement.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::runner) struct Order {
+pub(in crate::runner) struct DesiredPlacement {
     pub epoch: Revision,
     pub generation: Generation,
-    pub want: Want,
+    pub want: TargetState,
     pub spec: Arc<AgentSpec>,
     pub inputs: Inputs,
     /// The latest checkpoint that managers have told of.
     pub checkpoint: Option<Checkpoint>,
 }
 
-impl Order {
+impl DesiredPlacement {
     /// Whether what was done for an earlier order is right for this one, too.
     pub(super) fn continues(&self, earlier: &Self) -> bool {
         (self.epoch, self.want) == (earlier.epoch, earlier.want)
@@ -94,7 +94,8 @@ impl Order {
 
     /// Whether this is the cutover for a process that stands by under an earlier order.
     pub(super) fn promotes(&self, earlier: &Self) -> bool {
-        (earlier.want, self.want) == (Want::StandBy, Want::Run) && self.spec.runs_as(&earlier.spec)
+        (earlier.want, self.want) == (TargetState::StandBy, TargetState::Run)
+            && self.spec.runs_as(&earlier.spec)
     }
 
     pub(super) fn is_exclusive(&self) -> bool {
@@ -106,7 +107,7 @@ impl Order {
 pub(in crate::runner) struct Actor {
     pub id: PlacementId,
     pub replica: ReplicaId,
-    pub orders: watch::Receiver<Order>,
+    pub orders: watch::Receiver<DesiredPlacement>,
     pub context: AgentContext,
     pub checkpoint: Arc<CheckpointFile>,
 }
@@ -114,7 +115,11 @@ pub(in crate::runner) struct Actor {
 impl Actor {
     /// Carries out orders until nobody can give one any more; then nothing runs and the placement is forgotten. `before`
     /// are earlier tasks of the same replica, which may still be stopping its process.
-    pub(in crate::runner) async fn run(self, before: Vec<JoinHandle<()>>, mut earlier: Option<Earlier>) {
+    pub(in crate::runner) async fn run(
+        self,
+        before: Vec<JoinHandle<()>>,
+        mut earlier: Option<PreviousProcess>,
+    ) {
         for before in before {
             // Its process was killed if it failed.
             let _ = before.await;
@@ -124,23 +129,27 @@ impl Actor {
             let past = self.see_out(&mut order, earlier.take()).await;
             let finished = matches!(past, Some((ProcessEnd::Itself { code, .. }, _)) if !order.spec.restarts_after(code == 0));
             match order.want {
-                Want::Run | Want::StandBy => self.keep_running(&mut order, past).await,
-                Want::Prepare => self.prepare(&order).await,
+                TargetState::Run | TargetState::StandBy => self.keep_running(&mut order, past).await,
+                TargetState::Prepare => self.prepare(&order).await,
                 // This only reports how it ended.
-                Want::Stop if finished => self.keep_running(&mut order, past).await,
-                Want::Stop => self.report_stopped(&order),
-                Want::Leave => break,
+                TargetState::Stop if finished => self.keep_running(&mut order, past).await,
+                TargetState::Stop => self.report_stopped(&order),
+                TargetState::Leave => break,
             }
             self.dismissed(&order).await;
         }
-        if self.orders.borrow().want == Want::Leave {
+        if self.orders.borrow().want == TargetState::Leave {
             self.context.facilities.clone().vacate(self.id).await;
         }
         self.context.reports.forget(self.id);
     }
 
     /// Stays with what an earlier start of the runner has left until it has ended; gives how, and its restarts.
-    async fn see_out(&self, order: &mut Order, earlier: Option<Earlier>) -> Option<(ProcessEnd, u32)> {
+    async fn see_out(
+        &self,
+        order: &mut DesiredPlacement,
+        earlier: Option<PreviousProcess>,
+    ) -> Option<(ProcessEnd, u32)> {
         let earlier = earlier?;
         let restarts = earlier.record.restarts;
         // The cutover may have come while no runner was here.
@@ -150,12 +159,12 @@ impl Actor {
                 earlier.kill().await;
                 None
             }
-            Earlier {
+            PreviousProcess {
                 record,
                 process: Some(process),
             } => Some(self.take_up(order, record, process).await),
-            Earlier { process: None, .. } => {
-                while Ending::is_awaited(self.context.facilities.dirs.home(self.id)).await {
+            PreviousProcess { process: None, .. } => {
+                while ShimExit::is_awaited(self.context.facilities.dirs.home(self.id)).await {
                     let words = "waiting for an unreachable process of the previous runner to exit";
                     self.report(order, AgentState::Starting, words.into(), restarts);
                     sleep(LOOK).await;
@@ -168,11 +177,11 @@ impl Actor {
     }
 
     /// What it last did under this epoch stands: an operator wants to know how it ended.
-    fn report_stopped(&self, order: &Order) {
+    fn report_stopped(&self, order: &DesiredPlacement) {
         let latest = self.context.reports.latest();
         let ended = latest
             .get(&self.id)
-            .is_some_and(|known| known.epoch == order.epoch && known.state.is_over());
+            .is_some_and(|known| known.epoch == order.epoch && known.state.is_terminal());
         if !ended {
             self.report(order, AgentState::Stopped, "stopped as requested".into(), 0);
         }
@@ -180,7 +189,7 @@ impl Actor {
 
     /// Starts the process again and again as its policy says. Returns when there is another order and
     /// nothing runs, or when the process ended for good.
-    async fn keep_running(&self, order: &mut Order, past: Option<(ProcessEnd, u32)>) {
+    async fn keep_running(&self, order: &mut DesiredPlacement, past: Option<(ProcessEnd, u32)>) {
         let (mut past, restarts) = past.unzip();
         let (mut restarts, mut backoff, mut crashes) = (restarts.unwrap_or(0), PAUSES, Vec::new());
         let mut origin = Origin::Started;
@@ -234,7 +243,7 @@ impl Actor {
     }
 
     /// Gets all ready that the process will need, and says whether it could be started.
-    async fn prepare(&self, order: &Order) {
+    async fn prepare(&self, order: &DesiredPlacement) {
         let Some(latest) = self.provided(order, 0).await else {
             return;
         };
@@ -245,7 +254,7 @@ impl Actor {
     }
 
     /// Waits until the agent has all it needs and may act, and then for the end of its process.
-    async fn one_life(&self, order: &mut Order, restarts: u32, origin: Origin) -> ProcessEnd {
+    async fn one_life(&self, order: &mut DesiredPlacement, restarts: u32, origin: Origin) -> ProcessEnd {
         let Some(latest) = self.provided(order, restarts).await else {
             return ProcessEnd::Ordered;
         };
@@ -256,7 +265,7 @@ impl Actor {
     }
 
     /// Waits for the checkpoint, the inputs and the lease; gives the latest order then, unless that is about another process.
-    async fn provided(&self, order: &Order, restarts: u32) -> Option<Order> {
+    async fn provided(&self, order: &DesiredPlacement, restarts: u32) -> Option<DesiredPlacement> {
         tokio::select! {
             () = self.checkpoint_provided(restarts) => {}
             () = self.dismissed(order) => return None,
@@ -296,12 +305,12 @@ impl Actor {
             let order = self.orders.borrow().clone();
             let words = format!("waiting for its checkpoint: {why}");
             self.report(&order, AgentState::Starting, words, restarts);
-            sleep(pauses.whole()).await;
+            sleep(pauses.next_max_delay()).await;
         }
     }
 
     /// Waits for an order under which a process of this one must not run. That nobody can give orders any more is one.
-    async fn dismissed(&self, order: &Order) {
+    async fn dismissed(&self, order: &DesiredPlacement) {
         // An error says that the sender is gone.
         let _ = self
             .orders
@@ -311,7 +320,7 @@ impl Actor {
     }
 
     /// The latest order about the process of this one: its policies may have changed while it ran.
-    pub(in crate::runner) fn latest(&self, order: &Order) -> Order {
+    pub(in crate::runner) fn latest(&self, order: &DesiredPlacement) -> DesiredPlacement {
         let latest = self.orders.borrow();
         if latest.epoch == order.epoch {
             latest.clone()
@@ -320,8 +329,8 @@ impl Actor {
         }
     }
 
-    pub(in crate::runner) fn who(&self, order: &Order) -> Who {
-        Who {
+    pub(in crate::runner) fn who(&self, order: &DesiredPlacement) -> AgentIdentity {
+        AgentIdentity {
             container: self.context.container,
             placement: self.id,
             replica: self.replica,
@@ -329,13 +338,25 @@ impl Actor {
         }
     }
 
-    pub(in crate::runner) fn report(&self, order: &Order, state: AgentState, reason: String, restarts: u32) {
+    pub(in crate::runner) fn report(
+        &self,
+        order: &DesiredPlacement,
+        state: AgentState,
+        reason: String,
+        restarts: u32,
+    ) {
         self.context
             .reports
             .put(self.observed(order, state, reason, restarts));
     }
 
-    fn observed(&self, order: &Order, state: AgentState, reason: String, restarts: u32) -> PlacementReport {
+    fn observed(
+        &self,
+        order: &DesiredPlacement,
+        state: AgentState,
+        reason: String,
+        restarts: u32,
+    ) -> PlacementReport {
         PlacementReport {
             placement: self.id,
             replica: self.replica,

@@ -77,13 +77,13 @@ impl Record {
 }
 
 /// A process of an earlier start of this runner.
-pub(in crate::runner) struct Earlier {
+pub(in crate::runner) struct PreviousProcess {
     pub record: Record,
     /// If it still runs.
     pub process: Option<Process>,
 }
 
-impl Earlier {
+impl PreviousProcess {
     /// Looks for that of a placement.
     pub(in crate::runner) async fn find(dirs: &Dirs, id: PlacementId) -> Option<Self> {
         let text = tokio::fs::read(dirs.home(id).join(FILE)).await.ok()?;

@@ -5,7 +5,8 @@
 use std::{io, sync::Arc};
 
 use super::{
-    context::AgentContext, dirs::passable, inputs::InputFiles, local_api, placement::Order, record::Record,
+    context::AgentContext, dirs::passable, inputs::InputFiles, local_api, placement::DesiredPlacement,
+    record::Record,
 };
 use crate::{
     http::Listener,
@@ -13,11 +14,11 @@ use crate::{
     runner::{
         checkpoints::checkpoint,
         isolation::{account::Account, gpus},
-        liveness::boot_instant::Moment,
+        liveness::boot_instant::BootInstant,
         process::{
             handle::{Launch, Wiring},
             output::Dropped,
-            program::Who,
+            program::AgentIdentity,
             shim_link::NewTether,
         },
         streams::proxy,
@@ -41,8 +42,8 @@ impl Setup {
     /// Why it can't be started, for a person to act on.
     pub(in crate::runner) fn fresh(
         context: &AgentContext,
-        who: Who,
-        order: &Order,
+        who: AgentIdentity,
+        order: &DesiredPlacement,
         restarts: u32,
     ) -> Result<(Self, Listener, Launch, Wiring), String> {
         let (id, dirs) = (who.placement, &context.facilities.dirs);
@@ -59,8 +60,8 @@ impl Setup {
     /// Why it can't be started, for a person to act on.
     pub(in crate::runner) fn ready(
         context: &AgentContext,
-        who: Who,
-        order: &Order,
+        who: AgentIdentity,
+        order: &DesiredPlacement,
         restarts: u32,
     ) -> Result<(Self, Listener, Launch), String> {
         let (id, spec) = (who.placement, &order.spec);
@@ -70,7 +71,7 @@ impl Setup {
             replica: who.replica,
             epoch: who.epoch,
             restarts,
-            started: Moment::now().0,
+            started: BootInstant::now().0,
             own_user: None,
             gpus: gpus.ok_or("not enough GPUs are free in the container")?,
             token: format!("{:032x}", rand::random::<u128>()),
@@ -96,8 +97,8 @@ impl Setup {
     /// What can't be had, for a person to act on.
     pub(in crate::runner) fn of(
         context: &AgentContext,
-        who: Who,
-        order: &Order,
+        who: AgentIdentity,
+        order: &DesiredPlacement,
         mut record: Record,
     ) -> Result<(Self, Listener), String> {
         let (id, spec, facilities) = (who.placement, &order.spec, &context.facilities);

@@ -12,8 +12,8 @@ use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
 use super::{
     context::AgentContext,
-    placement::{Actor, Order, Want},
-    record::{Earlier, Record},
+    placement::{Actor, DesiredPlacement, TargetState},
+    record::{PreviousProcess, Record},
 };
 use crate::{
     model::{ContainerId, Handover, PlacementId, PlacementRole, ReplicaId, Revision},
@@ -31,7 +31,7 @@ pub(in crate::runner) struct Supervisor {
     /// waits for them.
     ending: Vec<Departure>,
     /// Placements of which an earlier start has left a directory, until the first list.
-    left: BTreeMap<PlacementId, Option<Earlier>>,
+    left: BTreeMap<PlacementId, Option<PreviousProcess>>,
     /// The newest list that was taken.
     revision: Revision,
 }
@@ -39,7 +39,7 @@ pub(in crate::runner) struct Supervisor {
 #[derive(Debug)]
 struct PlacementTask {
     replica: ReplicaId,
-    orders: watch::Sender<Order>,
+    orders: watch::Sender<DesiredPlacement>,
     task: JoinHandle<()>,
 }
 
@@ -55,14 +55,18 @@ impl Supervisor {
     pub(in crate::runner) async fn new(context: AgentContext) -> Self {
         let facilities = context.facilities.clone();
         let ids = blocking(move || facilities.dirs.placements()).await;
-        let found = join_all(ids.iter().map(|id| Earlier::find(&context.facilities.dirs, *id))).await;
+        let found = join_all(
+            ids.iter()
+                .map(|id| PreviousProcess::find(&context.facilities.dirs, *id)),
+        )
+        .await;
         let mut left: BTreeMap<_, _> = ids.into_iter().zip(found).collect();
         for (id, earlier) in &mut left {
             // This runner was another container then. Its new lease must not cover that one's agents.
             if let Some(foreign) = earlier.take_if(|earlier| earlier.record.container != context.container) {
                 foreign.kill().await;
             }
-            if let Some(Earlier {
+            if let Some(PreviousProcess {
                 record,
                 process: Some(_),
             }) = earlier
@@ -118,14 +122,14 @@ impl Supervisor {
             let replica = earlier.as_ref().map(|earlier| earlier.record.replica);
             let vacated = self.context.facilities.clone().vacate(id);
             let task = spawn_boxed(async {
-                join_all(earlier.map(Earlier::kill)).await;
+                join_all(earlier.map(PreviousProcess::kill)).await;
                 vacated.await;
             });
             self.ending.push(Departure { replica, task });
         }
         for (id, held) in &self.placements {
             if !listed.contains(id) {
-                held.orders.send_modify(|order| order.want = Want::Leave);
+                held.orders.send_modify(|order| order.want = TargetState::Leave);
             }
         }
         self.let_go(|id| !listed.contains(id));
@@ -137,12 +141,12 @@ impl Supervisor {
 
     fn order(&mut self, (assignment, spec, inputs, checkpoint): Listed) {
         let want = match (assignment.role, spec.handover) {
-            _ if !assignment.run => Want::Stop,
-            (PlacementRole::Incoming, Handover::Cold) => Want::Prepare,
-            (PlacementRole::Incoming, Handover::Standby) => Want::StandBy,
-            (PlacementRole::Active | PlacementRole::Outgoing, _) => Want::Run,
+            _ if !assignment.run => TargetState::Stop,
+            (PlacementRole::Incoming, Handover::Cold) => TargetState::Prepare,
+            (PlacementRole::Incoming, Handover::Standby) => TargetState::StandBy,
+            (PlacementRole::Active | PlacementRole::Outgoing, _) => TargetState::Run,
         };
-        let order = Order {
+        let order = DesiredPlacement {
             epoch: assignment.epoch,
             generation: assignment.generation,
             want,

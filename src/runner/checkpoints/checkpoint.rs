@@ -26,11 +26,11 @@ use crate::{
     backoff::Backoff,
     http::{Code, Problem},
     model::{
-        Blob, CallAnswer, Checkpoint, Condition, MAX_BLOB_BYTES, PlacementId, Revision, RunnerCall,
+        Blob, CallResponse, Checkpoint, MAX_BLOB_BYTES, PlacementId, Precondition, Revision, RunnerCall,
         digest::{self, Digest},
     },
     runner::{
-        agents::{context::Facilities, placement::Order},
+        agents::{context::RunnerServices, placement::DesiredPlacement},
         blocking,
         isolation::account::Account,
     },
@@ -69,8 +69,8 @@ struct Known {
 /// See the module.
 pub(in crate::runner) struct CheckpointFile {
     placement: PlacementId,
-    facilities: Arc<Facilities>,
-    orders: watch::Receiver<Order>,
+    facilities: Arc<RunnerServices>,
+    orders: watch::Receiver<DesiredPlacement>,
     known: Mutex<Known>,
     /// One transfer at a time. It holds the blob of which a part was fetched.
     turn: Turn<Option<Blob>>,
@@ -79,8 +79,8 @@ pub(in crate::runner) struct CheckpointFile {
 impl CheckpointFile {
     pub(in crate::runner) fn new(
         placement: PlacementId,
-        facilities: Arc<Facilities>,
-        orders: watch::Receiver<Order>,
+        facilities: Arc<RunnerServices>,
+        orders: watch::Receiver<DesiredPlacement>,
     ) -> Self {
         Self {
             placement,
@@ -147,8 +147,8 @@ impl CheckpointFile {
             if !self.holds(FILE, latest.blob).await {
                 match self.fetch(latest, &mut fetched).await {
                     // The one that was asked for is not kept any more.
-                    Err(CallAnswer::Latest(other)) if other != Some(latest) => self.known().latest = other,
-                    Err(CallAnswer::Failed(why) | CallAnswer::Fenced(why)) => return Err(why),
+                    Err(CallResponse::Latest(other)) if other != Some(latest) => self.known().latest = other,
+                    Err(CallResponse::Failed(why) | CallResponse::Fenced(why)) => return Err(why),
                     Err(_) => return Err("unexpected response from the manager".into()),
                     Ok(()) => {}
                 }
@@ -177,13 +177,13 @@ impl CheckpointFile {
         }
     }
 
-    async fn fetch(&self, checkpoint: Checkpoint, fetched: &mut Option<Blob>) -> Result<(), CallAnswer> {
-        let failed = |error: io::Error| CallAnswer::Failed(error.to_string());
+    async fn fetch(&self, checkpoint: Checkpoint, fetched: &mut Option<Blob>) -> Result<(), CallResponse> {
+        let failed = |error: io::Error| CallResponse::Failed(error.to_string());
         if *fetched != Some(checkpoint.blob) {
             let home = self.facilities.dirs.home(self.placement);
             let made = blocking(move || fs::DirBuilder::new().recursive(true).mode(0o700).create(home));
             made.await.map_err(failed)?;
-            self.clear(FETCHED).await.map_err(CallAnswer::Failed)?;
+            self.clear(FETCHED).await.map_err(CallResponse::Failed)?;
             *fetched = Some(checkpoint.blob);
         }
         transfer::fetch(
@@ -195,7 +195,9 @@ impl CheckpointFile {
         .await?;
         *fetched = None;
         if !self.holds(FETCHED, checkpoint.blob).await {
-            return Err(CallAnswer::Failed("the downloaded checkpoint is corrupt".into()));
+            return Err(CallResponse::Failed(
+                "the downloaded checkpoint is corrupt".into(),
+            ));
         }
         self.put_in_place(FETCHED).await.map_err(failed)
     }
@@ -208,7 +210,7 @@ impl CheckpointFile {
     pub(in crate::runner) async fn save<E>(
         &self,
         epoch: Revision,
-        condition: &Condition,
+        condition: &Precondition,
         body: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<Checkpoint, Problem> {
         let _turn = self.turn.lock().await;
@@ -239,22 +241,22 @@ impl CheckpointFile {
             let (answer, may_be_saved) = transfer::send(&self.facilities.uplink, &call, &path).await;
             in_doubt |= may_be_saved;
             let why = match answer {
-                CallAnswer::Saved(saved) => {
+                CallResponse::Saved(saved) => {
                     self.known().latest = Some(saved);
                     break saved;
                 }
-                CallAnswer::Fenced(why) | CallAnswer::Quota(why) if in_doubt => {
+                CallResponse::Fenced(why) | CallResponse::Quota(why) if in_doubt => {
                     return Err(outcome_unknown(&why));
                 }
-                CallAnswer::Fenced(why) => return Err(Problem::new(Code::Fenced, why)),
-                CallAnswer::Quota(why) => return Err(Problem::new(Code::QuotaExceeded, why)),
+                CallResponse::Fenced(why) => return Err(Problem::new(Code::Fenced, why)),
+                CallResponse::Quota(why) => return Err(Problem::new(Code::QuotaExceeded, why)),
                 // An earlier write has taken effect, of which no answer came.
-                CallAnswer::Latest(latest) => {
+                CallResponse::Latest(latest) => {
                     self.known().latest = latest;
                     "the latest checkpoint has changed".into()
                 }
-                CallAnswer::Failed(why) => why,
-                CallAnswer::Bytes { .. } => "unexpected response from the manager".into(),
+                CallResponse::Failed(why) => why,
+                CallResponse::Bytes { .. } => "unexpected response from the manager".into(),
             };
             if began.elapsed() >= SAVED_WITHIN {
                 return Err(outcome_unknown(&format!("{why}; send it again")));

@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use crate::{
-    model::{CallAnswer, Checkpoint, MAX_CALL_ANSWER_BYTES, PlacementId, RunnerCall, with_causes},
+    model::{CallResponse, Checkpoint, MAX_CALL_ANSWER_BYTES, PlacementId, RunnerCall, error_chain},
     runner::streams::uplink::Uplink,
     wire::{self, streams::Stream},
 };
@@ -24,20 +24,20 @@ const MOVED: Duration = Duration::from_secs(15);
 /// For an answer. Before it the manager may have to copy the largest blob to another one, over a slow way.
 const ANSWER: Duration = Duration::from_secs(150);
 
-fn failed(error: impl std::error::Error + 'static) -> CallAnswer {
-    CallAnswer::Failed(with_causes(&error))
+fn failed(error: impl std::error::Error + 'static) -> CallResponse {
+    CallResponse::Failed(error_chain(&error))
 }
 
-async fn hear(stream: &mut Stream) -> Result<CallAnswer, CallAnswer> {
+async fn hear(stream: &mut Stream) -> Result<CallResponse, CallResponse> {
     let answer = timeout(ANSWER, wire::read_frame(stream, MAX_CALL_ANSWER_BYTES)).await;
     let answer = answer.map_err(failed)?.map_err(failed)?;
-    answer.ok_or_else(|| CallAnswer::Failed("the manager did not respond".into()))
+    answer.ok_or_else(|| CallResponse::Failed("the manager did not respond".into()))
 }
 
 /// The offset of the bytes that are to follow; any other answer is the last one.
-async fn hear_offset(stream: &mut Stream) -> Result<u64, CallAnswer> {
+async fn hear_offset(stream: &mut Stream) -> Result<u64, CallResponse> {
     match hear(stream).await? {
-        CallAnswer::Bytes { offset } => Ok(offset),
+        CallResponse::Bytes { offset } => Ok(offset),
         last => Err(last),
     }
 }
@@ -52,10 +52,10 @@ async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin)
 
 /// Makes a call that saves the file at `path`, and gives its last answer, and whether it failed in a way that may have saved
 /// the file all the same.
-pub(in crate::runner) async fn send(uplink: &Uplink, call: &RunnerCall, path: &Path) -> (CallAnswer, bool) {
+pub(in crate::runner) async fn send(uplink: &Uplink, call: &RunnerCall, path: &Path) -> (CallResponse, bool) {
     let mut admitted = false;
     let sent = async {
-        let (mut stream, _place) = uplink.call(call).await.map_err(CallAnswer::Failed)?;
+        let (mut stream, _place) = uplink.call(call).await.map_err(CallResponse::Failed)?;
         let mut file = File::open(path).await.map_err(failed)?;
         let offset = hear_offset(&mut stream).await?;
         admitted = true;
@@ -64,7 +64,7 @@ pub(in crate::runner) async fn send(uplink: &Uplink, call: &RunnerCall, path: &P
         hear(&mut stream).await
     };
     let answer = sent.await.unwrap_or_else(|last| last);
-    let in_doubt = admitted && matches!(answer, CallAnswer::Failed(_));
+    let in_doubt = admitted && matches!(answer, CallResponse::Failed(_));
     (answer, in_doubt)
 }
 
@@ -77,7 +77,7 @@ pub(in crate::runner) async fn fetch(
     placement: PlacementId,
     checkpoint: Checkpoint,
     path: &Path,
-) -> Result<(), CallAnswer> {
+) -> Result<(), CallResponse> {
     let opened = File::options()
         .create(true)
         .append(true)
@@ -92,11 +92,11 @@ pub(in crate::runner) async fn fetch(
         version,
         offset,
     };
-    let (mut stream, _place) = uplink.call(&call).await.map_err(CallAnswer::Failed)?;
+    let (mut stream, _place) = uplink.call(&call).await.map_err(CallResponse::Failed)?;
     hear_offset(&mut stream).await?;
     let mut bytes = stream.take(left);
     let copied = copy(&mut bytes, &mut file).await;
     file.flush().await.and(copied).map_err(failed)?;
-    let cut_short = || CallAnswer::Failed("the download is incomplete".into());
+    let cut_short = || CallResponse::Failed("the download is incomplete".into());
     (bytes.limit() == 0).then_some(()).ok_or_else(cut_short)
 }

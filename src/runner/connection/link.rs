@@ -17,7 +17,7 @@ use crate::{
         session::{FromManager, FromRunner, Hello, MAX_FRAME_BYTES, spoken},
     },
     runner::{
-        access::{ca_cross_check::SecondOpinion, identity::Identity},
+        access::{ca_cross_check::CaCrossCheck, identity::Identity},
         error::SessionError,
     },
     security::{self, JoinToken, KeyRequest, SecurityError, Trust},
@@ -121,9 +121,9 @@ pub(in crate::runner) async fn dial(
 /// enrolment that is asked again as they did the first time, so an answer that is lost costs no second use of a
 /// token, which may have no second one.
 #[derive(Default)]
-pub(in crate::runner) struct Asking(Option<([u8; 32], KeyRequest)>);
+pub(in crate::runner) struct SigningRequest(Option<([u8; 32], KeyRequest)>);
 
-impl Asking {
+impl SigningRequest {
     /// The request to make with this token; another token's is another enrolment.
     fn with(&mut self, token: &JoinToken) -> Result<&KeyRequest, SecurityError> {
         let of = token.hash();
@@ -164,7 +164,7 @@ impl Pinned {
         managers: &[String],
         hello: Hello,
         dir: &Path,
-        asking: &mut Asking,
+        asking: &mut SigningRequest,
     ) -> Result<Identity, SessionError> {
         let request = asking.with(token)?;
         let key = request.key_pem.clone();
@@ -185,7 +185,7 @@ impl Pinned {
         };
         // Another CA than the one that the token names may sign by now.
         let ca = Trust::of_chain(&chain)?;
-        let opinion = SecondOpinion {
+        let opinion = CaCrossCheck {
             own: self.address,
             all: managers.to_vec(),
             tls: security::pinned_client(token.ca())?,
@@ -242,7 +242,7 @@ mod tests {
     fn a_request_is_the_same_until_it_is_answered_and_another_for_another_token() {
         let token = || JoinToken::generate(Fingerprint::of(&[1].as_slice().into())).unwrap();
         let (one, two) = (token(), token());
-        let mut asking = Asking::default();
+        let mut asking = SigningRequest::default();
         let mut with = |token: &JoinToken| asking.with(token).unwrap().csr_pem.clone();
         let first = with(&one);
         assert_eq!(first, with(&one));

@@ -23,7 +23,7 @@ pub(in crate::runner) type Listed = (Assignment, Arc<AgentSpec>, Inputs, Option<
 
 /// What has arrived in one session.
 #[derive(Debug, Default)]
-pub(in crate::runner) struct Arriving {
+pub(in crate::runner) struct IncomingList {
     specs: BTreeMap<(AgentId, Generation), Arc<AgentSpec>>,
     inputs: Inputs,
     checkpoints: BTreeMap<PlacementId, Checkpoint>,
@@ -31,7 +31,7 @@ pub(in crate::runner) struct Arriving {
     parts: Vec<Assignment>,
 }
 
-impl Arriving {
+impl IncomingList {
     /// Takes what a generation of an agent is to run.
     ///
     /// # Errors
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_list_is_whole_with_its_last_part() {
-        let mut arriving = Arriving::default();
+        let mut arriving = IncomingList::default();
         for n in 1..=2 {
             arriving.spec(AgentId(n), 1, spec()).unwrap();
         }
@@ -178,17 +178,17 @@ mod tests {
 
     #[test]
     fn what_is_out_of_order_is_refused() {
-        let mut arriving = Arriving::default();
+        let mut arriving = IncomingList::default();
         arriving.spec(AgentId(1), 1, spec()).unwrap();
         arriving.part(7, vec![assigned(1, 1)], false).unwrap();
         arriving.part(8, vec![], true).unwrap_err();
 
-        let mut arriving = Arriving::default();
+        let mut arriving = IncomingList::default();
         arriving.spec(AgentId(1), 1, spec()).unwrap();
         arriving.part(7, vec![assigned(1, 2)], true).unwrap_err();
 
         // What a whole list does not name is forgotten, as the manager knows.
-        let mut arriving = Arriving::default();
+        let mut arriving = IncomingList::default();
         arriving.spec(AgentId(1), 1, spec()).unwrap();
         arriving.part(7, vec![], true).unwrap();
         arriving.part(8, vec![assigned(1, 1)], true).unwrap_err();

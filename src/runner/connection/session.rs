@@ -20,7 +20,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     link::{AHEAD, Link, dial},
-    list::Arriving,
+    list::IncomingList,
     pace::{PATIENCE, next_heartbeat},
     reports::{Latest, SentReports},
 };
@@ -32,15 +32,15 @@ use crate::{
     runner::{
         GRACE, Runner,
         access::{
-            ca_cross_check::SecondOpinion,
+            ca_cross_check::CaCrossCheck,
             identity::Identity,
             renewal::{Due, Issued, Renewal},
         },
         agents::supervisor::Supervisor,
-        containers::{inspection::Found, sampler},
+        containers::{inspection::LatestHostInfo, sampler},
         error::SessionError,
-        liveness::boot_instant::Moment,
-        streams::dispatch::Invited,
+        liveness::boot_instant::BootInstant,
+        streams::dispatch::StreamInvitation,
     },
     security,
     task::spawn_boxed,
@@ -56,16 +56,16 @@ pub(in crate::runner) struct Session<'a> {
     link: Link,
     fence_after: Duration,
     /// Heartbeats without an acknowledgement, and when each was sent.
-    waiting: VecDeque<(u64, Moment)>,
+    waiting: VecDeque<(u64, BootInstant)>,
     /// The last acknowledgement, or the opening.
     counted: Instant,
     reports: watch::Receiver<Latest>,
     /// What the manager was told of.
     told: SentReports,
     /// What the runner finds when it looks at its container.
-    found: Found,
+    found: LatestHostInfo,
     samples: sampler::Latest,
-    arriving: Arriving,
+    arriving: IncomingList,
     renewal: Renewal,
     /// Of the manager, for a second connection.
     address: String,
@@ -124,7 +124,7 @@ impl<'a> Session<'a> {
         if known.len() < 2 {
             known = runner.managers.all().to_vec();
         }
-        let opinion = SecondOpinion {
+        let opinion = CaCrossCheck {
             own: address.clone(),
             all: known,
             tls: tls.clone(),
@@ -143,7 +143,7 @@ impl<'a> Session<'a> {
             told,
             found,
             samples: runner.sampling.latest.clone(),
-            arriving: Arriving::default(),
+            arriving: IncomingList::default(),
             renewal: Renewal::new(request, renew_at, opinion),
             address,
             tls,
@@ -231,7 +231,7 @@ impl<'a> Session<'a> {
         let seq = self.runner.seq;
         let applied = self.runner.supervisor.as_ref().map_or(0, Supervisor::revision);
         // The lease counts from before the sending: later would be later than the truth.
-        self.waiting.push_back((seq, Moment::now()));
+        self.waiting.push_back((seq, BootInstant::now()));
         if self.waiting.len() > MAX_WAITING {
             self.waiting.pop_front();
         }
@@ -330,7 +330,7 @@ impl<'a> Session<'a> {
             }
             FromManager::Refused { reason, retry } => Err(SessionError::Refused { reason, retry }),
             FromManager::OpenStreams { ticket } => {
-                let invited = Invited {
+                let invited = StreamInvitation {
                     address: self.address.clone(),
                     tls: self.tls.clone(),
                     container: self.container,

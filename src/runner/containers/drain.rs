@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// When the runner asks for a drain, and when it stops what is left.
-pub(in crate::runner) struct Leaving {
+pub(in crate::runner) struct ShutdownDrain {
     /// From here on each session asks for it.
     pub drains: CancellationToken,
     /// No placement is left, or the time is over.
@@ -19,7 +19,7 @@ pub(in crate::runner) struct Leaving {
     _waiting: Option<AbortOnDropHandle<()>>,
 }
 
-impl Leaving {
+impl ShutdownDrain {
     /// Follows `shutdown`: at once where `within` is zero, and otherwise after a drain of so long at most.
     pub(in crate::runner) fn after(shutdown: CancellationToken, within: Duration, reports: &Reports) -> Self {
         if within.is_zero() {

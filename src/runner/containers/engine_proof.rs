@@ -5,7 +5,7 @@ use std::path::Path;
 use rand::{TryRngCore as _, rngs::OsRng};
 
 use crate::{
-    model::{session::EngineProof, with_causes},
+    model::{error_chain, session::EngineProof},
     security::files::{self, Access},
 };
 
@@ -29,7 +29,7 @@ pub(in crate::runner) fn leave(dir: &Path) -> Option<EngineProof> {
     match files::write(&file, proof.text().as_bytes(), Access::Secret) {
         Ok(()) => Some(proof),
         Err(error) => {
-            tracing::warn!(error = with_causes(&error), "{WITHOUT}");
+            tracing::warn!(error = error_chain(&error), "{WITHOUT}");
             None
         }
     }

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::{
-    model::{Revision, Start},
+    model::{IncarnationClaim, Revision},
     runner::RunnerError,
     security::{
         SecurityError,
@@ -35,7 +35,7 @@ const MACHINE: &str = "/proc/sys/kernel/random/boot_id";
 /// The file's content.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Kept {
+struct IncarnationFile {
     /// The latest number of a start in this directory.
     number: Revision,
     /// What starts show until one has its number; zero when it has.
@@ -77,12 +77,12 @@ pub(in crate::runner) fn number_of(lock: &File) -> u64 {
 
 /// What this start shows to managers.
 #[derive(Debug)]
-pub(in crate::runner) struct ThisStart {
+pub(in crate::runner) struct Incarnation {
     file: PathBuf,
-    start: Start,
+    start: IncarnationClaim,
 }
 
-impl ThisStart {
+impl Incarnation {
     /// Reads what the start before has left.
     ///
     /// # Errors
@@ -95,9 +95,9 @@ impl ThisStart {
                 reason: format!("{error}; if a newer release wrote it, start the runner with that release; if it is damaged, move the directory aside to join as a new container"),
             })?
         } else {
-            Kept::default()
+            IncarnationFile::default()
         };
-        let start = Start {
+        let start = IncarnationClaim {
             after: kept.number,
             claim: kept.claim,
             lock: number_of(lock),
@@ -110,7 +110,7 @@ impl ThisStart {
     ///
     /// # Errors
     /// When it can't be kept: shown all the same, it would leave a next start that can't tell whom it follows.
-    pub(in crate::runner) fn next(&mut self) -> Result<Start, SecurityError> {
+    pub(in crate::runner) fn next(&mut self) -> Result<IncarnationClaim, SecurityError> {
         if self.start.session == 0 && self.start.claim == 0 {
             let claim = rand::random_range(1..=u64::MAX);
             self.keep(self.start.after, claim)?;
@@ -131,9 +131,11 @@ impl ThisStart {
     }
 
     fn keep(&mut self, number: Revision, claim: u64) -> Result<(), SecurityError> {
-        let text = serde_json::to_vec(&Kept { number, claim }).map_err(|error| SecurityError::Content {
-            path: self.file.clone(),
-            reason: error.to_string(),
+        let text = serde_json::to_vec(&IncarnationFile { number, claim }).map_err(|error| {
+            SecurityError::Content {
+                path: self.file.clone(),
+                reason: error.to_string(),
+            }
         })?;
         files::write(&self.file, &text, Access::Secret)?;
         (self.start.after, self.start.claim) = (number, claim);
@@ -145,9 +147,9 @@ impl ThisStart {
 mod tests {
     use super::*;
 
-    fn start(dir: &Path) -> (Flock<File>, ThisStart) {
+    fn start(dir: &Path) -> (Flock<File>, Incarnation) {
         let held = lock(dir).unwrap();
-        let this = ThisStart::load(dir, &held).unwrap();
+        let this = Incarnation::load(dir, &held).unwrap();
         (held, this)
     }
 

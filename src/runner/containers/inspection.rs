@@ -13,23 +13,23 @@ use tokio::{
 
 use super::{host_info, interpreters::Interpreters};
 use crate::{
-    model::Assessment,
-    runner::{isolation::level::Separation, process::handle::Spawner},
+    model::HostInfo,
+    runner::{isolation::level::Isolator, process::handle::Spawner},
     task::spawn_boxed,
 };
 
 /// The latest assessment; none before the first look.
-pub(in crate::runner) type Found = watch::Receiver<Option<Arc<Assessment>>>;
+pub(in crate::runner) type LatestHostInfo = watch::Receiver<Option<Arc<HostInfo>>>;
 
 /// How one runner looks.
 #[derive(Debug)]
-pub(in crate::runner) struct Looks {
+pub(in crate::runner) struct InspectionSettings {
     /// The file system's root; another one in tests.
     pub root: PathBuf,
     /// The runner's data directory.
     pub dir: PathBuf,
     pub spawner: Spawner,
-    pub separation: Separation,
+    pub separation: Isolator,
     pub boot: u64,
     /// What the configuration declares.
     pub declared: Vec<String>,
@@ -39,31 +39,31 @@ pub(in crate::runner) struct Looks {
 
 /// The task that looks; it ends with this.
 #[derive(Debug)]
-pub(in crate::runner) struct Looking {
-    pub found: Found,
+pub(in crate::runner) struct InspectionTask {
+    pub found: LatestHostInfo,
     task: JoinHandle<()>,
 }
 
-impl Drop for Looking {
+impl Drop for InspectionTask {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Looks {
+impl InspectionSettings {
     /// Begins to look. Must be called inside a runtime.
-    pub(in crate::runner) fn start(self) -> Looking {
+    pub(in crate::runner) fn start(self) -> InspectionTask {
         let (sender, found) = watch::channel(None);
         let task = spawn_boxed(self.run(sender));
-        Looking { found, task }
+        InspectionTask { found, task }
     }
 
-    async fn run(self, found: watch::Sender<Option<Arc<Assessment>>>) {
+    async fn run(self, found: watch::Sender<Option<Arc<HostInfo>>>) {
         let mut interpreters = Interpreters::default();
         let mut number = 0;
         loop {
             if let Some(mut seen) = self.look(&mut interpreters).await {
-                let told = |last: &Arc<Assessment>| last.says_the_same(&seen);
+                let told = |last: &Arc<HostInfo>| last.says_the_same(&seen);
                 if !found.borrow().as_ref().is_some_and(told) {
                     number += 1;
                     seen.number = number;
@@ -76,12 +76,12 @@ impl Looks {
     }
 
     /// `None` when the runtime is ending.
-    async fn look(&self, interpreters: &mut Interpreters) -> Option<Assessment> {
+    async fn look(&self, interpreters: &mut Interpreters) -> Option<HostInfo> {
         let (root, dir) = (self.root.clone(), self.dir.clone());
         let read = spawn_blocking(move || read(&root, &dir)).await.ok()?;
         let confinement = self.separation.of_look();
         let interpreters = interpreters.find(&self.spawner, &self.dir, confinement, self.boot);
-        let seen = Assessment {
+        let seen = HostInfo {
             interpreters: interpreters.await,
             declared: self.declared.clone(),
             separation: self.separation.told.clone(),
@@ -92,7 +92,7 @@ impl Looks {
     }
 }
 
-fn words(seen: &Assessment) -> String {
+fn words(seen: &HostInfo) -> String {
     let interpreters: Vec<_> = seen.interpreters.keys().map(String::as_str).collect();
     format!(
         "{} CPUs, {} MiB, {} GPUs, interpreters: {}",
@@ -104,11 +104,11 @@ fn words(seen: &Assessment) -> String {
 }
 
 /// What files say. Blocks.
-fn read(root: &Path, dir: &Path) -> Assessment {
+fn read(root: &Path, dir: &Path) -> HostInfo {
     let (disk_bytes, disk_free_bytes) = host_info::disk(dir).unwrap_or_default();
     let kernel = fs::read_to_string(root.join("proc/sys/kernel/osrelease")).unwrap_or_default();
     let memory_bytes = host_info::memory_of_machine(root).unwrap_or_default();
-    Assessment {
+    HostInfo {
         number: 0,
         kernel: kernel.trim().to_owned(),
         cpus: u32::try_from(host_info::processors()).unwrap_or(u32::MAX),
@@ -118,7 +118,7 @@ fn read(root: &Path, dir: &Path) -> Assessment {
         disk_bytes,
         disk_free_bytes,
         gpus: gpus(root),
-        ..Assessment::default()
+        ..HostInfo::default()
     }
 }
 

@@ -53,7 +53,7 @@ const VERSION: usize = 64;
 
 /// What tells a file from another one of the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Stamp {
+struct FileIdentity {
     path: PathBuf,
     inode: u64,
     size: u64,
@@ -63,7 +63,7 @@ struct Stamp {
 /// What was found before.
 #[derive(Debug, Default)]
 pub(in crate::runner) struct Interpreters {
-    known: BTreeMap<&'static str, (Stamp, String)>,
+    known: BTreeMap<&'static str, (FileIdentity, String)>,
 }
 
 impl Interpreters {
@@ -117,10 +117,10 @@ impl Interpreters {
     }
 }
 
-fn look(name: &str, dir: &Path, path: &OsString) -> Option<Stamp> {
+fn look(name: &str, dir: &Path, path: &OsString) -> Option<FileIdentity> {
     let path = find_program(name, dir, path).ok()?;
     let file = fs::metadata(&path).ok()?;
-    Some(Stamp {
+    Some(FileIdentity {
         path,
         inode: file.ino(),
         size: file.size(),

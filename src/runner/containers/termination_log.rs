@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    model::with_causes,
+    model::error_chain,
     security::files::{self, Access},
 };
 
@@ -16,9 +16,9 @@ use crate::{
 const FILE: &str = "last-words";
 
 /// Where to leave them.
-pub(in crate::runner) struct LastWords(Option<PathBuf>);
+pub(in crate::runner) struct TerminationLog(Option<PathBuf>);
 
-impl LastWords {
+impl TerminationLog {
     /// With those of an earlier start removed. `dir` is the data directory of an adopted runner.
     pub(in crate::runner) fn new(dir: Option<&Path>) -> Self {
         let path = dir.map(|dir| dir.join(FILE));
@@ -32,7 +32,7 @@ impl LastWords {
     /// Leaves why this start ends, with the chain of causes.
     pub(in crate::runner) fn say(&self, error: &dyn Error) {
         let Some(path) = &self.0 else { return };
-        if let Err(error) = files::write(path, with_causes(error).as_bytes(), Access::Public) {
+        if let Err(error) = files::write(path, error_chain(error).as_bytes(), Access::Public) {
             tracing::warn!(%error, "cannot record why this runner is exiting");
         }
     }
@@ -47,10 +47,10 @@ mod tests {
     fn last_words_are_those_of_this_start() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join(FILE);
-        LastWords::new(Some(dir.path())).say(&RunnerError::Refused("removed".into()));
+        TerminationLog::new(Some(dir.path())).say(&RunnerError::Refused("removed".into()));
         assert!(fs::read_to_string(&file).unwrap().ends_with("removed"));
-        let _ = LastWords::new(Some(dir.path()));
+        let _ = TerminationLog::new(Some(dir.path()));
         assert!(!file.exists());
-        LastWords::new(None).say(&RunnerError::Refused("x".into()));
+        TerminationLog::new(None).say(&RunnerError::Refused("x".into()));
     }
 }

@@ -14,11 +14,11 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::model::hub::{Address, Delivery, HubCall, Series, Verdict};
+use crate::model::hub::{Address, Delivery, Disposition, HubCall, OrderingKey};
 
 struct Streamed {
     stream: u64,
-    series: Series,
+    series: OrderingKey,
     delivered: Instant,
     ack_timeout: Duration,
     deadline: Instant,
@@ -27,7 +27,7 @@ struct Streamed {
 /// The messages that a call settles.
 pub(super) struct Settlement {
     numbers: Vec<u64>,
-    verdict: Verdict,
+    verdict: Disposition,
     began: Instant,
 }
 
@@ -35,15 +35,15 @@ impl Settlement {
     pub(super) fn of(call: &HubCall) -> Self {
         let (numbers, verdict) = match call {
             HubCall::Settle(numbers, verdict) => (numbers.clone(), verdict.clone()),
-            HubCall::Receive(fetch, _) => (fetch.ack.clone(), Verdict::Ack),
+            HubCall::Receive(fetch, _) => (fetch.ack.clone(), Disposition::Ack),
             HubCall::Send(posts) => {
                 let requests = posts.iter().filter_map(|post| match post.to {
                     Address::Reply(request) => Some(request),
                     _ => None,
                 });
-                (requests.collect(), Verdict::Ack)
+                (requests.collect(), Disposition::Ack)
             }
-            HubCall::Request(..) | HubCall::Subscribe { .. } => (Vec::new(), Verdict::Ack),
+            HubCall::Request(..) | HubCall::Subscribe { .. } => (Vec::new(), Disposition::Ack),
         };
         Self {
             numbers,
@@ -83,15 +83,15 @@ impl Unsettled {
             let named = numbers.iter().filter_map(|number| messages.get(number));
             let series: BTreeSet<_> = named.map(|one| one.series).collect();
             match verdict {
-                Verdict::Ack => {
+                Disposition::Ack => {
                     for number in numbers {
                         messages.remove(number);
                     }
                 }
-                Verdict::Nack { .. } => {
+                Disposition::Nack { .. } => {
                     messages.retain(|_, one| !(series.contains(&one.series) && is_earlier(one)))
                 }
-                Verdict::Extend => {
+                Disposition::Extend => {
                     for one in messages.values_mut().filter(|one| series.contains(&one.series)) {
                         one.deadline = Instant::now() + one.ack_timeout;
                     }
@@ -165,14 +165,15 @@ mod tests {
 
     use super::*;
     use crate::model::{
-        Millis,
-        hub::{Message, Post},
+        Timestamp,
+        hub::{Message, OutgoingMessage},
     };
 
     #[tokio::test(start_paused = true)]
     async fn credit_returns_at_the_extended_deadline_of_the_series() {
         let (unsettled, began) = (Unsettled::default(), Instant::now());
-        let message = |number| Message::of_cluster(number, Millis(0), Post::new("1", Address::All, ""));
+        let message =
+            |number| Message::of_cluster(number, Timestamp(0), OutgoingMessage::new("1", Address::All, ""));
         let credit = unsettled.open(2);
         credit.spend(
             &[1, 2].map(message).map(Arc::new).map(Delivery::first),
@@ -180,7 +181,7 @@ mod tests {
         );
         assert_eq!(unsettled.open(3).available().await, 3);
         tokio::time::advance(Duration::from_secs(20)).await;
-        unsettled.settle(&Settlement::of(&HubCall::Settle(vec![1], Verdict::Extend)));
+        unsettled.settle(&Settlement::of(&HubCall::Settle(vec![1], Disposition::Extend)));
         assert_eq!((credit.available().await, began.elapsed().as_secs()), (2, 50));
     }
 }

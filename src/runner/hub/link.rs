@@ -16,14 +16,14 @@ use tokio::{
 use crate::{
     model::{
         RunnerCall,
-        hub::{HubAnswer, HubCall, HubError, HubErrorKind, HubFrame, MAX_HUB_FRAME_BYTES, Stamp},
+        hub::{HubCall, HubError, HubErrorKind, HubFrame, HubResponse, MAX_HUB_FRAME_BYTES, ProcessIdentity},
     },
     runner::streams::uplink::Uplink,
     task::spawn_boxed,
     wire::{FramedReader, FramedWriter, WireError, streams::Stream},
 };
 
-type Answer = Result<HubAnswer, HubError>;
+type Answer = Result<HubResponse, HubError>;
 
 /// A frame on its way out. A call has the way back for its answer, and its place in the queue.
 type Outgoing = (HubFrame, Option<(oneshot::Sender<Answer>, OwnedSemaphorePermit)>);
@@ -66,7 +66,12 @@ impl Drop for Cancel {
 
 impl HubLink {
     /// Makes a call once. Safe to cancel.
-    pub(in crate::runner) async fn call(&self, uplink: &Uplink, stamp: Stamp, call: HubCall) -> Answer {
+    pub(in crate::runner) async fn call(
+        &self,
+        uplink: &Uplink,
+        stamp: ProcessIdentity,
+        call: HubCall,
+    ) -> Answer {
         let (frames, number) = (
             self.frames(uplink).await?,
             self.calls.fetch_add(1, Ordering::Relaxed),

@@ -16,12 +16,11 @@ use tokio::{
 
 use self::credit::{Settlement, Unsettled};
 use super::{
-    agents::{context::Facilities, health::Signs, placement::Order},
+    agents::{context::RunnerServices, health::AgentReports, placement::DesiredPlacement},
     liveness::lease::Lease,
 };
 use crate::{
     backoff::Backoff,
-    budget::{Budget, Pace},
     http::{
         Body, Code, Problem, Request, Response, body,
         messages::{HubVerb, MAX_BODY_BYTES, WAIT, advise_on_size},
@@ -30,8 +29,13 @@ use crate::{
     },
     model::{
         PlacementId, Revision, Role, TokenId,
-        hub::{Fetch, Fetched, HubAnswer, HubCall, HubError, HubErrorKind, HubFrame, Sent, Stamp, Verdict},
+        hub::{
+            Disposition, Fetch, FetchResult, HubCall, HubError, HubErrorKind, HubFrame, HubResponse,
+            ProcessIdentity, SendResult,
+            request::{FromHubResponse, HubRequest, Receive, Settle},
+        },
     },
+    rate_limit::{RateLimit, TokenBucket},
 };
 
 pub(super) const PATH: &str = "/v1/hub/";
@@ -43,34 +47,34 @@ const PATIENCE: Duration = Duration::from_secs(15);
 const BODY_BYTES: u64 = 4 * MAX_BODY_BYTES as u64;
 
 /// How many calls with a foreign token a manager is told of.
-const FOREIGN_TOKENS: Pace = Pace {
+const FOREIGN_TOKENS: RateLimit = RateLimit {
     per_second: 1,
     saved: 5,
 };
 
 /// See the module.
 pub(super) struct AgentHub {
-    pub facilities: Arc<Facilities>,
+    pub facilities: Arc<RunnerServices>,
     placement: PlacementId,
     started: u64,
     epoch: watch::Receiver<Revision>,
-    signs: watch::Sender<Signs>,
+    signs: watch::Sender<AgentReports>,
     lease: Option<Lease>,
     /// That of the last messages that have reached this runner. It is held while more are waited for: a second call that knew
     /// nothing of the first one's answer would have it taken for lost.
     cursor: Mutex<u64>,
     unsettled: Unsettled,
     bodies: Arc<Quota>,
-    foreign_tokens: Mutex<Budget>,
+    foreign_tokens: Mutex<TokenBucket>,
 }
 
 impl AgentHub {
     /// Of the process of a placement that was started then. An exclusive agent has a `lease`.
     pub(super) fn new(
-        facilities: Arc<Facilities>,
+        facilities: Arc<RunnerServices>,
         (placement, started): (PlacementId, Duration),
         epoch: watch::Receiver<Revision>,
-        signs: watch::Sender<Signs>,
+        signs: watch::Sender<AgentReports>,
         lease: Option<Lease>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -83,7 +87,7 @@ impl AgentHub {
             cursor: Mutex::new(0),
             unsettled: Unsettled::default(),
             bodies: Quota::new(BODY_BYTES),
-            foreign_tokens: Mutex::new(Budget::whole(FOREIGN_TOKENS)),
+            foreign_tokens: Mutex::new(TokenBucket::full(FOREIGN_TOKENS)),
         })
     }
 
@@ -91,7 +95,7 @@ impl AgentHub {
     ///
     /// # Errors
     /// `Fenced` while it stands by, and `Unavailable` while it has no lease.
-    pub(super) fn stamp(&self) -> Result<Stamp, HubError> {
+    pub(super) fn stamp(&self) -> Result<ProcessIdentity, HubError> {
         let epoch = *self.epoch.borrow();
         if epoch == 0 {
             return Err(HubErrorKind::Fenced
@@ -103,7 +107,7 @@ impl AgentHub {
             );
         }
         let (placement, started) = (self.placement, self.started);
-        Ok(Stamp {
+        Ok(ProcessIdentity {
             placement,
             epoch,
             started,
@@ -117,7 +121,7 @@ impl AgentHub {
             .try_lock()
             .is_ok_and(|mut budget| budget.try_spend(1));
         if let Some(stamp) = self.stamp().ok().filter(|_| may) {
-            let Facilities { hub, uplink, .. } = &*self.facilities;
+            let RunnerServices { hub, uplink, .. } = &*self.facilities;
             let _ = timeout(PATIENCE, hub.tell(uplink, HubFrame::ForeignToken(stamp))).await;
         }
     }
@@ -126,7 +130,7 @@ impl AgentHub {
         self: &Arc<Self>,
         request: &Request<()>,
         body: Body,
-        orders: &watch::Receiver<Order>,
+        orders: &watch::Receiver<DesiredPlacement>,
     ) -> Result<Response, Problem> {
         let (uri, headers) = (request.uri(), request.headers());
         let verb = match (
@@ -176,7 +180,7 @@ impl AgentHub {
         }
         let settlement = Settlement::of(&call);
         let answer = match call {
-            HubCall::Receive(fetch, wait) => self.receive(fetch, wait).await.map(HubAnswer::Fetched),
+            HubCall::Receive(fetch, wait) => self.receive(fetch, wait).await.map(HubResponse::Fetched),
             call => self.call(call).await,
         };
         // Also after an error, such as a reply to a purged request: the process has finished with these messages.
@@ -184,34 +188,38 @@ impl AgentHub {
         verb.response(answer?)
     }
 
-    async fn receive(&self, mut fetch: Fetch, wait: Duration) -> Result<Fetched, HubError> {
+    async fn receive(&self, mut fetch: Fetch, wait: Duration) -> Result<FetchResult, HubError> {
         let (deadline, mut unknown) = (Instant::now() + wait, Vec::new());
         if self.cursor.try_lock().is_err() && !fetch.ack.is_empty() {
             // The call that waits already may wait for just these to be settled.
-            let ack = HubCall::Settle(std::mem::take(&mut fetch.ack), Verdict::Ack);
-            unknown = fetched(self.call(ack).await?)?.unknown;
+            let ack = Settle(std::mem::take(&mut fetch.ack), Disposition::Ack);
+            unknown = self.submit(ack).await?.unknown;
         }
         let Ok(mut cursor) = timeout_at(deadline, self.cursor.lock()).await else {
-            return Ok(Fetched {
+            return Ok(FetchResult {
                 cursor: fetch.after,
                 unknown,
-                ..Fetched::default()
+                ..FetchResult::default()
             });
         };
         fetch.after = fetch.after.or(Some(*cursor));
         let wait = deadline.saturating_duration_since(Instant::now());
-        let mut fetched = fetched(self.call(HubCall::Receive(fetch, wait)).await?)?;
+        let mut fetched = self.submit(Receive(fetch, wait)).await?;
         *cursor = fetched.cursor.unwrap_or(*cursor);
         fetched.unknown.append(&mut unknown);
         Ok(fetched)
     }
 
+    async fn submit<R: HubRequest<HubCall>>(&self, request: R) -> Result<R::Response, HubError> {
+        R::Response::decode(self.call(request.encode()).await?)
+    }
+
     /// Makes a call until a manager has decided it. One with a transient message is not made again where it may have had its effect.
-    async fn call(&self, mut call: HubCall) -> Result<HubAnswer, HubError> {
+    async fn call(&self, mut call: HubCall) -> Result<HubResponse, HubError> {
         let waits_until = Instant::now() + call.wait_mut().map_or(Duration::ZERO, |wait| *wait);
         let deadline = waits_until + PATIENCE;
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
-        let (Facilities { hub, uplink, .. }, mut doubt) = (&*self.facilities, None);
+        let (RunnerServices { hub, uplink, .. }, mut doubt) = (&*self.facilities, None);
         loop {
             if let Some(wait) = call.wait_mut() {
                 *wait = waits_until.saturating_duration_since(Instant::now());
@@ -221,7 +229,7 @@ impl AgentHub {
             let answer = timeout_at(deadline, attempt).await.unwrap_or_else(late);
             let (why, did_some) = match &answer {
                 Err(why) => (why, false),
-                Ok(HubAnswer::Sent(Sent {
+                Ok(HubResponse::Sent(SendResult {
                     refusal: Some(why), ..
                 })) => (why, true),
                 Ok(_) => return answer,
@@ -241,12 +249,5 @@ impl AgentHub {
             }
             sleep(pause).await;
         }
-    }
-}
-
-fn fetched(answer: HubAnswer) -> Result<Fetched, HubError> {
-    match answer {
-        HubAnswer::Fetched(fetched) => Ok(fetched),
-        _ => Err(HubErrorKind::Unknown.because("unexpected response from the manager")),
     }
 }

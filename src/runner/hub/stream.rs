@@ -9,7 +9,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{AgentHub, Order, credit::Credit};
+use super::{AgentHub, DesiredPlacement, credit::Credit};
 use crate::{
     http::{Body, IntoResponse, Lasting, Problem, Response, header, params::Params},
     model::hub::{Fetch, HubCall, HubError, MessageView},
@@ -23,7 +23,7 @@ struct MessageStream {
     hub: Arc<AgentHub>,
     credit: Credit,
     /// For `ack_seconds`, which can change while the process runs.
-    orders: watch::Receiver<Order>,
+    orders: watch::Receiver<DesiredPlacement>,
 }
 
 fn fetch(max: u32) -> Fetch {
@@ -72,7 +72,7 @@ impl AgentHub {
     pub(super) async fn stream(
         self: &Arc<Self>,
         params: &Params,
-        orders: watch::Receiver<Order>,
+        orders: watch::Receiver<DesiredPlacement>,
     ) -> Result<Response, Problem> {
         let max = params.parse("max", "a number")?.unwrap_or(1);
         HubCall::Receive(fetch(max), Duration::ZERO).check()?;

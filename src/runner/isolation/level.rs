@@ -59,13 +59,13 @@ pub(in crate::runner) struct Workplace {
 
 /// Cheap to clone.
 #[derive(Debug, Clone)]
-pub(in crate::runner) struct Separation {
+pub(in crate::runner) struct Isolator {
     /// What the container's record says of it.
-    pub told: model::Separation,
+    pub told: model::Isolation,
     users: Option<Users>,
 }
 
-impl Separation {
+impl Isolator {
     /// Finds out what is possible. `home` holds the directories of all placements. Blocks.
     pub(in crate::runner) fn find(config: &AgentsConfig, home: &Path) -> Self {
         let set = |level: &str| format!("`agents.separation` is \"{level}\" in the runner's configuration");
@@ -81,7 +81,7 @@ impl Separation {
         if unprivileged && !filtered {
             lacks.push("the kernel does not support seccomp filters".to_owned());
         }
-        let told = model::Separation {
+        let told = model::Isolation {
             own_users: users.is_some(),
             unprivileged,
             filtered,
@@ -325,10 +325,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let home = dir.path().join("data/agents");
         let config = AgentsConfig::default();
-        let found = || Separation::find(&config, &home);
+        let found = || Isolator::find(&config, &home);
         let placements = ["p-1", "p-2"].map(|name| home.join(name));
         fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
-        let users = |found: &Separation| {
+        let users = |found: &Isolator| {
             placements.each_ref().map(|placement| {
                 let place = found.prepare(placement, None).unwrap();
                 assert_eq!(fs::metadata(&place.dir).unwrap().mode() & 0o777, 0o700);
@@ -362,7 +362,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let home = dir.path().join("data/agents");
         let config = AgentsConfig::default();
-        let prepared = |asked: &str| Separation::find(&config, &home).prepare(&home.join("p-1"), Some(asked));
+        let prepared = |asked: &str| Isolator::find(&config, &home).prepare(&home.join("p-1"), Some(asked));
         let refused = |asked: &str, words: &str| {
             let why = prepared(asked).unwrap_err();
             assert!(why.contains(words), "{why}");

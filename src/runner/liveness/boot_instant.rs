@@ -21,9 +21,9 @@ use nix::{
 
 /// A moment, as the time since the machine started. The default is the start, which has passed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::runner) struct Moment(pub Duration);
+pub(in crate::runner) struct BootInstant(pub Duration);
 
-impl Moment {
+impl BootInstant {
     /// This moment. Without a clock all moments have passed.
     pub(in crate::runner) fn now() -> Self {
         Self(clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::MAX, Duration::from))
@@ -40,7 +40,7 @@ impl Moment {
     }
 }
 
-impl Add<Duration> for Moment {
+impl Add<Duration> for BootInstant {
     type Output = Self;
 
     fn add(self, span: Duration) -> Self {
@@ -63,7 +63,7 @@ impl Alarm {
     }
 
     /// Sets it anew, for whoever waits already as well. At a moment that has passed it goes off at once.
-    pub(in crate::runner) fn set(&self, at: Moment) -> io::Result<()> {
+    pub(in crate::runner) fn set(&self, at: BootInstant) -> io::Result<()> {
         // Zero would switch it off, and what is further away than the kernel can count will not be waited for.
         let at =
             at.0.clamp(Duration::from_nanos(1), Duration::from_secs(u32::MAX.into()));
@@ -94,7 +94,7 @@ mod tests {
     fn alarms_and_moments_go_by_the_clock_that_counts_while_the_machine_is_suspended() {
         const CLOCK_BOOTTIME: &str = "clockid: 7";
         let alarm = Alarm::new().unwrap();
-        alarm.set(Moment::now() + Duration::from_secs(60)).unwrap();
+        alarm.set(BootInstant::now() + Duration::from_secs(60)).unwrap();
         let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", alarm.as_fd().as_raw_fd())).unwrap();
         assert!(info.contains(CLOCK_BOOTTIME), "{info}");
         // Set by a moment, it has as much left as that moment: both are of one clock.
@@ -105,7 +105,7 @@ mod tests {
         let uptime = fs::read_to_string("/proc/uptime").unwrap();
         let uptime: f64 = uptime.split(' ').next().unwrap().parse().unwrap();
         assert!(
-            Moment::now().0.as_secs_f64() >= uptime,
+            BootInstant::now().0.as_secs_f64() >= uptime,
             "the machine is up for {uptime} s"
         );
     }
@@ -113,15 +113,15 @@ mod tests {
     #[test]
     fn who_waits_for_an_alarm_follows_when_it_is_set_anew() {
         let alarm = Arc::new(Alarm::new().unwrap());
-        alarm.set(Moment(Duration::MAX)).unwrap();
+        alarm.set(BootInstant(Duration::MAX)).unwrap();
         let waiting = thread::spawn({
             let alarm = alarm.clone();
-            move || alarm.wait().map(|()| Moment::now())
+            move || alarm.wait().map(|()| BootInstant::now())
         });
-        let at = Moment::now() + Duration::from_millis(50);
+        let at = BootInstant::now() + Duration::from_millis(50);
         alarm.set(at).unwrap();
         assert!(waiting.join().unwrap().unwrap() >= at);
-        alarm.set(Moment::default()).unwrap();
+        alarm.set(BootInstant::default()).unwrap();
         alarm.wait().unwrap();
     }
 }

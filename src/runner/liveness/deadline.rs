@@ -4,11 +4,11 @@
 //! memory that it shares with the keepers ([`crate::runner::process::shim`]), and each of them holds its agent to it by
 //! itself. A keeper looks when the end it knows of has come: renewals wake nobody.
 //!
-//! Both sides go by one clock ([`Moment`]), which goes on while the machine is suspended.
+//! Both sides go by one clock ([`BootInstant`]), which goes on while the machine is suspended.
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path, time::Duration};
 
-use super::boot_instant::Moment;
+use super::boot_instant::BootInstant;
 
 /// How often a keeper reads anew what it met half written. Two reads are one too many already.
 const READS: u32 = 1_000;
@@ -36,7 +36,7 @@ impl Deadline {
     }
 
     /// Agents may act until then.
-    pub(in crate::runner) fn set(&self, Moment(at): Moment) {
+    pub(in crate::runner) fn set(&self, BootInstant(at): BootInstant) {
         if let Err(error) = self.write(u64::try_from(at.as_nanos()).unwrap_or(u64::MAX)) {
             // Then the last end that was written holds, which is earlier.
             tracing::warn!(%error, "cannot pass the lease expiry time to the agents' supervisor processes");
@@ -68,8 +68,8 @@ impl LeaseEnd {
     }
 
     /// Until when the agent may act; what can't be read has passed.
-    pub(in crate::runner) fn read(&self) -> Moment {
-        Moment(self.at().unwrap_or_default())
+    pub(in crate::runner) fn read(&self) -> BootInstant {
+        BootInstant(self.at().unwrap_or_default())
     }
 
     /// How long before the end the agent gets its stop signal. Call it before [`Self::read`].
@@ -103,12 +103,12 @@ mod tests {
         let deadline = Deadline::open(file.path()).unwrap();
         let end = LeaseEnd::of(deadline.0.try_clone().unwrap());
         assert!(end.read().has_passed(), "none was given yet");
-        let until = Moment::now() + Duration::from_secs(8);
+        let until = BootInstant::now() + Duration::from_secs(8);
         deadline.set(until);
         assert_eq!(end.read(), until);
         Deadline::open(file.path()).unwrap();
         assert_eq!(end.read(), until, "the next start takes nothing back");
-        deadline.set(Moment::now());
+        deadline.set(BootInstant::now());
         assert!(end.read().has_passed());
     }
 

@@ -17,7 +17,7 @@ use std::{
 };
 
 use super::{
-    boot_instant::{Alarm, Moment},
+    boot_instant::{Alarm, BootInstant},
     deadline::{Deadline, LeaseEnd},
 };
 use crate::runner::process::handle::kill_all;
@@ -47,7 +47,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     /// Until when exclusive agents may act.
-    until: Moment,
+    until: BootInstant,
     /// The keepers of those that run.
     keepers: BTreeSet<i32>,
     closed: bool,
@@ -66,7 +66,7 @@ impl Shared {
     }
 
     /// Wakes the thread then, or at once.
-    fn wake_at(&self, at: Option<Moment>) {
+    fn wake_at(&self, at: Option<BootInstant>) {
         if let Err(error) = self.alarm.set(at.unwrap_or_default()) {
             // The keepers know the end of the lease too.
             tracing::warn!(%error, "cannot set the timer for the lease expiry");
@@ -125,7 +125,7 @@ impl Fence {
     }
 
     /// Exclusive agents may act until then. A lease is never taken back: it runs out.
-    pub(in crate::runner) fn set(&self, until: Moment) {
+    pub(in crate::runner) fn set(&self, until: BootInstant) {
         self.0.deadline.set(until);
         self.0.shared.change(|state| state.until = until);
     }
@@ -141,11 +141,11 @@ impl Fence {
     }
 
     /// Ends this keeper's agent with the lease, or at once if there is none, until the post is dropped.
-    pub(in crate::runner) fn guard(&self, keeper: i32) -> Post {
+    pub(in crate::runner) fn guard(&self, keeper: i32) -> FenceGuard {
         self.0.shared.change(|state| {
             state.keepers.insert(keeper);
         });
-        Post {
+        FenceGuard {
             shared: self.0.shared.clone(),
             keeper,
         }
@@ -154,12 +154,12 @@ impl Fence {
 
 /// One agent under guard.
 #[derive(Debug)]
-pub(in crate::runner) struct Post {
+pub(in crate::runner) struct FenceGuard {
     shared: Arc<Shared>,
     keeper: i32,
 }
 
-impl Drop for Post {
+impl Drop for FenceGuard {
     fn drop(&mut self) {
         self.shared.lock().keepers.remove(&self.keeper);
     }
@@ -193,10 +193,10 @@ mod tests {
     fn it_needs_no_runtime_to_end_what_a_lease_no_longer_covers() {
         let fence = Fence::start(tempfile::NamedTempFile::new().unwrap().path()).unwrap();
         let ((mut one, first), (mut two, second)) = (sleeper(), sleeper());
-        fence.set(Moment::now() + Duration::from_secs(60));
+        fence.set(BootInstant::now() + Duration::from_secs(60));
         let _post = fence.guard(first);
         drop(fence.guard(second));
-        let until = Moment::now() + Duration::from_millis(200);
+        let until = BootInstant::now() + Duration::from_millis(200);
         fence.set(until);
         assert_eq!(one.wait().unwrap().signal(), Some(9));
         assert!(until.has_passed());
@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn a_command_beside_an_agent_that_was_taken_up_lives_as_long_as_the_earlier_lease() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let until = Moment::now() + Duration::from_millis(500);
+        let until = BootInstant::now() + Duration::from_millis(500);
         Fence::start(file.path()).unwrap().set(until);
         let (mut command, pid) = sleeper();
         let next = Fence::start(file.path()).unwrap();

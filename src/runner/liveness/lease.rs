@@ -1,7 +1,7 @@
 //! The right of exclusive agents to act: the runner's half of "at most one".
 //!
 //! A lease ends `fence_after` after the *sending* of the last heartbeat that was acknowledged, by
-//! the clock that goes on while the machine is suspended ([`Moment`]). Managers replace an exclusive agent only later than that (DESIGN section 7),
+//! the clock that goes on while the machine is suspended ([`BootInstant`]). Managers replace an exclusive agent only later than that (DESIGN section 7),
 //! so whoever stops at the end never overlaps with the replacement.
 //!
 //! A lease that has ended is not revived by a late acknowledgement: meanwhile the agents may have
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::{sync::watch, time::sleep};
 
-use super::{boot_instant::Moment, fence::Fence};
+use super::{boot_instant::BootInstant, fence::Fence};
 use crate::runner::connection::pace::HEARTBEAT;
 
 /// How long before the end of a lease agents get their stop signal. It leaves time for two heartbeats.
@@ -21,31 +21,31 @@ fn notice(lease: Duration) -> Duration {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-struct Terms {
+struct LeaseTimeouts {
     /// The end, once a heartbeat was acknowledged.
-    until: Option<Moment>,
+    until: Option<BootInstant>,
     /// Whether the list of agents is not older than the lease.
     fresh: bool,
     /// See [`notice`].
     notice: Duration,
 }
 
-impl Terms {
-    fn live(self, now: Moment) -> bool {
+impl LeaseTimeouts {
+    fn live(self, now: BootInstant) -> bool {
         self.fresh && self.until.is_some_and(|until| now < until)
     }
 
     fn allows_start(self) -> bool {
-        self.live(Moment::now() + self.notice)
+        self.live(BootInstant::now() + self.notice)
     }
 
-    fn open(&mut self, now: Moment) {
+    fn open(&mut self, now: BootInstant) {
         if !self.live(now) {
             *self = Self::default();
         }
     }
 
-    fn renew(&mut self, until: Moment, now: Moment) -> Result<(), Lapsed> {
+    fn renew(&mut self, until: BootInstant, now: BootInstant) -> Result<(), Lapsed> {
         if self.until.is_some_and(|until| until <= now) {
             return Err(Lapsed);
         }
@@ -57,7 +57,7 @@ impl Terms {
 /// The lease as the session sees it. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(in crate::runner) struct Lease {
-    terms: watch::Sender<Terms>,
+    terms: watch::Sender<LeaseTimeouts>,
     fence: Fence,
 }
 
@@ -69,7 +69,7 @@ impl Lease {
     /// None yet; `fence` ends its agents when it ends.
     pub(in crate::runner) fn new(fence: Fence) -> Self {
         Self {
-            terms: watch::Sender::new(Terms::default()),
+            terms: watch::Sender::new(LeaseTimeouts::default()),
             fence,
         }
     }
@@ -84,7 +84,7 @@ impl Lease {
         &self.fence
     }
 
-    fn change(&self, change: impl FnOnce(&mut Terms)) {
+    fn change(&self, change: impl FnOnce(&mut LeaseTimeouts)) {
         self.terms.send_modify(|terms| {
             change(terms);
             if let Some(until) = terms.until.filter(|_| terms.fresh) {
@@ -100,7 +100,7 @@ impl Lease {
 
     /// A new session is open. A lease that goes on is kept; any other begins anew, with a new list.
     pub(in crate::runner) fn open(&self) {
-        self.change(|terms| terms.open(Moment::now()));
+        self.change(|terms| terms.open(BootInstant::now()));
     }
 
     /// A list of agents that was read after the session opened is in effect.
@@ -112,10 +112,10 @@ impl Lease {
     ///
     /// # Errors
     /// [`Lapsed`] when the lease had ended before; nothing is changed.
-    pub(in crate::runner) fn renew(&self, sent: Moment, fence_after: Duration) -> Result<(), Lapsed> {
+    pub(in crate::runner) fn renew(&self, sent: BootInstant, fence_after: Duration) -> Result<(), Lapsed> {
         let mut result = Ok(());
         self.change(|terms| {
-            result = terms.renew(sent + fence_after, Moment::now());
+            result = terms.renew(sent + fence_after, BootInstant::now());
             terms.notice = notice(fence_after);
         });
         result
@@ -123,7 +123,7 @@ impl Lease {
 
     /// Whether exclusive agents may act now.
     pub(in crate::runner) fn live(&self) -> bool {
-        self.terms.borrow().live(Moment::now())
+        self.terms.borrow().live(BootInstant::now())
     }
 
     /// Whether a new process would not be told to stop right away.
@@ -145,7 +145,7 @@ impl Lease {
     pub(in crate::runner) async fn begun(&self) {
         let mut terms = self.terms.subscribe();
         // The sender lives in `self`, so the wait can't fail.
-        let _ = terms.wait_for(|terms| terms.live(Moment::now())).await;
+        let _ = terms.wait_for(|terms| terms.live(BootInstant::now())).await;
     }
 
     /// Waits until exclusive agents must not act any more.
@@ -154,7 +154,7 @@ impl Lease {
         let mut terms = self.terms.subscribe();
         loop {
             let now = *terms.borrow_and_update();
-            let Some(until) = now.until.filter(|_| now.live(Moment::now())) else {
+            let Some(until) = now.until.filter(|_| now.live(BootInstant::now())) else {
                 return;
             };
             tokio::select! {
@@ -178,15 +178,15 @@ mod tests {
 
     #[test]
     fn it_begins_with_a_list_and_an_acknowledgement() {
-        let now = Moment::now();
-        let mut terms = Terms::default();
+        let now = BootInstant::now();
+        let mut terms = LeaseTimeouts::default();
         terms.open(now);
         terms.fresh = true;
         assert!(!terms.live(now), "nobody has counted this runner yet");
         terms.renew(now + FENCE, now).unwrap();
         assert!(terms.live(now));
 
-        let mut terms = Terms::default();
+        let mut terms = LeaseTimeouts::default();
         terms.open(now);
         terms.renew(now + FENCE, now).unwrap();
         assert!(!terms.live(now), "what shall run is not known yet");
@@ -198,7 +198,7 @@ mod tests {
     async fn it_ends_by_the_sending_not_by_the_acknowledgement() {
         let lease = Lease::new(Fence::start(tempfile::NamedTempFile::new().unwrap().path()).unwrap());
         lease.list_taken();
-        let sent = Moment(Moment::now().0.saturating_sub(second(5)));
+        let sent = BootInstant(BootInstant::now().0.saturating_sub(second(5)));
         lease.renew(sent, FENCE).unwrap();
         // An older heartbeat's acknowledgement that comes later takes nothing away.
         lease.renew(sent, FENCE - second(1)).unwrap();
@@ -214,11 +214,11 @@ mod tests {
 
     #[test]
     fn a_late_acknowledgement_revives_nothing() {
-        let now = Moment::now();
-        let mut terms = Terms {
+        let now = BootInstant::now();
+        let mut terms = LeaseTimeouts {
             until: Some(now + FENCE),
             fresh: true,
-            ..Terms::default()
+            ..LeaseTimeouts::default()
         };
         let (late, until) = (now + FENCE, now + second(15));
         assert_eq!(terms.renew(until, late), Err(Lapsed));
@@ -233,8 +233,8 @@ mod tests {
 
     #[test]
     fn a_list_of_an_earlier_session_begins_none() {
-        let now = Moment::now();
-        let mut terms = Terms::default();
+        let now = BootInstant::now();
+        let mut terms = LeaseTimeouts::default();
         terms.open(now);
         terms.fresh = true;
         terms.open(now);
@@ -244,11 +244,11 @@ mod tests {
 
     #[test]
     fn a_change_of_session_in_time_keeps_it() {
-        let now = Moment::now();
-        let mut terms = Terms {
+        let now = BootInstant::now();
+        let mut terms = LeaseTimeouts {
             until: Some(now + FENCE),
             fresh: true,
-            ..Terms::default()
+            ..LeaseTimeouts::default()
         };
         terms.open(now + second(7));
         assert!(terms.live(now + second(7)));

@@ -26,7 +26,7 @@ use nix::{
     unistd::{Pid, close, getppid, setsid},
 };
 
-use super::{shim, shim_link::Ending, start_errors, stray::Mark};
+use super::{shim, shim_link::ShimExit, start_errors, stray::Mark};
 use crate::{
     model::OutputPolicy,
     runner::isolation::{confinement::Confinement, limits::Limit},
@@ -104,7 +104,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ! {
         Ok(never) => match never {},
         Err(failed) => failed,
     };
-    Ending::Failed(why).leave();
+    ShimExit::Failed(why).leave();
     exit(status)
 }
 

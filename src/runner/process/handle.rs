@@ -46,7 +46,7 @@ use super::{
 };
 use crate::{
     model::ProcessSignal,
-    runner::liveness::fence::{Fence, Post},
+    runner::liveness::fence::{Fence, FenceGuard},
     task::spawn_boxed,
 };
 
@@ -282,7 +282,7 @@ pub(in crate::runner) struct Process {
     sockets: Option<PathBuf>,
     pid: i32,
     mark: Mark,
-    post: Option<Post>,
+    post: Option<FenceGuard>,
     /// Who is told that nobody waits for it any more.
     jobs: Option<mpsc::Sender<Job>>,
 }

@@ -27,7 +27,7 @@ pub(in crate::runner) const DEFAULT_PATH: &str =
 
 /// Who a process is.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::runner) struct Who {
+pub(in crate::runner) struct AgentIdentity {
     pub container: ContainerId,
     pub placement: PlacementId,
     pub replica: ReplicaId,
@@ -74,7 +74,7 @@ impl Inherited {
     pub(in crate::runner) fn launch_of(
         &self,
         spec: &AgentSpec,
-        who: Who,
+        who: AgentIdentity,
         place: Workplace,
         more: Vec<(String, OsString)>,
     ) -> Launch {
@@ -283,7 +283,7 @@ mod tests {
     }
 
     fn try_launch(spec: &AgentSpec, home: &Path) -> Result<Launch, String> {
-        let who = Who {
+        let who = AgentIdentity {
             container: ContainerId(2),
             placement: PlacementId(3),
             replica: ReplicaId {

@@ -29,7 +29,7 @@ use nix::{
 use tokio::{io::AsyncReadExt, time::timeout};
 
 use super::shim::control;
-use crate::runner::{blocking, liveness::boot_instant::Moment};
+use crate::runner::{blocking, liveness::boot_instant::BootInstant};
 
 const SOCKET: &str = "keeper.sock";
 const ENDING: &str = "ending";
@@ -42,7 +42,7 @@ const ANSWER: Duration = Duration::from_secs(2);
 
 /// How a keeper ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::runner) enum Ending {
+pub(in crate::runner) enum ShimExit {
     /// The program ended.
     Status(ExitStatus),
     /// The keeper ended it: its lease was over, no runner came, or the runner asked.
@@ -51,7 +51,7 @@ pub(in crate::runner) enum Ending {
     Failed(String),
 }
 
-impl Ending {
+impl ShimExit {
     /// Leaves it for the runner. This is the keeper's side.
     pub(in crate::runner) fn leave(&self) {
         // Without it a runner takes the keeper for killed.
@@ -129,14 +129,14 @@ pub(super) async fn reach(memory: &Path) -> Option<(tokio::net::UnixStream, i32)
 
 /// The keeper's side.
 #[derive(Debug)]
-pub(in crate::runner) struct Tether {
+pub(in crate::runner) struct ShimLink {
     listener: UnixListener,
     runner: Option<UnixStream>,
     /// When the last runner went.
-    alone_since: Moment,
+    alone_since: BootInstant,
 }
 
-impl Tether {
+impl ShimLink {
     /// # Errors
     /// When standard output is no socket.
     pub(super) fn of_stdout() -> io::Result<Self> {
@@ -145,7 +145,7 @@ impl Tether {
         Ok(Self {
             listener,
             runner: None,
-            alone_since: Moment::now(),
+            alone_since: BootInstant::now(),
         })
     }
 
@@ -155,7 +155,7 @@ impl Tether {
     }
 
     /// When the agent has to end unless a runner comes.
-    pub(in crate::runner) fn deadline(&self) -> Option<Moment> {
+    pub(in crate::runner) fn deadline(&self) -> Option<BootInstant> {
         self.runner.is_none().then_some(self.alone_since + ORPHANED)
     }
 
@@ -163,7 +163,7 @@ impl Tether {
     pub(in crate::runner) fn attend(&mut self) -> Option<Pid> {
         // A runner says nothing, so this is its end.
         if self.runner.take().is_some() {
-            self.alone_since = Moment::now();
+            self.alone_since = BootInstant::now();
             return None;
         }
         let (mut stream, _) = self.listener.accept().ok()?;

@@ -19,12 +19,11 @@ use super::{exec, uplink::CALLS};
 use crate::{
     model::{
         ContainerId, MAX_STREAM_FRAME_BYTES, OutputBatch, OutputPull, OutputQuery, PROXIED_IN, PROXIED_OUT,
-        StreamAnswer, StreamHeader, StreamService, StreamTicket,
+        StreamHeader, StreamResponse, StreamService, StreamTicket, error_chain,
         session::{FromManager, FromRunner, MAX_FRAME_BYTES},
-        with_causes,
     },
     runner::{
-        agents::context::Facilities,
+        agents::context::RunnerServices,
         blocking,
         connection::{
             link::dial,
@@ -60,16 +59,16 @@ const LOOKS: u32 = 5;
 const LOOK: Duration = Duration::from_millis(100);
 
 /// What the second connection is opened with.
-pub(in crate::runner) struct Invited {
+pub(in crate::runner) struct StreamInvitation {
     pub address: String,
     pub tls: Arc<ClientConfig>,
     pub container: ContainerId,
     pub boot: u64,
     pub ticket: StreamTicket,
-    pub facilities: Arc<Facilities>,
+    pub facilities: Arc<RunnerServices>,
 }
 
-impl Invited {
+impl StreamInvitation {
     /// Connects, and serves streams until the connection ends or this is dropped.
     pub(in crate::runner) fn follow(self) -> AbortOnDropHandle<()> {
         AbortOnDropHandle::new(spawn_boxed(async move {
@@ -83,7 +82,7 @@ impl Invited {
                     .await
                 }
                 Err(error) => {
-                    tracing::warn!(manager = %self.address, "cannot open the stream connection: {}", with_causes(&error));
+                    tracing::warn!(manager = %self.address, "cannot open the stream connection: {}", error_chain(&error));
                 }
             }
         }))
@@ -112,7 +111,7 @@ impl Invited {
     }
 }
 
-async fn serve(mux: Mux, container: ContainerId, facilities: Arc<Facilities>) {
+async fn serve(mux: Mux, container: ContainerId, facilities: Arc<RunnerServices>) {
     let mux = Arc::new(mux);
     facilities.uplink.offer(&mux);
     // Ends with this task; the connection bounds how many there are.
@@ -128,7 +127,7 @@ async fn serve(mux: Mux, container: ContainerId, facilities: Arc<Facilities>) {
     }
 }
 
-async fn one(header: StreamHeader, stream: Stream, container: ContainerId, facilities: Arc<Facilities>) {
+async fn one(header: StreamHeader, stream: Stream, container: ContainerId, facilities: Arc<RunnerServices>) {
     let done = if header.container == container {
         take(header, stream, &facilities).await
     } else {
@@ -144,12 +143,16 @@ async fn one(header: StreamHeader, stream: Stream, container: ContainerId, facil
 }
 
 async fn refuse(mut stream: Stream, reason: String) -> Result<(), WireError> {
-    wire::write_frame(&mut stream, &StreamAnswer::Refused { reason }, ANSWER_BYTES).await?;
+    wire::write_frame(&mut stream, &StreamResponse::Refused { reason }, ANSWER_BYTES).await?;
     Ok(stream.shutdown().await?)
 }
 
-async fn take(header: StreamHeader, mut stream: Stream, facilities: &Facilities) -> Result<(), WireError> {
-    wire::write_frame(&mut stream, &StreamAnswer::Open, ANSWER_BYTES).await?;
+async fn take(
+    header: StreamHeader,
+    mut stream: Stream,
+    facilities: &RunnerServices,
+) -> Result<(), WireError> {
+    wire::write_frame(&mut stream, &StreamResponse::Open, ANSWER_BYTES).await?;
     match header.service {
         StreamService::Echo => echo(stream).await,
         StreamService::Logs(query) => logs(stream, facilities, query).await,
@@ -160,7 +163,7 @@ async fn take(header: StreamHeader, mut stream: Stream, facilities: &Facilities)
 }
 
 /// Answers each pull with the next lines of a log. So nothing is read that nobody takes.
-async fn logs(mut stream: Stream, facilities: &Facilities, query: OutputQuery) -> Result<(), WireError> {
+async fn logs(mut stream: Stream, facilities: &RunnerServices, query: OutputQuery) -> Result<(), WireError> {
     let dir = facilities.dirs.log(query.placement);
     let mut reader = blocking(move || LogReader::open(dir, &query)).await;
     while let Some(OutputPull { wait }) = wire::read_frame(&mut stream, ANSWER_BYTES).await? {

@@ -23,7 +23,7 @@ use crate::{
         ContainerId, ExecInput, ExecOutput, MAX_STREAM_FRAME_BYTES, PlacementId, ProcessSignal, TerminalSize,
     },
     runner::{
-        agents::context::Facilities,
+        agents::context::RunnerServices,
         process::{
             exec::Options,
             handle::{Launch, Process, Wiring},
@@ -53,7 +53,7 @@ struct Input {
 
 pub(in crate::runner) async fn serve(
     mut stream: Stream,
-    facilities: &Facilities,
+    facilities: &RunnerServices,
     container: ContainerId,
     placement: Option<PlacementId>,
 ) -> Result<(), WireError> {
@@ -91,7 +91,7 @@ pub(in crate::runner) async fn serve(
 }
 
 async fn start(
-    facilities: &Facilities,
+    facilities: &RunnerServices,
     launch: &Launch,
     command: Vec<String>,
     size: Option<TerminalSize>,

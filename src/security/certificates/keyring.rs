@@ -38,14 +38,14 @@ type Entry = String;
 
 /// As it is kept.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Kept {
+struct StoredKeyring {
     /// The last one signs.
     cas: Vec<Entry>,
     /// Not named by the state yet.
     coming: Vec<Entry>,
 }
 
-impl Drop for Kept {
+impl Drop for StoredKeyring {
     fn drop(&mut self) {
         self.cas.zeroize();
         self.coming.zeroize();
@@ -56,7 +56,7 @@ impl Drop for Kept {
 pub struct Keyring {
     /// `None` keeps nothing.
     file: Option<PathBuf>,
-    kept: Mutex<Kept>,
+    kept: Mutex<StoredKeyring>,
     /// The CAs that count.
     cas: ArcSwap<Vec<Arc<Ca>>>,
 }
@@ -87,7 +87,7 @@ impl Keyring {
     }
 
     fn begin(dir: Option<&Path>, first: Entry) -> Result<Self, SecurityError> {
-        let kept = Kept {
+        let kept = StoredKeyring {
             cas: vec![first],
             coming: Vec::new(),
         };
@@ -116,7 +116,7 @@ impl Keyring {
             path: file.clone(),
             reason,
         };
-        let kept: Kept =
+        let kept: StoredKeyring =
             serde_json::from_str(&files::read_secret(&file)?).map_err(|error| damaged(error.to_string()))?;
         let cas = ready(&kept.cas).map_err(|error| damaged(error.to_string()))?;
         if cas.is_empty() {
@@ -236,7 +236,7 @@ impl Keyring {
         let later = kept.cas.iter().skip_while(|ca| next.last() != Some(*ca));
         let mut coming: Vec<Entry> = kept.coming.iter().chain(later).cloned().collect();
         coming.retain(|coming| !next.contains(coming));
-        let next = Kept { cas: next, coming };
+        let next = StoredKeyring { cas: next, coming };
         let cas = ready(&next.cas)?;
         self.save(&next)?;
         *kept = next;
@@ -244,7 +244,7 @@ impl Keyring {
         Ok(true)
     }
 
-    fn save(&self, kept: &Kept) -> Result<(), SecurityError> {
+    fn save(&self, kept: &StoredKeyring) -> Result<(), SecurityError> {
         let Some(file) = &self.file else { return Ok(()) };
         let text = serde_json::to_vec(kept).map(Zeroizing::new);
         let text = text.map_err(|error| SecurityError::pem("a keyring", error))?;
@@ -252,7 +252,7 @@ impl Keyring {
     }
 
     /// What is changed under the lock is replaced as a whole, so a panic leaves nothing half done.
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, StoredKeyring> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,7 +10,7 @@ use x509_parser::time::ASN1Time;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 use crate::{
-    model::KeyPrint,
+    model::KeyFingerprint,
     security::{Fingerprint, MANAGER_ORG, RUNNER_ORG, SecurityError},
 };
 
@@ -35,7 +35,7 @@ pub struct PeerIdentity {
     /// When the certificate ends.
     pub not_after: SystemTime,
     /// Its public key.
-    pub key: KeyPrint,
+    pub key: KeyFingerprint,
     /// The CA at the end of the chain that was shown, if there is more in it than the certificate.
     pub ca: Option<Fingerprint>,
 }
@@ -44,14 +44,14 @@ pub struct PeerIdentity {
 ///
 /// # Errors
 /// `Refused` when that is no request, or not signed by its own key.
-pub fn requested_key(csr_pem: &str) -> Result<KeyPrint, SecurityError> {
+pub fn requested_key(csr_pem: &str) -> Result<KeyFingerprint, SecurityError> {
     let request = CertificateSigningRequestParams::from_pem(csr_pem)
         .map_err(|error| SecurityError::Refused(format!("the certificate request is not usable: {error}")))?;
     Ok(print_of(&request.public_key.subject_public_key_info()))
 }
 
-fn print_of(public_key: &[u8]) -> KeyPrint {
-    KeyPrint(Sha256::digest(public_key).into())
+fn print_of(public_key: &[u8]) -> KeyFingerprint {
+    KeyFingerprint(Sha256::digest(public_key).into())
 }
 
 impl PeerIdentity {

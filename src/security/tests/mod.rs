@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
-use crate::model::{KeyPrint, ManagerId, ManagerPin, ShutOut};
+use crate::model::{KeyFingerprint, ManagerId, ManagerPin, ShutOut};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -506,9 +506,9 @@ async fn what_is_shown_and_trusted_changes_with_the_next_connection() {
 #[tokio::test]
 async fn a_runner_that_is_known_is_let_in_by_its_own_key_alone() {
     #[derive(Debug)]
-    struct Known(KeyPrint);
+    struct Known(KeyFingerprint);
     impl KeyPins for Known {
-        fn runner(&self, name: &str) -> Option<KeyPrint> {
+        fn runner(&self, name: &str) -> Option<KeyFingerprint> {
             (name == "c-1").then_some(self.0)
         }
     }

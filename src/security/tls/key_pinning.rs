@@ -19,7 +19,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use super::provider;
 use crate::{
-    model::{KeyPrint, ManagerId, ManagerPin},
+    model::{KeyFingerprint, ManagerId, ManagerPin},
     security::{Credentials, PeerIdentity, PeerRole},
 };
 
@@ -32,7 +32,7 @@ pub trait KeyPins: fmt::Debug + Send + Sync {
     }
 
     /// The key of the runner that has this name in its certificate.
-    fn runner(&self, name: &str) -> Option<KeyPrint> {
+    fn runner(&self, name: &str) -> Option<KeyFingerprint> {
         let _ = name;
         None
     }
@@ -72,7 +72,7 @@ impl Managers {
 /// Takes who has no certificate, and whoever has one of a trusted CA; of a runner that is known its own key alone, also with
 /// a certificate that has ended.
 #[derive(Debug)]
-pub(in crate::security) struct Anybody {
+pub(in crate::security) struct OptionalClientVerifier {
     pub credentials: Arc<Credentials>,
     pub pins: Arc<dyn KeyPins>,
 }
@@ -151,7 +151,7 @@ impl ServerCertVerifier for Managers {
     proof_of_the_key!();
 }
 
-impl ClientCertVerifier for Anybody {
+impl ClientCertVerifier for OptionalClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }

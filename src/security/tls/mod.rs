@@ -24,7 +24,7 @@ use rustls::{
     RootCertStore, ServerConfig, SignatureScheme, SupportedProtocolVersion,
 };
 
-use self::key_pinning::{Anybody, Managers};
+use self::key_pinning::{Managers, OptionalClientVerifier};
 use super::{Credentials, Fingerprint, KeyPins, Leaf, MANAGER_NAME, SecurityError, Trust};
 use crate::model::ShutOut;
 
@@ -100,7 +100,7 @@ impl Credentials {
         self: &Arc<Self>,
         pins: &Arc<dyn KeyPins>,
     ) -> Result<Arc<ServerConfig>, SecurityError> {
-        self.strict_server(Arc::new(Anybody {
+        self.strict_server(Arc::new(OptionalClientVerifier {
             credentials: Arc::clone(self),
             pins: Arc::clone(pins),
         }))
@@ -167,7 +167,7 @@ pub fn session_client(trust: &Trust, leaf: Option<&Leaf>) -> Result<Arc<ClientCo
 /// `Tls`.
 pub fn pinned_client(ca: Fingerprint) -> Result<Arc<ClientConfig>, SecurityError> {
     let provider = provider();
-    let verifier = Unintroduced {
+    let verifier = UnknownCaVerifier {
         takes: Takes::ManagersOf(ca),
         provider: Arc::clone(&provider),
     };
@@ -221,7 +221,7 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
 
 /// A server whose CA certificate is not here. TLS still proves that it has the key of what it shows.
 #[derive(Debug)]
-pub(super) struct Unintroduced {
+pub(super) struct UnknownCaVerifier {
     pub takes: Takes,
     pub provider: Arc<CryptoProvider>,
 }
@@ -235,7 +235,7 @@ pub(super) enum Takes {
     ManagersOf(Fingerprint),
 }
 
-impl ServerCertVerifier for Unintroduced {
+impl ServerCertVerifier for UnknownCaVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -15,7 +15,7 @@ use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, CommonState, ConnectionCommon, ServerConfig};
 
-use super::{Takes, Unintroduced};
+use super::{Takes, UnknownCaVerifier};
 use crate::security::{Fingerprint, Leaf, MANAGER_NAME, SecurityError, files};
 
 /// What both sides call the protocol inside, so that it is not taken for another one's TLS.
@@ -71,7 +71,7 @@ pub fn probe_server(leaf: &Leaf) -> Result<Arc<ServerConfig>, SecurityError> {
 /// `Tls`.
 pub fn probe_client() -> Result<Arc<ClientConfig>, SecurityError> {
     let provider = Arc::new(ring::default_provider());
-    let verifier = Unintroduced {
+    let verifier = UnknownCaVerifier {
         takes: Takes::Anybodys,
         provider: Arc::clone(&provider),
     };

@@ -15,10 +15,12 @@ use tokio::time::Instant;
 
 use super::certificates;
 use crate::{
-    command::{ClusterCommand, Command, ContainerCommand, Outcome, Principal, Rejection, Reply, RequestKey},
+    command::{
+        ClusterCommand, Command, ContainerCommand, IdempotencyKey, Outcome, Principal, Rejection, Reply,
+    },
     consensus::ProposeError,
     model::{
-        ContainerId, JoinRole, JoinTokenId, KeyPrint, ManagerId, Revision, TokenId,
+        ContainerId, JoinRole, JoinTokenId, KeyFingerprint, ManagerId, Revision, TokenId,
         session::{FromManager, FromRunner, Hello},
     },
     security::{self, SecurityError},
@@ -131,7 +133,7 @@ fn undecided(core: &Core, from: IpAddr, hello: &Hello, why: &dyn std::fmt::Displ
 }
 
 /// Whom an earlier enrolment with this key has let in, if the record is still there. Writes nothing.
-async fn enrolled_before(core: &Core, key: &RequestKey) -> Option<ContainerId> {
+async fn enrolled_before(core: &Core, key: &IdempotencyKey) -> Option<ContainerId> {
     let newest = core.consensus.read().await;
     let state = newest.unwrap_or_else(|_| core.consensus.state());
     match state.answered(key)?.result {
@@ -143,7 +145,7 @@ async fn enrolled_before(core: &Core, key: &RequestKey) -> Option<ContainerId> {
 /// The key under which the log knows an enrolment: the same for the same token and request, through whichever
 /// manager, and of no use to who reads it. Whoever finds the answer by it knew the token's secret, and can use
 /// the certificate only with the key that the request is for.
-fn enrolment(token: &security::JoinToken, csr: &str) -> RequestKey {
+fn enrolment(token: &security::JoinToken, csr: &str) -> IdempotencyKey {
     let hash = Sha256::new()
         .chain_update(b"quorate enrolment 1\0")
         .chain_update(token.hash())
@@ -159,7 +161,7 @@ async fn join(
     from: IpAddr,
     token: &str,
     incarnation: u64,
-    shows: KeyPrint,
+    shows: KeyFingerprint,
 ) -> Result<FromManager, Refusal> {
     let token = checked(core, &shown(core, token)?, JoinRole::Manager).await?;
     let managers = core.consensus.status().managers;
@@ -192,7 +194,7 @@ async fn introduce(
     by: Principal,
     allocated: Revision,
     id: ManagerId,
-    key: KeyPrint,
+    key: KeyFingerprint,
 ) -> Result<(), Refusal> {
     let state = core.consensus.at_least(allocated, Instant::now() + LOOKING).await;
     let state = state.map_err(|error| Refusal::for_now(error.to_string()))?;
@@ -258,8 +260,8 @@ async fn checked(core: &Core, shown: &security::JoinToken, role: JoinRole) -> Re
     Ok(id)
 }
 
-fn request_key(token: JoinTokenId, key: String, fingerprint: u64) -> RequestKey {
-    RequestKey {
+fn request_key(token: JoinTokenId, key: String, fingerprint: u64) -> IdempotencyKey {
+    IdempotencyKey {
         principal: TokenId(token.0),
         key,
         fingerprint,

@@ -9,11 +9,11 @@ use tokio::time::Instant;
 use super::admit;
 use crate::{
     command::{Command, ContainerCommand},
-    model::{ContainerId, KeyPrint, RunnerPin},
+    model::{ContainerId, KeyFingerprint, RunnerPin},
     security::{self, Fingerprint, RUNNER_LIFETIME},
     session::{
         Core, Refusal,
-        connection::{open::Terms, outbox::Waiting},
+        connection::{open::SessionParams, outbox::Waiting},
     },
     state::State,
 };
@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 
 /// The certificates that a session's runner asks for.
 #[derive(Default)]
-pub(in crate::session) struct Certified {
+pub(in crate::session) struct CertificateRenewal {
     asked: Option<Instant>,
     /// The CA of the last one, until the runner says that it keeps it.
     given: Option<Fingerprint>,
@@ -31,13 +31,13 @@ pub(in crate::session) struct Certified {
     kept: Option<Fingerprint>,
 }
 
-impl Certified {
+impl CertificateRenewal {
     /// Another certificate for the runner's key; `None` for any other.
     pub(in crate::session) fn renew(
         &mut self,
         core: &Core,
         id: ContainerId,
-        terms: &mut Terms,
+        terms: &mut SessionParams,
         csr: &str,
     ) -> Result<Option<String>, Refusal> {
         if self.asked.is_some_and(|at| at.elapsed() < PAUSE) {
@@ -66,7 +66,7 @@ impl Certified {
     }
 }
 
-impl Waiting for Certified {
+impl Waiting for CertificateRenewal {
     type Batch = Fingerprint;
 
     const APART: Duration = Duration::ZERO;
@@ -84,7 +84,7 @@ impl Waiting for Certified {
 pub(in crate::session) fn news(
     state: &State,
     id: ContainerId,
-    key: KeyPrint,
+    key: KeyFingerprint,
     ca: Fingerprint,
 ) -> Option<Command> {
     let (ca, quarantined) = (ca.bytes(), false);
@@ -93,7 +93,12 @@ pub(in crate::session) fn news(
 }
 
 /// Another certificate for the same key. Whoever else has got at the key for a moment must not have one of his own for good.
-pub(super) fn sign_again(core: &Core, csr: &str, key: KeyPrint, id: ContainerId) -> Result<String, Refusal> {
+pub(super) fn sign_again(
+    core: &Core,
+    csr: &str,
+    key: KeyFingerprint,
+    id: ContainerId,
+) -> Result<String, Refusal> {
     match security::requested_key(csr) {
         Ok(asked) if asked == key => admit::sign(core, csr, id),
         Ok(_) => Err(Refusal::for_good(

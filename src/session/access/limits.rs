@@ -26,28 +26,28 @@ use tokio::{
 };
 
 use crate::{
-    budget::{Budget, Pace},
     command::Command,
     model::ContainerId,
+    rate_limit::{RateLimit, TokenBucket},
     session::{Refusal, streams::proxy::ProxyPermits},
 };
 
-const HEARD: Pace = Pace {
+const HEARD: RateLimit = RateLimit {
     per_second: 4 << 20,
     saved: 64 << 20,
 };
 
-const PROPOSED: Pace = Pace {
+const PROPOSED: RateLimit = RateLimit {
     per_second: 512 << 10,
     saved: 8 << 20,
 };
 
-const CONNECTIONS: Pace = Pace {
+const CONNECTIONS: RateLimit = RateLimit {
     per_second: 1,
     saved: 30,
 };
 
-const REFUSALS: Pace = Pace {
+const REFUSALS: RateLimit = RateLimit {
     per_second: 1,
     saved: 30,
 };
@@ -72,10 +72,10 @@ const TIDY: usize = 1024;
 
 #[derive(Debug)]
 struct Spent {
-    heard: Budget,
-    proposed: Budget,
-    connections: Budget,
-    refusals: Budget,
+    heard: TokenBucket,
+    proposed: TokenBucket,
+    connections: TokenBucket,
+    refusals: TokenBucket,
     /// Since when it says more than it may.
     overdrawn: Option<Instant>,
     kept_out_until: Option<Instant>,
@@ -83,7 +83,7 @@ struct Spent {
 
 /// The budgets of one runner.
 #[derive(Debug)]
-pub(in crate::session) struct Allowance {
+pub(in crate::session) struct RunnerLimits {
     spent: Mutex<Spent>,
     greetings: Semaphore,
     /// Places for its streams to the hub. It has one, and the one before may still be ending.
@@ -96,14 +96,14 @@ pub(in crate::session) struct Allowance {
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::session) struct TooMuch;
 
-impl Default for Allowance {
+impl Default for RunnerLimits {
     fn default() -> Self {
         Self {
             spent: Mutex::new(Spent {
-                heard: Budget::whole(HEARD),
-                proposed: Budget::whole(PROPOSED),
-                connections: Budget::whole(CONNECTIONS),
-                refusals: Budget::whole(REFUSALS),
+                heard: TokenBucket::full(HEARD),
+                proposed: TokenBucket::full(PROPOSED),
+                connections: TokenBucket::full(CONNECTIONS),
+                refusals: TokenBucket::full(REFUSALS),
                 overdrawn: None,
                 kept_out_until: None,
             }),
@@ -114,7 +114,7 @@ impl Default for Allowance {
     }
 }
 
-impl Allowance {
+impl RunnerLimits {
     fn lock(&self) -> MutexGuard<'_, Spent> {
         // Nothing panics while it is held.
         self.spent.lock().unwrap_or_else(PoisonError::into_inner)
@@ -210,17 +210,17 @@ impl Allowance {
 
 /// The budgets of all runners that came lately.
 #[derive(Debug, Default)]
-pub(in crate::session) struct Allowances(Mutex<Remembered>);
+pub(in crate::session) struct RunnerLimitsTable(Mutex<Remembered>);
 
 #[derive(Debug, Default)]
 struct Remembered {
-    all: HashMap<ContainerId, Arc<Allowance>>,
+    all: HashMap<ContainerId, Arc<RunnerLimits>>,
     tidy_at: usize,
 }
 
-impl Allowances {
+impl RunnerLimitsTable {
     /// Those of a container's runner.
-    pub(in crate::session) fn of(&self, container: ContainerId) -> Arc<Allowance> {
+    pub(in crate::session) fn of(&self, container: ContainerId) -> Arc<RunnerLimits> {
         // Nothing panics while it is held.
         let mut remembered = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Remembered { all, tidy_at } = &mut *remembered;
@@ -250,7 +250,7 @@ mod tests {
     /// The figures of the module, for a container with as many agents as a session takes reports of.
     #[tokio::test(start_paused = true)]
     async fn a_runner_whose_twenty_thousand_agents_crash_again_and_again_is_never_held_back() {
-        let allowance = Allowance::default();
+        let allowance = RunnerLimits::default();
         let reports = 20_000 * 3;
         let mut pause = SECOND;
         for _ in 0..20 {
@@ -262,7 +262,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_floods_is_slowed_down_then_cut_off_and_kept_out_for_a_while() {
-        let allowance = Allowance::default();
+        let allowance = RunnerLimits::default();
         let (began, mut heard) = (Instant::now(), 0);
         loop {
             heard += 1 << 20;
@@ -283,7 +283,7 @@ mod tests {
     /// everybody else were forgotten for them.
     #[tokio::test(start_paused = true)]
     async fn small_entries_come_slowly_in_the_long_run() {
-        let allowance = Allowance::default();
+        let allowance = RunnerLimits::default();
         let small = Command::Container(ContainerCommand::Leave {
             id: ContainerId(1),
             boot: 1,
@@ -298,7 +298,7 @@ mod tests {
     /// Each connection could have four megabytes held before anybody asked whose they were.
     #[tokio::test(start_paused = true)]
     async fn few_first_frames_of_one_runner_are_read_at_a_time() {
-        let (allowance, reading) = (Allowance::default(), AtomicUsize::new(0));
+        let (allowance, reading) = (RunnerLimits::default(), AtomicUsize::new(0));
         let read = async || {
             let frame = allowance.greeted(async {
                 reading.fetch_add(1, Ordering::Relaxed);
@@ -317,7 +317,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_runner_connects_as_often_as_it_needs_to() {
-        let allowance = Allowance::default();
+        let allowance = RunnerLimits::default();
         for _ in 0..CONNECTIONS.saved {
             assert_eq!(allowance.connect(), Ok(()));
         }
@@ -330,7 +330,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn budgets_outlast_sessions_and_are_forgotten_once_they_are_whole() {
-        let allowances = Allowances::default();
+        let allowances = RunnerLimitsTable::default();
         allowances
             .of(ContainerId(0))
             .hear(1, HEARD.saved - FRAME)

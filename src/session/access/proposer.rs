@@ -6,10 +6,10 @@ use futures::future::BoxFuture;
 use smol_str::SmolStr;
 use tokio::time::sleep;
 
-use super::{admit, limits::Allowance};
+use super::{admit, limits::RunnerLimits};
 use crate::{
     command::{
-        AgentCommand, Command, ContainerCommand, HubCommand, MigrationCommand, Offence, Principal, Reply,
+        AgentCommand, Command, ContainerCommand, DenialReason, HubCommand, MigrationCommand, Principal, Reply,
     },
     consensus::Consensus,
     model::{ContainerId, PlacementId, session::PlacementReport},
@@ -21,19 +21,19 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// One start of a container's runner, as an author of proposals.
 #[derive(Clone)]
-pub(in crate::session) struct Author {
+pub(in crate::session) struct RunnerProposer {
     consensus: Consensus,
     pub container: ContainerId,
     pub boot: u64,
     by: Principal,
     /// What the runner may cause.
-    pub allowance: Arc<Allowance>,
+    pub allowance: Arc<RunnerLimits>,
 }
 
-impl Author {
+impl RunnerProposer {
     pub(in crate::session) fn new(
         core: &Core,
-        allowance: Arc<Allowance>,
+        allowance: Arc<RunnerLimits>,
         container: ContainerId,
         boot: u64,
         from: IpAddr,
@@ -78,7 +78,7 @@ impl Author {
     pub(in crate::session) fn note_refusal(
         &self,
         placement: PlacementId,
-        offence: Offence,
+        offence: DenialReason,
         target: Option<SmolStr>,
     ) -> Option<impl Future<Output = ()> + use<>> {
         self.allowance.may_note_refusal().then_some(())?;

@@ -17,7 +17,7 @@ pub(super) fn assignments(state: &State, id: ContainerId) -> Vec<Assignment> {
         let run = state.shall_run(placement);
         // A process that ended for good is not started again, not even by a new start of the runner.
         let held_back =
-            placement.is_over() || crowded_since.is_some_and(|since| came(state, placement) >= since);
+            placement.is_terminal() || crowded_since.is_some_and(|since| came(state, placement) >= since);
         (!(run && held_back)).then(|| Assignment {
             placement: placement.id,
             replica: placement.replica,
@@ -92,15 +92,15 @@ mod tests {
     use super::*;
     use crate::{
         model::{AgentState, Desired, PlacementId},
-        state::fixture::StateBench,
+        state::fixture::StateFixture,
     };
 
     const ID: ContainerId = ContainerId(1);
 
     #[test]
     fn only_what_a_runner_can_tell_apart_makes_another_list() {
-        let mut bench = StateBench::with_containers(1);
-        let list = |bench: &StateBench| -> Vec<_> {
+        let mut bench = StateFixture::with_containers(1);
+        let list = |bench: &StateFixture| -> Vec<_> {
             let all = assignments(&bench.state, ID).into_iter();
             all.map(|one| (one.placement, one.epoch, one.run)).collect()
         };

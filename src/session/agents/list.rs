@@ -171,12 +171,12 @@ fn value_of(state: &State, key: &InputKey, keyring: &Keyring) -> Option<Result<I
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{model::Desired, security::Ca, state::fixture::StateBench};
+    use crate::{model::Desired, security::Ca, state::fixture::StateFixture};
 
     const ID: ContainerId = ContainerId(1);
 
     /// The frames of the next list.
-    fn frames(lists: &mut Lists, bench: &StateBench) -> Vec<FromManager> {
+    fn frames(lists: &mut Lists, bench: &StateFixture) -> Vec<FromManager> {
         let keyring = Keyring::of(&Ca::generate("test").unwrap()).unwrap();
         lists.begin(&bench.state, ID, &keyring);
         std::iter::from_fn(|| lists.next()).collect()
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_spec_is_sent_once_while_lists_name_it() {
-        let mut bench = StateBench::with_containers(1);
+        let mut bench = StateFixture::with_containers(1);
         let mut lists = Lists::default();
         assert_eq!(
             counted(&frames(&mut lists, &bench)),
@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn five_thousand_large_specs_are_told_in_frames_that_fit() {
         const COUNT: usize = 5_000;
-        let mut bench = StateBench::with_containers(1);
+        let mut bench = StateFixture::with_containers(1);
         bench.unchecked = true;
         for n in 1..=COUNT as u64 {
             bench

@@ -19,14 +19,14 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use super::{
-    introduction::{Introduced, Spoken, introduced, understood},
+    introduction::{ConnectionPurpose, FirstFrame, introduced, understood},
     open,
 };
 use crate::{
     admission::{Bounds, ConnectionLimits, ConnectionPermit, Handshakes, SourceRates},
     model::{
+        error_chain,
         session::{FromManager, FromRunner, MAX_FRAME_BYTES},
-        with_causes,
     },
     security::PeerIdentity,
     session::{
@@ -204,7 +204,7 @@ async fn connection(
         Err(Greeting::Looked) => return,
         Err(error) => {
             if core.complaints.due(address.ip()) {
-                warn!(%address, error = %with_causes(&error), "closed a connection to the session port");
+                warn!(%address, error = %error_chain(&error), "closed a connection to the session port");
             }
             return;
         }
@@ -268,11 +268,11 @@ async fn runner(
     };
     permit.identified();
     match introduced {
-        Introduced::Session(id, hello) => {
+        ConnectionPurpose::Session(id, hello) => {
             open::serve(core, stream, address, identity, allowance, id, *hello).await;
         }
-        Introduced::Streams(claim) => streams::serve(core, stream, address, claim).await,
-        Introduced::Again(id, csr) => {
+        ConnectionPurpose::Streams(claim) => streams::serve(core, stream, address, claim).await,
+        ConnectionPurpose::Again(id, csr) => {
             let answer = readmit::answer(core, address.ip(), &identity, id, &csr);
             if let Some(answer) = core.shutdown.run_until_cancelled(answer).await {
                 farewell(stream, &answer).await;
@@ -286,7 +286,7 @@ async fn greet(
     port: &Port,
     core: &Core,
     permit: &ConnectionPermit,
-) -> Result<(TlsStream<TcpStream>, Option<PeerIdentity>, Spoken), Greeting> {
+) -> Result<(TlsStream<TcpStream>, Option<PeerIdentity>, FirstFrame), Greeting> {
     wire::lasting(&stream)?;
     let mut stream = port.handshakes.accept(permit, &port.acceptor, stream).await?;
     let identity = PeerIdentity::of(stream.get_ref().1)?;
@@ -367,16 +367,16 @@ mod tests {
     use super::*;
     use crate::{
         command::{Command, DiscoveryCommand},
-        model::{ContainerId, Met, ScanCount, ScanId, ScanPlan},
-        state::fixture::{StateBench, TERM},
+        model::{ContainerId, DiscoveredRunner, ScanCount, ScanId, ScanPlan},
+        state::fixture::{StateFixture, TERM},
     };
 
     /// Whoever waits to be found by a scan would have the places that are kept for runners.
     #[test]
     fn runners_are_known_by_where_they_are_and_candidates_are_not() {
-        let mut bench = StateBench::new();
+        let mut bench = StateFixture::new();
         bench.ready(1);
-        let met = Met {
+        let met = DiscoveredRunner {
             id: ContainerId(2),
             name: "stranger".parse().unwrap(),
             address: "10.0.0.66:7997".parse().unwrap(),

@@ -13,11 +13,11 @@ use crate::{
 };
 
 /// The first frame, or why it is refused at once.
-pub(in crate::session) type Spoken = Result<FromRunner, Refusal>;
+pub(in crate::session) type FirstFrame = Result<FromRunner, Refusal>;
 
 /// The first frame, unless it offers other versions alone: of that only the beginning can be counted on,
 /// which is the kind of frame and the versions.
-pub(super) fn understood(body: &[u8]) -> Result<Spoken, WireError> {
+pub(super) fn understood(body: &[u8]) -> Result<FirstFrame, WireError> {
     let frame = wire::decode(body);
     let theirs = match &frame {
         Ok(
@@ -59,14 +59,14 @@ fn no_common_version(theirs: Versions, mismatch: Mismatch) -> Refusal {
 }
 
 /// What a runner's connection is for.
-pub(in crate::session) enum Introduced {
+pub(in crate::session) enum ConnectionPurpose {
     Session(ContainerId, Box<(u16, Hello)>),
     Streams(streams::Claim),
     /// It asks for another certificate, with this request.
     Again(ContainerId, String),
 }
 
-impl Introduced {
+impl ConnectionPurpose {
     /// Whose runner it is.
     pub(in crate::session) fn container(&self) -> ContainerId {
         match self {
@@ -77,7 +77,7 @@ impl Introduced {
 }
 
 /// The runner that a certificate and its first frame introduce.
-pub(super) fn introduced(frame: FromRunner, identity: &PeerIdentity) -> Result<Introduced, Refusal> {
+pub(super) fn introduced(frame: FromRunner, identity: &PeerIdentity) -> Result<ConnectionPurpose, Refusal> {
     let id = match identity.role {
         PeerRole::Runner => identity.name.parse().map_err(|_| {
             Refusal::for_good(format!(
@@ -92,19 +92,19 @@ pub(super) fn introduced(frame: FromRunner, identity: &PeerIdentity) -> Result<I
         }
     };
     match frame {
-        FromRunner::Renew { csr } => Ok(Introduced::Again(id, csr)),
+        FromRunner::Renew { csr } => Ok(ConnectionPurpose::Again(id, csr)),
         _ if identity.not_after <= SystemTime::now() => Err(Refusal::for_now(
             "the runner's certificate has expired: the runner must renew it first",
         )),
         FromRunner::Hello { protocol, hello } => {
             let common = Versions::common(spoken(), protocol);
             let version = common.map_err(|mismatch| no_common_version(protocol, mismatch))?;
-            Ok(Introduced::Session(id, Box::new((version, hello))))
+            Ok(ConnectionPurpose::Session(id, Box::new((version, hello))))
         }
         FromRunner::Streams { container, .. } if container != id => Err(Refusal::for_good(format!(
             "the certificate is for container {id}, not for {container}"
         ))),
-        FromRunner::Streams { boot, ticket, .. } => Ok(Introduced::Streams(streams::Claim {
+        FromRunner::Streams { boot, ticket, .. } => Ok(ConnectionPurpose::Streams(streams::Claim {
             container: id,
             boot,
             ticket,

@@ -17,11 +17,11 @@ use super::{accept::complain, channel::Channel, registry::Handle, serve::Session
 use crate::{
     command::{Command, ContainerCommand, Outcome, Rejection},
     consensus::ReadError,
-    model::{ContainerId, KeyPrint, Revision, session::Hello},
+    model::{ContainerId, KeyFingerprint, Revision, session::Hello},
     security::{Fingerprint, PeerIdentity},
     session::{
         Core, Refusal,
-        access::{admit, certificates, limits::Allowance, proposer::Author},
+        access::{admit, certificates, limits::RunnerLimits, proposer::RunnerProposer},
         agents::{
             desired,
             reports::{self, bounded},
@@ -36,7 +36,7 @@ const OPENING: Duration = Duration::from_secs(5);
 
 /// Under what a session was opened.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::session) struct Terms {
+pub(in crate::session) struct SessionParams {
     /// The revision of its `Connect`.
     pub opened: Revision,
     /// The number of the runner's start.
@@ -44,7 +44,7 @@ pub(in crate::session) struct Terms {
     /// The end of the runner's certificate.
     pub not_after: SystemTime,
     /// Its key.
-    pub key: KeyPrint,
+    pub key: KeyFingerprint,
     /// The CA that it is of.
     pub ca: Option<Fingerprint>,
     /// The version of the session's frames.
@@ -57,12 +57,12 @@ pub(in crate::session) async fn serve(
     stream: TlsStream<TcpStream>,
     address: SocketAddr,
     identity: PeerIdentity,
-    allowance: Arc<Allowance>,
+    allowance: Arc<RunnerLimits>,
     id: ContainerId,
     (version, hello): (u16, Hello),
 ) {
     let (name, boot, proof) = (hello.name.clone(), hello.boot, hello.engine_proof.clone());
-    let author = Author::new(core, allowance, id, boot, address.ip());
+    let author = RunnerProposer::new(core, allowance, id, boot, address.ip());
     let deadline = Instant::now() + OPENING;
     let mut channel = Channel::new(stream);
     let opening = async {
@@ -103,7 +103,7 @@ pub(in crate::session) async fn serve(
     let handle = Arc::new(Handle::new(id, boot));
     // Before the state is read for the first list: from here on no change is missed.
     let entered = core.roster.enter(handle.clone());
-    let terms = Terms {
+    let terms = SessionParams {
         opened,
         start,
         not_after: identity.not_after,
@@ -123,7 +123,7 @@ pub(in crate::session) async fn serve(
 /// runner's start.
 async fn open(
     core: &Core,
-    author: &Author,
+    author: &RunnerProposer,
     id: ContainerId,
     identity: &PeerIdentity,
     address: SocketAddr,
@@ -178,7 +178,7 @@ async fn open(
 /// That the runner is the one that has joined. A certificate is not enough: the CA's key may be in other hands.
 async fn recognize(
     core: &Core,
-    author: &Author,
+    author: &RunnerProposer,
     id: ContainerId,
     identity: &PeerIdentity,
 ) -> Result<(), Refusal> {
@@ -212,7 +212,7 @@ fn refused(id: ContainerId, rejection: Rejection) -> Refusal {
 }
 
 /// Proposes what the runner tells besides, and gives the revision.
-async fn told(author: &Author, command: &Command) -> Result<Revision, Refusal> {
+async fn told(author: &RunnerProposer, command: &Command) -> Result<Revision, Refusal> {
     let reply = author.insist(command).await;
     let refused = |rejection: Rejection| Refusal::for_now(rejection.to_string());
     reply.result.map_err(refused).map(|_| reply.revision)

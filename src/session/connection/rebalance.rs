@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::{
-    peers::{Lane, Peers, Question, QuestionId},
+    peers::{ConnectionKind, PeerRequest, Peers, QuestionId},
     session::Core,
 };
 
@@ -27,26 +27,30 @@ const ANSWER: Duration = Duration::from_secs(3);
 
 /// Asks how many sessions a manager holds. Only one that could open another one answers.
 #[derive(Debug, Serialize, Deserialize)]
-struct AskSessions;
+struct SessionCountRequest;
 
-impl Question for AskSessions {
+impl PeerRequest for SessionCountRequest {
     const ID: QuestionId = QuestionId(55);
     type Answer = usize;
 }
 
 pub(in crate::session) async fn run(core: Arc<Core>, peers: Peers) {
-    peers.answer(Lane::FORWARD, &core, |core, _, AskSessions| async move {
-        let serves = core.consensus.read().await;
-        serves
-            .map(|_| core.roster.count())
-            .map_err(|error| error.to_string())
-    });
+    peers.answer(
+        ConnectionKind::FORWARD,
+        &core,
+        |core, _, SessionCountRequest| async move {
+            let serves = core.consensus.read().await;
+            serves
+                .map(|_| core.roster.count())
+                .map_err(|error| error.to_string())
+        },
+    );
     loop {
         sleep(PERIOD).await;
         if core.roster.count() < FEW {
             continue;
         }
-        let others = peers.ask_others(&AskSessions, ANSWER).await.answered;
+        let others = peers.ask_others(&SessionCountRequest, ANSWER).await.answered;
         let counts = Vec::from_iter(others.values().copied());
         let emptiest = others.iter().min_by_key(|(_, count)| **count);
         if let Some(member) = emptiest.and_then(|(id, _)| peers.others().remove(id)) {

@@ -204,12 +204,12 @@ impl Handle {
 }
 
 /// All sessions, by container.
-pub struct Roster {
+pub struct SessionRegistry {
     sessions: Mutex<OrdMap<ContainerId, Arc<Handle>>>,
     gauge: metrics::Gauge,
 }
 
-impl Default for Roster {
+impl Default for SessionRegistry {
     fn default() -> Self {
         Self {
             sessions: Mutex::default(),
@@ -218,7 +218,7 @@ impl Default for Roster {
     }
 }
 
-impl std::fmt::Debug for Roster {
+impl std::fmt::Debug for SessionRegistry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Roster").finish_non_exhaustive()
     }
@@ -227,11 +227,11 @@ impl std::fmt::Debug for Roster {
 /// A session's entry in the roster, until it is dropped.
 #[derive(Debug)]
 pub(in crate::session) struct RosterEntry<'a> {
-    roster: &'a Roster,
+    roster: &'a SessionRegistry,
     handle: Arc<Handle>,
 }
 
-impl Roster {
+impl SessionRegistry {
     /// The containers whose sessions are open here, with the round trip to each runner that is known.
     pub fn open(&self) -> Vec<(ContainerId, Option<RoundTrip>)> {
         let sessions = self.with(|sessions| sessions.clone());
@@ -327,7 +327,7 @@ mod tests {
     use super::*;
     use crate::{
         model::{AgentState, Desired},
-        state::fixture::StateBench,
+        state::fixture::StateFixture,
     };
 
     const ONE: ContainerId = ContainerId(1);
@@ -341,11 +341,11 @@ mod tests {
 
     #[test]
     fn a_look_wakes_only_sessions_whose_container_or_agents_changed() {
-        let mut bench = StateBench::with_containers(2);
-        let roster = Roster::default();
+        let mut bench = StateFixture::with_containers(2);
+        let roster = SessionRegistry::default();
         let handles = [ONE, TWO].map(|id| Arc::new(Handle::new(id, 1)));
         let _places = handles.clone().map(|handle| roster.enter(handle));
-        let look = |bench: &StateBench| {
+        let look = |bench: &StateFixture| {
             roster.look(&bench.state).now_or_never().unwrap();
             handles.each_ref().map(|handle| woken(handle))
         };
@@ -374,8 +374,8 @@ mod tests {
 
     #[test]
     fn a_container_that_went_before_the_first_look_wakes_its_session() {
-        let mut bench = StateBench::with_containers(1);
-        let roster = Roster::default();
+        let mut bench = StateFixture::with_containers(1);
+        let roster = SessionRegistry::default();
         let handle = Arc::new(Handle::new(ONE, 1));
         let _place = roster.enter(handle.clone());
         assert!(handle.take_changed());
@@ -386,7 +386,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn many_sessions_are_woken_a_few_at_a_time() {
-        let (state, roster) = (State::default(), Roster::default());
+        let (state, roster) = (State::default(), SessionRegistry::default());
         let handles = Vec::from_iter((1..=70).map(|id| Arc::new(Handle::new(ContainerId(id), 1))));
         let _places = Vec::from_iter(handles.iter().map(|handle| roster.enter(handle.clone())));
         let mut look = std::pin::pin!(roster.look(&state));
@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn an_earlier_session_that_ends_late_leaves_the_later_ones_place() {
-        let roster = Roster::default();
+        let roster = SessionRegistry::default();
         let [first, second] = [1, 1].map(|boot| Arc::new(Handle::new(ONE, boot)));
         let place = roster.enter(first.clone());
         let later = roster.enter(second.clone());

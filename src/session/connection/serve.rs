@@ -12,7 +12,7 @@ use std::{
 use metrics::counter;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{channel::Channel, end::SessionEnd, open::Terms, outbox::Outbox, registry::Handle};
+use super::{channel::Channel, end::SessionEnd, open::SessionParams, outbox::Outbox, registry::Handle};
 use crate::{
     command::Rejection,
     model::{
@@ -22,14 +22,14 @@ use crate::{
     session::{
         Core, Refusal,
         access::{
-            certificates::{self, Certified},
+            certificates::{self, CertificateRenewal},
             limits::TooMuch,
-            proposer::Author,
+            proposer::RunnerProposer,
         },
         agents::{desired, list::Lists, reports::Reports},
         containers::{
-            host_info::{self, Assessed},
-            takeover::Rivalry,
+            host_info::{self, PendingHostInfo},
+            takeover::TakeoverCheck,
         },
         liveness::echo::Echo,
     },
@@ -59,13 +59,13 @@ pub(in crate::session) fn stopping() -> Refusal {
 pub(in crate::session) struct Session<'a> {
     core: &'a Core,
     handle: Arc<Handle>,
-    author: Author,
-    terms: Terms,
+    author: RunnerProposer,
+    terms: SessionParams,
     channel: Channel,
     reports: Outbox<Reports>,
-    assessed: Outbox<Assessed>,
-    rivalry: Outbox<Rivalry>,
-    certified: Outbox<Certified>,
+    assessed: Outbox<PendingHostInfo>,
+    rivalry: Outbox<TakeoverCheck>,
+    certified: Outbox<CertificateRenewal>,
     echo: Echo,
     /// The heartbeat that was acknowledged last.
     acknowledged: u64,
@@ -85,8 +85,8 @@ impl<'a> Session<'a> {
     pub(in crate::session) fn new(
         core: &'a Core,
         handle: Arc<Handle>,
-        author: Author,
-        terms: Terms,
+        author: RunnerProposer,
+        terms: SessionParams,
         channel: Channel,
     ) -> Self {
         Self {

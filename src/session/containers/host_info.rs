@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::{
     command::{Command, ContainerCommand},
-    model::{Assessment, ContainerId, Resources},
+    model::{ContainerId, HostInfo, Resources},
     session::connection::outbox::Waiting,
     state::State,
 };
@@ -17,28 +17,28 @@ const PAUSE: Duration = Duration::from_secs(5);
 
 /// The latest assessment that waits for the log.
 #[derive(Default)]
-pub(in crate::session) struct Assessed {
-    latest: Option<Assessment>,
+pub(in crate::session) struct PendingHostInfo {
+    latest: Option<HostInfo>,
     complained: bool,
 }
 
-impl Assessed {
+impl PendingHostInfo {
     /// Takes one in, in the place of an earlier one.
-    pub(in crate::session) fn add(&mut self, id: ContainerId, found: Assessment) {
+    pub(in crate::session) fn add(&mut self, id: ContainerId, found: HostInfo) {
         self.latest = Some(within_bounds(id, found, &mut self.complained));
     }
 }
 
-impl Waiting for Assessed {
-    type Batch = Assessment;
+impl Waiting for PendingHostInfo {
+    type Batch = HostInfo;
 
     const APART: Duration = PAUSE;
 
-    fn take(&mut self) -> Option<Assessment> {
+    fn take(&mut self) -> Option<HostInfo> {
         self.latest.take()
     }
 
-    fn put_back(&mut self, found: Assessment) {
+    fn put_back(&mut self, found: HostInfo) {
         self.latest.get_or_insert(found);
     }
 }
@@ -48,7 +48,7 @@ pub(in crate::session) fn news(
     state: &State,
     id: ContainerId,
     boot: u64,
-    found: &Assessment,
+    found: &HostInfo,
 ) -> Option<Command> {
     let known = state.container(id).filter(|container| container.boot == boot);
     let known = known.and_then(|container| container.assessment.as_ref());
@@ -60,11 +60,7 @@ pub(in crate::session) fn news(
 }
 
 /// An assessment as it goes into the log; a runner that lied gets one line in it.
-pub(in crate::session) fn within_bounds(
-    id: ContainerId,
-    found: Assessment,
-    complained: &mut bool,
-) -> Assessment {
+pub(in crate::session) fn within_bounds(id: ContainerId, found: HostInfo, complained: &mut bool) -> HostInfo {
     let (bounded, cut) = found.bounded();
     if !cut.is_empty() && !std::mem::replace(complained, true) {
         tracing::warn!(
@@ -97,22 +93,22 @@ mod tests {
         command::{Outcome, Rejection, Reply},
         consensus::ProposeError,
         session::connection::outbox::{Answer, Outbox},
-        state::fixture::StateBench,
+        state::fixture::StateFixture,
     };
 
     const ONE: ContainerId = ContainerId(1);
 
-    fn found(number: u64, kernel: &str) -> Assessment {
-        Assessment {
+    fn found(number: u64, kernel: &str) -> HostInfo {
+        HostInfo {
             number,
             kernel: kernel.into(),
-            ..Assessment::default()
+            ..HostInfo::default()
         }
     }
 
     /// A log that takes what it is told to, and the state that comes of it.
     struct Log {
-        bench: Mutex<StateBench>,
+        bench: Mutex<StateFixture>,
         proposed: Mutex<Vec<u64>>,
         answers: Mutex<Vec<bool>>,
     }
@@ -120,14 +116,14 @@ mod tests {
     impl Log {
         fn answering(answers: &[bool]) -> Self {
             Self {
-                bench: Mutex::new(StateBench::with_containers(1)),
+                bench: Mutex::new(StateFixture::with_containers(1)),
                 proposed: Mutex::default(),
                 answers: Mutex::new(answers.iter().rev().copied().collect()),
             }
         }
 
-        async fn drain(&self, assessed: &mut Outbox<Assessed>) -> Option<Rejection> {
-            let propose = |found: &Assessment| -> Option<BoxFuture<'static, Answer>> {
+        async fn drain(&self, assessed: &mut Outbox<PendingHostInfo>) -> Option<Rejection> {
+            let propose = |found: &HostInfo| -> Option<BoxFuture<'static, Answer>> {
                 let command = news(&self.bench.lock().unwrap().state, ONE, 1, found)?;
                 self.proposed.lock().unwrap().push(found.number);
                 let answer = self.answers.lock().unwrap().pop();
@@ -157,7 +153,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_news_enter_the_log_and_the_latest_is_enough() {
         let log = Log::answering(&[true; 9]);
-        let mut assessed = Outbox::<Assessed>::default();
+        let mut assessed = Outbox::<PendingHostInfo>::default();
         for (number, kernel) in [(1, "6.1"), (2, "6.2"), (3, "6.2"), (4, "6.3")] {
             assessed.waiting.add(ONE, found(number, kernel));
             if number == 1 || number == 2 {
@@ -176,7 +172,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_runner_that_always_says_something_else_is_slowed_down() {
         let log = Log::answering(&[true; 99]);
-        let mut assessed = Outbox::<Assessed>::default();
+        let mut assessed = Outbox::<PendingHostInfo>::default();
         let began = Instant::now();
         for number in 1..=4 {
             assessed.waiting.add(ONE, found(number, &number.to_string()));
@@ -191,7 +187,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_was_not_confirmed_is_proposed_again_unless_a_newer_one_came() {
         let log = Log::answering(&[false, false, true]);
-        let mut assessed = Outbox::<Assessed>::default();
+        let mut assessed = Outbox::<PendingHostInfo>::default();
         assessed.waiting.add(ONE, found(1, "a"));
         assert_eq!(log.drain(&mut assessed).await, None);
         assert_eq!(log.proposed(), [1, 1, 1]);

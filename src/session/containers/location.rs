@@ -11,17 +11,17 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     backoff::Backoff,
-    command::{Command, ContainerCommand, EngineAnswer},
+    command::{Command, ContainerCommand, LocateResult},
     model::{
         Container, ContainerId, EngineClaim, EngineRef, JoinTokenId,
         session::{EngineProof, Hello},
     },
-    session::{Core, Refusal, access::proposer::Author},
+    session::{Core, Refusal, access::proposer::RunnerProposer},
     state::State,
 };
 
 /// Asks an engine whether the runner that shows this is in one of its containers.
-pub type FindRunner = Arc<dyn Fn(EngineRef, EngineProof) -> BoxFuture<'static, EngineAnswer> + Send + Sync>;
+pub type FindRunner = Arc<dyn Fn(EngineRef, EngineProof) -> BoxFuture<'static, LocateResult> + Send + Sync>;
 
 /// The longest that joining waits for an engine.
 const JOINING: Duration = Duration::from_secs(3);
@@ -52,14 +52,14 @@ pub(in crate::session) async fn of_newcomer(
         return Ok(None);
     };
     let late = || {
-        EngineAnswer::Unknown(format!(
+        LocateResult::Unknown(format!(
             "the container's engine did not respond within {JOINING:?}"
         ))
     };
     let answer = timeout(JOINING, ask(core, place, hello.engine_proof.as_ref())).await;
     match answer.unwrap_or_else(|_| late()) {
-        EngineAnswer::There => Ok(Some(theirs.clone())),
-        EngineAnswer::Missing(why) | EngineAnswer::Unknown(why) => {
+        LocateResult::There => Ok(Some(theirs.clone())),
+        LocateResult::Missing(why) | LocateResult::Unknown(why) => {
             let brought_in = record.adoption.as_ref().is_some_and(|it| it.token == Some(token));
             tracing::info!(name = %hello.name, why, "cannot verify that a runner is in the container that it claims");
             if brought_in {
@@ -74,10 +74,10 @@ pub(in crate::session) async fn of_newcomer(
     }
 }
 
-async fn ask(core: &Core, place: &EngineRef, proof: Option<&EngineProof>) -> EngineAnswer {
+async fn ask(core: &Core, place: &EngineRef, proof: Option<&EngineProof>) -> LocateResult {
     match proof {
         Some(proof) => (core.find_runner)(place.clone(), proof.clone()).await,
-        None => EngineAnswer::Missing(
+        None => LocateResult::Missing(
             "the runner sent no proof of which container it is in: see the runner's log".into(),
         ),
     }
@@ -86,7 +86,7 @@ async fn ask(core: &Core, place: &EngineRef, proof: Option<&EngineProof>) -> Eng
 /// Has a runner looked for where it says it is, until it is found there.
 pub(in crate::session) async fn find(
     core: Arc<Core>,
-    author: Author,
+    author: RunnerProposer,
     id: ContainerId,
     boot: u64,
     proof: Option<EngineProof>,
@@ -97,13 +97,13 @@ pub(in crate::session) async fn find(
             return;
         };
         let Some(place) = place else {
-            sleep(looks.whole()).await;
+            sleep(looks.next_max_delay()).await;
             continue;
         };
         let answer = ask(&core, &place, proof.as_ref()).await;
         let told = match &answer {
-            EngineAnswer::There => false,
-            EngineAnswer::Missing(why) | EngineAnswer::Unknown(why) => *why == claim.reason,
+            LocateResult::There => false,
+            LocateResult::Missing(why) | LocateResult::Unknown(why) => *why == claim.reason,
         };
         if !told {
             let locate = Command::Container(ContainerCommand::Locate {
@@ -114,7 +114,7 @@ pub(in crate::session) async fn find(
             });
             author.insist(&locate).await;
         }
-        sleep(asks.whole()).await;
+        sleep(asks.next_max_delay()).await;
     }
 }
 

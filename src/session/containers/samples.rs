@@ -17,7 +17,7 @@ use std::{
 };
 
 use crate::{
-    model::{ContainerId, Millis, Name, Sample, SampleHistory, Sampled},
+    model::{ContainerId, Name, Sample, SampleHistory, Sampled, Timestamp},
     telemetry::{CONTAINER_CPU, CONTAINER_MEMORY, CONTAINERS_UNSHOWN},
 };
 
@@ -53,7 +53,7 @@ const RATE_UNIT: u64 = 16;
 
 /// A sample as it is kept. Figures beyond a field's end are kept as its end.
 #[derive(Debug, Clone, Copy)]
-struct Kept {
+struct PackedSample {
     /// Seconds since the Unix epoch.
     at: u32,
     cpu_millis: u32,
@@ -63,8 +63,8 @@ struct Kept {
     rates: [u32; 4],
 }
 
-impl Kept {
-    fn new(at: Millis, sample: &Sample) -> Self {
+impl PackedSample {
+    fn new(at: Timestamp, sample: &Sample) -> Self {
         let short = |figure: u64, unit: u64| u32::try_from(figure.div_ceil(unit)).unwrap_or(u32::MAX);
         let rates = [
             sample.disk_read_rate,
@@ -81,8 +81,8 @@ impl Kept {
         }
     }
 
-    fn at(&self) -> Millis {
-        Millis(u64::from(self.at) * 1000)
+    fn at(&self) -> Timestamp {
+        Timestamp(u64::from(self.at) * 1000)
     }
 
     fn sampled(&self) -> Sampled {
@@ -105,7 +105,7 @@ impl Kept {
 /// One container's samples, the oldest first.
 #[derive(Debug, Default)]
 struct Ring {
-    taken: VecDeque<Kept>,
+    taken: VecDeque<PackedSample>,
     /// Only while sessions of it are open here.
     open: Option<OpenHere>,
 }
@@ -116,16 +116,16 @@ struct OpenHere {
     /// How many there are.
     sessions: usize,
     /// Since when there always was one.
-    since: Millis,
+    since: Timestamp,
 }
 
 impl Ring {
-    fn take(&mut self, at: Millis, sample: &Sample) {
+    fn take(&mut self, at: Timestamp, sample: &Sample) {
         // This machine's clock was set back: what it dated later than now is worth nothing.
         while self.taken.back().is_some_and(|last| last.at() > at.after(APART)) {
             self.taken.pop_back();
         }
-        let last = self.taken.back().map(Kept::at);
+        let last = self.taken.back().map(PackedSample::at);
         if last.is_some_and(|last| at.since(last) < APART) {
             return;
         }
@@ -135,11 +135,11 @@ impl Ring {
         } else if self.taken.len() == self.taken.capacity() {
             self.taken.reserve_exact(STEP);
         }
-        self.taken.push_back(Kept::new(at, sample));
+        self.taken.push_back(PackedSample::new(at, sample));
     }
 
     /// Forgets what is older than the hour before `now`.
-    fn forget(&mut self, now: Millis) {
+    fn forget(&mut self, now: Timestamp) {
         while self
             .taken
             .front()
@@ -150,12 +150,12 @@ impl Ring {
     }
 
     /// Whether the session was here, and nowhere else, from `since` on, or for as long as samples are kept.
-    fn is_whole(&self, since: Millis, now: Millis) -> bool {
+    fn is_whole(&self, since: Timestamp, now: Timestamp) -> bool {
         let from = since.max(now.before(KEPT));
         self.open.as_ref().is_some_and(|open| open.since <= from)
     }
 
-    fn is_of_use(&mut self, now: Millis) -> bool {
+    fn is_of_use(&mut self, now: Timestamp) -> bool {
         self.forget(now);
         self.open.is_some() || !self.taken.is_empty()
     }
@@ -171,18 +171,18 @@ pub struct Samples {
 struct Rings {
     rings: BTreeMap<ContainerId, Ring>,
     /// When all were last looked through for what is past its hour.
-    tidied: Millis,
+    tidied: Timestamp,
 }
 
 impl Rings {
     /// Forgets the containers of which nothing is of use any more: their sessions are over, and their hour is.
-    fn tidy(&mut self, now: Millis) {
+    fn tidy(&mut self, now: Timestamp) {
         self.tidied = now;
         self.rings.retain(|_, ring| ring.is_of_use(now));
     }
 
     /// As [`Self::tidy`], now and then; this machine's clock may have been set back.
-    fn tidy_if_due(&mut self, now: Millis) {
+    fn tidy_if_due(&mut self, now: Timestamp) {
         if now.since(self.tidied).max(self.tidied.since(now)) >= TIDY {
             self.tidy(now);
         }
@@ -195,7 +195,7 @@ impl Samples {
         self.take_at(container, now(), sample);
     }
 
-    fn take_at(&self, container: ContainerId, at: Millis, sample: &Sample) {
+    fn take_at(&self, container: ContainerId, at: Timestamp, sample: &Sample) {
         let mut held = self.lock();
         held.tidy_if_due(at);
         if let Some(ring) = held.rings.get_mut(&container) {
@@ -204,11 +204,11 @@ impl Samples {
     }
 
     /// What is kept of a container from `since` on.
-    pub fn history(&self, container: ContainerId, since: Millis) -> SampleHistory {
+    pub fn history(&self, container: ContainerId, since: Timestamp) -> SampleHistory {
         self.history_at(container, since, now())
     }
 
-    fn history_at(&self, container: ContainerId, since: Millis, now: Millis) -> SampleHistory {
+    fn history_at(&self, container: ContainerId, since: Timestamp, now: Timestamp) -> SampleHistory {
         let mut held = self.lock();
         let Some(ring) = held.rings.get_mut(&container) else {
             return SampleHistory::default();
@@ -216,7 +216,7 @@ impl Samples {
         ring.forget(now);
         let asked = ring.taken.iter().filter(|kept| kept.at() >= since);
         SampleHistory {
-            samples: asked.map(Kept::sampled).collect(),
+            samples: asked.map(PackedSample::sampled).collect(),
             whole: ring.is_whole(since, now),
         }
     }
@@ -226,7 +226,7 @@ impl Samples {
         self.open_at(container, now())
     }
 
-    fn open_at(self: &Arc<Self>, container: ContainerId, now: Millis) -> Open {
+    fn open_at(self: &Arc<Self>, container: ContainerId, now: Timestamp) -> Open {
         let mut held = self.lock();
         held.tidy_if_due(now);
         if held.rings.len() >= CONTAINERS {
@@ -261,7 +261,7 @@ impl Samples {
         if latest.is_empty() {
             return text;
         }
-        let mut gauge = |name: &str, help: &str, of: &dyn Fn(&Kept) -> f64| {
+        let mut gauge = |name: &str, help: &str, of: &dyn Fn(&PackedSample) -> f64| {
             let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
             for (id, container, kept) in latest.iter().take(SHOWN) {
                 // Ids and names are of letters, digits and a few signs that need no escape.
@@ -293,7 +293,7 @@ impl Samples {
     }
 }
 
-fn now() -> Millis {
+fn now() -> Timestamp {
     SystemTime::now().into()
 }
 

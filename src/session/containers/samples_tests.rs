@@ -11,8 +11,8 @@ fn using(cpu_millis: u64, memory_bytes: u64) -> Sample {
     }
 }
 
-fn after(seconds: u64) -> Millis {
-    Millis(START + seconds * 1000)
+fn after(seconds: u64) -> Timestamp {
+    Timestamp(START + seconds * 1000)
 }
 
 fn name(id: ContainerId) -> Option<Name> {
@@ -24,14 +24,14 @@ fn the_last_hour_is_kept_also_after_the_session() {
     let samples = Arc::new(Samples::default());
     samples.take_at(ONE, after(0), &using(1, 1));
     assert!(
-        samples.history_at(ONE, Millis(0), after(0)).samples.is_empty(),
+        samples.history_at(ONE, Timestamp(0), after(0)).samples.is_empty(),
         "no session"
     );
     let open = samples.open_at(ONE, after(0));
     for n in 0..1000 {
         samples.take_at(ONE, after(n * 5), &using(n, n * PAGE));
     }
-    let kept = samples.history_at(ONE, Millis(0), after(4995)).samples;
+    let kept = samples.history_at(ONE, Timestamp(0), after(4995)).samples;
     assert_eq!((kept.len(), kept[0].sample.cpu_millis), (MOST, 280));
     assert_eq!(
         kept[719],
@@ -44,12 +44,17 @@ fn the_last_hour_is_kept_also_after_the_session() {
     assert_eq!(samples.history_at(ONE, after(4990), after(4995)).samples.len(), 2);
     drop(open);
     assert_eq!(
-        samples.history_at(ONE, Millis(0), after(4995)).samples.len(),
+        samples.history_at(ONE, Timestamp(0), after(4995)).samples.len(),
         MOST
     );
-    let last = samples.history_at(ONE, Millis(0), after(4995 + 3600));
+    let last = samples.history_at(ONE, Timestamp(0), after(4995 + 3600));
     assert_eq!(last.samples.len(), 1);
-    assert!(samples.history_at(ONE, Millis(0), after(9000)).samples.is_empty());
+    assert!(
+        samples
+            .history_at(ONE, Timestamp(0), after(9000))
+            .samples
+            .is_empty()
+    );
 }
 
 /// Whoever asks has to ask the other managers if, and only if, one of them may have a part.
@@ -65,7 +70,7 @@ fn a_manager_knows_whether_it_held_the_session_all_the_time() {
     drop(first);
     assert!(whole(after(100), after(200)));
     // What is older than an hour nobody has.
-    assert!(!whole(Millis(0), after(3699)) && whole(Millis(0), after(3700)));
+    assert!(!whole(Timestamp(0), after(3699)) && whole(Timestamp(0), after(3700)));
     samples.take_at(ONE, after(3700), &using(1, 1));
     drop(second);
     assert!(!whole(after(3700), after(3700)), "it may be elsewhere now");
@@ -76,16 +81,16 @@ fn a_manager_knows_whether_it_held_the_session_all_the_time() {
 /// The bound that the module's documentation tells, for 5,000 containers.
 #[test]
 fn an_hour_of_five_thousand_containers_has_its_bound() {
-    assert_eq!(size_of::<Kept>(), 32);
+    assert_eq!(size_of::<PackedSample>(), 32);
     let mut ring = Ring::default();
     // One sends a hundred times as often as it should, and then as it should.
     for n in 0..10_000 {
-        ring.take(Millis(START + n * 50), &using(n, n));
+        ring.take(Timestamp(START + n * 50), &using(n, n));
     }
     for n in 0..1_000 {
         ring.take(after(1_000 + n * 5), &using(n, n));
     }
-    let bytes = ring.taken.capacity() * size_of::<Kept>();
+    let bytes = ring.taken.capacity() * size_of::<PackedSample>();
     assert!(ring.taken.len() == MOST && bytes * 5_000 <= 110 << 20, "{bytes}");
 }
 
@@ -94,9 +99,9 @@ fn what_comes_too_soon_or_is_beyond_all_bounds_does_no_harm() {
     let samples = Arc::new(Samples::default());
     let _open = samples.open_at(ONE, after(0));
     for n in 0..100 {
-        samples.take_at(ONE, Millis(START + n * 100), &using(n, 0));
+        samples.take_at(ONE, Timestamp(START + n * 100), &using(n, 0));
     }
-    let kept = samples.history_at(ONE, Millis(0), after(10)).samples;
+    let kept = samples.history_at(ONE, Timestamp(0), after(10)).samples;
     assert_eq!(
         kept.iter().map(|s| s.sample.cpu_millis).collect::<Vec<_>>(),
         [0, 40, 80]

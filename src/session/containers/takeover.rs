@@ -6,25 +6,25 @@
 
 use std::time::Duration;
 
-use crate::{model::Rival, session::connection::outbox::Waiting};
+use crate::{model::PendingIncarnation, session::connection::outbox::Waiting};
 
 /// What is asked on behalf of another start.
 #[derive(Debug, Default)]
-pub(in crate::session) struct Rivalry {
+pub(in crate::session) struct TakeoverCheck {
     /// The other start, and the number of the echo that will answer.
     asked: Option<(u64, u64)>,
     /// The start that the runner has answered to.
     answered: Option<u64>,
 }
 
-impl Rivalry {
+impl TakeoverCheck {
     /// Whether the runner has to be asked because of this start.
-    pub(in crate::session) fn is_news(&self, rival: &Rival) -> bool {
+    pub(in crate::session) fn is_news(&self, rival: &PendingIncarnation) -> bool {
         self.asked.is_none_or(|(boot, _)| boot != rival.boot)
     }
 
     /// The runner is asked by this echo.
-    pub(in crate::session) fn ask(&mut self, rival: &Rival, echo: u64) {
+    pub(in crate::session) fn ask(&mut self, rival: &PendingIncarnation, echo: u64) {
         self.asked = Some((rival.boot, echo));
     }
 
@@ -36,7 +36,7 @@ impl Rivalry {
     }
 }
 
-impl Waiting for Rivalry {
+impl Waiting for TakeoverCheck {
     type Batch = u64;
 
     const APART: Duration = Duration::ZERO;

@@ -20,9 +20,9 @@ use tokio::time::timeout;
 use super::heartbeats::DigestEntry;
 use crate::{
     consensus::{Consensus, DEADLINE},
-    control::liveness::{Counted, Digest},
+    control::liveness::{HeartbeatBatch, HeartbeatBatchAck},
     model::ManagerId,
-    peers::{AskError, Lane, Peers},
+    peers::{ConnectionKind, Peers, RequestError},
     telemetry::{DIGEST_BYTES, DIGESTS},
 };
 
@@ -30,7 +30,7 @@ use crate::{
 const ANSWER: Duration = DEADLINE.saturating_add(Duration::from_millis(100));
 
 /// Counts a digest as heard now, on the leader.
-pub type Count = Arc<dyn Fn(&Digest) + Send + Sync>;
+pub type Count = Arc<dyn Fn(&HeartbeatBatch) + Send + Sync>;
 
 /// Takes digests to whoever leads, and counts those of others while this manager does.
 pub(in crate::session) struct FanIn {
@@ -57,9 +57,13 @@ impl FanIn {
             digests: counter!(DIGESTS),
             digest_bytes: counter!(DIGEST_BYTES),
         });
-        peers.answer(Lane::FORWARD, &fan_in, |fan_in, _, digest: Digest| async move {
-            fan_in.count(digest).await.map_err(|error| error.to_string())
-        });
+        peers.answer(
+            ConnectionKind::FORWARD,
+            &fan_in,
+            |fan_in, _, digest: HeartbeatBatch| async move {
+                fan_in.count(digest).await.map_err(|error| error.to_string())
+            },
+        );
         fan_in
     }
 
@@ -67,20 +71,27 @@ impl FanIn {
     ///
     /// # Errors
     /// When no confirmed leader took them; they may have been counted all the same.
-    pub(in crate::session) async fn send(&self, heartbeats: Vec<DigestEntry>) -> Result<Counted, AskError> {
+    pub(in crate::session) async fn send(
+        &self,
+        heartbeats: Vec<DigestEntry>,
+    ) -> Result<HeartbeatBatchAck, RequestError> {
         let from = self.consensus.id();
         let mut status = self.consensus.watch_status();
         let Some(leader) = status.borrow().leader else {
-            return Err(AskError::NotSent("no leader is known".into()));
+            return Err(RequestError::NotSent("no leader is known".into()));
         };
         let deposed = async { drop(status.wait_for(|now| now.leader != Some(leader)).await) };
         tokio::select! {
-            counted = self.send_to(leader, Digest { from, heartbeats }) => counted,
-            () = deposed => Err(AskError::Lost("another manager is now the leader".into())),
+            counted = self.send_to(leader, HeartbeatBatch { from, heartbeats }) => counted,
+            () = deposed => Err(RequestError::Lost("another manager is now the leader".into())),
         }
     }
 
-    async fn send_to(&self, leader: ManagerId, digest: Digest) -> Result<Counted, AskError> {
+    async fn send_to(
+        &self,
+        leader: ManagerId,
+        digest: HeartbeatBatch,
+    ) -> Result<HeartbeatBatchAck, RequestError> {
         if leader == digest.from {
             return self.count(digest).await;
         }
@@ -93,12 +104,12 @@ impl FanIn {
     }
 
     /// Fails unless this manager led all the while.
-    async fn count(&self, mut digest: Digest) -> Result<Counted, AskError> {
+    async fn count(&self, mut digest: HeartbeatBatch) -> Result<HeartbeatBatchAck, RequestError> {
         // Before, windows that changed in another leader's time may not be applied here yet.
         let mut leadership = self.consensus.watch_leadership();
         let leads = timeout(ANSWER, leadership.wait_for(Option::is_some)).await;
         if !leads.is_ok_and(|leads| leads.is_ok()) {
-            return Err(AskError::NotSent("this manager is not the leader yet".into()));
+            return Err(RequestError::NotSent("this manager is not the leader yet".into()));
         }
         // Where the windows change right now, the shorter lease holds for both.
         let before = self.lease();
@@ -106,10 +117,10 @@ impl FanIn {
         (self.count)(&digest);
         let lease = before.min(self.lease());
         let confirmed = self.consensus.confirm_leading().await;
-        confirmed.map_err(|error| AskError::Lost(error.to_string()))?;
+        confirmed.map_err(|error| RequestError::Lost(error.to_string()))?;
         // Some may have become strangers meanwhile.
         strangers.extend(digest.take_strangers(&self.consensus.objects()));
-        Ok(Counted { lease, strangers })
+        Ok(HeartbeatBatchAck { lease, strangers })
     }
 
     fn lease(&self) -> Duration {

@@ -19,7 +19,8 @@ use tokio::{
 };
 
 use crate::{
-    control::liveness::Counted, model::ContainerId, session::connection::registry::Handle, task::SpawnBoxed,
+    control::liveness::HeartbeatBatchAck, model::ContainerId, session::connection::registry::Handle,
+    task::SpawnBoxed,
 };
 
 /// Between digests. A heartbeat after a quiet time goes at once.
@@ -66,7 +67,7 @@ impl Heartbeats {
     /// Sends digests for ever. `send` gives the leader's word on one that was counted and confirmed.
     pub(in crate::session) async fn run<F>(&self, send: impl Fn(Vec<DigestEntry>) -> F)
     where
-        F: Future<Output = Option<Counted>> + Send + 'static,
+        F: Future<Output = Option<HeartbeatBatchAck>> + Send + 'static,
     {
         let mut under_way = JoinSet::new();
         let mut next = Instant::now();
@@ -91,8 +92,8 @@ impl Heartbeats {
         }
     }
 
-    fn settle(&self, counted: Option<Counted>, mut beats: HashMap<ContainerId, Beat>) {
-        if let Some(Counted { lease, strangers }) = counted {
+    fn settle(&self, counted: Option<HeartbeatBatchAck>, mut beats: HashMap<ContainerId, Beat>) {
+        if let Some(HeartbeatBatchAck { lease, strangers }) = counted {
             // Their next heartbeat is looked at anew.
             strangers.iter().for_each(|id| drop(beats.remove(id)));
             beats
@@ -126,7 +127,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::session::connection::registry::Roster;
+    use crate::session::connection::registry::SessionRegistry;
 
     type Sent = (Vec<DigestEntry>, oneshot::Sender<bool>);
 
@@ -140,7 +141,7 @@ mod tests {
                 let (answer, wait) = oneshot::channel();
                 sender.send((heartbeats, answer)).unwrap();
                 async move {
-                    wait.await.unwrap_or(false).then_some(Counted {
+                    wait.await.unwrap_or(false).then_some(HeartbeatBatchAck {
                         lease: Duration::from_secs(8),
                         strangers: Vec::new(),
                     })
@@ -211,7 +212,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_last_heartbeat_of_a_session_that_is_over_is_not_sent_again() {
         let (heartbeats, mut digests) = start();
-        let (roster, one) = (Roster::default(), session(1));
+        let (roster, one) = (SessionRegistry::default(), session(1));
         let place = roster.enter(one.clone());
         heartbeats.beat(&one, 1);
         let (_, answer) = digests.recv().await.unwrap();

@@ -12,12 +12,12 @@ use tokio::{
 
 use crate::{
     blobs::{PART, Upload, Uploader},
-    command::{CheckpointCommand, Command, Condition, Outcome, Rejection, Writer},
+    command::{CheckpointCommand, Command, Outcome, Precondition, Rejection, Writer},
     model::{
-        Blob, CallAnswer, MAX_CALL_ANSWER_BYTES, PlacementId, ReplicaId, Revision, RunnerCall, text::foreign,
-        with_causes,
+        Blob, CallResponse, MAX_CALL_ANSWER_BYTES, PlacementId, ReplicaId, Revision, RunnerCall, error_chain,
+        text::sanitize,
     },
-    session::{Core, access::proposer::Author},
+    session::{Core, access::proposer::RunnerProposer},
     state::State,
     wire::{self, streams::Stream},
 };
@@ -26,14 +26,19 @@ use crate::{
 const SILENT: Duration = Duration::from_secs(10);
 
 /// A call ends with this answer; `Ok` where all has been said.
-type Answered = Result<(), CallAnswer>;
+type CallResult = Result<(), CallResponse>;
 
-fn failed(error: impl std::error::Error + 'static) -> CallAnswer {
-    CallAnswer::Failed(foreign(&with_causes(&error), 400))
+fn failed(error: impl std::error::Error + 'static) -> CallResponse {
+    CallResponse::Failed(sanitize(&error_chain(&error), 400))
 }
 
 /// Answers one call.
-pub(in crate::session) async fn answer(core: &Core, author: &Author, call: RunnerCall, mut stream: Stream) {
+pub(in crate::session) async fn answer(
+    core: &Core,
+    author: &RunnerProposer,
+    call: RunnerCall,
+    mut stream: Stream,
+) {
     let answered = match call {
         RunnerCall::PutCheckpoint {
             placement,
@@ -68,25 +73,29 @@ pub(in crate::session) async fn answer(core: &Core, author: &Author, call: Runne
     let _ = timeout(SILENT, last).await;
 }
 
-async fn say(stream: &mut Stream, answer: &CallAnswer) -> Answered {
+async fn say(stream: &mut Stream, answer: &CallResponse) -> CallResult {
     wire::write_frame(stream, answer, MAX_CALL_ANSWER_BYTES)
         .await
         .map_err(failed)
 }
 
 /// The replica of a placement in the caller's container. This manager's state has all that the runner was told of.
-fn replica_of(state: &State, author: &Author, placement: PlacementId) -> Result<ReplicaId, CallAnswer> {
+fn replica_of(
+    state: &State,
+    author: &RunnerProposer,
+    placement: PlacementId,
+) -> Result<ReplicaId, CallResponse> {
     let known = state
         .placement(placement)
         .filter(|one| one.container == author.container);
-    let gone = || CallAnswer::Fenced("this process no longer belongs to the replica".into());
+    let gone = || CallResponse::Fenced("this process no longer belongs to the replica".into());
     known.map(|one| one.replica).ok_or_else(gone)
 }
 
-fn refused(rejection: Rejection) -> CallAnswer {
+fn refused(rejection: Rejection) -> CallResponse {
     match rejection {
-        Rejection::Refused(why) => CallAnswer::Fenced(why),
-        Rejection::Quota(why) => CallAnswer::Quota(why),
+        Rejection::Refused(why) => CallResponse::Fenced(why),
+        Rejection::Quota(why) => CallResponse::Quota(why),
         other => failed(other),
     }
 }
@@ -94,13 +103,13 @@ fn refused(rejection: Rejection) -> CallAnswer {
 /// Refuses before the bytes come what the log would refuse after them.
 async fn admit(
     core: &Core,
-    author: &Author,
+    author: &RunnerProposer,
     writer: Writer,
     (blob, after): (Blob, Option<Revision>),
-) -> Result<ReplicaId, CallAnswer> {
+) -> Result<ReplicaId, CallResponse> {
     let mut state = Arc::clone(&core.consensus.objects());
     let replica = replica_of(&state, author, writer.placement)?;
-    Blob::check_size(blob.bytes).map_err(|why| CallAnswer::Quota(why.into()))?;
+    Blob::check_size(blob.bytes).map_err(|why| CallResponse::Quota(why.into()))?;
     let follows = |state: &State| state.checkpoint(replica).map(|latest| latest.version) == after;
     if !follows(&state) {
         state = core.consensus.read().await.map_err(failed)?;
@@ -109,7 +118,7 @@ async fn admit(
     match state.checkpoint(replica) {
         // A write whose answer was lost takes no more room when it is made again.
         Some(latest) if latest.blob == blob => {}
-        latest if !follows(&state) => return Err(CallAnswer::Latest(latest)),
+        latest if !follows(&state) => return Err(CallResponse::Latest(latest)),
         _ => state
             .room_for_checkpoint(replica, blob, core.blobs.quota())
             .map_err(refused)?,
@@ -119,11 +128,11 @@ async fn admit(
 
 async fn put(
     core: &Core,
-    author: &Author,
+    author: &RunnerProposer,
     writer: Writer,
     (blob, after): (Blob, Option<Revision>),
     stream: &mut Stream,
-) -> Answered {
+) -> CallResult {
     let replica = admit(core, author, writer, (blob, after)).await?;
     let mut upload = core
         .blobs
@@ -132,7 +141,7 @@ async fn put(
         .map_err(failed)?;
     say(
         stream,
-        &CallAnswer::Bytes {
+        &CallResponse::Bytes {
             offset: upload.received(),
         },
     )
@@ -142,20 +151,22 @@ async fn put(
         replica,
         writer: Some(writer),
         stored: core.blobs.store(upload).await.map_err(failed)?,
-        condition: after.map_or(Condition::Absent, |version| Condition::Version(vec![version])),
+        condition: after.map_or(Precondition::Absent, |version| {
+            Precondition::Version(vec![version])
+        }),
     };
     let reply = author.propose(Command::Checkpoint(put)).await.map_err(failed)?;
     Err(match reply.result {
-        Ok(Outcome::CheckpointSaved(saved)) => CallAnswer::Saved(saved),
+        Ok(Outcome::CheckpointSaved(saved)) => CallResponse::Saved(saved),
         Err(Rejection::Condition { .. }) => {
-            CallAnswer::Latest(core.consensus.read().await.map_err(failed)?.checkpoint(replica))
+            CallResponse::Latest(core.consensus.read().await.map_err(failed)?.checkpoint(replica))
         }
         Err(rejection) => refused(rejection),
-        Ok(_) => CallAnswer::Failed("unexpected response from the cluster".into()),
+        Ok(_) => CallResponse::Failed("unexpected response from the cluster".into()),
     })
 }
 
-async fn receive(stream: &mut Stream, upload: &mut Upload) -> Answered {
+async fn receive(stream: &mut Stream, upload: &mut Upload) -> CallResult {
     while upload.left() > 0 {
         let mut part = vec![0; upload.left().min(PART as u64) as usize];
         let read = timeout(SILENT, stream.read_exact(&mut part)).await;
@@ -167,15 +178,15 @@ async fn receive(stream: &mut Stream, upload: &mut Upload) -> Answered {
 
 async fn get(
     core: &Core,
-    author: &Author,
+    author: &RunnerProposer,
     placement: PlacementId,
     (version, offset): (Revision, u64),
     stream: &mut Stream,
-) -> Answered {
+) -> CallResult {
     let find = |state: &State| {
         let all = state.checkpoints(replica_of(state, author, placement)?);
         let found = all.iter().find(|one| one.version == version);
-        found.copied().ok_or(CallAnswer::Latest(all.last().copied()))
+        found.copied().ok_or(CallResponse::Latest(all.last().copied()))
     };
     // This manager may not have applied a checkpoint that the runner has saved through another one.
     let here = find(&core.consensus.objects());
@@ -186,7 +197,7 @@ async fn get(
     let mut file = core.blobs.read(checkpoint.blob).await.map_err(failed)?;
     let offset = offset.min(checkpoint.blob.bytes);
     file.seek(SeekFrom::Start(offset)).await.map_err(failed)?;
-    say(stream, &CallAnswer::Bytes { offset }).await?;
+    say(stream, &CallResponse::Bytes { offset }).await?;
     // From here on only bytes are sent. The runner sees by their number and their hash whether all have come.
     if let Err(error) = copy_buf(&mut BufReader::with_capacity(PART, file), stream).await {
         tracing::debug!(%placement, %error, "a checkpoint was only partly sent");

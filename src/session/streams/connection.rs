@@ -14,7 +14,7 @@ use crate::{
     },
     session::{
         Core, Refusal,
-        access::proposer::Author,
+        access::proposer::RunnerProposer,
         connection::{accept::refuse, serve::stopping},
     },
     wire::{
@@ -80,7 +80,7 @@ pub(in crate::session) async fn serve(
     let closed = mux.closed();
     session.streams.fill(mux.clone());
     tracing::debug!(%container, %address, "a stream connection is open");
-    let author = Author::new(
+    let author = RunnerProposer::new(
         core,
         core.allowances.of(container),
         container,
@@ -100,7 +100,7 @@ pub(in crate::session) async fn serve(
 }
 
 /// Answers the runner's calls until the connection is over. One that was given up takes its place until it is done.
-async fn answer_calls(core: &Core, author: &Author, mux: &Mux) {
+async fn answer_calls(core: &Core, author: &RunnerProposer, mux: &Mux) {
     let mut answering = FuturesUnordered::new();
     loop {
         tokio::select! {

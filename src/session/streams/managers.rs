@@ -15,8 +15,8 @@ use tokio::{
 
 use super::{ANSWER_BYTES, OpenError, Streams, answer, open_on};
 use crate::{
-    model::{ManagerId, StreamAnswer, StreamHeader},
-    peers::{BoxedStream, Lane, Peers},
+    model::{ManagerId, StreamHeader, StreamResponse},
+    peers::{BoxedStream, ConnectionKind, Peers},
     task::SpawnBoxed,
     wire::{
         self, WireError,
@@ -105,7 +105,7 @@ impl Managers {
         let member = others.get(&id).ok_or_else(gone)?;
         let stream = self
             .peers
-            .connect(Lane::STREAMS, id, member)
+            .connect(ConnectionKind::STREAMS, id, member)
             .await
             .map_err(unreached)?;
         let fresh = Arc::new(Mux::new(stream, Role::Dialled, DIALLED));
@@ -168,8 +168,8 @@ impl Streams {
 
 async fn refuse(mut stream: Stream, why: &OpenError) -> Result<(), WireError> {
     let answer = match why {
-        OpenError::NoSession => StreamAnswer::NoSession,
-        other => StreamAnswer::Refused {
+        OpenError::NoSession => StreamResponse::NoSession,
+        other => StreamResponse::Refused {
             reason: other.to_string(),
         },
     };

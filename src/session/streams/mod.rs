@@ -34,10 +34,10 @@ pub use self::{
     error::OpenError,
     measure::{MeasureError, Measured},
 };
-use super::Roster;
+use super::SessionRegistry;
 use crate::{
-    model::{ContainerId, StreamAnswer, StreamHeader, StreamService},
-    peers::{Lane, Peers},
+    model::{ContainerId, StreamHeader, StreamResponse, StreamService},
+    peers::{ConnectionKind, Peers},
     wire::{
         self,
         streams::{Mux, Stream},
@@ -53,17 +53,17 @@ const ANSWER_BYTES: usize = 4 << 10;
 /// The way to all containers.
 #[derive(Debug)]
 pub struct Streams {
-    roster: Arc<Roster>,
+    roster: Arc<SessionRegistry>,
     managers: Managers,
 }
 
 impl Streams {
     /// To the containers whose sessions are in `roster`, and to all others through other managers; theirs are
     /// served from here on.
-    pub fn start(roster: Arc<Roster>, peers: Peers) -> Arc<Self> {
+    pub fn start(roster: Arc<SessionRegistry>, peers: Peers) -> Arc<Self> {
         let managers = Managers::new(peers.clone());
         let streams = Arc::new(Self { roster, managers });
-        peers.take(Lane::STREAMS, &streams, Self::serve);
+        peers.take(ConnectionKind::STREAMS, &streams, Self::serve);
         streams
     }
 
@@ -103,9 +103,9 @@ async fn open_on(mux: &Mux, header: StreamHeader, spare: u32) -> Result<Stream, 
 /// Waits until the other end takes the stream.
 async fn answer(stream: &mut Stream) -> Result<(), OpenError> {
     match timeout(ANSWER, wire::read_frame(stream, ANSWER_BYTES)).await {
-        Ok(Ok(Some(StreamAnswer::Open))) => Ok(()),
-        Ok(Ok(Some(StreamAnswer::NoSession))) => Err(OpenError::NoSession),
-        Ok(Ok(Some(StreamAnswer::Refused { reason }))) => Err(OpenError::Refused(reason)),
+        Ok(Ok(Some(StreamResponse::Open))) => Ok(()),
+        Ok(Ok(Some(StreamResponse::NoSession))) => Err(OpenError::NoSession),
+        Ok(Ok(Some(StreamResponse::Refused { reason }))) => Err(OpenError::Refused(reason)),
         Ok(Ok(None)) => Err(OpenError::Refused(
             "the stream was closed without a response".into(),
         )),

@@ -22,12 +22,11 @@ use crate::{
     model::{
         Agent, AgentState, ContainerId, ContainerState, MAX_PROXY_FRAME_BYTES, Name, PROXIED_OUT, Placement,
         PlacementId, PlacementRole, ProxyCall, ProxyChoice, ProxyError, ProxyPeer, ProxyTarget, ReplicaId,
-        StreamService,
+        StreamService, error_chain,
         hub::{HubError, HubErrorKind},
-        text::{foreign, without_output},
-        with_causes,
+        text::{sanitize, without_output},
     },
-    session::{Core, OpenError, Streams, access::proposer::Author, hub::audit},
+    session::{Core, OpenError, Streams, access::proposer::RunnerProposer, hub::audit},
     state::State,
     wire::{self, streams::Stream},
 };
@@ -194,7 +193,7 @@ fn placements(state: &State, agent: &Agent, ordinal: Option<u32>) -> Result<Vec<
                     "agent `{name}` has no replica {ordinal}: it has 1 to {count}"
                 ))
             })?;
-        let placement = replica.active.filter(|placement| !placement.is_over());
+        let placement = replica.active.filter(|placement| !placement.is_terminal());
         let why = || {
             format!(
                 "`{name}/{ordinal}` has no process: {}",
@@ -258,22 +257,22 @@ impl Streams {
     async fn connect(&self, container: ContainerId, service: StreamService) -> Result<Stream, ProxyError> {
         let mut stream = self.open(container, service).await.map_err(|error| match error {
             OpenError::NoSession => ProxyError::NoSession(error.to_string()),
-            _ => ProxyError::NoStream(foreign(&with_causes(&error), 400)),
+            _ => ProxyError::NoStream(sanitize(&error_chain(&error), 400)),
         })?;
         let answer = timeout(FRAME, wire::read_frame(&mut stream, MAX_PROXY_FRAME_BYTES)).await;
         // A runner can say no more than that its own end is not to be had.
         Err(match answer {
             Ok(Ok(Some(Ok(())))) => return Ok(stream),
-            Ok(Ok(Some(Err(ProxyError::NotRunning(why))))) => ProxyError::NotRunning(foreign(&why, 400)),
-            Ok(Ok(Some(Err(ProxyError::Full(why))))) => ProxyError::Full(foreign(&why, 400)),
-            Ok(Ok(Some(Err(why)))) => ProxyError::Unreachable(foreign(&why.to_string(), 400)),
+            Ok(Ok(Some(Err(ProxyError::NotRunning(why))))) => ProxyError::NotRunning(sanitize(&why, 400)),
+            Ok(Ok(Some(Err(ProxyError::Full(why))))) => ProxyError::Full(sanitize(&why, 400)),
+            Ok(Ok(Some(Err(why)))) => ProxyError::Unreachable(sanitize(&why.to_string(), 400)),
             _ => ProxyError::NoStream("the runner did not confirm the connection: try again".into()),
         })
     }
 }
 
 /// Serves the stream on which an agent calls another one.
-pub(in crate::session) async fn serve(core: &Core, author: &Author, mut stream: Stream) {
+pub(in crate::session) async fn serve(core: &Core, author: &RunnerProposer, mut stream: Stream) {
     let asked = wire::read_frame::<ProxyCall, _>(&mut stream, MAX_PROXY_FRAME_BYTES);
     let asked = timeout(FRAME, asked).await;
     let Ok(Ok(Some(call))) = asked else { return };
@@ -318,7 +317,11 @@ fn is_finishing(state: &State, call: &ProxyCall, destination: &Destination) -> b
     agent.is_some_and(|agent| agent.spec.may_call(&destination.peer.name))
 }
 
-async fn open(core: &Core, author: &Author, call: &ProxyCall) -> Result<(Stream, Destination), ProxyError> {
+async fn open(
+    core: &Core,
+    author: &RunnerProposer,
+    call: &ProxyCall,
+) -> Result<(Stream, Destination), ProxyError> {
     let from = match core.hub.look(|state| caller(state, author, call)).await {
         Ok(from) => from,
         Err(why) => {
@@ -350,8 +353,8 @@ async fn open(core: &Core, author: &Author, call: &ProxyCall) -> Result<(Stream,
 }
 
 /// Who calls, as the target is told, if it may. An agent does not learn whether there is one that it may not call.
-fn caller(state: &State, author: &Author, call: &ProxyCall) -> Result<String, HubError> {
-    let known = state.correspondent(&author.party(call.stamp))?;
+fn caller(state: &State, author: &RunnerProposer, call: &ProxyCall) -> Result<String, HubError> {
+    let known = state.resolve_caller(&author.caller(call.stamp))?;
     // An id says nothing of the name that the policy is about.
     let name = state
         .find_agent(&call.agent)

@@ -46,7 +46,7 @@ async fn bad_tokens_are_refused_for_good_and_leave_nothing() {
     let forged = JoinToken::from_secret(known.id(), [7; 32], bench.ca.fingerprint());
     assert_refused(bench.enroll("box", &forged.to_string()).await, false, "not valid");
 
-    let expired = bench.token(JoinRole::Runner, Some(Millis(1)), None).await;
+    let expired = bench.token(JoinRole::Runner, Some(Timestamp(1)), None).await;
     assert_refused(
         bench.enroll("box", &expired.to_string()).await,
         false,
@@ -138,7 +138,7 @@ async fn a_manager_that_asks_twice_gets_the_same_id() {
             protocol: PROTOCOL,
             token: token.to_string(),
             incarnation,
-            key: KeyPrint([incarnation; 32].map(|byte| u8::try_from(byte).unwrap())),
+            key: KeyFingerprint([incarnation; 32].map(|byte| u8::try_from(byte).unwrap())),
         })
     };
     let mut answers = Vec::new();
@@ -151,7 +151,11 @@ async fn a_manager_that_asks_twice_gets_the_same_id() {
     assert_eq!(*id, 2);
     assert!(Ca::from_parts(bench.ca.trust().clone(), ca).is_ok());
     let known = bench.consensus.state().manager_pin(2);
-    assert_eq!(known.key, Some(KeyPrint([77; 32])), "it is known before it comes");
+    assert_eq!(
+        known.key,
+        Some(KeyFingerprint([77; 32])),
+        "it is known before it comes"
+    );
     assert_eq!(managers[0].1.session, "session-1");
     assert!(bench.consensus.state().may_join(2, 77));
     answers.push(ask(&token, 88).await);
@@ -175,7 +179,7 @@ async fn before_the_cluster_is_founded_everybody_is_put_off() {
         protocol: PROTOCOL,
         token,
         incarnation: 1,
-        key: KeyPrint([7; 32]),
+        key: KeyFingerprint([7; 32]),
     };
     assert_refused(bench.ask(manager).await, true, "not initialized");
     bench.stop().await;
@@ -188,7 +192,7 @@ async fn who_speaks_other_versions_alone_is_told_which_side_to_upgrade_and_may_t
         protocol,
         token: String::new(),
         incarnation: 1,
-        key: KeyPrint([7; 32]),
+        key: KeyFingerprint([7; 32]),
     };
     let (later, earlier) = (Versions::only(900), Versions::only(1));
     assert_refused(

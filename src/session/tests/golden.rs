@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::model::{
-    Assessment, Blob, BlobId, Checkpoint, InputKey, InputValue, Millis, PlacementId, PlacementRole,
-    RunnerCall, Sample, Start, StreamTicket,
+    Blob, BlobId, Checkpoint, HostInfo, IncarnationClaim, InputKey, InputValue, PlacementId, PlacementRole,
+    RunnerCall, Sample, StreamTicket, Timestamp,
     golden::stays,
     hub::{
-        Accepted, Address, Delivery, Fetch, Fetched, HubAnswer, HubCall, HubError, HubErrorKind, HubFrame,
-        Message, Post, Sent, Stamp, Verdict,
+        Address, Delivery, Disposition, Fetch, FetchResult, HubCall, HubError, HubErrorKind, HubFrame,
+        HubResponse, Message, OutgoingMessage, ProcessIdentity, SendAck, SendResult,
     },
     session::PlacementReport,
 };
@@ -21,7 +21,7 @@ fn hello() -> Hello {
     Hello {
         name: "box-1".parse().unwrap(),
         boot: 5,
-        start: Start {
+        start: IncarnationClaim {
             after: 300,
             claim: 7,
             lock: 8,
@@ -41,12 +41,12 @@ fn hello() -> Hello {
     }
 }
 
-fn found() -> Assessment {
-    Assessment {
+fn found() -> HostInfo {
+    HostInfo {
         number: 2,
         kernel: "6.1.0".into(),
         interpreters: [("python3".into(), "3.11.2".into())].into(),
-        ..Assessment::default()
+        ..HostInfo::default()
     }
 }
 
@@ -119,7 +119,7 @@ fn frames_of_runners_stay_as_they_were_written() {
             protocol,
             token,
             incarnation: 300,
-            key: KeyPrint([7; 32]),
+            key: KeyFingerprint([7; 32]),
         },
         FromRunner::Hello {
             protocol,
@@ -214,7 +214,7 @@ fn frames_of_managers_stay_as_they_were_written() {
                     bytes: 300,
                 },
                 epoch: 12,
-                at: Millis::default(),
+                at: Timestamp::default(),
             },
         },
         FromManager::Prefer {
@@ -227,18 +227,21 @@ fn frames_of_managers_stay_as_they_were_written() {
 
 #[test]
 fn frames_of_the_hub_stay_as_they_were_written() {
-    let stamp = Stamp {
+    let stamp = ProcessIdentity {
         placement: PlacementId(3),
         epoch: 12,
         started: 300,
     };
-    let (post, wait) = (Post::new("1", Address::All, "x"), Duration::from_secs(3));
+    let (post, wait) = (
+        OutgoingMessage::new("1", Address::All, "x"),
+        Duration::from_secs(3),
+    );
     let fetch = Fetch {
         ack: vec![300],
         max: 2,
         after: Some(7),
     };
-    let nack = Verdict::Nack {
+    let nack = Disposition::Nack {
         delay_seconds: 300,
         dead: true,
         reason: "why".into(),
@@ -272,9 +275,9 @@ fn frames_of_the_hub_stay_as_they_were_written() {
 
 #[test]
 fn answers_of_the_hub_stay_as_they_were_written() {
-    let message = Message::of_cluster(300, Millis(9), Post::new("1", Address::All, "x"));
+    let message = Message::of_cluster(300, Timestamp(9), OutgoingMessage::new("1", Address::All, "x"));
     let delivery = Delivery::first(Arc::new(message));
-    let accepted = Accepted {
+    let accepted = SendAck {
         id: "1".into(),
         number: 300,
         recipients: 2,
@@ -282,24 +285,24 @@ fn answers_of_the_hub_stay_as_they_were_written() {
         repeated: true,
     };
     let answers = [
-        Ok(HubAnswer::Sent(Sent {
+        Ok(HubResponse::Sent(SendResult {
             accepted: vec![accepted],
             refusal: Some(HubErrorKind::MailboxFull.because("why")),
         })),
-        Ok(HubAnswer::Replied(Some(delivery.clone()))),
-        Ok(HubAnswer::Fetched(Fetched {
+        Ok(HubResponse::Replied(Some(delivery.clone()))),
+        Ok(HubResponse::Fetched(FetchResult {
             deliveries: vec![delivery],
             cursor: Some(301),
             unknown: vec![7],
         })),
-        Ok(HubAnswer::Subscribed(vec!["a.>".parse().unwrap()])),
+        Ok(HubResponse::Subscribed(vec!["a.>".parse().unwrap()])),
         Err(HubErrorKind::Unknown.because("why")),
     ];
-    let name = |answer: &Result<HubAnswer, HubError>| match answer {
-        Ok(HubAnswer::Sent(_)) => "sent",
-        Ok(HubAnswer::Replied(_)) => "replied",
-        Ok(HubAnswer::Fetched(_)) => "fetched",
-        Ok(HubAnswer::Subscribed(_)) => "subscribed",
+    let name = |answer: &Result<HubResponse, HubError>| match answer {
+        Ok(HubResponse::Sent(_)) => "sent",
+        Ok(HubResponse::Replied(_)) => "replied",
+        Ok(HubResponse::Fetched(_)) => "fetched",
+        Ok(HubResponse::Subscribed(_)) => "subscribed",
         Err(_) => "refused",
     };
     stays(

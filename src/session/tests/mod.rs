@@ -29,22 +29,22 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::sync::CancellationToken;
 
 use self::peer::Peer;
-use super::{Deps, Roster, SessionServer, Streams, liveness::heartbeats::DigestEntry};
+use super::{Deps, SessionRegistry, SessionServer, Streams, liveness::heartbeats::DigestEntry};
 use crate::{
     command::{
-        AgentCommand, Binding, ClusterCommand, Command, Condition, ContainerCommand, EngineAnswer, Outcome,
-        Principal, Reply, RequestKey,
+        AgentCommand, Binding, ClusterCommand, Command, ContainerCommand, IdempotencyKey, LocateResult,
+        Outcome, Precondition, Principal, Reply,
     },
     consensus::{
         BootstrapMode, Clock, Consensus, Fatal, Options, ProposeError, RaftSettings, Running, Stores,
     },
     model::{
-        AgentId, AgentState, Capabilities, Container, ContainerId, Desired, JoinBounds, JoinRole,
-        JoinTokenId, KeyPrint, Labels, ManagerId, Millis, PeerInfo, ReplicaId, Resources, Revision, Role,
-        Start, Token, TokenId, Versions,
+        AgentId, AgentState, Capabilities, Container, ContainerId, Desired, IncarnationClaim, JoinBounds,
+        JoinRole, JoinTokenId, KeyFingerprint, Labels, ManagerId, PeerInfo, ReplicaId, Resources, Revision,
+        Role, Timestamp, Token, TokenId, Versions,
         session::{Assignment, FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL, PlacementReport},
     },
-    peers::{BoxedStream, Dial, Me, Peers},
+    peers::{BoxedStream, Dial, LocalNode, Peers},
     security::{self, Ca, JoinToken, KeyRequest, Leaf},
     state::State,
 };
@@ -67,7 +67,7 @@ impl Dial for Alone {
 struct Pins(Consensus);
 
 impl security::KeyPins for Pins {
-    fn runner(&self, name: &str) -> Option<KeyPrint> {
+    fn runner(&self, name: &str) -> Option<KeyFingerprint> {
         let state = self.0.objects();
         state.runner_pin(name.parse().ok()?).map(|pin| pin.key)
     }
@@ -110,7 +110,7 @@ impl Bench {
         };
         let fatal: Fatal = Arc::new(|why| panic!("{why}"));
         let incarnation = 11;
-        let peers = Peers::new(Arc::new(Alone), Me { id: 1, incarnation });
+        let peers = Peers::new(Arc::new(Alone), LocalNode { id: 1, incarnation });
         let options = Options {
             info: me.clone(),
             stores: Stores::open(dir.path(), fatal.clone()).await.unwrap(),
@@ -131,7 +131,7 @@ impl Bench {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let leaf = ca.issue_manager(1, &[]).unwrap();
-        let roster = Arc::<Roster>::default();
+        let roster = Arc::<SessionRegistry>::default();
         let keyring = Arc::new(security::Keyring::of(&ca).unwrap());
         let blobs = dir.path().join("blobs");
         let blobs = crate::blobs::Blobs::open(&blobs, u64::MAX, consensus.clone(), peers.clone());
@@ -150,8 +150,8 @@ impl Bench {
             count: Arc::new(move |digest| counting.lock().unwrap().extend(&digest.heartbeats)),
             find_runner: Arc::new(|place, _| {
                 let answer = match place.container.as_str() {
-                    "there" => EngineAnswer::There,
-                    _ => EngineAnswer::Missing("it is elsewhere".into()),
+                    "there" => LocateResult::There,
+                    _ => LocateResult::Missing("it is elsewhere".into()),
                 };
                 Box::pin(async move { answer })
             }),
@@ -191,7 +191,7 @@ impl Bench {
 
     /// A busy machine may not apply a large command within the deadline of a write. It is then repeated under its key.
     async fn propose(&self, command: Command) -> Reply {
-        let key = RequestKey {
+        let key = IdempotencyKey {
             principal: TokenId(1),
             key: rand::random::<u128>().to_string(),
             fingerprint: 0,
@@ -233,7 +233,12 @@ impl Bench {
     }
 
     /// A join token that the cluster knows.
-    async fn token(&self, role: JoinRole, expires_at: Option<Millis>, uses_left: Option<u32>) -> JoinToken {
+    async fn token(
+        &self,
+        role: JoinRole,
+        expires_at: Option<Timestamp>,
+        uses_left: Option<u32>,
+    ) -> JoinToken {
         let token = JoinToken::generate(self.ca.fingerprint()).unwrap();
         let stored = stored(&token, role, expires_at, uses_left);
         let command = Command::Cluster(ClusterCommand::CreateJoinToken(stored));
@@ -321,7 +326,7 @@ impl Bench {
         let starts = state.container(runner.id).map(|known| known.starts.clone());
         let starts = starts.unwrap_or_default();
         Hello {
-            start: Start {
+            start: IncarnationClaim {
                 after: starts.number,
                 claim: 0,
                 lock: 1,
@@ -380,7 +385,7 @@ impl Bench {
     }
 
     async fn want(&self, id: AgentId, desired: Desired) {
-        let condition = Condition::Any;
+        let condition = Precondition::Any;
         let command = AgentCommand::SetDesired {
             id,
             desired,
@@ -390,7 +395,7 @@ impl Bench {
     }
 
     async fn remove(&self, id: ContainerId) {
-        let condition = Condition::Any;
+        let condition = Precondition::Any;
         let command = ContainerCommand::Remove { id, condition };
         self.propose(Command::Container(command)).await.result.unwrap();
     }
@@ -416,7 +421,7 @@ fn bootstrap(ca: &Ca) -> ClusterCommand {
 fn stored(
     token: &JoinToken,
     role: JoinRole,
-    expires_at: Option<Millis>,
+    expires_at: Option<Timestamp>,
     uses_left: Option<u32>,
 ) -> crate::model::JoinToken {
     crate::model::JoinToken {
@@ -439,7 +444,7 @@ fn hello(name: &str, boot: u64) -> Hello {
     Hello {
         name: name.parse().unwrap(),
         boot,
-        start: Start::default(),
+        start: IncarnationClaim::default(),
         engine_container: None,
         engine_proof: None,
         labels: Labels::default(),

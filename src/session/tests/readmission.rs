@@ -41,7 +41,7 @@ async fn a_runner_that_was_away_for_long_comes_back_by_its_key_and_an_operators_
     assert!(bench.container(runner.id).cordoned.is_some());
     let uncordon = ContainerCommand::Uncordon {
         id: runner.id,
-        condition: Condition::Any,
+        condition: Precondition::Any,
     };
     bench.propose(Command::Container(uncordon)).await.result.unwrap();
     let FromManager::Certificate { container, chain } = ask(&old).await else {
@@ -65,7 +65,7 @@ async fn a_runner_that_was_away_for_long_comes_back_by_its_key_and_an_operators_
     // Whoever has a copy of a key that is in use cordons nothing.
     let uncordon = ContainerCommand::Uncordon {
         id: runner_id,
-        condition: Condition::Any,
+        condition: Precondition::Any,
     };
     bench.propose(Command::Container(uncordon)).await.result.unwrap();
     let _session = bench.session(&again, 7).await;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    model::{ContainerState, Windows},
+    model::{ContainerState, LivenessTimeouts},
     session::{Count, liveness::fan_in::FanIn},
 };
 
@@ -114,7 +114,7 @@ async fn a_heartbeat_of_a_start_that_does_not_count_is_not_counted() {
     let counted = Arc::<Mutex<Vec<DigestEntry>>>::default();
     let counting = counted.clone();
     let incarnation = 1;
-    let peers = Peers::new(Arc::new(Alone), Me { id: 1, incarnation });
+    let peers = Peers::new(Arc::new(Alone), LocalNode { id: 1, incarnation });
     let count: Count = Arc::new(move |digest| counting.lock().unwrap().extend(&digest.heartbeats));
     let fan_in = FanIn::start(bench.consensus.clone(), peers, count);
     for (boot, strangers) in [(4, vec![runner.id]), (5, vec![])] {
@@ -133,12 +133,12 @@ async fn a_runner_is_told_the_lease_of_the_windows_in_force_with_its_next_heartb
     assert_eq!(peer.welcome().await.2, 8_000);
     peer.desired().await;
     for (seq, seconds) in [(1, 20), (2, 9)] {
-        let windows = Windows {
+        let windows = LivenessTimeouts {
             self_stop: Duration::from_secs(seconds),
             fence: Duration::from_secs(30),
-            ..Windows::default()
+            ..LivenessTimeouts::default()
         };
-        let condition = Condition::Any;
+        let condition = Precondition::Any;
         let set = ClusterCommand::SetWindows { windows, condition };
         bench.propose(Command::Cluster(set)).await.result.unwrap();
         peer.send(FromRunner::Heartbeat { seq, applied: 0 }).await;

@@ -4,7 +4,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 use crate::{
-    model::{StreamAnswer, StreamHeader, StreamService, StreamTicket},
+    model::{StreamHeader, StreamResponse, StreamService, StreamTicket},
     session::OpenError,
     wire::{
         self,
@@ -65,7 +65,7 @@ async fn accept(mux: &Mux, container: ContainerId) -> Stream {
     stream
 }
 
-async fn answer(stream: &mut Stream, answer: StreamAnswer) {
+async fn answer(stream: &mut Stream, answer: StreamResponse) {
     wire::write_frame(stream, &answer, 4096).await.unwrap();
 }
 
@@ -94,7 +94,7 @@ async fn streams_share_a_connection_that_the_runner_opens_once() {
     let mut fars = Vec::new();
     for _ in &both {
         let mut far = accept(&mux, runner.id).await;
-        answer(&mut far, StreamAnswer::Open).await;
+        answer(&mut far, StreamResponse::Open).await;
         fars.push(far);
     }
     let mut nears = Vec::new();
@@ -121,7 +121,7 @@ async fn streams_share_a_connection_that_the_runner_opens_once() {
     let opening = open(&bench, runner.id);
     let mut far = accept(&mux, runner.id).await;
     let reason = "not today".to_owned();
-    answer(&mut far, StreamAnswer::Refused { reason }).await;
+    answer(&mut far, StreamResponse::Refused { reason }).await;
     assert_eq!(done(opening).await.unwrap_err().to_string(), "not today");
     // An answer that does not come is not waited for long, and one that breaks not at all.
     let opening = open(&bench, runner.id);
@@ -148,7 +148,7 @@ async fn streams_share_a_connection_that_the_runner_opens_once() {
     };
     let mux = opened(&bench, &runner, opening.1).await;
     let mut far = accept(&mux, runner.id).await;
-    answer(&mut far, StreamAnswer::Open).await;
+    answer(&mut far, StreamResponse::Open).await;
     done(opening.0).await.unwrap();
     bench.stop().await;
 }
@@ -203,7 +203,7 @@ async fn a_ticket_opens_one_connection_of_its_own_container_s_session() {
     // None of that has spent it.
     let mux = opened(&bench, &one, ticket).await;
     let mut far = accept(&mux, one.id).await;
-    answer(&mut far, StreamAnswer::Open).await;
+    answer(&mut far, StreamResponse::Open).await;
     done(opening).await.unwrap();
     assert!(refused(&one, 1, ticket).await.contains("ticket"), "it is used");
     bench.stop().await;
@@ -218,7 +218,7 @@ async fn streams_end_with_their_session() {
     let ticket = ticket(&mut session).await;
     let mux = opened(&bench, &runner, ticket).await;
     let mut far = accept(&mux, runner.id).await;
-    answer(&mut far, StreamAnswer::Open).await;
+    answer(&mut far, StreamResponse::Open).await;
     let mut near = done(opening).await.unwrap();
     // A later session of the same runner takes its place.
     let mut later = bench.session(&runner, 2).await;
@@ -261,7 +261,7 @@ async fn a_runner_that_does_not_come_is_not_waited_for_long() {
     assert!(refusal(answer_to_old).0.contains("ticket"));
     let mux = opened(&bench, &runner, again).await;
     let mut far = accept(&mux, runner.id).await;
-    answer(&mut far, StreamAnswer::Open).await;
+    answer(&mut far, StreamResponse::Open).await;
     done(opening).await.unwrap();
     bench.stop().await;
 }

@@ -14,7 +14,7 @@ use smol_str::SmolStr;
 
 use crate::{
     command::{Command, HubCommand, MigrationCommand, Principal, Proposal, Selection},
-    model::{Millis, Name, Revision, Role},
+    model::{Name, Revision, Role, Timestamp},
     state::{
         State,
         cluster::{events, quota::bounded},
@@ -31,7 +31,7 @@ pub struct AuditRecord {
     /// The entry that made it.
     pub revision: Revision,
     /// Log time.
-    pub at: Millis,
+    pub at: Timestamp,
     /// Who, and from where.
     pub by: Principal,
     /// The role that the token had.

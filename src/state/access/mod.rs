@@ -3,3 +3,4 @@
 pub(super) mod audit;
 mod authority;
 mod pins;
+mod tokens;

@@ -5,13 +5,13 @@
 
 use crate::{
     command::{Outcome, Rejection},
-    model::{ContainerId, KeyPrint, ManagerId, ManagerPin, RunnerPin},
+    model::{ContainerId, KeyFingerprint, ManagerId, ManagerPin, RunnerPin},
     state::{Decision, State},
 };
 
 impl State {
     /// One that is told late must not bring a removed manager back, and no other one may take its key over.
-    pub(in crate::state) fn pin_manager(&mut self, id: ManagerId, key: KeyPrint) -> Decision {
+    pub(in crate::state) fn pin_manager(&mut self, id: ManagerId, key: KeyFingerprint) -> Decision {
         if self.manager_pin(id).retired {
             return Err(Rejection::Refused(format!("manager {id} was removed")));
         }
@@ -34,7 +34,12 @@ impl State {
     }
 
     /// An id never has another key: who takes a record over gets another id.
-    pub(in crate::state) fn pin_runner(&mut self, id: ContainerId, key: KeyPrint, ca: [u8; 32]) -> Decision {
+    pub(in crate::state) fn pin_runner(
+        &mut self,
+        id: ContainerId,
+        key: KeyFingerprint,
+        ca: [u8; 32],
+    ) -> Decision {
         let container = self.known_container(id)?;
         if self.runner_pins.get(&id).is_some_and(|known| known.key != key) {
             let why = format!(

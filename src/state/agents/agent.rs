@@ -3,7 +3,7 @@
 use std::{ops::Bound, sync::Arc};
 
 use crate::{
-    command::{AgentCommand, Condition, Outcome, Rejection},
+    command::{AgentCommand, Outcome, Precondition, Rejection},
     model::{Agent, AgentId, AgentSpec, AgentState, Desired, Name, ObjectKind, Replica},
     state::{
         Decision, Index, State,
@@ -98,7 +98,7 @@ impl State {
         }
     }
 
-    fn agent_to_change(&self, id: AgentId, condition: &Condition) -> Result<Arc<Agent>, Rejection> {
+    fn agent_to_change(&self, id: AgentId, condition: &Precondition) -> Result<Arc<Agent>, Rejection> {
         let known = self.agents.get(&id).ok_or_else(|| Rejection::NotFound {
             kind: ObjectKind::Agent,
             name: id.to_string(),
@@ -140,10 +140,10 @@ impl State {
             });
         }
         if runs && !pauses {
-            self.revive(id, AgentState::is_over);
+            self.revive(id, AgentState::is_terminal);
         }
         for placement in placements.iter().filter(|_| !runs) {
-            if placement.is_over() {
+            if placement.is_terminal() {
                 self.end_placement(placement, None);
             } else if known.desired == Desired::Running {
                 let reason = self.reasons().stop_requested();
@@ -164,7 +164,7 @@ impl State {
         {
             self.change_replica(status.id, |replica| replica.begin_anew(now));
             if let Some(placement) = &status.active {
-                self.dismiss(placement, self.reasons().replica_restarting());
+                self.stop_placement(placement, self.reasons().replica_restarting());
             }
         }
     }

@@ -1,18 +1,18 @@
 //! Whether a container may take an agent: the filters, and why one says no.
 //!
 //! The plan decides by them, apply checks each placement again by them, and what people are told is what
-//! they returned. A filter is a function from what is asked and what is offered to `Ok` or [`Why`]. A new
-//! one is a variant of [`Why`] with its words and its remedy, a function, and a line in one of the three lists below. All
+//! they returned. A filter is a function from what is asked and what is offered to `Ok` or [`FilterFailure`]. A new
+//! one is a variant of [`FilterFailure`] with its words and its remedy, a function, and a line in one of the three lists below. All
 //! filters in the order of the lists, and so of the variants, are the pipeline; the first that says no is
-//! the reason. Two last filters look at who else is there; [`Applicant`] has them.
+//! the reason. Two last filters look at who else is there; [`FeasibilityChecker`] has them.
 //!
-//! Pure, and cheap where nothing is told: a [`Why`] borrows what it names.
+//! Pure, and cheap where nothing is told: a [`FilterFailure`] borrows what it names.
 
 use std::fmt;
 
 use serde::Serialize;
 
-pub use super::topology_counts::Company;
+pub use super::topology_counts::TopologyCounts;
 use crate::{
     model::{Agent, AgentSpec, Constraints, Container, ContainerState, HealthStatus, Name, Resources},
     state::State,
@@ -49,7 +49,7 @@ pub struct Offer<'a> {
 /// The filter that says no, with what it looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(tag = "verdict", rename_all = "snake_case")]
-pub enum Why<'a> {
+pub enum FilterFailure<'a> {
     /// It is not ready.
     NotReady {
         /// Where it stands.
@@ -96,19 +96,19 @@ pub enum Why<'a> {
 
 /// An agent that asks for a container in one state.
 #[derive(Debug)]
-pub struct Applicant<'a> {
+pub struct FeasibilityChecker<'a> {
     state: &'a State,
     spec: &'a AgentSpec,
-    shunned: Vec<Company<'a>>,
+    shunned: Vec<TopologyCounts<'a>>,
 }
 
-impl<'a> Applicant<'a> {
+impl<'a> FeasibilityChecker<'a> {
     /// Looks up whom the agent keeps away from.
     pub fn of(state: &'a State, agent: &'a Agent) -> Self {
         Self {
             state,
             spec: &agent.spec,
-            shunned: Company::named(state, agent, &agent.spec.anti_affinity),
+            shunned: TopologyCounts::named(state, agent, &agent.spec.anti_affinity),
         }
     }
 
@@ -116,7 +116,7 @@ impl<'a> Applicant<'a> {
     ///
     /// # Errors
     /// The first filter that says no.
-    pub fn check(&self, container: &'a Container) -> Result<(), Why<'a>> {
+    pub fn check(&self, container: &'a Container) -> Result<(), FilterFailure<'a>> {
         self.check_offer(self.state.offer(container))
     }
 
@@ -124,33 +124,33 @@ impl<'a> Applicant<'a> {
     ///
     /// # Errors
     /// The first filter that says no.
-    pub fn check_offer(&self, offer: Offer<'a>) -> Result<(), Why<'a>> {
+    pub fn check_offer(&self, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
         check(Needs::of(self.spec), offer)?;
         self.anti_affinity(offer.container)?;
         self.ports(offer.container)
     }
 
-    fn anti_affinity(&self, container: &'a Container) -> Result<(), Why<'a>> {
+    fn anti_affinity(&self, container: &'a Container) -> Result<(), FilterFailure<'a>> {
         let close = self.shunned.iter().find(|company| company.near(container) > 0);
-        close.map_or(Ok(()), |&Company { agent, by, .. }| {
-            Err(Why::AntiAffinity { agent, by })
+        close.map_or(Ok(()), |&TopologyCounts { agent, by, .. }| {
+            Err(FilterFailure::AntiAffinity { agent, by })
         })
     }
 
-    fn ports(&self, container: &Container) -> Result<(), Why<'a>> {
+    fn ports(&self, container: &Container) -> Result<(), FilterFailure<'a>> {
         let taken = |port: &u16| {
             self.state
                 .placed(container.id)
                 .is_some_and(|placed| placed.ports.contains(port))
         };
         let port = self.spec.ports.iter().copied().find(taken);
-        port.map_or(Ok(()), |port| Err(Why::PortTaken { port }))
+        port.map_or(Ok(()), |port| Err(FilterFailure::PortTaken { port }))
     }
 }
 
-type Filter = for<'a> fn(Needs<'a>, Offer<'a>) -> Result<(), Why<'a>>;
+type Filter = for<'a> fn(Needs<'a>, Offer<'a>) -> Result<(), FilterFailure<'a>>;
 /// One that looks at the container alone.
-type OpenFilter = for<'a> fn(&'a Container) -> Result<(), Why<'a>>;
+type OpenFilter = for<'a> fn(&'a Container) -> Result<(), FilterFailure<'a>>;
 
 /// Whether it takes agents at all.
 const OPEN: [OpenFilter; 4] = [state, cordon, drain, health];
@@ -165,7 +165,7 @@ const LEFT: [Filter; 1] = [room];
 ///
 /// # Errors
 /// The first filter that says no.
-pub fn check<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
+pub fn check<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
     open(offer.container)?;
     suited(needs, offer)?;
     left(needs, offer)
@@ -175,7 +175,7 @@ pub fn check<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
 ///
 /// # Errors
 /// The first filter that says no.
-pub fn open(container: &Container) -> Result<(), Why<'_>> {
+pub fn open(container: &Container) -> Result<(), FilterFailure<'_>> {
     OPEN.iter().try_for_each(|filter| filter(container))
 }
 
@@ -183,7 +183,7 @@ pub fn open(container: &Container) -> Result<(), Why<'_>> {
 ///
 /// # Errors
 /// The first filter that says no.
-pub fn suited<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
+pub fn suited<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
     SUITED.iter().try_for_each(|filter| filter(needs, offer))
 }
 
@@ -191,55 +191,58 @@ pub fn suited<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
 ///
 /// # Errors
 /// The first filter that says no.
-pub fn left<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
+pub fn left<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
     LEFT.iter().try_for_each(|filter| filter(needs, offer))
 }
 
-fn state(container: &Container) -> Result<(), Why<'_>> {
+fn state(container: &Container) -> Result<(), FilterFailure<'_>> {
     match container.state {
         ContainerState::Ready => Ok(()),
-        state => Err(Why::NotReady {
+        state => Err(FilterFailure::NotReady {
             state,
             reason: &container.reason,
         }),
     }
 }
 
-fn cordon(container: &Container) -> Result<(), Why<'_>> {
+fn cordon(container: &Container) -> Result<(), FilterFailure<'_>> {
     match &container.cordoned {
         None => Ok(()),
-        Some(reason) => Err(Why::Cordoned { reason }),
+        Some(reason) => Err(FilterFailure::Cordoned { reason }),
     }
 }
 
-fn drain(container: &Container) -> Result<(), Why<'_>> {
-    container.drain.as_ref().map_or(Ok(()), |_| Err(Why::Drained))
+fn drain(container: &Container) -> Result<(), FilterFailure<'_>> {
+    container
+        .drain
+        .as_ref()
+        .map_or(Ok(()), |_| Err(FilterFailure::Drained))
 }
 
-fn health(container: &Container) -> Result<(), Why<'_>> {
+fn health(container: &Container) -> Result<(), FilterFailure<'_>> {
     match container.health {
-        HealthStatus::Unhealthy => Err(Why::Unhealthy),
+        HealthStatus::Unhealthy => Err(FilterFailure::Unhealthy),
         HealthStatus::Unchecked | HealthStatus::Starting | HealthStatus::Healthy => Ok(()),
     }
 }
 
-fn constraints<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
+fn constraints<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
     let constraints = needs.constraints;
     let failing = constraints.failing(|key| offer.container.fact(key));
-    failing.map_or(Ok(()), |term| Err(Why::Mismatch { constraints, term }))
+    failing.map_or(Ok(()), |term| Err(FilterFailure::Mismatch { constraints, term }))
 }
 
-fn room<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), Why<'a>> {
+fn room<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
     let (needs, free) = (needs.resources, offer.free);
     if needs.fits(free) {
         Ok(())
     } else {
-        Err(Why::NoRoom { needs, free })
+        Err(FilterFailure::NoRoom { needs, free })
     }
 }
 
 // A migration stores the texts of `Cordoned` and `Drained` as its failure: reword those through `Reasons`.
-impl fmt::Display for Why<'_> {
+impl fmt::Display for FilterFailure<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotReady { state, reason } => {
@@ -260,7 +263,7 @@ impl fmt::Display for Why<'_> {
     }
 }
 
-impl Why<'_> {
+impl FilterFailure<'_> {
     /// Takes in what another container was refused for, so that it can be told of both. Does nothing and
     /// returns false if that was another filter, or another term of the constraints.
     pub fn merge(&mut self, other: &Self) -> bool {
@@ -339,3 +342,15 @@ impl State {
         }
     }
 }
+
+/// The former name of [`FeasibilityChecker`].
+#[deprecated(note = "use `state::fit::FeasibilityChecker`")]
+pub type Applicant<'a> = FeasibilityChecker<'a>;
+
+/// The former name of [`TopologyCounts`].
+#[deprecated(note = "use `state::fit::TopologyCounts`")]
+pub type Company<'a> = TopologyCounts<'a>;
+
+/// The former name of [`FilterFailure`].
+#[deprecated(note = "use `state::fit::FilterFailure`")]
+pub use self::FilterFailure as Why;

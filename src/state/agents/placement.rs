@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::fit::Applicant;
+use super::fit::FeasibilityChecker;
 use crate::{
     command::{Binding, Outcome, Preemption, Rejection},
     model::{
@@ -40,7 +40,7 @@ impl State {
             && self.is_pending(id)
             // The source of a migration that overlapped may still be stopping.
             && self.placements_of_replica(id).next().is_none();
-        if !as_planned || Applicant::of(self, agent).check(container).is_err() {
+        if !as_planned || FeasibilityChecker::of(self, agent).check(container).is_err() {
             return false;
         }
         self.add_placement(id, binding.generation, binding.container, PlacementRole::Active);
@@ -136,8 +136,8 @@ impl State {
     }
 
     /// Has a placement stopped. Its replica is placed anew afterwards if it is still wanted.
-    pub(in crate::state) fn dismiss(&mut self, known: &Arc<Placement>, reason: &str) {
-        if known.is_over() || planted!(ReplacedBeforeStopped) {
+    pub(in crate::state) fn stop_placement(&mut self, known: &Arc<Placement>, reason: &str) {
+        if known.is_terminal() || planted!(ReplacedBeforeStopped) {
             self.end_placement(known, None);
         } else if !known.leaving {
             self.replace_placement(known, leaving(known, reason));
@@ -204,7 +204,7 @@ impl State {
     /// After a runner's restart: nothing is known of its processes until it has taken them up, or started them again.
     pub(in crate::state) fn note_runner_restart(&mut self, id: ContainerId) {
         for known in self.placements_in(id).cloned().collect::<Vec<_>>() {
-            if self.shall_run(&known) && !known.is_over() {
+            if self.shall_run(&known) && !known.is_terminal() {
                 self.tell_placement(&known, AgentState::Assigned, "its runner restarted");
             }
         }
@@ -337,7 +337,7 @@ impl Index {
         self.by_replica.insert((placement.replica, placement.id));
         let placed = self.placed.entry(placement.container).or_default();
         placed.placements.insert(placement.id);
-        placed.ended += usize::from(placement.is_over());
+        placed.ended += usize::from(placement.is_terminal());
         placed.staying += usize::from(placement.role == PlacementRole::Active && !placement.leaving);
         if let Some(spec) = holding {
             placed.used = placed.used.plus(spec.resources);
@@ -358,7 +358,7 @@ impl Index {
             return;
         };
         placed.placements.remove(&placement.id);
-        placed.ended -= usize::from(placement.is_over());
+        placed.ended -= usize::from(placement.is_terminal());
         placed.staying -= usize::from(placement.role == PlacementRole::Active && !placement.leaving);
         if let Some(spec) = holding {
             placed.used = placed.used.minus(spec.resources);

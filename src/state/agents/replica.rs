@@ -175,7 +175,7 @@ impl Index {
         let wanted = agent.filter(|agent| agent.wants(id.ordinal));
         let wanted = wanted.and_then(|agent| agent.replica(id.ordinal));
         let crashed =
-            wanted.is_some_and(|replica| replica.moves > 0) && active.is_some_and(Placement::is_over);
+            wanted.is_some_and(|replica| replica.moves > 0) && active.is_some_and(Placement::is_terminal);
         keep(&mut self.pending, id, wanted.is_some() && active.is_none());
         keep(&mut self.crashed, id, crashed);
     }

@@ -32,10 +32,10 @@ impl State {
     pub(in crate::state) fn report(&mut self, container: &Container, report: &PlacementReport) {
         match self.reported(container, report) {
             // The end of one that is to come or to go is its migration's business, and not the replica's end.
-            Some((known, Some(seen))) if seen.is_over() && seen.role != PlacementRole::Active => {
+            Some((known, Some(seen))) if seen.is_terminal() && seen.role != PlacementRole::Active => {
                 self.replace_placement(&known, seen);
             }
-            Some((known, Some(seen))) if seen.is_over() => self.note_end(&known, seen, report.exit_code),
+            Some((known, Some(seen))) if seen.is_terminal() => self.note_end(&known, seen, report.exit_code),
             Some((known, Some(seen))) => self.observe_placement(&known, seen),
             Some((known, None)) => {
                 if report.exit_code.is_some() && self.is_interrupted(&known) {
@@ -74,11 +74,11 @@ impl State {
         }
         let overtaken = known.reporter == container.started && report.number <= known.reported;
         // What has ended for good under an epoch is never started again under it.
-        if overtaken || known.is_over() {
+        if overtaken || known.is_terminal() {
             return None;
         }
         let stopping = !self.shall_run(&known);
-        if report.state.is_over() && stopping {
+        if report.state.is_terminal() && stopping {
             return Some((known, None));
         }
         // What an operator asked for is not undone by a report that was on its way.

@@ -14,8 +14,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use super::update::scaled;
 use crate::{
     model::{
-        Agent, AgentId, AgentKind, AgentState, Desired, FailurePolicy, Migration, MigrationCause, Millis,
-        Placement, PlacementRole, ReplicaId, Rollout, RolloutState,
+        Agent, AgentId, AgentKind, AgentState, Desired, FailurePolicy, Migration, MigrationCause, Placement,
+        PlacementRole, ReplicaId, Rollout, RolloutState, Timestamp,
     },
     state::{ReplicaStatus, State, cluster::quota::bounded},
 };
@@ -61,7 +61,7 @@ fn deadline(agent: &Agent, rollout: &Rollout) -> u64 {
     u64::from(agent.spec.update.unwrap_or_default().deadline_seconds).saturating_add(grace)
 }
 
-fn is_late(agent: &Agent, rollout: &Rollout, now: Millis) -> bool {
+fn is_late(agent: &Agent, rollout: &Rollout, now: Timestamp) -> bool {
     now.since(rollout.stepped_at).as_secs() >= deadline(agent, rollout)
 }
 
@@ -96,14 +96,16 @@ impl State {
         planted!(NewerSpecWaits => if unfinished.is_some() { return });
         let live: Vec<_> = self
             .placements_of(agent.id)
-            .filter(|one| !one.is_over())
+            .filter(|one| !one.is_terminal())
             .cloned()
             .collect();
         let serves = unfinished.is_some() || live.iter().any(|one| one.running_since.is_some());
         if !serves || agent.spec.kind == AgentKind::Job {
             // There is nothing to keep healthy, and nothing to go back to.
             self.change_agent(before.id, |agent| agent.rollout = None);
-            return live.iter().for_each(|placement| self.dismiss(placement, reason));
+            return live
+                .iter()
+                .for_each(|placement| self.stop_placement(placement, reason));
         }
         let from = unfinished.map_or(before.generation, |rollout| rollout.from);
         self.set_rollout(before.id, self.rollout(RolloutState::Rolling, reason, from));
@@ -145,7 +147,7 @@ impl State {
     }
 
     /// The agents for which `Advance` would do something at this time.
-    pub fn steps_due(&self, now: Millis) -> BTreeSet<AgentId> {
+    pub fn steps_due(&self, now: Timestamp) -> BTreeSet<AgentId> {
         let rolling = self.index.rolling.iter().filter_map(|id| self.agents.get(id));
         let rolling =
             rolling.filter(|agent| !matches!(self.step(agent, now), None | Some(Step::HandOver(_))));
@@ -156,7 +158,7 @@ impl State {
             .collect()
     }
 
-    fn move_is_due(&self, id: ReplicaId, now: Millis) -> bool {
+    fn move_is_due(&self, id: ReplicaId, now: Timestamp) -> bool {
         let replica = self
             .agents
             .get(&id.agent)
@@ -201,7 +203,7 @@ impl State {
                     .filter(|spec| reverts && !spec.runs_as(&agent.spec));
                 let state = before.map_or(RolloutState::Paused, |spec| {
                     self.set_spec(agent, scaled(spec, agent.spec.replicas));
-                    self.revive(agent.id, |state| state.is_over() || state.is_unplaced());
+                    self.revive(agent.id, |state| state.is_terminal() || state.is_unplaced());
                     RolloutState::Reverting
                 });
                 let reason = format!("generation {} failed: {why}", agent.generation);
@@ -219,7 +221,7 @@ impl State {
             .map_or(0, |agent| agent.generation);
         self.note_replacement(placement.replica);
         let reason = self.reasons().replaced_by(generation);
-        self.dismiss(placement, &reason);
+        self.stop_placement(placement, &reason);
     }
 
     /// The roll-out has begun with one more replica.
@@ -251,7 +253,7 @@ impl State {
     }
 
     /// The next step of an agent's roll-out; `None` while it waits.
-    fn step(&self, agent: &Agent, now: Millis) -> Option<Step> {
+    fn step(&self, agent: &Agent, now: Timestamp) -> Option<Step> {
         let rollout = agent
             .rollout
             .as_ref()
@@ -271,7 +273,7 @@ impl State {
             let outdated = staying.filter(|one| agent.is_outdated(one));
             let on_trial = status.epoch > rollout.began && staying.is_some() && outdated.is_none();
             // A service that exits with 0 serves nobody either.
-            let crashed = on_trial && (status.state.is_over() || status.restarts() > 0);
+            let crashed = on_trial && (status.state.is_terminal() || status.restarts() > 0);
             let failed = crashed.then(|| status.reason.to_string());
             if let Some(why) = failed.or_else(|| self.failed_handover(outdated?, rollout)) {
                 return Some(Step::Fail(format!("replica {}: {why}", status.id.ordinal)));

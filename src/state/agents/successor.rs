@@ -4,9 +4,9 @@
 
 use std::{iter::Peekable, sync::Arc};
 
-use super::fit::{Applicant, Offer, Why};
+use super::fit::{FeasibilityChecker, FilterFailure, Offer};
 use crate::{
-    model::{Agent, Container, Millis, Placement, PlacementRole, ReplicaId},
+    model::{Agent, Container, Placement, PlacementRole, ReplicaId, Timestamp},
     state::{State, cluster::quota::bounded},
 };
 
@@ -16,7 +16,7 @@ impl State {
         &self,
         agent: &Agent,
         outdated: &mut Vec<Arc<Placement>>,
-        now: Millis,
+        now: Timestamp,
     ) -> Option<String> {
         if outdated.is_empty() || !self.is_v2() {
             return None;
@@ -31,7 +31,7 @@ impl State {
         &self,
         agent: &Agent,
         outdated: &[Arc<Placement>],
-        now: Millis,
+        now: Timestamp,
     ) -> Option<(usize, String)> {
         if let Some((key, _)) = agent
             .spec
@@ -56,7 +56,7 @@ impl State {
         outdated.iter().enumerate().find_map(|(at, old)| {
             let home = self.containers.get(&old.container)?;
             trial.end_placement(old, None);
-            let verdict = trial.admits(agent, &Applicant::of(&trial, agent), home);
+            let verdict = trial.admits(agent, &FeasibilityChecker::of(&trial, agent), home);
             let Err(why) = verdict.map_err(|why| why.to_string()) else {
                 trial.add_placement(old.replica, agent.generation, home.id, PlacementRole::Active);
                 return None;
@@ -81,7 +81,7 @@ impl State {
         replica: ReplicaId,
         candidates: &mut Peekable<impl Iterator<Item = &'a Arc<Container>>>,
     ) -> bool {
-        let applicant = Applicant::of(self, agent);
+        let applicant = FeasibilityChecker::of(self, agent);
         while candidates
             .next_if(|one| self.admits(agent, &applicant, one).is_err())
             .is_some()
@@ -98,11 +98,11 @@ impl State {
     fn admits<'a>(
         &self,
         agent: &Agent,
-        applicant: &Applicant<'a>,
+        applicant: &FeasibilityChecker<'a>,
         container: &'a Container,
-    ) -> Result<(), Why<'a>> {
+    ) -> Result<(), FilterFailure<'a>> {
         match (applicant.check(container), self.placed(container.id)) {
-            (Err(Why::NoRoom { .. }), Some(placed)) if agent.spec.priority > 0 => {
+            (Err(FilterFailure::NoRoom { .. }), Some(placed)) if agent.spec.priority > 0 => {
                 let victims = self
                     .placements_in(container.id)
                     .filter(|one| self.yields(one, &agent.spec));

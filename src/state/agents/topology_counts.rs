@@ -9,7 +9,7 @@ use crate::{
 
 /// How many replicas of one agent each domain has.
 #[derive(Debug)]
-pub struct Company<'a> {
+pub struct TopologyCounts<'a> {
     /// Whose replicas.
     pub agent: &'a Name,
     /// What makes a domain.
@@ -17,7 +17,7 @@ pub struct Company<'a> {
     counts: BTreeMap<Domain<'a>, usize>,
 }
 
-impl<'a> Company<'a> {
+impl<'a> TopologyCounts<'a> {
     /// Counts the replicas of the agent with this name; one that is not there has none.
     pub fn of(state: &'a State, agent: &'a Name, by: &'a str) -> Self {
         let mut counts = BTreeMap::new();
@@ -25,7 +25,7 @@ impl<'a> Company<'a> {
             .find_agent(agent)
             .into_iter()
             .flat_map(|agent| state.placements_of(agent.id));
-        for placement in placements.filter(|placement| !placement.is_over()) {
+        for placement in placements.filter(|placement| !placement.is_terminal()) {
             if let Some(container) = state.container(placement.container) {
                 *counts.entry(Domain::of(container, by)).or_default() += 1;
             }

@@ -34,7 +34,7 @@ impl State {
                 self.update(known, scaled(&past.spec, known.spec.replicas), &reason)?;
             }
             AgentEdit::Restart if runs => {
-                self.revive(known.id, AgentState::is_over);
+                self.revive(known.id, AgentState::is_terminal);
                 self.restart(known.id, "restarted by an operator");
             }
             AgentEdit::Resume if runs => self.resume_rollout(known),
@@ -53,7 +53,7 @@ impl State {
         if same_process {
             self.revive(known.id, |state| state == AgentState::CrashLoop);
         } else {
-            self.revive(known.id, |state| state.is_over() || state.is_unplaced());
+            self.revive(known.id, |state| state.is_terminal() || state.is_unplaced());
             self.begin_rollout(known, reason);
         }
         Ok(())
@@ -100,7 +100,7 @@ impl State {
         let alike: Vec<_> = alike.map(|(generation, _)| generation).collect();
         for placement in &placements {
             if placement.replica.ordinal > spec.replicas {
-                self.dismiss(placement, "the agent was scaled down");
+                self.stop_placement(placement, "the agent was scaled down");
             } else if alike.contains(&placement.generation) && !planted!(RevertReplacesAll) {
                 self.replace_placement(
                     placement,

@@ -9,7 +9,7 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    command::{CheckpointCommand, Condition, Outcome, Rejection, Stored, Writer},
+    command::{CheckpointCommand, Outcome, Precondition, Rejection, Stored, Writer},
     model::{Agent, AgentId, Blob, BlobId, Checkpoint, Desired, ObjectKind, ReplicaId, Revision},
     state::{Decision, Index, State},
 };
@@ -37,7 +37,7 @@ impl State {
         replica: ReplicaId,
         writer: Option<Writer>,
         Stored { blob, as_of, quota }: Stored,
-        condition: &Condition,
+        condition: &Precondition,
     ) -> Decision {
         self.may_save(replica, writer)?;
         let (latest, epoch) = (self.checkpoint(replica), writer.map_or(0, |writer| writer.epoch));

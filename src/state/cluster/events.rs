@@ -17,8 +17,8 @@ use crate::{
     command::{ClusterCommand, Command, ContainerCommand},
     model::{
         Agent, AgentState, Breaker, Container, ContainerState, Engine, EngineState, Event, EventId,
-        EventType, FoundState, HealthStatus, Millis, Name, Revision, RolloutState, Subject,
-        text::{foreign, without_output},
+        EventType, HealthStatus, Name, ObservedState, Revision, RolloutState, Subject, Timestamp,
+        text::{sanitize, without_output},
     },
     state::{
         State,
@@ -70,7 +70,7 @@ impl Events {
     }
 
     /// Drops what is over the bounds, and never what nobody can have seen yet: the events of this revision.
-    fn forget_old(&mut self, now: Millis, revision: Revision) {
+    fn forget_old(&mut self, now: Timestamp, revision: Revision) {
         while let Some(oldest) = self.kept.front() {
             let full = self.kept.len() > KEEP_AT_MOST;
             let old = full || now.since(oldest.at) >= KEEP_FOR;
@@ -167,7 +167,7 @@ impl State {
             subject,
             name,
             what,
-            reason: foreign(&reason, MAX_REASON),
+            reason: sanitize(&reason, MAX_REASON),
         };
         self.publish(&event);
         self.events.push(event);
@@ -319,7 +319,7 @@ fn was_stopped(old: &Container, command: &Command) -> bool {
     let theirs = old.engine_container.as_ref();
     let mut ends = found
         .iter()
-        .filter(|one| one.state == FoundState::Dead && one.in_order);
+        .filter(|one| one.state == ObservedState::Dead && one.in_order);
     ends.any(|one| theirs == Some(&one.container))
 }
 

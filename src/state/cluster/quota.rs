@@ -4,7 +4,7 @@
 use crate::model::{AgentSpec, Container};
 use crate::{
     command::Rejection,
-    model::{MAX_REPLICAS, ObjectKind, text::foreign},
+    model::{MAX_REPLICAS, ObjectKind, text::sanitize},
     state::State,
 };
 
@@ -47,7 +47,7 @@ const MAX_TEXT: usize = 512;
 
 /// A text that others chose, shortened so that it can't fill the state, and without what a terminal would act on.
 pub(in crate::state) fn bounded(text: &str) -> String {
-    foreign(text, MAX_TEXT)
+    sanitize(text, MAX_TEXT)
 }
 
 /// The id that a runner says its container has on its engine, if it can be one: it is shown, and others are found by it.

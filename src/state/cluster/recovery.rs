@@ -8,14 +8,14 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
     model::{
-        AgentState, ContainerId, DisconnectPolicy, ManagerId, Millis, Placement, PlacementRole, Revision,
+        AgentState, ContainerId, DisconnectPolicy, ManagerId, Placement, PlacementRole, Revision, Timestamp,
         session::PlacementReport,
     },
     state::State,
 };
 
 /// The time of revision zero: 1 January 2020.
-const ORIGIN: Millis = Millis(1_577_836_800_000);
+const ORIGIN: Timestamp = Timestamp(1_577_836_800_000);
 /// More entries, and more placements, than a cluster makes in a second.
 const PER_SECOND: Revision = 100_000;
 /// Allows for 500,000 messages a second. Their numbers stay below those of transient messages for 2^32 seconds.
@@ -53,7 +53,7 @@ impl State {
     /// `at_least_once` agents that have a mailbox restart from their checkpoints, unless `keep_running` is set.
     pub fn recover_at(
         &mut self,
-        now: Millis,
+        now: Timestamp,
         cluster_id: String,
         survivor: ManagerId,
         members: BTreeSet<ManagerId>,
@@ -78,7 +78,7 @@ impl State {
     /// As [`Self::recover_at`], for a new manager. Returns its id.
     pub fn restore_at(
         &mut self,
-        now: Millis,
+        now: Timestamp,
         cluster_id: String,
         members: BTreeSet<ManagerId>,
         keep_running: bool,
@@ -88,7 +88,7 @@ impl State {
         id
     }
 
-    fn recovered_revision(&self, now: Millis) -> Revision {
+    fn recovered_revision(&self, now: Timestamp) -> Revision {
         let by_clock = revisions_in(now.max(self.now).since(ORIGIN));
         if now > self.now && by_clock > self.revision {
             return by_clock;
@@ -110,7 +110,7 @@ impl State {
     /// No process may start under an old epoch, because its replica may have had a greater one since.
     fn recover_placements(&mut self, keep_running: bool) {
         for known in self.placements.clone().values() {
-            if !self.shall_run(known) || known.is_over() {
+            if !self.shall_run(known) || known.is_terminal() {
                 continue;
             }
             // Such a process has stopped with its lease.
@@ -120,7 +120,7 @@ impl State {
             let rewinds = !keep_running && self.mailboxes_of(known.replica.agent).next().is_some();
             match known.role {
                 PlacementRole::Incoming => {}
-                PlacementRole::Outgoing => self.dismiss(known, RECOVERED),
+                PlacementRole::Outgoing => self.stop_placement(known, RECOVERED),
                 PlacementRole::Active if exclusive || rewinds || known.reported == 0 => {
                     self.renew_epoch(known)
                 }
@@ -206,14 +206,14 @@ mod tests {
     use crate::{
         model::{
             Desired, EventId,
-            hub::{Address, Delivery, FIRST_IN_NATS, FIRST_TRANSIENT, Message, Post},
+            hub::{Address, Delivery, FIRST_IN_NATS, FIRST_TRANSIENT, Message, OutgoingMessage},
         },
-        state::fixture::StateBench,
+        state::fixture::StateFixture,
     };
 
     #[test]
     fn nothing_that_the_lost_cluster_gave_out_is_given_again() {
-        let mut bench = StateBench::with_containers(1);
+        let mut bench = StateFixture::with_containers(1);
         bench.deploy(1, |_| {}).unwrap();
         bench
             .deploy(2, |spec| spec.on_disconnect = DisconnectPolicy::AtLeastOnce)
@@ -247,11 +247,11 @@ mod tests {
         assert!(state.events(Some(EventId::end_of(last.revision()))).is_err());
     }
 
-    fn minute(number: u64) -> Millis {
+    fn minute(number: u64) -> Timestamp {
         ORIGIN.after(Duration::from_secs(200_000_000 + 60 * number))
     }
 
-    fn restored(backup: &State, now: Millis) -> State {
+    fn restored(backup: &State, now: Timestamp) -> State {
         let mut state = backup.clone();
         state.restore_at(now, "new".into(), BTreeSet::new(), false);
         state.check().unwrap();
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn counters_grow_when_an_older_backup_follows_a_newer_one() {
-        let backup = StateBench::new().state.at(minute(0));
+        let backup = StateFixture::new().state.at(minute(0));
         let once = restored(&backup, minute(1));
         let twice = restored(&once, minute(2));
         assert_grown(&once, &twice);
@@ -277,8 +277,8 @@ mod tests {
 
     #[test]
     fn counters_pass_those_of_the_backup_whatever_the_clock_says() {
-        let backup = restored(&StateBench::new().state, minute(5));
-        for wrong in [Millis(0), minute(4), minute(1_000_000_000)] {
+        let backup = restored(&StateFixture::new().state, minute(5));
+        for wrong in [Timestamp(0), minute(4), minute(1_000_000_000)] {
             let once = restored(&backup, wrong);
             assert_grown(&backup, &once);
             assert_grown(&once, &restored(&once, minute(6)));
@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn only_durable_messages_from_before_the_restore_are_marked() {
-        let state = restored(&StateBench::new().state, minute(1));
+        let state = restored(&StateFixture::new().state, minute(1));
         for (number, at, deliveries) in [
             (1, 0, 2),
             (state.hub.last_number + 1, 0, 1),
@@ -295,7 +295,8 @@ mod tests {
             (FIRST_IN_NATS, 0, 2),
             (FIRST_IN_NATS, 2, 1),
         ] {
-            let message = Message::of_cluster(number, minute(at), Post::new("id", Address::All, ""));
+            let message =
+                Message::of_cluster(number, minute(at), OutgoingMessage::new("id", Address::All, ""));
             let mut answer = [Delivery {
                 message: Arc::new(message),
                 deliveries: 1,
@@ -308,7 +309,7 @@ mod tests {
 
     #[test]
     fn an_abandoned_placement_gets_one_new_epoch_from_version_2_on() {
-        for (mut bench, renews) in [(StateBench::v1(), false), (StateBench::new(), true)] {
+        for (mut bench, renews) in [(StateFixture::v1(), false), (StateFixture::new(), true)] {
             bench.ready(1);
             bench
                 .deploy(1, |spec| spec.on_disconnect = DisconnectPolicy::AtLeastOnce)

@@ -3,7 +3,7 @@
 use std::{ops::Bound, sync::Arc};
 
 use crate::{
-    command::{Condition, ConfigCommand, Outcome, Rejection},
+    command::{ConfigCommand, Outcome, Precondition, Rejection},
     model::{Config, Name, ObjectKind},
     state::{Decision, State},
 };
@@ -43,7 +43,7 @@ impl State {
         }
     }
 
-    fn delete_config(&mut self, name: &Name, condition: &Condition) -> Decision {
+    fn delete_config(&mut self, name: &Name, condition: &Precondition) -> Decision {
         let old = self.configs.get(name).cloned();
         condition.check(old.as_ref().map(|c| c.version))?;
         let old = old.ok_or_else(|| Rejection::NotFound {

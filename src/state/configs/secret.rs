@@ -3,7 +3,7 @@
 use std::{ops::Bound, sync::Arc};
 
 use crate::{
-    command::{Condition, Outcome, Rejection, SecretCommand},
+    command::{Outcome, Precondition, Rejection, SecretCommand},
     model::{InputKey, Name, ObjectKind, Sealed, Secret},
     state::{
         Decision, State,
@@ -43,7 +43,7 @@ impl State {
         }
     }
 
-    fn put_secret(&mut self, name: &Name, sealed: &Sealed, condition: &Condition) -> Decision {
+    fn put_secret(&mut self, name: &Name, sealed: &Sealed, condition: &Precondition) -> Decision {
         let version = self.secrets.get(name).map(|known| known.version);
         condition.check(version)?;
         if version.is_none() {
@@ -66,7 +66,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    fn delete_secret(&mut self, name: &Name, condition: &Condition) -> Decision {
+    fn delete_secret(&mut self, name: &Name, condition: &Precondition) -> Decision {
         condition.check(Some(self.known_secret(name)?.version))?;
         if let Some(agent) = self.readers(&InputKey::Secret(name.clone())).next() {
             return Err(Rejection::Busy(format!(

@@ -6,12 +6,12 @@
 
 use std::{ops::Bound, sync::Arc};
 
-use super::incarnations::{Admission, Asking};
+use super::incarnations::{Admission, SessionRequest};
 use crate::{
-    command::{Condition, ContainerCommand, Outcome, Rejection},
+    command::{ContainerCommand, Outcome, Precondition, Rejection},
     model::{
         Capabilities, CapacityBounds, Container, ContainerId, ContainerLabels, ContainerState,
-        DisconnectPolicy, HealthStatus, Labels, Name, Networks, ObjectKind, Resources, Starts,
+        DisconnectPolicy, HealthStatus, IncarnationRecord, Labels, Name, Networks, ObjectKind, Resources,
     },
     state::{
         Decision, Placed, State,
@@ -109,7 +109,7 @@ impl State {
                 "the boot id of a runner process cannot be zero".into(),
             ));
         }
-        let asking = Asking {
+        let asking = SessionRequest {
             boot: *boot,
             start,
             manager: *manager,
@@ -135,12 +135,12 @@ impl State {
             open.cut_off = None;
             open.drain.take_if(|drain| drain.by_runner);
         }
-        open.starts = Starts {
+        open.starts = IncarnationRecord {
             last: *boot,
             number: open.started,
             shown: *start,
             refused: known.starts.refused,
-            ..Starts::default()
+            ..IncarnationRecord::default()
         };
         open.connected = self.revision;
         open.manager = Some(*manager);
@@ -271,7 +271,7 @@ impl State {
         self.replace_container(&dead, silent);
     }
 
-    fn remove_container(&mut self, id: ContainerId, condition: &Condition) -> Decision {
+    fn remove_container(&mut self, id: ContainerId, condition: &Precondition) -> Decision {
         let known = self.known_container(id)?;
         condition.check(Some(known.version))?;
         let agents = self.placed(id).map_or(0, |p| p.placements.len());
@@ -323,7 +323,7 @@ impl State {
             started: 0,
             connected: 0,
             manager: None,
-            starts: Starts::default(),
+            starts: IncarnationRecord::default(),
             cloned: None,
             cut_off: None,
             joined_with: None,

@@ -4,7 +4,7 @@
 //! is ready and stays so through sessions, losses and whoever takes its record over.
 
 use crate::{
-    command::{Condition, Outcome},
+    command::{Outcome, Precondition},
     model::ContainerId,
     state::{Decision, State, cluster::quota::bounded},
 };
@@ -15,7 +15,7 @@ impl State {
         &mut self,
         id: ContainerId,
         why: Option<&str>,
-        condition: &Condition,
+        condition: &Precondition,
     ) -> Decision {
         let known = self.known_container(id)?;
         condition.check(Some(known.version))?;

@@ -14,7 +14,9 @@ use std::sync::Arc;
 use super::{container::vacant, naming::DIGITS};
 use crate::{
     command::{Outcome, Rejection},
-    model::{Container, ContainerId, ContainerState, JoinRole, JoinTokenId, Name, ObjectKind, Starts},
+    model::{
+        Container, ContainerId, ContainerState, IncarnationRecord, JoinRole, JoinTokenId, Name, ObjectKind,
+    },
     state::{
         Decision, State,
         cluster::quota::MAX_JOINED,
@@ -118,7 +120,7 @@ impl State {
             fingerprint: None,
             invited: None,
             // Another key.
-            starts: Starts::default(),
+            starts: IncarnationRecord::default(),
             cloned: None,
             cut_off: None,
             joined_with: Some(token.id),

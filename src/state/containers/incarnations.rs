@@ -16,14 +16,14 @@ use std::{cmp::Ordering, sync::Arc};
 
 use crate::{
     command::{Outcome, Rejection},
-    model::{Container, ContainerId, ManagerId, Revision, Rival, Start},
+    model::{Container, ContainerId, IncarnationClaim, ManagerId, PendingIncarnation, Revision},
     state::{Decision, State, cluster::quota::bounded},
 };
 
 /// A start that asks for a session.
-pub(in crate::state) struct Asking<'a> {
+pub(in crate::state) struct SessionRequest<'a> {
     pub boot: u64,
-    pub start: &'a Start,
+    pub start: &'a IncarnationClaim,
     pub manager: ManagerId,
     pub address: &'a str,
     pub as_of: Revision,
@@ -47,7 +47,7 @@ fn host(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
-impl Asking<'_> {
+impl SessionRequest<'_> {
     fn host(&self) -> String {
         bounded(host(self.address))
     }
@@ -104,8 +104,8 @@ impl Asking<'_> {
 
 impl State {
     /// Notes who wants to take a runner's place: its session asks it whether it lives.
-    pub(super) fn let_wait(&mut self, known: &Arc<Container>, asking: &Asking<'_>) -> Outcome {
-        let rival = Some(Rival {
+    pub(super) fn let_wait(&mut self, known: &Arc<Container>, asking: &SessionRequest<'_>) -> Outcome {
+        let rival = Some(PendingIncarnation {
             boot: asking.boot,
             from: asking.host(),
         });
@@ -125,7 +125,7 @@ impl State {
     }
 
     /// Sends a start away for good.
-    pub(super) fn refuse_start(&mut self, known: &Arc<Container>, asking: &Asking<'_>) -> Outcome {
+    pub(super) fn refuse_start(&mut self, known: &Arc<Container>, asking: &SessionRequest<'_>) -> Outcome {
         self.note_clone(known, asking.boot, &asking.host())
     }
 

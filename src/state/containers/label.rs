@@ -1,7 +1,7 @@
 //! What operators say of containers, beside other sources: their labels, and what they host at most.
 
 use crate::{
-    command::{Condition, ContainerCommand, Outcome},
+    command::{ContainerCommand, Outcome, Precondition},
     model::{ContainerId, Labels},
     state::{Decision, State},
 };
@@ -12,7 +12,7 @@ impl State {
         &mut self,
         id: ContainerId,
         labels: &Labels,
-        condition: &Condition,
+        condition: &Precondition,
     ) -> Decision {
         let known = self.known_container(id)?;
         condition.check(Some(known.version))?;

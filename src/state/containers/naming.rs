@@ -6,7 +6,7 @@
 //! another engine, and who joined under a name of his own.
 
 use crate::{
-    model::{Container, ContainerId, EngineId, Found, Name},
+    model::{Container, ContainerId, EngineId, Name, ObservedContainer},
     state::State,
 };
 
@@ -19,7 +19,7 @@ impl State {
     pub(in crate::state) fn name_on_engine(
         &mut self,
         engine: EngineId,
-        one: &Found,
+        one: &ObservedContainer,
         known: Option<&Container>,
     ) -> Option<Name> {
         if let Some(own) = known.filter(|known| !goes_by_engines_name(known)) {

@@ -18,8 +18,8 @@ use std::{
 use crate::{
     command::{ContainerCommand, DiscoveryCommand, Outcome, Rejection},
     model::{
-        Container, ContainerId, ContainerState, Finding, FindingKind, Met, Name, ObjectKind, Scan, ScanCount,
-        ScanId, ScanState,
+        Container, ContainerId, ContainerState, DiscoveredRunner, Finding, FindingKind, Name, ObjectKind,
+        Scan, ScanCount, ScanId, ScanState,
     },
     state::{
         Decision, Index, State,
@@ -45,7 +45,11 @@ impl State {
     pub(in crate::state) fn decide_discovery(&mut self, command: &DiscoveryCommand) -> Decision {
         match command {
             DiscoveryCommand::Scan { id, plan, scheduled } => {
-                let under_way = self.scans.values().filter(|scan| !scan.state.is_over()).count();
+                let under_way = self
+                    .scans
+                    .values()
+                    .filter(|scan| !scan.state.is_terminal())
+                    .count();
                 if under_way >= MAX_SCANS_UNDER_WAY {
                     return Err(Rejection::Quota(format!(
                         "{under_way} scans are already waiting or running: wait for one to finish, or cancel one"
@@ -104,7 +108,7 @@ impl State {
             kind: ObjectKind::Scan,
             name: id.to_string(),
         })?;
-        if scan.state.is_over() {
+        if scan.state.is_terminal() {
             return Err(Rejection::Busy(format!(
                 "scan {id} has already finished: {}",
                 scan.reason
@@ -127,7 +131,7 @@ impl State {
         id: ScanId,
         term: u64,
         count: ScanCount,
-        met: &[Met],
+        met: &[DiscoveredRunner],
         findings: &[Finding],
     ) -> Decision {
         self.of_this_term(id, term)?;
@@ -162,7 +166,7 @@ impl State {
 
     /// A runner without a token is a candidate, known by its key. Over the bound the rest is not taken in:
     /// whoever can answer on many addresses must not fill the registry.
-    fn meet(&mut self, met: &Met) -> Option<ContainerId> {
+    fn meet(&mut self, met: &DiscoveredRunner) -> Option<ContainerId> {
         let address = met.address.to_string();
         let known = self.index.fingerprints.get(&met.fingerprint);
         if let Some(known) = known.and_then(|id| self.containers.get(id)).cloned() {
@@ -188,7 +192,7 @@ impl State {
     }
 
     /// Its own word and a part of its key.
-    fn name_of(&self, id: ContainerId, met: &Met) -> Option<Name> {
+    fn name_of(&self, id: ContainerId, met: &DiscoveredRunner) -> Option<Name> {
         self.name_aside(id, &met.name, &met.fingerprint, DIGITS)
     }
 
@@ -276,7 +280,7 @@ impl State {
             ..scan.clone()
         };
         self.scans.insert(scan.id, Arc::new(over));
-        let over = self.scans.values().filter(|scan| scan.state.is_over());
+        let over = self.scans.values().filter(|scan| scan.state.is_terminal());
         let mut over: Vec<_> = over.map(|scan| (scan.version, scan.id)).collect();
         over.sort_unstable();
         let many = over.len().saturating_sub(MAX_SCANS_OVER);

@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    command::{EngineAnswer, Outcome, Rejection},
+    command::{LocateResult, Outcome, Rejection},
     model::{Container, ContainerId, ContainerState, EngineClaim, Labels},
     state::{Decision, State, cluster::quota::bounded, containers::naming::gave_way, reasons::Reasons},
 };
@@ -61,7 +61,7 @@ impl State {
         id: ContainerId,
         boot: u64,
         theirs: &str,
-        answer: &EngineAnswer,
+        answer: &LocateResult,
     ) -> Decision {
         let known = self.known_container(id)?;
         let claimed = known.engine_claim.as_ref();
@@ -72,16 +72,16 @@ impl State {
         }
         let mut located = (*known).clone();
         let doubt = match answer {
-            EngineAnswer::There => {
+            LocateResult::There => {
                 self.move_in(&mut located, Some(theirs));
                 let alone = located.engine_container.is_some();
                 (!alone).then_some(self.reasons().claim_taken())
             }
-            EngineAnswer::Missing(why) => {
+            LocateResult::Missing(why) => {
                 leave(&mut located);
                 Some(why.as_str())
             }
-            EngineAnswer::Unknown(why) => Some(why.as_str()),
+            LocateResult::Unknown(why) => Some(why.as_str()),
         };
         located.engine_claim = doubt.map(|why| EngineClaim {
             container: theirs.to_owned(),

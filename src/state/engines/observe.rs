@@ -12,14 +12,17 @@ use std::sync::Arc;
 
 use crate::{
     command::{Outcome, Rejection},
-    model::{Container, ContainerState, EngineId, EngineRef, Found, FoundState, ObjectKind, Revision},
+    model::{
+        Container, ContainerState, EngineId, EngineRef, ObjectKind, ObservedContainer, ObservedState,
+        Revision,
+    },
     state::{Decision, State, cluster::quota::bounded, containers::container::vacant},
 };
 
 impl State {
     /// Whether what an engine tells would change anything: most of a resync does not, and then
     /// nothing needs to be written.
-    pub fn observation_matters(&self, engine: EngineId, as_of: Revision, one: &Found) -> bool {
+    pub fn observation_matters(&self, engine: EngineId, as_of: Revision, one: &ObservedContainer) -> bool {
         let mut trial = self.clone();
         trial.observe_one(engine, as_of, one);
         !trial.containers.ptr_eq(&self.containers)
@@ -29,7 +32,7 @@ impl State {
         &mut self,
         engine: EngineId,
         as_of: Revision,
-        found: &[Found],
+        found: &[ObservedContainer],
     ) -> Decision {
         if !self.engines.contains_key(&engine) {
             return Err(Rejection::NotFound {
@@ -43,22 +46,28 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    fn observe_one(&mut self, engine: EngineId, as_of: Revision, one: &Found) {
+    fn observe_one(&mut self, engine: EngineId, as_of: Revision, one: &ObservedContainer) {
         let known = self.index.engine_containers.get(&one.container);
         match known.and_then(|id| self.containers.get(id)).cloned() {
             Some(known) => self.observe_known(known, engine, as_of, one),
-            None if matches!(one.state, FoundState::Dead | FoundState::NotRunning) => {}
+            None if matches!(one.state, ObservedState::Dead | ObservedState::NotRunning) => {}
             None if self.is_strange_to_pools(engine, one) => {}
             None => self.observe_new(engine, one),
         }
     }
 
-    fn observe_known(&mut self, known: Arc<Container>, engine: EngineId, as_of: Revision, one: &Found) {
+    fn observe_known(
+        &mut self,
+        known: Arc<Container>,
+        engine: EngineId,
+        as_of: Revision,
+        one: &ObservedContainer,
+    ) {
         // The same engine may be watched twice, and another one may lie: the first to tell is believed.
         if known.engine.as_ref().is_some_and(|place| place.engine != engine) {
             return;
         }
-        let unproven = one.state == FoundState::NotRunning && !planted!(AbsenceTakenAsProof);
+        let unproven = one.state == ObservedState::NotRunning && !planted!(AbsenceTakenAsProof);
         if unproven && known.boot != 0 && !known.fenced {
             return;
         }
@@ -71,7 +80,7 @@ impl State {
             self.replace_container(&known, met)
         };
         match one.state {
-            FoundState::Dead | FoundState::NotRunning if known.started <= as_of => {
+            ObservedState::Dead | ObservedState::NotRunning if known.started <= as_of => {
                 let end = if one.in_order {
                     ContainerState::Stopped
                 } else {
@@ -83,7 +92,7 @@ impl State {
                     &format!("its engine reports it {}", bounded(&one.detail)),
                 );
             }
-            FoundState::Paused if known.state == ContainerState::Ready => {
+            ObservedState::Paused if known.state == ContainerState::Ready => {
                 self.set_container(
                     &known,
                     ContainerState::Suspect,
@@ -91,11 +100,14 @@ impl State {
                     "its engine reports it paused",
                 );
             }
-            FoundState::Dead | FoundState::NotRunning | FoundState::Paused | FoundState::Running => {}
+            ObservedState::Dead
+            | ObservedState::NotRunning
+            | ObservedState::Paused
+            | ObservedState::Running => {}
         }
     }
 
-    fn observe_new(&mut self, engine: EngineId, one: &Found) {
+    fn observe_new(&mut self, engine: EngineId, one: &ObservedContainer) {
         let named = self.index.container_names.get(&one.name);
         let named = named.and_then(|id| self.containers.get(id)).cloned();
         if let Some(old) = named.filter(|old| awaits(old, engine)) {
@@ -152,7 +164,7 @@ pub(in crate::state) fn is_promised(known: &Container) -> bool {
 
 /// Takes an engine's word for what it alone can tell, in place of what it told before. Networks and health stay
 /// where this news says nothing of them.
-fn take_word(container: &mut Container, engine: EngineId, one: &Found) {
+fn take_word(container: &mut Container, engine: EngineId, one: &ObservedContainer) {
     container.engine = Some(EngineRef {
         engine,
         container: one.container.clone(),

@@ -6,10 +6,10 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    command::{Condition, Outcome, PoolCommand, PoolStep, Rejection},
+    command::{Outcome, PoolCommand, PoolStep, Precondition, Rejection},
     model::{
-        Assessment, Container, ContainerId, ContainerState, Engine, EngineId, EngineRef, EngineState, Found,
-        Labels, ObjectKind, OnDeadline, POOL_LABEL, Pool, PoolId, PoolMember, PoolSpec, Resources,
+        Container, ContainerId, ContainerState, Engine, EngineId, EngineRef, EngineState, HostInfo, Labels,
+        ObjectKind, ObservedContainer, OnDeadline, POOL_LABEL, Pool, PoolId, PoolMember, PoolSpec, Resources,
     },
     state::{
         Decision, State,
@@ -48,7 +48,7 @@ impl State {
                 });
             }
             PoolCommand::Step { id, step } => {
-                let mut pool = self.pool_to_change(*id, &Condition::Any)?;
+                let mut pool = self.pool_to_change(*id, &Precondition::Any)?;
                 self.step_pool(&mut pool, step)?;
                 self.put_pool(pool);
             }
@@ -90,7 +90,7 @@ impl State {
         })
     }
 
-    fn pool_to_change(&self, id: PoolId, condition: &Condition) -> Result<Pool, Rejection> {
+    fn pool_to_change(&self, id: PoolId, condition: &Precondition) -> Result<Pool, Rejection> {
         let known = self.pools.get(&id).ok_or_else(|| Rejection::NotFound {
             kind: ObjectKind::Pool,
             name: id.to_string(),
@@ -165,7 +165,7 @@ impl State {
     /// Whether nothing runs in a container, or is about to. A replica that waits to be moved after crashes still needs it.
     pub fn is_idle(&self, id: ContainerId) -> bool {
         self.placements_in(id)
-            .all(|one| self.is_v2() && one.is_over() && !self.index.crashed.contains(&one.replica))
+            .all(|one| self.is_v2() && one.is_terminal() && !self.index.crashed.contains(&one.replica))
     }
 
     fn put_pool(&mut self, mut pool: Pool) {
@@ -178,7 +178,7 @@ impl State {
     }
 
     /// Whether a container that an engine tells of was made by a pool which does not keep it, or by another cluster's.
-    pub(super) fn is_strange_to_pools(&self, engine: EngineId, found: &Found) -> bool {
+    pub(super) fn is_strange_to_pools(&self, engine: EngineId, found: &ObservedContainer) -> bool {
         found.labels.get(POOL_LABEL).is_some_and(|id| {
             let pool = id.parse::<PoolId>().ok().and_then(|id| self.pools.get(&id));
             let member = pool.and_then(|pool| pool.members.get(&pool.number_of(&found.name)?));
@@ -205,7 +205,7 @@ impl State {
         &mut self,
         pool: &Pool,
         number: u64,
-        (resources, assessment): (Resources, Option<Arc<Assessment>>),
+        (resources, assessment): (Resources, Option<Arc<HostInfo>>),
     ) {
         let name = pool.spec.name.clone();
         let id = ContainerId(pool.id.0.wrapping_add(number));

@@ -8,7 +8,7 @@ use smol_str::{SmolStr, format_smolstr};
 use crate::{
     model::{
         Agent, AgentSpec, Desired, Name, PlacementRole, ReplicaId, Revision,
-        hub::{Address, CLUSTER_TOKEN, HubError, HubErrorKind, MailboxId, Party, Sender},
+        hub::{Address, CLUSTER_TOKEN, HubCaller, HubError, HubErrorKind, MailboxId, Sender},
     },
     state::State,
 };
@@ -49,7 +49,7 @@ impl Holder {
 
 /// A caller that the state has recognised.
 #[derive(Debug, Clone)]
-pub struct Correspondent {
+pub struct ResolvedCaller {
     /// Who it is.
     pub sender: Sender,
     /// That in words, as its messages show it.
@@ -63,7 +63,7 @@ pub struct Correspondent {
     pub(super) holder: Holder,
 }
 
-impl Correspondent {
+impl ResolvedCaller {
     /// Checks its policy. That comes before any name is looked up, so an agent does not learn who else there is.
     ///
     /// # Errors
@@ -97,9 +97,9 @@ impl State {
     ///
     /// # Errors
     /// `Fenced`; for an operator `Forbidden` and `NotFound`.
-    pub fn correspondent(&self, party: &Party) -> Result<Correspondent, HubError> {
-        match party {
-            Party::Replica {
+    pub fn resolve_caller(&self, caller: &HubCaller) -> Result<ResolvedCaller, HubError> {
+        match caller {
+            HubCaller::Replica {
                 stamp,
                 container,
                 boot,
@@ -119,7 +119,7 @@ impl State {
                     ))
                 })?;
                 let (replica, sender) = (placement.replica, Sender::Replica(placement.replica));
-                Ok(Correspondent {
+                Ok(ResolvedCaller {
                     sender,
                     from: format_smolstr!("{}/{}", agent.spec.name, replica.ordinal),
                     spec: Some(agent.spec.clone()),
@@ -133,13 +133,13 @@ impl State {
                     },
                 })
             }
-            Party::Operator { token, inbox } => {
+            HubCaller::Operator { token, inbox } => {
                 let revoked = || HubErrorKind::Forbidden.because("the token was revoked");
                 let (name, sender) = (
                     &self.token(*token).ok_or_else(revoked)?.name,
                     Sender::Operator(*token),
                 );
-                Ok(Correspondent {
+                Ok(ResolvedCaller {
                     sender,
                     from: format_smolstr!("operator:{name}"),
                     spec: None,
@@ -205,7 +205,7 @@ impl State {
             Address::Container(name) => {
                 let container = self.index.container_names.get(name);
                 let placements = self.placements_in(*container.ok_or_else(|| absent("container", name))?);
-                let active = placements.filter(|one| one.role == PlacementRole::Active && !one.is_over());
+                let active = placements.filter(|one| one.role == PlacementRole::Active && !one.is_terminal());
                 active.map(|one| MailboxId::Replica(one.replica)).collect()
             }
             Address::Topic(topic) => self.subscribers(topic, MAX_RECIPIENTS + 1),

@@ -4,12 +4,12 @@ use std::{ops::Bound, sync::Arc, time::Duration};
 
 use super::{
     HubIndex, Usage, Work,
-    mailbox::{Fate, Letter},
+    mailbox::{EntryEvent, MailboxEntry},
 };
 use crate::{
     command::{Outcome, Rejection},
     model::{
-        EventType, Millis, ObjectKind, Subject,
+        EventType, ObjectKind, Subject, Timestamp,
         hub::{Address, DeadLetter, DeadReason, MailboxId},
     },
     state::{Decision, State},
@@ -46,7 +46,7 @@ impl State {
         &mut self,
         id: &MailboxId,
         address: Option<&Address>,
-        letter: Letter,
+        letter: MailboxEntry,
         reason: DeadReason,
     ) {
         self.send_receipt(address, &letter.message, "failed", reason);
@@ -106,15 +106,15 @@ impl State {
             let Some(dead) = self.take_dead(number) else {
                 continue;
             };
-            let letter = Letter {
+            let letter = MailboxEntry {
                 deliveries: dead.deliveries,
                 // Whoever had it last must not acknowledge it before it has come again.
                 taker: u32::MAX,
-                ..Letter::new(dead.message.clone(), self.now, 0)
+                ..MailboxEntry::new(dead.message.clone(), self.now, 0)
             };
             self.change_mailbox(&id, |mailbox, fates| {
                 mailbox.put(dead.message.number, letter.clone());
-                fates.push((Fate::Resent, letter));
+                fates.push((EntryEvent::Resent, letter));
             });
             resent += 1;
         }
@@ -136,7 +136,7 @@ impl State {
         Outcome::DeadLetters(purged)
     }
 
-    pub(super) fn dead_letters_due(&self) -> Option<Millis> {
+    pub(super) fn dead_letters_due(&self) -> Option<Timestamp> {
         self.dead_letters
             .get_min()
             .map(|(_, oldest)| oldest.at.after(KEEP_FOR))

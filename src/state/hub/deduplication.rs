@@ -9,8 +9,8 @@ use smol_str::SmolStr;
 use super::{HubIndex, Work};
 use crate::{
     model::{
-        Millis,
-        hub::{Accepted, Sender},
+        Timestamp,
+        hub::{SendAck, Sender},
     },
     state::{State, store::table},
 };
@@ -26,12 +26,12 @@ const KEEP_AT_LEAST: usize = crate::model::hub::MAX_BATCH;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) struct RecentMessageIds {
     /// Log time of the last one.
-    last: Millis,
+    last: Timestamp,
     /// The number of each message, and how many mailboxes took and refused it.
     #[serde(deserialize_with = "table::read")]
     answers: OrdMap<SmolStr, (u64, u32, u32)>,
     #[serde(deserialize_with = "table::read")]
-    by_number: OrdMap<u64, (SmolStr, Millis)>,
+    by_number: OrdMap<u64, (SmolStr, Timestamp)>,
 }
 
 impl HubIndex {
@@ -43,9 +43,9 @@ impl HubIndex {
 
 impl State {
     /// The answer that the first message with this id has got.
-    pub(super) fn accepted_before(&self, sender: Sender, id: &SmolStr) -> Option<Accepted> {
+    pub(super) fn accepted_before(&self, sender: Sender, id: &SmolStr) -> Option<SendAck> {
         let (number, recipients, refused) = *self.sent.get(&sender)?.answers.get(id)?;
-        Some(Accepted {
+        Some(SendAck {
             id: id.clone(),
             number,
             recipients,
@@ -54,7 +54,7 @@ impl State {
         })
     }
 
-    pub(super) fn remember(&mut self, sender: Sender, accepted: &Accepted) {
+    pub(super) fn remember(&mut self, sender: Sender, accepted: &SendAck) {
         let (now, index) = (self.now, &mut self.index.hub);
         let seen = Arc::make_mut(self.sent.entry(sender).or_default());
         if seen.last != now || seen.answers.is_empty() {
@@ -63,7 +63,7 @@ impl State {
             seen.last = now;
         }
         index.ids -= seen.answers.len();
-        let Accepted {
+        let SendAck {
             id,
             number,
             recipients,
@@ -109,7 +109,7 @@ mod tests {
 
     fn remember(state: &mut State, token: u64, numbers: impl Iterator<Item = usize>) {
         for number in numbers {
-            let accepted = Accepted {
+            let accepted = SendAck {
                 id: number.to_smolstr(),
                 number: number as u64,
                 recipients: 1,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     HubIndex, Usage, Work,
-    mailbox::{Fate, Letter},
+    mailbox::{EntryEvent, MailboxEntry},
 };
 use crate::{
     command::{Outcome, Rejection},
@@ -41,12 +41,12 @@ pub(in crate::state) struct Discarded {
     address: Option<Address>,
     cause: Cause,
     #[serde(deserialize_with = "table::read")]
-    letters: OrdMap<u64, Letter>,
+    letters: OrdMap<u64, MailboxEntry>,
 }
 
 impl Discarded {
     pub(super) fn add_to(&self, index: &mut Index) {
-        for Letter { message, .. } in self.letters.values() {
+        for MailboxEntry { message, .. } in self.letters.values() {
             let total = index.hub.total_for(self.cause);
             *total = *total + Usage::of(message);
             if let Some(blob) = message.post.blob {
@@ -167,7 +167,7 @@ impl State {
         for letter in letters {
             match batch.cause {
                 Cause::Removed => {
-                    Fate::Dead(DeadReason::MailboxRemoved).count(&letter, &mut self.hub.counts);
+                    EntryEvent::Dead(DeadReason::MailboxRemoved).count(&letter, &mut self.hub.counts);
                     self.keep_dead(&batch.mailbox, address, letter, DeadReason::MailboxRemoved);
                 }
                 Cause::Purged => {

@@ -9,8 +9,8 @@ use smol_str::SmolStr;
 use super::{Position, Usage, caller::Holder};
 use crate::{
     model::{
-        Millis, Revision,
-        hub::{DeadReason, LetterCounts, MailboxPolicy, Message, Sender, Series, TopicPattern},
+        Revision, Timestamp,
+        hub::{DeadReason, LetterCounts, MailboxPolicy, Message, OrderingKey, Sender, TopicPattern},
     },
     state::store::table,
 };
@@ -21,17 +21,17 @@ const MAX_TAKEN: u64 = 10_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stage {
     /// It is due then, and in nobody's way before.
-    Delayed(Millis),
+    Delayed(Timestamp),
     Queued,
     Taken,
 }
 
 /// A message in one mailbox.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Letter {
+pub(super) struct MailboxEntry {
     pub message: Arc<Message>,
     pub stage: Stage,
-    pub expires: Millis,
+    pub expires: Timestamp,
     pub deliveries: u32,
     pub attempts: u32,
     /// The ordinal of the replica that got it last; zero in an inbox.
@@ -40,8 +40,8 @@ pub(super) struct Letter {
     pub failure: SmolStr,
 }
 
-impl Letter {
-    fn timer(&self) -> Option<Millis> {
+impl MailboxEntry {
+    fn timer(&self) -> Option<Timestamp> {
         match self.stage {
             Stage::Delayed(due) => Some(due),
             Stage::Queued => Some(self.expires),
@@ -52,7 +52,7 @@ impl Letter {
 
 /// What has become of a letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum EntryEvent {
     Accepted,
     Refused,
     Resent,
@@ -61,8 +61,8 @@ pub(super) enum Fate {
     Dead(DeadReason),
 }
 
-impl Fate {
-    pub(super) fn count(self, letter: &Letter, counts: &mut LetterCounts) {
+impl EntryEvent {
+    pub(super) fn count(self, letter: &MailboxEntry, counts: &mut LetterCounts) {
         match self {
             Self::Accepted => counts.accepted += 1,
             Self::Refused => counts.refused += 1,
@@ -74,7 +74,7 @@ impl Fate {
     }
 }
 
-pub(super) type Fates = Vec<(Fate, Letter)>;
+pub(super) type EntryEvents = Vec<(EntryEvent, MailboxEntry)>;
 
 /// Why no letter of a series is handed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,25 +85,25 @@ pub(super) struct Hold {
     pub cursor: u64,
     /// How many are taken.
     pub out: u32,
-    pub until: Millis,
+    pub until: Timestamp,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
     Letter(u64),
-    Hold(Series),
+    Hold(OrderingKey),
 }
 
 /// The first letter of a series that nobody holds: the rank of its priority, its number and its series.
-pub(super) type Head = (u8, u64, Series);
+pub(super) type Head = (u8, u64, OrderingKey);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Index {
     /// The letters that are not delayed.
-    queues: OrdSet<(Series, u64)>,
+    queues: OrdSet<(OrderingKey, u64)>,
     ready: OrdSet<Head>,
-    held: OrdSet<(Sender, u64, Series)>,
-    timers: OrdSet<(Millis, Timer)>,
+    held: OrdSet<(Sender, u64, OrderingKey)>,
+    timers: OrdSet<(Timestamp, Timer)>,
     usage: Usage,
     taken: u64,
 }
@@ -123,9 +123,9 @@ pub struct Mailbox {
     /// What its owner has subscribed to by calls.
     pub(super) chosen: Arc<[TopicPattern]>,
     #[serde(deserialize_with = "table::read")]
-    letters: OrdMap<u64, Letter>,
+    letters: OrdMap<u64, MailboxEntry>,
     #[serde(deserialize_with = "table::read")]
-    holds: OrdMap<Series, Hold>,
+    holds: OrdMap<OrderingKey, Hold>,
     /// How far it has got in streams of JetStream, by their names.
     pub(super) positions: BTreeMap<SmolStr, Arc<Position>>,
     #[serde(skip)]
@@ -171,7 +171,7 @@ impl Mailbox {
 
     /// Whether its index is right, and the letters that are taken are those that somebody holds.
     pub(super) fn is_sound(&self) -> bool {
-        let is_right = |(series, hold): (&Series, &Hold)| {
+        let is_right = |(series, hold): (&OrderingKey, &Hold)| {
             hold.by.is_some() == (hold.out > 0) && self.taken_of(*series, u32::MAX).len() == hold.out as usize
         };
         let out: u64 = self.holds.values().map(|hold| u64::from(hold.out)).sum();
@@ -198,14 +198,14 @@ impl Mailbox {
         self.declared.iter().chain(self.chosen.iter())
     }
 
-    pub(super) fn due(&self) -> Option<Millis> {
+    pub(super) fn due(&self) -> Option<Timestamp> {
         let positions = self.positions.values().filter_map(|position| position.due());
         positions
             .chain(self.index.timers.get_min().map(|(due, _)| *due))
             .min()
     }
 
-    pub(super) fn letter(&self, number: u64) -> Option<&Letter> {
+    pub(super) fn letter(&self, number: u64) -> Option<&MailboxEntry> {
         self.letters.get(&number)
     }
 
@@ -213,7 +213,7 @@ impl Mailbox {
         self.letters.get_min().map(|(number, _)| *number)
     }
 
-    pub(super) fn hold(&self, series: Series) -> Option<Hold> {
+    pub(super) fn hold(&self, series: OrderingKey) -> Option<Hold> {
         self.holds.get(&series).copied()
     }
 
@@ -227,22 +227,22 @@ impl Mailbox {
     }
 
     /// The letters of a series in their order, without the delayed ones.
-    pub(super) fn queue(&self, series: Series) -> impl Iterator<Item = (u64, &Letter)> {
+    pub(super) fn queue(&self, series: OrderingKey) -> impl Iterator<Item = (u64, &MailboxEntry)> {
         let numbers = self.index.queues.range((series, 0)..=(series, u64::MAX));
         numbers.filter_map(|(_, number)| Some((*number, self.letters.get(number)?)))
     }
 
     /// The series that a receiver holds by answers with this cursor or a later one.
-    pub(super) fn held_by(&self, who: Sender, cursor: u64) -> impl Iterator<Item = (Series, Hold)> {
+    pub(super) fn held_by(&self, who: Sender, cursor: u64) -> impl Iterator<Item = (OrderingKey, Hold)> {
         let held = self
             .index
             .held
-            .range((who, cursor, Series(0))..=(who, u64::MAX, Series(u64::MAX)));
+            .range((who, cursor, OrderingKey(0))..=(who, u64::MAX, OrderingKey(u64::MAX)));
         held.filter_map(|(_, _, series)| Some((*series, self.hold(*series)?)))
     }
 
     /// The holds among the first `limit` timers that are due.
-    pub(super) fn overdue(&self, now: Millis, limit: usize) -> impl Iterator<Item = (Series, Hold)> {
+    pub(super) fn overdue(&self, now: Timestamp, limit: usize) -> impl Iterator<Item = (OrderingKey, Hold)> {
         let timers = self.index.timers.iter().take_while(move |(due, _)| *due <= now);
         timers.take(limit).filter_map(|(_, timer)| match timer {
             Timer::Hold(series) => Some((*series, self.hold(*series)?)),
@@ -250,14 +250,14 @@ impl Mailbox {
         })
     }
 
-    fn taken_of(&self, series: Series, at_most: u32) -> Vec<u64> {
+    fn taken_of(&self, series: OrderingKey, at_most: u32) -> Vec<u64> {
         let taken = self
             .queue(series)
             .filter(|(_, letter)| letter.stage == Stage::Taken);
         taken.map(|(number, _)| number).take(at_most as usize).collect()
     }
 
-    fn head(&self, series: Series) -> Option<Head> {
+    fn head(&self, series: OrderingKey) -> Option<Head> {
         if self.holds.contains_key(&series) {
             return None;
         }
@@ -266,7 +266,7 @@ impl Mailbox {
     }
 
     /// Changes a series, and keeps in step whether it is ready.
-    fn reorder(&mut self, series: Series, change: impl FnOnce(&mut Self)) {
+    fn reorder(&mut self, series: OrderingKey, change: impl FnOnce(&mut Self)) {
         let before = self.head(series);
         change(self);
         let after = self.head(series);
@@ -277,7 +277,7 @@ impl Mailbox {
     }
 
     /// Puts a letter in, under a number that no other one has.
-    pub(super) fn put(&mut self, number: u64, letter: Letter) {
+    pub(super) fn put(&mut self, number: u64, letter: MailboxEntry) {
         let series = letter.message.series;
         self.index.usage = self.index.usage + Usage::of(&letter.message);
         self.index.taken += u64::from(letter.stage == Stage::Taken);
@@ -292,7 +292,7 @@ impl Mailbox {
         self.letters.insert(number, letter);
     }
 
-    fn take_out(&mut self, number: u64) -> Option<Letter> {
+    fn take_out(&mut self, number: u64) -> Option<MailboxEntry> {
         let letter = self.letters.remove(&number)?;
         let series = letter.message.series;
         self.index.usage = self.index.usage - Usage::of(&letter.message);
@@ -307,7 +307,11 @@ impl Mailbox {
     }
 
     /// Changes a letter that is not delayed, and stays so.
-    pub(super) fn change(&mut self, number: u64, change: impl FnOnce(&mut Letter)) -> Option<&Letter> {
+    pub(super) fn change(
+        &mut self,
+        number: u64,
+        change: impl FnOnce(&mut MailboxEntry),
+    ) -> Option<&MailboxEntry> {
         let (letter, index) = (self.letters.get_mut(&number)?, &mut self.index);
         letter
             .timer()
@@ -321,7 +325,7 @@ impl Mailbox {
         Some(letter)
     }
 
-    pub(super) fn set_hold(&mut self, series: Series, hold: Option<Hold>) {
+    pub(super) fn set_hold(&mut self, series: OrderingKey, hold: Option<Hold>) {
         self.reorder(series, |Self { holds, index, .. }| {
             if let Some(old) = holds.remove(&series) {
                 index.timers.remove(&(old.until, Timer::Hold(series)));
@@ -337,7 +341,7 @@ impl Mailbox {
     }
 
     /// Lets a letter go. Its series is free once no other one is taken, or if it has rested for this one.
-    pub(super) fn end(&mut self, number: u64, fate: Fate, fates: &mut Fates) {
+    pub(super) fn end(&mut self, number: u64, fate: EntryEvent, fates: &mut EntryEvents) {
         let Some(letter) = self.take_out(number) else {
             return;
         };
@@ -349,20 +353,20 @@ impl Mailbox {
         if frees {
             self.set_hold(series, None);
         }
-        if !(planted!(DeadLetterLost) && fate == Fate::Dead(DeadReason::Attempts)) {
+        if !(planted!(DeadLetterLost) && fate == EntryEvent::Dead(DeadReason::Attempts)) {
             fates.push((fate, letter));
         }
     }
 
     /// Counts a failed attempt. The letter is dead if that was its last.
-    pub(super) fn fail(&mut self, number: u64, why: &SmolStr, fates: &mut Fates) {
+    pub(super) fn fail(&mut self, number: u64, why: &SmolStr, fates: &mut EntryEvents) {
         let most = self.policy.max_attempts;
         let failed = self.change(number, |letter| {
             letter.attempts += 1;
             letter.failure = why.clone();
         });
         if failed.is_some_and(|letter| letter.attempts >= most) {
-            self.end(number, Fate::Dead(DeadReason::Attempts), fates);
+            self.end(number, EntryEvent::Dead(DeadReason::Attempts), fates);
         }
     }
 
@@ -370,9 +374,9 @@ impl Mailbox {
     /// keeps the order has not begun the others.
     pub(super) fn give_back(
         &mut self,
-        series: Series,
+        series: OrderingKey,
         failure: Option<&SmolStr>,
-        fates: &mut Fates,
+        fates: &mut EntryEvents,
     ) -> usize {
         let taken = self.taken_of(series, self.hold(series).map_or(0, |hold| hold.out));
         for number in &taken {
@@ -386,7 +390,7 @@ impl Mailbox {
     }
 
     /// Does the first thing that is due, and gives how many letters that has touched.
-    pub(super) fn step(&mut self, now: Millis, fates: &mut Fates) -> Option<usize> {
+    pub(super) fn step(&mut self, now: Timestamp, fates: &mut EntryEvents) -> Option<usize> {
         let Some(&(_, timer)) = self.index.timers.get_min().filter(|(due, _)| *due <= now) else {
             return self.step_positions(now);
         };
@@ -396,19 +400,19 @@ impl Mailbox {
                 return Some(self.give_back(series, Some(&why.into()), fates));
             }
             Timer::Letter(number) if self.letter(number)?.stage == Stage::Queued => {
-                self.end(number, Fate::Dead(DeadReason::Expired), fates);
+                self.end(number, EntryEvent::Dead(DeadReason::Expired), fates);
             }
             Timer::Letter(number) => {
                 let letter = self.take_out(number)?;
                 let stage = Stage::Queued;
-                self.put(number, Letter { stage, ..letter });
+                self.put(number, MailboxEntry { stage, ..letter });
             }
         }
         Some(1)
     }
 
     /// Removes all letters and holds.
-    pub(super) fn take_letters(&mut self) -> OrdMap<u64, Letter> {
+    pub(super) fn take_letters(&mut self) -> OrdMap<u64, MailboxEntry> {
         (self.holds, self.index) = Default::default();
         std::mem::take(&mut self.letters)
     }

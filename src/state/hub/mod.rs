@@ -39,9 +39,9 @@ use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use self::mailbox::{Fate, Letter};
+use self::mailbox::{EntryEvent, MailboxEntry};
 pub use self::{
-    caller::Correspondent,
+    caller::ResolvedCaller,
     capacity::Usage,
     mailbox::Mailbox,
     position::{Position, Unsettled},
@@ -49,10 +49,13 @@ pub use self::{
 pub(super) use self::{deduplication::RecentMessageIds, discard::Discarded};
 use super::{Decision, Index, State};
 use crate::{
-    command::{Errand, ErrandAnswer, HubCommand, Outcome},
+    command::{HubCommand, HubOp, HubOpResult, Outcome},
     model::{
-        Millis, ObjectKind, Tables,
-        hub::{Address, HubAnswer, HubError, LetterCounts, MailboxId, MailboxPolicy, Message, Party, Sender},
+        ObjectKind, Tables, Timestamp,
+        hub::{
+            Address, HubCaller, HubError, HubResponse, LetterCounts, MailboxId, MailboxPolicy, Message,
+            Sender,
+        },
         named::named,
     },
 };
@@ -72,12 +75,12 @@ pub(super) struct HubHead {
     recovered_number: u64,
     /// The time of the last recovery.
     #[serde(default)]
-    recovered_at: Millis,
+    recovered_at: Timestamp,
     /// The term of the last batch or tick, and the log time of the first one in that term.
     #[serde(default)]
     term: u64,
     #[serde(default)]
-    term_since: Millis,
+    term_since: Timestamp,
 }
 
 named!(
@@ -89,9 +92,9 @@ named!(
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct HubIndex {
     /// When something is next due in each mailbox.
-    due: OrdSet<(Millis, MailboxId)>,
+    due: OrdSet<(Timestamp, MailboxId)>,
     /// When the ids of each sender are forgotten.
-    quiet: OrdSet<(Millis, Sender)>,
+    quiet: OrdSet<(Timestamp, Sender)>,
     /// How many ids are kept.
     ids: usize,
     subscribers: OrdSet<(SmolStr, MailboxId)>,
@@ -141,11 +144,9 @@ impl State {
     pub(super) fn decide_hub(&mut self, command: &HubCommand) -> Decision {
         let work = &mut Work(Work::ENTRY);
         match command {
-            HubCommand::Batch(errands) => {
+            HubCommand::Batch(ops) => {
                 self.note_leader();
-                let answers = errands
-                    .iter()
-                    .map(|(party, errand)| self.run(party, errand, work));
+                let answers = ops.iter().map(|(caller, op)| self.run(caller, op, work));
                 Ok(Outcome::Errands(answers.collect()))
             }
             HubCommand::Tick => {
@@ -167,45 +168,47 @@ impl State {
         }
     }
 
-    fn run(&mut self, party: &Party, errand: &Errand, work: &mut Work) -> ErrandAnswer {
+    fn run(&mut self, caller: &HubCaller, op: &HubOp, work: &mut Work) -> HubOpResult {
         if work.is_done() {
             return None;
         }
-        let who = match self.correspondent(party) {
+        let who = match self.resolve_caller(caller) {
             Ok(who) => who,
             Err(error) => return Some(Err(error)),
         };
-        let answer: Result<_, HubError> = match errand {
-            Errand::Send { posts, stored } => Ok(HubAnswer::Sent(self.send(&who, posts, *stored, work))),
-            Errand::Fetch(fetch) => Ok(HubAnswer::Fetched(self.fetch(&who, fetch, work)?)),
-            Errand::Settle(numbers, verdict) => {
-                Ok(HubAnswer::Fetched(self.settle(&who, numbers, verdict, work)))
+        let answer: Result<_, HubError> = match op {
+            HubOp::Send { posts, stored } => Ok(HubResponse::Sent(self.send(&who, posts, *stored, work))),
+            HubOp::Fetch(fetch) => Ok(HubResponse::Fetched(self.fetch(&who, fetch, work)?)),
+            HubOp::Settle(numbers, verdict) => {
+                Ok(HubResponse::Fetched(self.settle(&who, numbers, verdict, work)))
             }
-            Errand::OpenPositions {
+            HubOp::OpenPositions {
                 stream,
                 mailboxes,
                 next,
             } => {
                 work.spend(mailboxes.len());
                 self.open_positions(stream, mailboxes, *next);
-                Ok(HubAnswer::Sent(Default::default()))
+                Ok(HubResponse::Sent(Default::default()))
             }
-            Errand::TakeFromNats(reading) => self.take_from_nats(&who, reading, work).map(HubAnswer::Fetched),
-            Errand::Withdraw {
+            HubOp::TakeFromNats(reading) => {
+                self.take_from_nats(&who, reading, work).map(HubResponse::Fetched)
+            }
+            HubOp::Withdraw {
                 cursor,
                 lost,
                 deferred,
             } => {
                 work.spend(lost.len() + deferred.len());
                 self.withdraw(&who, *cursor, lost, deferred);
-                Ok(HubAnswer::Fetched(Default::default()))
+                Ok(HubResponse::Fetched(Default::default()))
             }
-            Errand::Subscribe { add, remove } => {
+            HubOp::Subscribe { add, remove } => {
                 work.spend(add.len() + remove.len());
                 // All of them are indexed anew.
                 let all = self.subscribe(&who, add, remove);
                 all.inspect(|all| work.spend(all.len()))
-                    .map(HubAnswer::Subscribed)
+                    .map(HubResponse::Subscribed)
             }
         };
         Some(answer)
@@ -220,7 +223,7 @@ impl State {
     fn change_mailbox<T>(
         &mut self,
         id: &MailboxId,
-        change: impl FnOnce(&mut Mailbox, &mut Vec<(Fate, Letter)>) -> T,
+        change: impl FnOnce(&mut Mailbox, &mut Vec<(EntryEvent, MailboxEntry)>) -> T,
     ) -> T {
         let fresh = (!self.mailboxes.contains_key(id)).then(|| Mailbox::new(self.policy_of(id)));
         let entry = self.mailboxes.entry(id.clone());
@@ -253,18 +256,20 @@ impl State {
         changed
     }
 
-    fn follow(&mut self, id: &MailboxId, fate: Fate, letter: Letter) {
+    fn follow(&mut self, id: &MailboxId, fate: EntryEvent, letter: MailboxEntry) {
         match fate {
-            Fate::Accepted | Fate::Resent => self.name_payload(&letter.message),
-            Fate::Refused => {}
-            Fate::Delivered if letter.deliveries > 1 => {}
-            Fate::Delivered => self.confirm(id, &letter.message, "delivered"),
-            Fate::Acknowledged => {
+            EntryEvent::Accepted | EntryEvent::Resent => self.name_payload(&letter.message),
+            EntryEvent::Refused => {}
+            EntryEvent::Delivered if letter.deliveries > 1 => {}
+            EntryEvent::Delivered => self.confirm(id, &letter.message, "delivered"),
+            EntryEvent::Acknowledged => {
                 self.forget_payload(&letter.message);
                 self.confirm(id, &letter.message, "acknowledged");
             }
-            Fate::Dead(_) if matches!(id, MailboxId::Replies(_)) => self.forget_payload(&letter.message),
-            Fate::Dead(reason) => self.keep_dead(id, self.address_of(id).as_ref(), letter, reason),
+            EntryEvent::Dead(_) if matches!(id, MailboxId::Replies(_)) => {
+                self.forget_payload(&letter.message)
+            }
+            EntryEvent::Dead(reason) => self.keep_dead(id, self.address_of(id).as_ref(), letter, reason),
         }
     }
 

@@ -10,18 +10,18 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::{
-    Correspondent, Mailbox, Work,
+    Mailbox, ResolvedCaller, Work,
     caller::Holder,
     capacity::FanOut,
-    mailbox::{Fate, Letter},
+    mailbox::{EntryEvent, MailboxEntry},
     send::seconds,
 };
 use crate::{
     model::{
-        Millis,
+        Timestamp,
         hub::{
-            DeadReason, Fetched, HubError, LetterCounts, MailboxId, MailboxPolicy, Message, NatsReading,
-            Verdict, first_number_of,
+            DeadReason, Disposition, FetchResult, HubError, LetterCounts, MailboxId, MailboxPolicy, Message,
+            NatsReading, first_number_of,
         },
     },
     state::State,
@@ -55,7 +55,7 @@ struct PositionHold {
     /// Who has some; nobody during the delay after a failed attempt.
     by: Option<Holder>,
     cursor: u64,
-    until: Millis,
+    until: Timestamp,
 }
 
 /// See the module.
@@ -75,7 +75,7 @@ impl Position {
     }
 
     /// Whether this receiver would be handed what there is.
-    pub fn is_free_for(&self, who: &Correspondent, after: Option<u64>) -> bool {
+    pub fn is_free_for(&self, who: &ResolvedCaller, after: Option<u64>) -> bool {
         who.receives && (self.hold.is_none() || self.strayed(who.holder, after).is_some())
     }
 
@@ -89,12 +89,12 @@ impl Position {
         taken.map(|(sequence, note)| (*sequence, note))
     }
 
-    pub(super) fn due(&self) -> Option<Millis> {
+    pub(super) fn due(&self) -> Option<Timestamp> {
         self.hold.map(|hold| hold.until)
     }
 
     /// The receiver that holds messages, and its deadline.
-    pub(super) fn holder(&self) -> Option<(Holder, Millis)> {
+    pub(super) fn holder(&self) -> Option<(Holder, Timestamp)> {
         self.hold.and_then(|hold| Some((hold.by?, hold.until)))
     }
 
@@ -165,20 +165,20 @@ impl Position {
         again
     }
 
-    fn may_settle(&self, holder: Holder, sequence: u64, verdict: &Verdict) -> bool {
+    fn may_settle(&self, holder: Holder, sequence: u64, verdict: &Disposition) -> bool {
         self.unsettled.get(&sequence).is_some_and(|note| match verdict {
             // Work that is late still counts.
-            Verdict::Ack => note.deliveries > 0 && note.taker == holder.ordinal(),
-            Verdict::Nack { .. } | Verdict::Extend => note.taken && self.is_held_by(holder),
+            Disposition::Ack => note.deliveries > 0 && note.taker == holder.ordinal(),
+            Disposition::Nack { .. } | Disposition::Extend => note.taken && self.is_held_by(holder),
         })
     }
 
-    fn settle(&mut self, sequences: &[u64], verdict: &Verdict, now: Millis, policy: MailboxPolicy) {
+    fn settle(&mut self, sequences: &[u64], verdict: &Disposition, now: Timestamp, policy: MailboxPolicy) {
         match verdict {
-            Verdict::Ack => self
+            Disposition::Ack => self
                 .unsettled
                 .retain(|sequence, _| sequences.binary_search(sequence).is_err()),
-            Verdict::Nack {
+            Disposition::Nack {
                 delay_seconds,
                 dead,
                 reason,
@@ -199,7 +199,7 @@ impl Position {
                     until,
                 });
             }
-            Verdict::Extend => {
+            Disposition::Extend => {
                 let until = now.after(seconds(policy.ack_seconds));
                 self.hold = self.hold.map(|hold| PositionHold { until, ..hold });
             }
@@ -215,7 +215,7 @@ impl Mailbox {
     }
 
     /// Ends the first hold or delay that is due, and gives how many messages that has touched.
-    pub(super) fn step_positions(&mut self, now: Millis) -> Option<usize> {
+    pub(super) fn step_positions(&mut self, now: Timestamp) -> Option<usize> {
         let position = self
             .positions
             .values_mut()
@@ -272,7 +272,7 @@ impl State {
     }
 
     /// Gives back what a receiver holds and can't have. Each answer with a new cursor does so first, or it would hide a lost one.
-    pub(super) fn free_strayed_positions(&mut self, who: &Correspondent, after: Option<u64>) {
+    pub(super) fn free_strayed_positions(&mut self, who: &ResolvedCaller, after: Option<u64>) {
         if let Some(id) = who.mailboxes.last() {
             self.free_positions(id, |position| position.strayed(who.holder, after));
         }
@@ -288,17 +288,17 @@ impl State {
     /// Makes dead letters of what was read, and hands out what is behind them. The answer has a cursor, and no messages.
     pub(super) fn take_from_nats(
         &mut self,
-        who: &Correspondent,
+        who: &ResolvedCaller,
         reading: &NatsReading,
         work: &mut Work,
-    ) -> Result<Fetched, HubError> {
+    ) -> Result<FetchResult, HubError> {
         let stream = reading.stream.as_str();
         let is_whole = |id: &&MailboxId| {
             self.position(id, stream)
                 .is_some_and(|position| reading.from <= position.first())
         };
         let Some(id) = who.mailboxes.last().filter(is_whole) else {
-            return Ok(Fetched::default());
+            return Ok(FetchResult::default());
         };
         work.spend(1 + reading.found.len() / 8 + reading.dead.len());
         self.free_strayed_positions(who, reading.after);
@@ -311,7 +311,7 @@ impl State {
         buried?;
         // The letters in its mailboxes go first. So a lost answer with some of those is not hidden by a later cursor.
         if !who.receives || self.has_mail(who, reading.after) {
-            return Ok(Fetched::default());
+            return Ok(FetchResult::default());
         }
         let (cursor, now) = (self.next_number(), self.now);
         let again = self.change_position(id, stream, |position, policy| {
@@ -323,9 +323,9 @@ impl State {
             self.change_mailbox(id, |mailbox, _| mailbox.counts.redelivered += again);
             self.hub.counts.redelivered += again;
         }
-        Ok(Fetched {
+        Ok(FetchResult {
             cursor: Some(cursor),
-            ..Fetched::default()
+            ..FetchResult::default()
         })
     }
 
@@ -347,15 +347,15 @@ impl State {
             return Err(self.full(id, message, FanOut::ONE));
         }
         self.change_position(id, stream, |position, _| position.unsettled.remove(&sequence));
-        let letter = Letter {
+        let letter = MailboxEntry {
             deliveries: note.deliveries,
             attempts: note.attempts,
             failure: note.failure,
-            ..Letter::new(message.clone(), self.now, 0)
+            ..MailboxEntry::new(message.clone(), self.now, 0)
         };
-        let dead = Fate::Dead(note.doom.unwrap_or(DeadReason::Expired));
+        let dead = EntryEvent::Dead(note.doom.unwrap_or(DeadReason::Expired));
         self.change_mailbox(id, |_, fates| {
-            fates.extend([(Fate::Accepted, letter.clone()), (dead, letter)])
+            fates.extend([(EntryEvent::Accepted, letter.clone()), (dead, letter)])
         });
         Ok(())
     }
@@ -363,9 +363,9 @@ impl State {
     /// Settles those of these ascending numbers that a receiver has got from streams, and leaves the others.
     pub(super) fn settle_from_nats(
         &mut self,
-        who: &Correspondent,
+        who: &ResolvedCaller,
         numbers: &mut Vec<u64>,
-        verdict: &Verdict,
+        verdict: &Disposition,
     ) {
         let Some((id, mailbox)) = who.mailboxes.last().and_then(|id| Some((id, self.mailbox(id)?))) else {
             return;
@@ -384,7 +384,7 @@ impl State {
             self.change_position(id, &stream, |position, policy| {
                 position.settle(&held, verdict, now, policy)
             });
-            if *verdict == Verdict::Ack {
+            if *verdict == Disposition::Ack {
                 let count = |counts: &mut LetterCounts| {
                     counts.accepted += held.len() as u64;
                     counts.acknowledged += held.len() as u64;

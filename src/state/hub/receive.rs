@@ -3,15 +3,15 @@
 use smol_str::SmolStr;
 
 use super::{
-    Correspondent, Mailbox, Work,
+    Mailbox, ResolvedCaller, Work,
     caller::Holder,
-    mailbox::{Fate, Fates, Hold, Letter, Stage},
+    mailbox::{EntryEvent, EntryEvents, Hold, MailboxEntry, Stage},
     send::seconds,
 };
 use crate::{
     model::{
-        Millis, ReplicaId,
-        hub::{DeadReason, Delivery, Fetch, Fetched, MailboxId, Sender, Series, Verdict},
+        ReplicaId, Timestamp,
+        hub::{DeadReason, Delivery, Disposition, Fetch, FetchResult, MailboxId, OrderingKey, Sender},
     },
     state::State,
 };
@@ -20,19 +20,19 @@ use crate::{
 const ANSWER_BYTES: u64 = 1 << 20;
 
 /// An answer that is being filled.
-struct Taking {
+struct FetchBuilder {
     holder: Holder,
     cursor: u64,
-    now: Millis,
+    now: Timestamp,
     /// How many letters it still takes.
     room: u32,
     bytes: u64,
     deliveries: Vec<Delivery>,
 }
 
-impl Taking {
+impl FetchBuilder {
     /// Makes room for a letter. One whose attempt has failed goes alone, so that it is known which one a receiver dies of.
-    fn admits(&mut self, letter: &Letter) -> bool {
+    fn admits(&mut self, letter: &MailboxEntry) -> bool {
         let (is_first, is_suspect) = (self.bytes == 0, letter.attempts > 0);
         self.bytes += letter.message.post.weight();
         let fits = self.room > 0 && (is_first || !is_suspect && self.bytes <= ANSWER_BYTES);
@@ -43,9 +43,9 @@ impl Taking {
 
 impl Mailbox {
     /// Hands out the first letters of a series.
-    fn take(&mut self, series: Series, taking: &mut Taking, fates: &mut Fates) {
+    fn take(&mut self, series: OrderingKey, taking: &mut FetchBuilder, fates: &mut EntryEvents) {
         let overtaken =
-            |(_, letter): &(u64, &Letter)| planted!(RedeliveredOutOfOrder) && letter.deliveries > 0;
+            |(_, letter): &(u64, &MailboxEntry)| planted!(RedeliveredOutOfOrder) && letter.deliveries > 0;
         let has_fresh = self.queue(series).any(|one| !overtaken(&one));
         let wanted = self.queue(series).filter(|one| !(has_fresh && overtaken(one)));
         let wanted = wanted.take_while(|(_, letter)| taking.admits(letter));
@@ -75,13 +75,13 @@ impl Mailbox {
                 },
                 attempts: letter.attempts,
             }));
-            fates.extend(taken.map(|letter| (Fate::Delivered, letter.clone())));
+            fates.extend(taken.map(|letter| (EntryEvent::Delivered, letter.clone())));
         }
     }
 
     /// The series that a process holds and can't have: an earlier process of its replica took them, or their answer was lost.
     /// With each comes whether its attempt has failed, which it has where that process crashed.
-    fn strayed(&self, holder: Holder, after: Option<u64>) -> impl Iterator<Item = (Series, bool)> {
+    fn strayed(&self, holder: Holder, after: Option<u64>) -> impl Iterator<Item = (OrderingKey, bool)> {
         // All that a receiver holds is held by one of its processes.
         let earlier = self.holder(holder.who).filter(|earlier| holder.follows(*earlier));
         let from = earlier.map_or(after.map_or(u64::MAX, |after| after.saturating_add(1)), |_| 0);
@@ -95,7 +95,7 @@ impl Mailbox {
     }
 
     /// The series of a letter that a receiver holds now.
-    fn series_held(&self, who: Sender, number: u64) -> Option<Series> {
+    fn series_held(&self, who: Sender, number: u64) -> Option<OrderingKey> {
         let letter = self
             .letter(number)
             .filter(|letter| letter.stage == Stage::Taken)?;
@@ -105,9 +105,9 @@ impl Mailbox {
 
     fn nack(
         &mut self,
-        held: &[(u64, Series)],
-        (until, dead, reason): (Option<Millis>, bool, &SmolStr),
-        fates: &mut Fates,
+        held: &[(u64, OrderingKey)],
+        (until, dead, reason): (Option<Timestamp>, bool, &SmolStr),
+        fates: &mut EntryEvents,
     ) {
         for (_, series) in held {
             self.give_back(*series, None, fates);
@@ -117,7 +117,7 @@ impl Mailbox {
                 self.change(*number, |letter| {
                     (letter.attempts, letter.failure) = (letter.attempts + 1, reason.clone())
                 });
-                self.end(*number, Fate::Dead(DeadReason::Rejected), fates);
+                self.end(*number, EntryEvent::Dead(DeadReason::Rejected), fates);
             } else {
                 self.fail(*number, reason, fates);
             }
@@ -141,19 +141,24 @@ impl Mailbox {
 
 impl State {
     /// Whether a [`Fetch`] of this receiver would get anything.
-    pub fn has_mail(&self, who: &Correspondent, after: Option<u64>) -> bool {
+    pub fn has_mail(&self, who: &ResolvedCaller, after: Option<u64>) -> bool {
         let mut mailboxes = who.mailboxes.iter().filter_map(|id| self.mailbox(id));
         who.receives
             && mailboxes.any(|one| one.next().is_some() || one.strayed(who.holder, after).next().is_some())
     }
 
     /// Acknowledges, and hands out. `None` where the entry can't do all that is due before, and has done nothing of this.
-    pub(super) fn fetch(&mut self, who: &Correspondent, fetch: &Fetch, work: &mut Work) -> Option<Fetched> {
+    pub(super) fn fetch(
+        &mut self,
+        who: &ResolvedCaller,
+        fetch: &Fetch,
+        work: &mut Work,
+    ) -> Option<FetchResult> {
         // A letter whose time to live has passed must not be handed out.
         if !who.mailboxes.iter().all(|id| self.catch_up(id, work)) {
             return None;
         }
-        let mut fetched = self.settle(who, &fetch.ack, &Verdict::Ack, work);
+        let mut fetched = self.settle(who, &fetch.ack, &Disposition::Ack, work);
         let mut holders = who
             .mailboxes
             .iter()
@@ -174,7 +179,7 @@ impl State {
             return Some(fetched);
         }
         self.free_strayed_positions(who, fetch.after);
-        let mut taking = Taking {
+        let mut taking = FetchBuilder {
             holder: who.holder,
             cursor: self.next_number(),
             now: self.now,
@@ -202,7 +207,7 @@ impl State {
         Some(fetched)
     }
 
-    pub(super) fn give_back(&mut self, id: &MailboxId, all: Vec<(Series, bool)>) -> usize {
+    pub(super) fn give_back(&mut self, id: &MailboxId, all: Vec<(OrderingKey, bool)>) -> usize {
         if all.is_empty() {
             return 0;
         }
@@ -226,7 +231,7 @@ impl State {
             planted!(LostOnCutover => for (series, _) in &held {
                 self.change_mailbox(&id, |mailbox, fates| {
                     let first = mailbox.queue(*series).next().map(|(number, _)| number);
-                    first.into_iter().for_each(|number| mailbox.end(number, Fate::Acknowledged, fates));
+                    first.into_iter().for_each(|number| mailbox.end(number, EntryEvent::Acknowledged, fates));
                 });
             });
             self.give_back(&id, held);
@@ -237,9 +242,9 @@ impl State {
     /// A letter that this receiver was the last to get, with its mailbox. It may have gone back since: work that is late still counts.
     pub(super) fn delivered_to<'a>(
         &self,
-        who: &'a Correspondent,
+        who: &'a ResolvedCaller,
         number: u64,
-    ) -> Option<(&'a MailboxId, &Letter)> {
+    ) -> Option<(&'a MailboxId, &MailboxEntry)> {
         who.mailboxes.iter().find_map(|id| {
             let letter = self.mailbox(id)?.letter(number)?;
             (letter.deliveries > 0 && letter.taker == who.holder.ordinal()).then_some((id, letter))
@@ -248,22 +253,24 @@ impl State {
 
     pub(super) fn settle(
         &mut self,
-        who: &Correspondent,
+        who: &ResolvedCaller,
         numbers: &[u64],
-        verdict: &Verdict,
+        verdict: &Disposition,
         work: &mut Work,
-    ) -> Fetched {
+    ) -> FetchResult {
         work.spend(numbers.len());
         let mut unknown = numbers.to_vec();
         unknown.sort_unstable();
         unknown.dedup();
         for id in &who.mailboxes {
             let series_of = |number: u64| match verdict {
-                Verdict::Ack => {
+                Disposition::Ack => {
                     let (found, letter) = self.delivered_to(who, number)?;
                     (found == id).then_some(letter.message.series)
                 }
-                Verdict::Nack { .. } | Verdict::Extend => self.mailbox(id)?.series_held(who.sender, number),
+                Disposition::Nack { .. } | Disposition::Extend => {
+                    self.mailbox(id)?.series_held(who.sender, number)
+                }
             };
             let mut held = Vec::new();
             unknown.retain(|number| {
@@ -280,19 +287,19 @@ impl State {
             }
         }
         self.settle_from_nats(who, &mut unknown, verdict);
-        Fetched {
+        FetchResult {
             unknown,
-            ..Fetched::default()
+            ..FetchResult::default()
         }
     }
 
-    fn settle_in(&mut self, id: &MailboxId, held: &[(u64, Series)], verdict: &Verdict) {
+    fn settle_in(&mut self, id: &MailboxId, held: &[(u64, OrderingKey)], verdict: &Disposition) {
         let now = self.now;
         self.change_mailbox(id, |mailbox, fates| match verdict {
-            Verdict::Ack => held
+            Disposition::Ack => held
                 .iter()
-                .for_each(|(number, _)| mailbox.end(*number, Fate::Acknowledged, fates)),
-            Verdict::Nack {
+                .for_each(|(number, _)| mailbox.end(*number, EntryEvent::Acknowledged, fates)),
+            Disposition::Nack {
                 delay_seconds,
                 dead,
                 reason,
@@ -300,7 +307,7 @@ impl State {
                 let until = (*delay_seconds > 0).then(|| now.after(seconds(*delay_seconds)));
                 mailbox.nack(held, (until, *dead, reason), fates);
             }
-            Verdict::Extend => {
+            Disposition::Extend => {
                 let until = now.after(seconds(mailbox.policy.ack_seconds));
                 for (_, series) in held {
                     mailbox.set_hold(*series, mailbox.hold(*series).map(|hold| Hold { until, ..hold }));

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     model::{
-        Millis,
+        Timestamp,
         hub::{Delivery, FIRST_IN_NATS, MailboxId},
     },
     state::State,
@@ -16,7 +16,7 @@ use crate::{
 
 impl State {
     /// Continues message numbers after `last_number`, and takes back the messages that receivers hold. That costs no attempt.
-    pub(in crate::state) fn recover_hub(&mut self, last_number: u64, now: Millis) {
+    pub(in crate::state) fn recover_hub(&mut self, last_number: u64, now: Timestamp) {
         self.hub.last_number = self.hub.last_number.max(last_number);
         (self.hub.recovered_number, self.hub.recovered_at) = (self.hub.last_number, now);
         for placement in self.placements.clone().values() {

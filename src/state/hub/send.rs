@@ -7,16 +7,16 @@ use serde_json::json;
 use smol_str::{SmolStr, format_smolstr};
 
 use super::{
-    Correspondent, Work,
+    ResolvedCaller, Work,
     capacity::FanOut,
-    mailbox::{Fate, Letter, Stage},
+    mailbox::{EntryEvent, MailboxEntry, Stage},
 };
 use crate::{
     model::{
-        Event, Millis, Revision,
+        Event, Revision, Timestamp,
         hub::{
-            Accepted, Address, DEFAULT_TTL_SECONDS, DeadReason, HubError, HubErrorKind, MailboxId, Message,
-            MessageKind, Party, PayloadForm, Post, Sender, Sent,
+            Address, DEFAULT_TTL_SECONDS, DeadReason, HubCaller, HubError, HubErrorKind, MailboxId, Message,
+            MessageKind, OutgoingMessage, PayloadForm, SendAck, SendResult, Sender,
         },
     },
     state::State,
@@ -29,9 +29,9 @@ pub(super) fn seconds(count: u32) -> Duration {
     Duration::from_secs(count.into())
 }
 
-impl Letter {
+impl MailboxEntry {
     /// One whose time to live begins after a delay.
-    pub(super) fn new(message: Arc<Message>, now: Millis, delay_seconds: u32) -> Self {
+    pub(super) fn new(message: Arc<Message>, now: Timestamp, delay_seconds: u32) -> Self {
         let due = now.after(seconds(delay_seconds));
         Self {
             stage: if due > now {
@@ -53,12 +53,12 @@ impl State {
     /// Accepts messages up to the first one that is refused: a later one must not overtake it.
     pub(super) fn send(
         &mut self,
-        who: &Correspondent,
-        posts: &[Post],
+        who: &ResolvedCaller,
+        posts: &[OutgoingMessage],
         stored: Revision,
         work: &mut Work,
-    ) -> Sent {
-        let mut sent = Sent::default();
+    ) -> SendResult {
+        let mut sent = SendResult::default();
         for post in posts {
             if work.is_done() {
                 break;
@@ -94,8 +94,8 @@ impl State {
     ///
     /// # Errors
     /// That refusal.
-    pub fn would_accept(&self, party: &Party, post: &Post) -> Result<(), HubError> {
-        let who = self.correspondent(party)?;
+    pub fn would_accept(&self, caller: &HubCaller, post: &OutgoingMessage) -> Result<(), HubError> {
+        let who = self.resolve_caller(caller)?;
         if self.accepted_before(who.sender, &post.id).is_some() {
             return Ok(());
         }
@@ -116,7 +116,12 @@ impl State {
         }
     }
 
-    fn accept(&mut self, who: &Correspondent, post: &Post, work: &mut Work) -> Result<Accepted, HubError> {
+    fn accept(
+        &mut self,
+        who: &ResolvedCaller,
+        post: &OutgoingMessage,
+        work: &mut Work,
+    ) -> Result<SendAck, HubError> {
         who.may_send(&post.to)?;
         let recipients = self.recipients(&post.to)?;
         work.spend(recipients.len().saturating_sub(1));
@@ -135,7 +140,7 @@ impl State {
             Address::Reply(request) => self.accept_reply(who, request, message).map(|()| (1, 0))?,
             _ => self.distribute(&Arc::new(message), &recipients)?,
         };
-        Ok(Accepted {
+        Ok(SendAck {
             id: post.id.clone(),
             number,
             recipients: taken,
@@ -150,7 +155,7 @@ impl State {
         message: &Arc<Message>,
         recipients: &[MailboxId],
     ) -> Result<(u32, u32), HubError> {
-        let letter = Letter::new(message.clone(), self.now, message.post.delay_seconds);
+        let letter = MailboxEntry::new(message.clone(), self.now, message.post.delay_seconds);
         let (mut taken, mut refused, fan_out) = (0, 0, self.fan_out(recipients));
         for id in recipients {
             let has_room = self.has_room(id, message, fan_out);
@@ -160,7 +165,11 @@ impl State {
                     mailbox.put(message.number, letter.clone());
                 }
                 fates.push((
-                    if has_room { Fate::Accepted } else { Fate::Refused },
+                    if has_room {
+                        EntryEvent::Accepted
+                    } else {
+                        EntryEvent::Refused
+                    },
                     letter.clone(),
                 ));
             });
@@ -174,7 +183,7 @@ impl State {
     /// A request that waits for this receiver's reply, with its mailbox.
     fn request_for<'a>(
         &self,
-        who: &'a Correspondent,
+        who: &'a ResolvedCaller,
         number: u64,
     ) -> Result<(&'a MailboxId, Arc<Message>), HubError> {
         let request = self
@@ -188,7 +197,12 @@ impl State {
     }
 
     /// Keeps the first reply to a request for its sender, and acknowledges the request.
-    fn accept_reply(&mut self, who: &Correspondent, number: u64, mut reply: Message) -> Result<(), HubError> {
+    fn accept_reply(
+        &mut self,
+        who: &ResolvedCaller,
+        number: u64,
+        mut reply: Message,
+    ) -> Result<(), HubError> {
         let (id, request) = self.request_for(who, number)?;
         let replies = MailboxId::Replies(request.sender);
         if self.reply_to(request.sender, number).is_none() {
@@ -200,25 +214,25 @@ impl State {
                 && let Some(oldest) = self.mailbox(&replies).and_then(|mailbox| mailbox.oldest())
             {
                 self.change_mailbox(&replies, |mailbox, fates| {
-                    mailbox.end(oldest, Fate::Dead(DeadReason::Expired), fates)
+                    mailbox.end(oldest, EntryEvent::Dead(DeadReason::Expired), fates)
                 });
             }
             reply.post.traceparent = reply
                 .post
                 .traceparent
                 .or_else(|| request.post.traceparent.clone());
-            let letter = Letter {
+            let letter = MailboxEntry {
                 // Those of one second go by one entry.
-                expires: Millis(self.now.after(REPLY_KEPT).0 / 1000 * 1000),
-                ..Letter::new(Arc::new(reply), self.now, 0)
+                expires: Timestamp(self.now.after(REPLY_KEPT).0 / 1000 * 1000),
+                ..MailboxEntry::new(Arc::new(reply), self.now, 0)
             };
             self.change_mailbox(&replies, |mailbox, fates| {
                 mailbox.put(number, letter.clone());
-                fates.push((Fate::Accepted, letter));
+                fates.push((EntryEvent::Accepted, letter));
             });
         }
         self.change_mailbox(id, |mailbox, fates| {
-            mailbox.end(number, Fate::Acknowledged, fates)
+            mailbox.end(number, EntryEvent::Acknowledged, fates)
         });
         Ok(())
     }
@@ -250,11 +264,11 @@ impl State {
             return;
         };
         let told = json!({"id": of.post.id, "mailbox": mailbox, "number": of.number, "reason": reason, "status": status});
-        let post = Post {
+        let post = OutgoingMessage {
             kind: MessageKind::Receipt,
             form: PayloadForm::Json,
             traceparent: of.post.traceparent.clone(),
-            ..Post::new(
+            ..OutgoingMessage::new(
                 format_smolstr!("receipt-{}", self.hub.last_number + 1),
                 address,
                 told.to_string(),
@@ -276,7 +290,7 @@ impl State {
         }
     }
 
-    fn announce(&mut self, post: Post, recipients: &[MailboxId]) {
+    fn announce(&mut self, post: OutgoingMessage, recipients: &[MailboxId]) {
         let message = Message::of_cluster(self.next_number(), self.now, post);
         // There is nobody to refuse. Each full mailbox has counted it.
         let _ = self.distribute(&Arc::new(message), recipients);

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use smol_str::SmolStr;
 
-use super::{Correspondent, Mailbox};
+use super::{Mailbox, ResolvedCaller};
 use crate::{
     command::{Outcome, Rejection},
     model::{
@@ -68,7 +68,7 @@ impl State {
     }
 
     /// What the agent of a caller subscribes to, or its inbox.
-    pub fn subscriptions_of(&self, who: &Correspondent) -> Vec<TopicPattern> {
+    pub fn subscriptions_of(&self, who: &ResolvedCaller) -> Vec<TopicPattern> {
         let mailbox = who.mailboxes.last().and_then(|id| self.mailbox(id));
         let all: BTreeSet<_> = mailbox.iter().flat_map(|one| one.subscriptions()).collect();
         all.into_iter().cloned().collect()
@@ -76,7 +76,7 @@ impl State {
 
     pub(super) fn subscribe(
         &mut self,
-        who: &Correspondent,
+        who: &ResolvedCaller,
         add: &[TopicPattern],
         remove: &[TopicPattern],
     ) -> Result<Vec<TopicPattern>, HubError> {

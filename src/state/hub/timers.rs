@@ -5,7 +5,7 @@
 use super::{Work, caller::Holder, send::seconds};
 use crate::{
     model::{
-        ContainerState, Millis,
+        ContainerState, Timestamp,
         hub::{MailboxId, OUTAGE_DELAY, Sender},
     },
     state::State,
@@ -64,7 +64,7 @@ impl State {
         let Some(mailbox) = self.mailbox(id) else {
             return;
         };
-        let is_interrupted = |(by, until): (Holder, Millis)| {
+        let is_interrupted = |(by, until): (Holder, Timestamp)| {
             let spans_election = until.before(seconds(mailbox.policy.ack_seconds)) < self.hub.term_since;
             spans_election || self.now.since(until) >= OUTAGE_DELAY || self.is_disconnected(by.who)
         };
@@ -95,7 +95,7 @@ impl State {
     }
 
     /// The log time at which a [`Tick`](crate::command::HubCommand::Tick) will next have something to do.
-    pub fn hub_due(&self) -> Option<Millis> {
+    pub fn hub_due(&self) -> Option<Timestamp> {
         let index = &self.index.hub;
         let mailbox = index.due.get_min().map(|(due, _)| *due);
         let sender = index.quiet.get_min().map(|(due, _)| *due);

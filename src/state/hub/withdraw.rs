@@ -1,12 +1,12 @@
 //! Takes back letters whose payload a manager could not read. That costs no attempt, and delays only their own series.
 
 use super::{
-    Correspondent, Mailbox,
-    mailbox::{Fate, Hold, Stage},
+    Mailbox, ResolvedCaller,
+    mailbox::{EntryEvent, Hold, Stage},
     send::seconds,
 };
 use crate::{
-    model::{Millis, hub::DeadReason},
+    model::{Timestamp, hub::DeadReason},
     state::State,
 };
 
@@ -23,7 +23,7 @@ impl Mailbox {
             .filter(|hold| hold.cursor == cursor)
     }
 
-    fn defer(&mut self, number: u64, mut hold: Hold, now: Millis) {
+    fn defer(&mut self, number: u64, mut hold: Hold, now: Timestamp) {
         let Some(letter) = self.change(number, |letter| letter.stage = Stage::Queued) else {
             return;
         };
@@ -38,7 +38,7 @@ impl Mailbox {
 }
 
 impl State {
-    pub(super) fn withdraw(&mut self, who: &Correspondent, cursor: u64, lost: &[u64], deferred: &[u64]) {
+    pub(super) fn withdraw(&mut self, who: &ResolvedCaller, cursor: u64, lost: &[u64], deferred: &[u64]) {
         let now = self.now;
         for id in &who.mailboxes {
             if self.mailbox(id).is_none() {
@@ -47,7 +47,7 @@ impl State {
             self.change_mailbox(id, |mailbox, fates| {
                 for &number in lost {
                     if mailbox.hold_of_answer(cursor, number).is_some() {
-                        mailbox.end(number, Fate::Dead(DeadReason::PayloadLost), fates);
+                        mailbox.end(number, EntryEvent::Dead(DeadReason::PayloadLost), fates);
                     }
                 }
                 // In reverse, so that the first letter of a series determines its delay.

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use crate::{
-    command::{ClusterCommand, Condition, Outcome, Rejection},
+    command::{ClusterCommand, Outcome, Precondition, Rejection},
     model::{Breaker, Container, ContainerState, MassSilence, Revision},
     state::{Decision, State, cluster::quota::bounded, reasons::Reasons},
 };
@@ -51,7 +51,7 @@ impl State {
         self.settle_breaker()
     }
 
-    pub(in crate::state) fn lift_breaker(&mut self, condition: &Condition) -> Decision {
+    pub(in crate::state) fn lift_breaker(&mut self, condition: &Precondition) -> Decision {
         condition.check(Some(self.breaker.version))?;
         self.settle_breaker()
     }

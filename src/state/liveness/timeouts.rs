@@ -1,13 +1,17 @@
 //! How long runners may be silent: the windows are one for all managers, and change in the order of the log.
 
 use crate::{
-    command::{Condition, Outcome, Rejection},
-    model::{Liveness, Revision, Windows},
+    command::{Outcome, Precondition, Rejection},
+    model::{Liveness, LivenessTimeouts, Revision},
     state::{Decision, State},
 };
 
 impl State {
-    pub(in crate::state) fn set_windows(&mut self, windows: &Windows, condition: &Condition) -> Decision {
+    pub(in crate::state) fn set_windows(
+        &mut self,
+        windows: &LivenessTimeouts,
+        condition: &Precondition,
+    ) -> Decision {
         condition.check(Some(self.liveness.version))?;
         if let Some((key, reason)) = windows.problems().first() {
             return Err(Rejection::Refused(format!("`{key}` {reason}")));

@@ -6,16 +6,16 @@
 use std::time::Duration;
 
 use crate::{
-    model::{Agent, AgentState, ContainerState, Millis, Placement, PlacementRole},
+    model::{Agent, AgentState, ContainerState, Placement, PlacementRole, Timestamp},
     state::State,
 };
 
 /// A time by which everything has settled. Preemptions count by it at cluster version 1.
-pub const SETTLED: Millis = Millis(u64::MAX);
+pub const SETTLED: Timestamp = Timestamp(u64::MAX);
 
 impl State {
     /// The time by which a preemption counts settled replicas.
-    pub fn preemption_time(&self) -> Millis {
+    pub fn preemption_time(&self) -> Timestamp {
         if self.is_v2() { self.now } else { SETTLED }
     }
 
@@ -27,7 +27,7 @@ impl State {
     }
 
     /// Whether a placement counts for its agent's `min_healthy`.
-    fn serves(&self, agent: &Agent, placement: &Placement, now: Millis) -> bool {
+    fn serves(&self, agent: &Agent, placement: &Placement, now: Timestamp) -> bool {
         let settle = agent.spec.update.unwrap_or_default().settle_seconds;
         let settled = |since| now.since(since) >= Duration::from_secs(settle.into());
         placement.role == PlacementRole::Active
@@ -38,7 +38,7 @@ impl State {
 
     /// How many of an agent's replicas serve beyond its `min_healthy`, which counts for all but one at most. It is negative
     /// where too few do.
-    pub fn spare(&self, agent: &Agent, now: Millis) -> isize {
+    pub fn spare(&self, agent: &Agent, now: Timestamp) -> isize {
         let least = agent.spec.update.unwrap_or_default().min_healthy as usize;
         if least == 0 || planted!(BudgetIgnored) {
             return isize::MAX;
@@ -51,7 +51,7 @@ impl State {
     }
 
     /// Whether the budget of its agent lets a placement be stopped. One that is not healthy serves nobody, and always may.
-    pub(in crate::state) fn may_interrupt(&self, placement: &Placement, now: Millis) -> bool {
+    pub(in crate::state) fn may_interrupt(&self, placement: &Placement, now: Timestamp) -> bool {
         let acts = placement.role == PlacementRole::Active && self.is_healthy(placement);
         let agent = self.agents.get(&placement.replica.agent).filter(|_| acts);
         agent.is_none_or(|agent| self.spare(agent, now) >= isize::from(self.serves(agent, placement, now)))

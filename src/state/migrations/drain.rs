@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     command::{Outcome, Rejection, Selection},
-    model::{Container, ContainerId, Drain, DrainState, Millis, OnDeadline, Placement, PlacementRole},
+    model::{Container, ContainerId, Drain, DrainState, OnDeadline, Placement, PlacementRole, Timestamp},
     state::{Decision, State, cluster::quota::bounded},
 };
 
@@ -124,9 +124,11 @@ impl State {
             };
             // Of a replica that has ended there is nothing to move.
             let forced = self.is_forced(&known, self.now);
-            let stopped = self.staying_in(known.id).filter(|one| forced || one.is_over());
+            let stopped = self
+                .staying_in(known.id)
+                .filter(|one| forced || one.is_terminal());
             for placement in stopped.cloned().collect::<Vec<_>>() {
-                self.dismiss(&placement, "its container was not drained by the deadline");
+                self.stop_placement(&placement, "its container was not drained by the deadline");
             }
             let (state, obstacle) = match drain.on_deadline {
                 _ if self.placed(known.id).is_none() => (DrainState::Drained, None),
@@ -149,7 +151,7 @@ impl State {
     }
 
     /// Whether an entry at this time would do something for a drain.
-    pub(in crate::state) fn drains_are_due(&self, now: Millis) -> bool {
+    pub(in crate::state) fn drains_are_due(&self, now: Timestamp) -> bool {
         self.draining().any(|one| {
             let acts = |drain: &Drain| match drain.on_deadline {
                 OnDeadline::Force => self.staying_in(one.id).next().is_some(),
@@ -162,7 +164,7 @@ impl State {
     }
 
     /// Whether the replicas in a container are stopped without regard to their budgets.
-    pub(super) fn is_forced(&self, container: &Container, now: Millis) -> bool {
+    pub(super) fn is_forced(&self, container: &Container, now: Timestamp) -> bool {
         let drain = container.drain.as_deref();
         drain.is_some_and(|drain| drain.on_deadline == OnDeadline::Force && is_late(drain, now))
     }
@@ -182,6 +184,6 @@ impl State {
     }
 }
 
-fn is_late(drain: &Drain, now: Millis) -> bool {
+fn is_late(drain: &Drain, now: Timestamp) -> bool {
     drain.deadline.is_some_and(|deadline| deadline <= now)
 }

@@ -3,7 +3,7 @@
 use imbl::{OrdMap, OrdSet};
 
 use crate::{
-    model::{ContainerId, Drain, DrainState, Millis, OnDeadline},
+    model::{ContainerId, Drain, DrainState, OnDeadline, Timestamp},
     state::Placed,
 };
 
@@ -11,15 +11,15 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(in crate::state) struct DrainIndex {
     drains: OrdMap<ContainerId, Entry>,
-    queue: OrdSet<(Millis, ContainerId)>,
+    queue: OrdSet<(Timestamp, ContainerId)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Entry {
-    deadline: Option<Millis>,
+    deadline: Option<Timestamp>,
     forces: bool,
     /// Its place in the queue.
-    due: Option<Millis>,
+    due: Option<Timestamp>,
 }
 
 impl DrainIndex {
@@ -48,7 +48,7 @@ impl DrainIndex {
             Some(placed) if placed.ended == 0 => {
                 entry.deadline.filter(|_| !entry.forces || placed.staying > 0)
             }
-            _ => Some(Millis(0)),
+            _ => Some(Timestamp(0)),
         };
         if due != entry.due {
             self.remove(id);
@@ -58,7 +58,7 @@ impl DrainIndex {
     }
 
     /// The containers that are empty, have a placement that has ended, or have a deadline to act on, by id.
-    pub(in crate::state) fn due(&self, now: Millis) -> Vec<ContainerId> {
+    pub(in crate::state) fn due(&self, now: Timestamp) -> Vec<ContainerId> {
         let due = self.queue.iter().take_while(|(due, _)| *due <= now);
         let mut ids: Vec<_> = due.map(|(_, id)| *id).collect();
         ids.sort_unstable();
@@ -79,16 +79,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{model::AgentState, state::fixture::StateBench};
+    use crate::{model::AgentState, state::fixture::StateFixture};
 
     #[test]
     fn a_waiting_drain_is_not_visited_until_a_placement_ends() {
-        let mut bench = StateBench::with_room(2);
+        let mut bench = StateFixture::with_room(2);
         for id in [1, 2] {
             bench.running_in(&[id], id, 100, json!({}));
             bench.drain(id);
         }
-        assert!(bench.state.index.draining.due(Millis(u64::MAX)).is_empty());
+        assert!(bench.state.index.draining.due(Timestamp(u64::MAX)).is_empty());
         bench.report(2, 2, AgentState::Stopped).unwrap();
         let states = [1, 2].map(|id| bench.container(id).drain.as_ref().unwrap().state);
         assert_eq!(states, [DrainState::Draining, DrainState::Drained]);

@@ -68,7 +68,7 @@ impl State {
         let known = self.placements.get(&id).cloned();
         match known.and_then(|known| Some((self.gives_way(&known)?, known))) {
             Some((MigrationCause::Update, known)) => self.replace_outdated(&known),
-            Some((_, known)) => self.dismiss(&known, self.reasons().preempted()),
+            Some((_, known)) => self.stop_placement(&known, self.reasons().preempted()),
             None => {
                 return Err(Rejection::Busy(
                     "the state has changed since the eviction was planned".into(),

@@ -8,7 +8,7 @@ use crate::{
         AgentId, ContainerId, ContainerState, DrainState, MAX_REBALANCE_MOVES, Migration, MigrationCause,
         MigrationId, MigrationStep, ObjectKind, Placement, PlacementRole, Rebalance, ReplicaId,
     },
-    state::{Decision, Index, State, agents::fit::Applicant},
+    state::{Decision, Index, State, agents::fit::FeasibilityChecker},
 };
 
 /// Migrations under way at a time. Each entry looks at all of them.
@@ -66,7 +66,7 @@ impl State {
         let host = self.containers.get(&source.container);
         Err(if self.index.moving.contains_key(&replica) {
             "the replica is already being moved"
-        } else if source.is_over() || !self.shall_run(source) {
+        } else if source.is_terminal() || !self.shall_run(source) {
             "the replica has exited or is being stopped"
         } else if self.placements_of_replica(replica).count() > 1 {
             "the replica's previous process is still stopping"
@@ -139,7 +139,7 @@ impl State {
         let agent = without
             .agent(wanted.replica.agent)
             .ok_or("the replica is not placed in a container")?;
-        let fits = Applicant::of(&without, agent).check(to);
+        let fits = FeasibilityChecker::of(&without, agent).check(to);
         fits.map_err(|why| format!("container `{}` cannot host the replica ({why})", to.name))?;
         self.has_turn(source)?;
         Ok(source.clone())
@@ -219,7 +219,7 @@ impl State {
     }
 
     fn forget_oldest_migration(&mut self) {
-        let oldest = self.migrations.values().find(|one| one.step.is_over());
+        let oldest = self.migrations.values().find(|one| one.step.is_terminal());
         if let Some(oldest) = oldest.filter(|_| self.migrations.len() > KEPT).cloned() {
             self.migrations.remove(&oldest.id);
             if self.index.last_migration.get(&oldest.replica) == Some(&oldest.id) {
@@ -278,7 +278,7 @@ impl Index {
     /// Migrations of a replica are noted in their order.
     pub(in crate::state) fn note_migration(&mut self, migration: &Migration) {
         self.last_migration.insert(migration.replica, migration.id);
-        if migration.step.is_over() {
+        if migration.step.is_terminal() {
             self.moving.remove(&migration.replica);
         } else {
             self.moving.insert(migration.replica, migration.id);

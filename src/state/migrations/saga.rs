@@ -17,12 +17,12 @@ use std::sync::Arc;
 
 use crate::{
     model::{
-        AgentState, Container, ContainerState, Migration, MigrationCause, MigrationStep, Millis, Placement,
-        PlacementRole,
+        AgentState, Container, ContainerState, Migration, MigrationCause, MigrationStep, Placement,
+        PlacementRole, Timestamp,
     },
     state::{
         State,
-        agents::fit::{Applicant, Why},
+        agents::fit::{FeasibilityChecker, FilterFailure},
         cluster::quota::bounded,
     },
 };
@@ -31,7 +31,7 @@ use crate::{
 pub(in crate::state) struct Row {
     pub step: MigrationStep,
     /// Whether it is done at this time, or why it can't be done any more.
-    look: fn(&State, &Migration, Millis) -> Result<bool, String>,
+    look: fn(&State, &Migration, Timestamp) -> Result<bool, String>,
     /// What follows when it is done.
     forward: fn(&mut State, &mut Migration) -> MigrationStep,
     /// What follows when it fails, is late or is cancelled.
@@ -120,7 +120,7 @@ impl State {
     }
 
     /// Whether an entry at this time would take a step of a migration.
-    pub(in crate::state) fn migrations_are_due(&self, now: Millis) -> bool {
+    pub(in crate::state) fn migrations_are_due(&self, now: Timestamp) -> bool {
         let is_due = |one| row(one).is_some_and(|row| self.look(row, one, now) != Ok(false));
         self.moving().any(|one| is_due(one))
     }
@@ -149,7 +149,7 @@ impl State {
         self.put_migration(migration);
     }
 
-    fn look(&self, row: &Row, migration: &Migration, now: Millis) -> Result<bool, String> {
+    fn look(&self, row: &Row, migration: &Migration, now: Timestamp) -> Result<bool, String> {
         let agent = self.agents.get(&migration.replica.agent);
         let spec = &agent.ok_or("its agent was deleted")?.spec;
         let deadline = u64::from(spec.update.unwrap_or_default().deadline_seconds);
@@ -197,7 +197,7 @@ fn live_target<'a>(state: &'a State, migration: &Migration) -> Result<&'a Arc<Pl
     }
     let to = || state.container_name(migration.to);
     match state.placements.get(&migration.target) {
-        Some(target) if target.is_over() || target.leaving => {
+        Some(target) if target.is_terminal() || target.leaving => {
             Err(format!("in `{}`: {}", to(), target.reason))
         }
         Some(target) => Ok(target),
@@ -221,10 +221,10 @@ fn fit_target<'a>(state: &'a State, migration: &Migration) -> Result<(&'a Placem
     }
 }
 
-fn prepared(state: &State, migration: &Migration, now: Millis) -> Result<bool, String> {
+fn prepared(state: &State, migration: &Migration, now: Timestamp) -> Result<bool, String> {
     let (target, to) = fit_target(state, migration)?;
     crate::state::agents::fit::open(to).map_err(|why| match why {
-        Why::Unhealthy => state.reasons().target_unhealthy(&to.name),
+        FilterFailure::Unhealthy => state.reasons().target_unhealthy(&to.name),
         _ => format!("container `{}` {why}", to.name),
     })?;
     if migration.cause == MigrationCause::Update {
@@ -237,23 +237,23 @@ fn prepared(state: &State, migration: &Migration, now: Millis) -> Result<bool, S
         }
     }
     match state.placements.get(&migration.source) {
-        Some(source) if source.is_over() || source.leaving => Err(source.reason.clone()),
+        Some(source) if source.is_terminal() || source.leaving => Err(source.reason.clone()),
         Some(source) => Ok(target.state == AgentState::Running && state.may_interrupt(source, now)),
         None => Ok(true),
     }
 }
 
-fn frozen(state: &State, migration: &Migration, now: Millis) -> Result<bool, String> {
+fn frozen(state: &State, migration: &Migration, now: Timestamp) -> Result<bool, String> {
     fit_target(state, migration)?;
     planted!(CutoverBeforeEnd => return Ok(true););
     Ok(migration.overlaps || source_is_gone(state, migration, now)?)
 }
 
-fn source_is_gone(state: &State, migration: &Migration, _: Millis) -> Result<bool, String> {
+fn source_is_gone(state: &State, migration: &Migration, _: Timestamp) -> Result<bool, String> {
     Ok(!state.placements.contains_key(&migration.source))
 }
 
-fn verified(state: &State, migration: &Migration, _: Millis) -> Result<bool, String> {
+fn verified(state: &State, migration: &Migration, _: Timestamp) -> Result<bool, String> {
     Ok(live_target(state, migration)?.state == AgentState::Running)
 }
 
@@ -304,7 +304,7 @@ fn free_target(state: &mut State, migration: &Migration) {
 fn release_source(state: &mut State, migration: &Migration) {
     if let Some(source) = state.placements.get(&migration.source).cloned() {
         let reason = state.reasons().moving_to(state.container_name(migration.to));
-        state.dismiss(&source, &reason);
+        state.stop_placement(&source, &reason);
     }
 }
 
@@ -323,7 +323,7 @@ fn start_source_again(state: &mut State, migration: &mut Migration) -> Migration
             drain: None,
             ..(**from).clone()
         };
-        if Applicant::of(state, &agent).check(&open).is_ok() {
+        if FeasibilityChecker::of(state, &agent).check(&open).is_ok() {
             state.add_placement(replica, agent.generation, open.id, PlacementRole::Active);
         }
     }

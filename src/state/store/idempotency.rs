@@ -9,8 +9,8 @@ use imbl::{OrdSet, Vector};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    command::{Rejection, Reply, RequestKey},
-    model::{Millis, TokenId},
+    command::{IdempotencyKey, Rejection, Reply},
+    model::{Timestamp, TokenId},
 };
 
 const KEEP_FOR: Duration = Duration::from_secs(24 * 3600);
@@ -19,9 +19,9 @@ pub(in crate::state) const KEEP_AT_MOST: usize = if cfg!(test) { 1_000 } else { 
 
 /// An answer with the request it belongs to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Answer {
-    key: RequestKey,
-    at: Millis,
+struct CachedReply {
+    key: IdempotencyKey,
+    at: Timestamp,
     reply: Reply,
 }
 
@@ -30,7 +30,7 @@ trait Scoped {
     fn scope(&self) -> (TokenId, &str);
 }
 
-impl Scoped for RequestKey {
+impl Scoped for IdempotencyKey {
     fn scope(&self) -> (TokenId, &str) {
         (self.principal, &self.key)
     }
@@ -58,7 +58,7 @@ impl Ord for dyn Scoped {
 
 /// An answer where it is found by its key. Looked up by a borrowed one, so that finding copies nothing.
 #[derive(Debug, Clone)]
-struct ByKey(Arc<Answer>);
+struct ByKey(Arc<CachedReply>);
 
 impl Borrow<dyn Scoped> for ByKey {
     fn borrow(&self) -> &(dyn Scoped + 'static) {
@@ -89,30 +89,30 @@ impl Ord for ByKey {
 /// The table: each answer once, oldest first, and found by its key. Only the order of age goes into
 /// snapshots; it is the order of the log, so equal tables give equal bytes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(from = "Vec<Arc<Answer>>", into = "Vector<Arc<Answer>>")]
-pub(in crate::state) struct Answers {
+#[serde(from = "Vec<Arc<CachedReply>>", into = "Vector<Arc<CachedReply>>")]
+pub(in crate::state) struct IdempotencyCache {
     by_key: OrdSet<ByKey>,
-    by_age: Vector<Arc<Answer>>,
+    by_age: Vector<Arc<CachedReply>>,
 }
 
 /// Of a `Vec`, which unlike a `Vector` is read without asking for all the room that the bytes claim to need.
-impl From<Vec<Arc<Answer>>> for Answers {
-    fn from(by_age: Vec<Arc<Answer>>) -> Self {
+impl From<Vec<Arc<CachedReply>>> for IdempotencyCache {
+    fn from(by_age: Vec<Arc<CachedReply>>) -> Self {
         let by_age = Vector::from(by_age);
         let by_key = by_age.iter().map(|answer| ByKey(Arc::clone(answer))).collect();
         Self { by_key, by_age }
     }
 }
 
-impl From<Answers> for Vector<Arc<Answer>> {
-    fn from(answers: Answers) -> Self {
+impl From<IdempotencyCache> for Vector<Arc<CachedReply>> {
+    fn from(answers: IdempotencyCache) -> Self {
         answers.by_age
     }
 }
 
-impl Answers {
+impl IdempotencyCache {
     /// The first answer to this key, or that the key was used for something else.
-    pub(in crate::state) fn find(&self, key: &RequestKey) -> Option<Result<Reply, Rejection>> {
+    pub(in crate::state) fn find(&self, key: &IdempotencyKey) -> Option<Result<Reply, Rejection>> {
         let ByKey(answer) = self.by_key.get(key as &dyn Scoped)?;
         Some(if answer.key.fingerprint == key.fingerprint {
             Ok(answer.reply.clone())
@@ -123,8 +123,8 @@ impl Answers {
 
     /// Keeps the answer to a key that [`find`](Self::find) did not know, in the place of the oldest where there are as many
     /// as may be.
-    pub(in crate::state) fn remember(&mut self, key: &RequestKey, reply: &Reply, now: Millis) {
-        let answer = Arc::new(Answer {
+    pub(in crate::state) fn remember(&mut self, key: &IdempotencyKey, reply: &Reply, now: Timestamp) {
+        let answer = Arc::new(CachedReply {
             key: key.clone(),
             at: now,
             reply: reply.clone(),
@@ -137,7 +137,7 @@ impl Answers {
     }
 
     /// Drops what has been kept for long enough. Called with each keyed entry, so it drops about one at a time.
-    pub(in crate::state) fn forget_old(&mut self, now: Millis) {
+    pub(in crate::state) fn forget_old(&mut self, now: Timestamp) {
         while let Some(oldest) = self.by_age.front()
             && now.since(oldest.at) >= KEEP_FOR
         {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::touched::TableRevisions;
 use crate::{
-    command::{Reply, RequestKey},
+    command::{IdempotencyKey, Reply},
     model::{
-        Agent, Breaker, Config, Container, Engine, Event, EventId, Finding, JoinToken, ManagerId, Millis,
-        Placement, Revision, Scan, Token, TrustedCa,
+        Agent, Breaker, Config, Container, Engine, Event, EventId, Finding, JoinToken, ManagerId, Placement,
+        Revision, Scan, Timestamp, Token, TrustedCa,
     },
     state::{State, cluster::events::Events},
 };
@@ -17,7 +17,7 @@ use crate::{
 pub(crate) struct Import {
     pub revision: Revision,
     pub term: u64,
-    pub now: Millis,
+    pub now: Timestamp,
     pub cluster_id: String,
     pub next_manager: ManagerId,
     pub allocated: Vec<(ManagerId, u64)>,
@@ -30,7 +30,7 @@ pub(crate) struct Import {
     pub tokens: Vec<Token>,
     pub join_tokens: Vec<JoinToken>,
     /// Oldest first.
-    pub answers: Vec<(RequestKey, Millis, Reply)>,
+    pub answers: Vec<(IdempotencyKey, Timestamp, Reply)>,
     pub breaker: Breaker,
     pub scans: Vec<Scan>,
     pub findings: Vec<Finding>,

@@ -11,7 +11,7 @@ use super::{
     touched::TableRevisions,
 };
 use crate::{
-    model::{ManagerId, Millis, ObjectKind, PlacementId, Revision, Tables, named::named},
+    model::{ManagerId, ObjectKind, PlacementId, Revision, Tables, Timestamp, named::named},
     state::{PARTS, State},
 };
 
@@ -23,7 +23,7 @@ struct Head {
     term: u64,
     /// The last change of anything but configs.
     objects: Revision,
-    now: Millis,
+    now: Timestamp,
     #[serde(default)]
     cluster_id: String,
     #[serde(default)]
@@ -75,7 +75,7 @@ impl State {
             }
         }
         sections.had("head")?;
-        planted!(DropDedupOnSnapshot => state.answers = super::idempotency::Answers::default(););
+        planted!(DropDedupOnSnapshot => state.answers = super::idempotency::IdempotencyCache::default(););
         state.index = state.compute_index();
         Ok(state)
     }

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
-use super::idempotency::Answers;
+use super::idempotency::IdempotencyCache;
 use crate::{
     model::{
         Agent, AgentId, AgentState, Container, ContainerId, ContainerState, Engine, EngineId, Migration,
@@ -77,7 +77,7 @@ impl State {
     /// it changes, and compared with nothing.
     pub(in crate::state) fn before(&self) -> Self {
         Self {
-            answers: Answers::default(),
+            answers: IdempotencyCache::default(),
             events: Events::default(),
             audit: Audit::default(),
             refusals: Audit::default(),

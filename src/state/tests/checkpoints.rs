@@ -13,22 +13,22 @@ use crate::{
 };
 
 /// An agent that runs, and its process.
-fn running(fields: Value) -> (StateBench, Option<Writer>) {
-    let mut bench = StateBench::with_room(1);
+fn running(fields: Value) -> (StateFixture, Option<Writer>) {
+    let mut bench = StateFixture::with_room(1);
     bench.running_in(&[1], 1, 800, fields);
     let process = process(&bench);
     (bench, process)
 }
 
-fn process(bench: &StateBench) -> Option<Writer> {
+fn process(bench: &StateFixture) -> Option<Writer> {
     Some(writer(&bench.state, bench.state.active(replica(1)).unwrap()))
 }
 
 fn put_if(
-    bench: &mut StateBench,
+    bench: &mut StateFixture,
     by: Option<Writer>,
     what: Stored,
-    condition: Condition,
+    condition: Precondition,
 ) -> Result<Checkpoint> {
     match bench.apply(saving(replica(1), by, what, condition))? {
         Outcome::CheckpointSaved(saved) => Ok(saved),
@@ -36,12 +36,12 @@ fn put_if(
     }
 }
 
-fn put(bench: &mut StateBench, by: Option<Writer>, what: Stored) -> Result<Checkpoint> {
-    put_if(bench, by, what, Condition::Any)
+fn put(bench: &mut StateFixture, by: Option<Writer>, what: Stored) -> Result<Checkpoint> {
+    put_if(bench, by, what, Precondition::Any)
 }
 
 /// The numbers of the blobs that are kept, oldest first.
-fn kept(bench: &StateBench) -> Vec<u8> {
+fn kept(bench: &StateFixture) -> Vec<u8> {
     bench
         .state
         .checkpoints(replica(1))
@@ -53,13 +53,13 @@ fn kept(bench: &StateBench) -> Vec<u8> {
 #[test]
 fn a_put_follows_the_version_it_names_and_counts_once() {
     let (mut bench, by) = running(json!({}));
-    let missing = put_if(&mut bench, by, stored(1), Condition::Exists);
+    let missing = put_if(&mut bench, by, stored(1), Precondition::Exists);
     assert_eq!(missing, Err(Rejection::Condition { current: None }));
-    let first = put_if(&mut bench, by, stored(1), Condition::Absent).unwrap();
-    assert_eq!(put_if(&mut bench, by, stored(1), Condition::Absent), Ok(first));
-    let after_first = || Condition::Version(vec![first.version]);
+    let first = put_if(&mut bench, by, stored(1), Precondition::Absent).unwrap();
+    assert_eq!(put_if(&mut bench, by, stored(1), Precondition::Absent), Ok(first));
+    let after_first = || Precondition::Version(vec![first.version]);
     let current = Some(put_if(&mut bench, by, stored(2), after_first()).unwrap().version);
-    for outdated in [after_first(), Condition::Absent] {
+    for outdated in [after_first(), Precondition::Absent] {
         assert_eq!(
             put_if(&mut bench, by, stored(1), outdated),
             Err(Rejection::Condition { current })

@@ -16,24 +16,24 @@ pub(super) fn sealed(key: u8, bytes: &'static str) -> Sealed {
     }
 }
 
-fn trust(bench: &mut StateBench, key: u8) {
+fn trust(bench: &mut StateFixture, key: u8) {
     let (fingerprint, version) = ([key; 32], bench.state.authority().version);
     bench
         .apply(Command::Cluster(ClusterCommand::TrustCa { fingerprint, version }))
         .unwrap();
 }
 
-fn put(bench: &mut StateBench, name: &str, sealed: Sealed) -> Result {
+fn put(bench: &mut StateFixture, name: &str, sealed: Sealed) -> Result {
     bench.apply(Command::Secret(SecretCommand::Put {
         name: name.parse().unwrap(),
         sealed,
-        condition: Condition::Any,
+        condition: Precondition::Any,
     }))
 }
 
 #[test]
 fn a_new_key_loses_no_secret_and_undoes_no_put() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     let reseal = |version, bytes| {
         Command::Secret(SecretCommand::Reseal {
             name: "key".parse().unwrap(),
@@ -74,7 +74,7 @@ fn a_changed_secret_restarts_only_who_asks_for_it_and_one_at_a_time() {
     assert_eq!(world.kept(&before), 0);
     let delete = SecretCommand::Delete {
         name: "file".parse().unwrap(),
-        condition: Condition::Any,
+        condition: Precondition::Any,
     };
     assert!(matches!(
         world.bench.apply(Command::Secret(delete)),
@@ -99,7 +99,7 @@ fn putting_the_same_value_restarts_nothing() {
                 name: "key".parse().unwrap(),
                 content_type: "text/plain".into(),
                 value: value.into(),
-                condition: Condition::Any,
+                condition: Precondition::Any,
             };
             world.bench.apply(Command::Config(config)).unwrap();
             // Compare-and-swap needs a new version for every put.

@@ -8,7 +8,7 @@ use crate::{
     model::{Blob, BlobId, MigrationCause, OnDeadline, Placement},
 };
 
-impl StateBench {
+impl StateFixture {
     /// The same cluster at another version.
     pub(crate) fn at_version(mut self, version: u16) -> Self {
         self.state.cluster_version = version;
@@ -46,7 +46,7 @@ impl StateBench {
     /// Lets time pass, with an entry that takes the steps which are due then.
     pub(crate) fn pass(&mut self, seconds: u64) {
         self.revision += seconds * 1_000;
-        let due = Vec::from_iter(self.state.steps_due(Millis(self.revision)));
+        let due = Vec::from_iter(self.state.steps_due(Timestamp(self.revision)));
         self.apply(Command::Agent(AgentCommand::Advance(due))).unwrap();
     }
 
@@ -73,7 +73,7 @@ impl StateBench {
 
     /// What runners say next that do as they are told, by placement.
     pub(crate) fn owed(&self) -> Vec<Command> {
-        let live = self.state.placements.values().filter(|one| !one.is_over());
+        let live = self.state.placements.values().filter(|one| !one.is_terminal());
         let owed = live.filter_map(|one| {
             let next = if self.state.shall_run(one) {
                 AgentState::Running
@@ -123,7 +123,7 @@ impl StateBench {
     }
 
     pub(crate) fn drain(&mut self, id: u64) {
-        let containers = Selection::One(ContainerId(id), Condition::Any);
+        let containers = Selection::One(ContainerId(id), Precondition::Any);
         let (within, on_deadline) = (None, OnDeadline::Pause);
         self.apply(Command::Migration(MigrationCommand::Drain {
             containers,
@@ -143,7 +143,7 @@ impl StateBench {
 }
 
 pub(super) fn changing(agent: u64, change: AgentEdit) -> Command {
-    let (id, condition) = (AgentId(agent), Condition::Any);
+    let (id, condition) = (AgentId(agent), Precondition::Any);
     Command::Agent(AgentCommand::Change {
         id,
         change,
@@ -175,7 +175,7 @@ pub(super) fn saving(
     replica: ReplicaId,
     writer: Option<Writer>,
     stored: Stored,
-    condition: Condition,
+    condition: Precondition,
 ) -> Command {
     Command::Checkpoint(CheckpointCommand::Put {
         replica,

@@ -12,17 +12,17 @@ use crate::{
     state::migrations::saga::SAGA,
 };
 
-pub(super) fn migration(bench: &StateBench) -> Migration {
+pub(super) fn migration(bench: &StateFixture) -> Migration {
     (**bench.state.last_migration(replica(1)).unwrap()).clone()
 }
 
-fn cancelling(bench: &StateBench) -> Command {
+fn cancelling(bench: &StateFixture) -> Command {
     Command::Migration(MigrationCommand::Cancel(migration(bench).id))
 }
 
 /// A move from container 1 to 2 that stands at a step, and the commands that led there. `None` where it does not stop there.
-pub(super) fn at(step: MigrationStep, overlaps: bool) -> Option<(StateBench, Vec<Command>)> {
-    let (mut bench, mut log) = (StateBench::with_room(3), Vec::new());
+pub(super) fn at(step: MigrationStep, overlaps: bool) -> Option<(StateFixture, Vec<Command>)> {
+    let (mut bench, mut log) = (StateFixture::with_room(3), Vec::new());
     let policy = if overlaps { "at_least_once" } else { "exclusive" };
     bench.running_in(&[1], 1, 100, json!({"on_disconnect": policy}));
     let mut next = bench.moving(replica(1), 2);
@@ -31,7 +31,7 @@ pub(super) fn at(step: MigrationStep, overlaps: bool) -> Option<(StateBench, Vec
         log.push(next);
         next = match migration(&bench).step {
             now if now == step => return Some((bench, log)),
-            now if now.is_over() => return None,
+            now if now.is_terminal() => return None,
             Freeze if step == Undo => cancelling(&bench),
             _ => bench.owed().remove(0),
         };
@@ -47,7 +47,7 @@ fn stops() -> Vec<(MigrationStep, bool)> {
 
 /// Lets everybody do their part. Gives how the migration ended and where the replica runs, which it does once at most. One that
 /// was placed anew is in container 3.
-fn finish(bench: &mut StateBench) -> (MigrationStep, Option<u64>) {
+fn finish(bench: &mut StateFixture) -> (MigrationStep, Option<u64>) {
     for _ in 0..4 {
         bench.pass(6);
         bench.runners_report();
@@ -86,7 +86,7 @@ enum Fault {
 }
 
 impl Fault {
-    fn strike(self, bench: &mut StateBench) {
+    fn strike(self, bench: &mut StateFixture) {
         let known = migration(bench);
         match self {
             Self::TargetFails => {
@@ -196,11 +196,11 @@ fn another_leader_goes_on_from_a_snapshot_at_any_step() {
 
 #[test]
 fn a_move_that_can_not_be_made_is_refused_with_its_reason() {
-    let mut bench = StateBench::with_room(4);
+    let mut bench = StateFixture::with_room(4);
     bench.ready_with(5, "", 50);
-    bench.cordon(4, Some("disk"), Condition::Any).unwrap();
+    bench.cordon(4, Some("disk"), Precondition::Any).unwrap();
     bench.running_in(&[1], 1, 100, json!({}));
-    let refused = |bench: &mut StateBench, to: u64, words: &str| {
+    let refused = |bench: &mut StateFixture, to: u64, words: &str| {
         let before = bench.state.placements.clone();
         let answer = bench.apply(bench.moving(replica(1), to));
         assert!(

@@ -17,16 +17,16 @@ mod store;
 
 use super::{
     State,
-    fixture::{Result, StateBench, TERM, TOKEN, found, replica},
+    fixture::{Result, StateFixture, TERM, TOKEN, found, replica},
 };
 use crate::{
     command::{
-        AgentCommand, Binding, Command, Condition, ContainerCommand, EngineAnswer, EngineCommand, Outcome,
-        Proposal, Rejection, Reply, RequestKey,
+        AgentCommand, Binding, Command, ContainerCommand, EngineCommand, IdempotencyKey, LocateResult,
+        Outcome, Precondition, Proposal, Rejection, Reply,
     },
     model::{
-        AgentId, AgentSpec, AgentState, Assessment, Capabilities, Container, ContainerId, ContainerState,
-        EngineId, Found, FoundState, JoinRole, JoinToken, JoinTokenId, Labels, Millis, PlacementId,
-        ReplicaId, Resources, Revision, Start, session::PlacementReport,
+        AgentId, AgentSpec, AgentState, Capabilities, Container, ContainerId, ContainerState, EngineId,
+        HostInfo, IncarnationClaim, JoinRole, JoinToken, JoinTokenId, Labels, ObservedContainer,
+        ObservedState, PlacementId, ReplicaId, Resources, Revision, Timestamp, session::PlacementReport,
     },
 };

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, io, task::Waker};
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
-use super::frame::{CHUNK, FrameKind, Head, MAX_CREDIT, Violation, Why};
+use super::frame::{CHUNK, FrameKind, Head, MAX_CREDIT, ResetReason, Violation};
 
 /// Bytes that a stream takes from its writer before they are sent.
 pub(super) const UNSENT: usize = 4 * CHUNK;
@@ -35,13 +35,13 @@ pub(super) struct Flow {
     /// Credit to tell it.
     grant: u32,
     ended: bool,
-    cut_in: Option<Why>,
+    cut_in: Option<ResetReason>,
     reader: Option<Waker>,
     unsent: VecDeque<u8>,
     /// What the other side lets this one send.
     allowance: u32,
     sending: Sending,
-    cut_out: Option<Why>,
+    cut_out: Option<ResetReason>,
     writer: Option<Waker>,
     /// Whether it waits for its turn to send.
     pub queued: bool,
@@ -103,7 +103,7 @@ impl Flow {
     }
 
     /// Nothing more arrives, and what has is not to be read: it is not the whole.
-    pub fn cut_in(&mut self, why: Why) -> Option<Waker> {
+    pub fn cut_in(&mut self, why: ResetReason) -> Option<Waker> {
         if self.ended || self.cut_in.is_some() {
             return None;
         }
@@ -113,7 +113,7 @@ impl Flow {
     }
 
     /// Nothing more can be sent.
-    pub fn cut_out(&mut self, why: Why) -> Option<Waker> {
+    pub fn cut_out(&mut self, why: ResetReason) -> Option<Waker> {
         if self.sending == Sending::Ended || self.cut_out.is_some() {
             return None;
         }

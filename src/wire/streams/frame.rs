@@ -95,7 +95,7 @@ pub(super) enum FrameKind {
 
 /// Why a stream was cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Why {
+pub(super) enum ResetReason {
     /// Its user dropped it before the end.
     Dropped,
     /// Nothing moved for too long.
@@ -106,7 +106,7 @@ pub(super) enum Why {
     Header,
 }
 
-impl Why {
+impl ResetReason {
     fn code(self) -> u32 {
         match self {
             Self::Dropped => 0,
@@ -149,15 +149,15 @@ impl Head {
         Self { kind, id, number }
     }
 
-    pub fn cut(id: u32, ways: u32, why: Why) -> Self {
+    pub fn cut(id: u32, ways: u32, why: ResetReason) -> Self {
         Self::new(FrameKind::Cut, id, ways | why.code() << 8)
     }
 
     /// Which ways a cut closes, and why.
-    pub fn cuts(self) -> (u32, Why) {
+    pub fn cuts(self) -> (u32, ResetReason) {
         (
             self.number & (CUT_SENDING | CUT_READING),
-            Why::of(self.number >> 8),
+            ResetReason::of(self.number >> 8),
         )
     }
 

@@ -53,7 +53,7 @@ pub fn mux_frames(data: &[u8]) {
             let _ = table.with(*id, now, |flow| flow.write(&[7; 300]));
         }
         if choice & 4 != 0 && mine.len() > 2 {
-            table.leave(mine.remove(0), super::Why::Dropped, now);
+            table.leave(mine.remove(0), super::ResetReason::Dropped, now);
         }
         assert!(
             table.received() <= LIMITS.bytes as usize,

@@ -44,7 +44,7 @@ use tokio::{
     time::Instant,
 };
 
-use self::{frame::Why, table::Table};
+use self::{frame::ResetReason, table::Table};
 pub use self::{
     frame::{MAX_HEADER_BYTES, Violation},
     stream::Stream,
@@ -228,7 +228,7 @@ impl Mux {
             let mut stream = Stream::new(self.shared.clone(), id);
             match super::decode(&header) {
                 Ok(header) => return Ok((header, stream)),
-                Err(_) => stream.leave(Why::Header),
+                Err(_) => stream.leave(ResetReason::Header),
             }
         }
     }

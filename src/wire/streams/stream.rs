@@ -12,7 +12,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Shared, flow::Flow, frame::Why};
+use super::{Shared, flow::Flow, frame::ResetReason};
 
 /// A two-way stream of bytes with credit.
 ///
@@ -30,7 +30,7 @@ impl Stream {
     }
 
     /// Gives it up, and tells the other end why.
-    pub(super) fn leave(&mut self, why: Why) {
+    pub(super) fn leave(&mut self, why: ResetReason) {
         self.shared
             .with(|table| table.leave(self.id, why, Instant::now()));
         self.shared.send.notify_one();
@@ -108,6 +108,6 @@ impl AsyncWrite for Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        self.leave(Why::Dropped);
+        self.leave(ResetReason::Dropped);
     }
 }

@@ -13,7 +13,8 @@ use super::{
     Limits, Role, StreamError,
     flow::Flow,
     frame::{
-        CUT_READING, CUT_SENDING, FrameKind, Head, MAX_CREDIT, MAX_HEADER_BYTES, MAX_REASON, Violation, Why,
+        CUT_READING, CUT_SENDING, FrameKind, Head, MAX_CREDIT, MAX_HEADER_BYTES, MAX_REASON, ResetReason,
+        Violation,
     },
 };
 
@@ -196,7 +197,7 @@ impl Table {
                 return Err(Violation::TooManyOpens);
             }
             self.cuts
-                .push_back(Head::cut(id, CUT_SENDING | CUT_READING, Why::Full));
+                .push_back(Head::cut(id, CUT_SENDING | CUT_READING, ResetReason::Full));
             return Ok(());
         }
         self.refused = 0;
@@ -247,7 +248,7 @@ impl Table {
     }
 
     /// The stream is not used any more.
-    pub fn leave(&mut self, id: u32, why: Why, now: Instant) {
+    pub fn leave(&mut self, id: u32, why: ResetReason, now: Instant) {
         let Some(flow) = self.flows.remove(&id) else {
             return;
         };
@@ -292,11 +293,12 @@ impl Table {
             }
             let sending = if flow.is_written() { CUT_SENDING } else { 0 };
             let reading = if flow.is_read() { CUT_READING } else { 0 };
-            woken.extend(flow.cut_in(Why::Idle));
-            woken.extend(flow.cut_out(Why::Idle));
+            woken.extend(flow.cut_in(ResetReason::Idle));
+            woken.extend(flow.cut_out(ResetReason::Idle));
             // What was not opened there needs no cut.
             if flow.opening.take().is_none() {
-                self.cuts.push_back(Head::cut(*id, sending | reading, Why::Idle));
+                self.cuts
+                    .push_back(Head::cut(*id, sending | reading, ResetReason::Idle));
             }
         }
         if self.flows.is_empty() && now - self.empty >= self.limits.idle {

@@ -10,7 +10,7 @@ use data_encoding::BASE64;
 use quorate::{
     dev::docker::docker,
     engine::{Endpoint, PoolEngine, RegistryLogin},
-    model::{Millis, Pool, PoolId, PoolSpec},
+    model::{Pool, PoolId, PoolSpec, Timestamp},
 };
 use tokio::{net::TcpListener, sync::watch};
 
@@ -88,7 +88,7 @@ async fn a_pinned_image_that_lost_its_name_is_found_by_id() {
         trouble: None,
         deleted: false,
         version: 1,
-        created_at: Millis(0),
+        created_at: Timestamp(0),
     };
     let id = docker(&["inspect", "--format={{.Id}}", fixture.stage.image()]).unwrap();
     // The containerd image store reports this digest for a local image.

@@ -6,7 +6,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use quorate::model::{AgentState, Millis};
+use quorate::model::{AgentState, Timestamp};
 use serde_json::json;
 
 use crate::{stage::Stage, support::runner::Runner};
@@ -145,7 +145,7 @@ async fn a_container_that_sees_the_machines_control_groups_reports_its_own() {
         500
     );
     let is_its_own = async || {
-        let stats = stage.client.container_stats("a", Millis(0)).await;
+        let stats = stage.client.container_stats("a", Timestamp(0)).await;
         stats.is_ok_and(|stats| {
             stats
                 .samples

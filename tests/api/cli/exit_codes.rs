@@ -11,7 +11,7 @@ pub struct Whole {
     #[command(flatten)]
     global: cli::Global,
     #[command(subcommand)]
-    noun: cli::Noun,
+    noun: cli::CliCommand,
 }
 
 async fn quorate(options: &[&str], line: &str) -> u8 {

@@ -7,7 +7,7 @@ use quorate::{
         Client, Page,
         types::{ContainerView, EngineView},
     },
-    engine::{Endpoint, EngineNews, watch},
+    engine::{Endpoint, EngineEvent, watch},
     model::{ContainerState, EngineState, HealthStatus},
 };
 use serde_json::json;
@@ -254,19 +254,19 @@ async fn an_engine_that_falls_silent_is_found_out_and_left_alone_in_the_end() {
     let mut lists = 0;
     while lists < 2 {
         match timeout(PATIENCE, news.recv()).await.expect("a list").unwrap() {
-            EngineNews::Listed { .. } => lists += 1,
+            EngineEvent::Listed { .. } => lists += 1,
             // Other tests have containers on this engine.
-            EngineNews::Told { .. } | EngineNews::Removed { .. } | EngineNews::Met { .. } => {}
-            EngineNews::Unreachable { reason } => panic!("{reason}"),
+            EngineEvent::Told { .. } | EngineEvent::Removed { .. } | EngineEvent::Met { .. } => {}
+            EngineEvent::Unreachable { reason } => panic!("{reason}"),
         }
     }
     proxy.set(Mode::Deaf);
     let silence = timeout(2 * PATIENCE, async {
         loop {
             match news.recv().await.unwrap() {
-                EngineNews::Unreachable { reason } => return reason,
-                EngineNews::Listed { found, .. } => panic!("{found:?}"),
-                EngineNews::Told { .. } | EngineNews::Removed { .. } | EngineNews::Met { .. } => {}
+                EngineEvent::Unreachable { reason } => return reason,
+                EngineEvent::Listed { found, .. } => panic!("{found:?}"),
+                EngineEvent::Told { .. } | EngineEvent::Removed { .. } | EngineEvent::Met { .. } => {}
             }
         }
     });

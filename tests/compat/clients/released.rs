@@ -190,7 +190,10 @@ async fn the_rules_of_each_release_fit_the_description() {
 #[cfg(feature = "planted")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_field_of_the_next_release_is_hidden_from_older_clients_and_survives_their_updates() {
-    let cluster = Cluster::of(1).env(quorate::planted::PLAYS, "next").start().await;
+    let cluster = Cluster::of(1)
+        .env(quorate::injected_bugs::PLAYS, "next")
+        .start()
+        .await;
     cluster.client_of_all().finalize().await.unwrap();
     let send = |method, path, spec: &Value| request(&cluster, SECOND, method, path).json(spec);
     let mut newer = spec("web");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::model::{Assessment, Capabilities, Labels, Resources, Sample, Start, session::Hello};
+use quorate::model::{Capabilities, HostInfo, IncarnationClaim, Labels, Resources, Sample, session::Hello};
 
 use super::session::Failure;
 
@@ -27,7 +27,7 @@ pub fn hello(name: &str, boot: u64, chosen: bool) -> Result<Hello, Failure> {
     Ok(Hello {
         name: name.parse().map_err(|error| unusable(&error))?,
         boot,
-        start: Start::default(),
+        start: IncarnationClaim::default(),
         engine_container: None,
         engine_proof: None,
         labels: Labels::new(label.into_iter().collect()).map_err(|error| unusable(&error))?,
@@ -40,7 +40,7 @@ pub fn hello(name: &str, boot: u64, chosen: bool) -> Result<Hello, Failure> {
             memory_bytes: 4 << 30,
             gpus: 0,
         },
-        assessment: Some(Assessment {
+        assessment: Some(HostInfo {
             number: 1,
             kernel: "6.1.0-18-amd64".to_owned(),
             cpus: 2,
@@ -48,7 +48,7 @@ pub fn hello(name: &str, boot: u64, chosen: bool) -> Result<Hello, Failure> {
             disk_bytes: 64 << 30,
             disk_free_bytes: 32 << 30,
             interpreters: words(&[("bash", "5.2.15"), ("perl", "5.36.0"), ("python3", "3.11.2")]),
-            ..Assessment::default()
+            ..HostInfo::default()
         }),
         placements: Vec::new(),
     })

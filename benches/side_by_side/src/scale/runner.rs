@@ -4,7 +4,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use quorate::{
     model::{
-        ContainerId, Revision, Start,
+        ContainerId, IncarnationClaim, Revision,
         session::{FromManager, FromRunner, Hello, LIST_PART, PROTOCOL},
     },
     runner::pace::{PATIENCE, SAMPLE, Tour, next_heartbeat},
@@ -62,7 +62,7 @@ pub struct Runner {
     /// Changes with each start.
     boot: u64,
     /// What tells this start from others.
-    start: Start,
+    start: IncarnationClaim,
     seq: u64,
     applied: Revision,
     placements: Placements,
@@ -119,9 +119,9 @@ impl Runner {
             container,
             leaf,
             boot: rand::random_range(1..=u64::MAX),
-            start: Start {
+            start: IncarnationClaim {
                 lock: rand::random_range(1..=u64::MAX),
-                ..Start::default()
+                ..IncarnationClaim::default()
             },
             seq: 0,
             applied: 0,

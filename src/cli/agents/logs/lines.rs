@@ -2,7 +2,7 @@
 
 use crate::{
     client::types::LogLine,
-    model::{Millis, OutputLine, OutputSource},
+    model::{OutputLine, OutputSource, Timestamp},
 };
 
 /// A longer line is printed in parts.
@@ -10,7 +10,7 @@ const MAX_LINE_BYTES: usize = 8 << 20;
 
 /// Output of one stream, with its line end if it has one.
 pub(super) struct Text {
-    pub at: Millis,
+    pub at: Timestamp,
     pub source: OutputSource,
     pub bytes: Vec<u8>,
 }

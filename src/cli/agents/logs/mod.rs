@@ -14,7 +14,7 @@ use self::{
 };
 use crate::{
     cli::{
-        Context, Failure,
+        CliError, Context,
         access::token::lifetime,
         output::{ago, as_sent, moment},
     },
@@ -27,7 +27,7 @@ const FOLLOWED: usize = 32;
 
 /// Which output.
 #[derive(Debug, Default, Args)]
-pub struct Asked {
+pub struct LogsArgs {
     /// Agent name or ID
     pub(super) name: String,
     /// Stream new output, across restarts and migrations, until the agent stops
@@ -50,9 +50,9 @@ pub struct Asked {
     timestamps: bool,
 }
 
-pub(super) async fn run(context: &Context, asked: Asked) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, asked: LogsArgs) -> Result<(), CliError> {
     if print(context, &asked).await?.iter().any(|gaps| gaps.is_cut_off) {
-        return Err(Failure::local(
+        return Err(CliError::local(
             format!("cannot read a log of agent {}", asked.name),
             "logs are stored in the agent's containers: check them with `quorate container ls`",
         ));
@@ -61,17 +61,17 @@ pub(super) async fn run(context: &Context, asked: Asked) -> Result<(), Failure> 
 }
 
 /// Prints a job's output until it has ended. Returns false if some of it was lost.
-pub(super) async fn follow_job(context: &Context, name: &str) -> Result<bool, Failure> {
-    let asked = Asked {
+pub(super) async fn follow_job(context: &Context, name: &str) -> Result<bool, CliError> {
+    let asked = LogsArgs {
         name: name.to_owned(),
         follow: true,
-        ..Asked::default()
+        ..LogsArgs::default()
     };
     Ok(print(context, &asked).await?.iter().all(Gaps::is_complete))
 }
 
 /// Returns the gaps in each replica's log. A reader that has closed the output, as `head` does, misses nothing.
-async fn print(context: &Context, asked: &Asked) -> Result<Vec<Gaps>, Failure> {
+async fn print(context: &Context, asked: &LogsArgs) -> Result<Vec<Gaps>, CliError> {
     let (printer, printed) = Printer::start()?;
     let mut printed = pin!(printed);
     let gaps = tokio::select! {
@@ -82,7 +82,7 @@ async fn print(context: &Context, asked: &Asked) -> Result<Vec<Gaps>, Failure> {
     if printed.await? { gaps } else { Ok(Vec::new()) }
 }
 
-async fn show_all(context: &Context, asked: &Asked, printer: &Printer) -> Result<Vec<Gaps>, Failure> {
+async fn show_all(context: &Context, asked: &LogsArgs, printer: &Printer) -> Result<Vec<Gaps>, CliError> {
     let agent = context.client.agent(&asked.name).await?;
     let ordinals = asked.replica.map_or(1..=agent.spec.replicas, |one| one..=one);
     let count = ordinals.clone().count();
@@ -102,7 +102,7 @@ async fn show_all(context: &Context, asked: &Asked, printer: &Printer) -> Result
             "agent {} has {count} replicas, but at most {FOLLOWED} can be followed at a time",
             agent.name
         );
-        return Err(Failure::usage(
+        return Err(CliError::usage(
             what,
             "choose one with `quorate agent logs --replica`",
         ));
@@ -113,11 +113,11 @@ async fn show_all(context: &Context, asked: &Asked, printer: &Printer) -> Result
 /// Returns `None` if the output was closed.
 async fn show(
     context: &Context,
-    asked: &Asked,
+    asked: &LogsArgs,
     printer: &Printer,
     ordinal: u32,
     prefix: String,
-) -> Result<Option<Gaps>, Failure> {
+) -> Result<Option<Gaps>, CliError> {
     let filter = LogFilter {
         replica: Some(ordinal),
         follow: asked.follow,

@@ -12,7 +12,7 @@ use std::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::{
-    cli::{Failure, output::print_on},
+    cli::{CliError, output::print_on},
     model::{OutputSource, text::escaped_text},
 };
 
@@ -29,8 +29,8 @@ pub(super) struct Printer {
 impl Printer {
     /// The future completes when the printer is dropped and everything is written, or as soon as the output is closed or fails.
     /// It returns whether the output is still open.
-    pub fn start() -> Result<(Self, impl Future<Output = Result<bool, Failure>>), Failure> {
-        let failed = || Failure::local("the thread that prints the log has failed", "check `ulimit -u`");
+    pub fn start() -> Result<(Self, impl Future<Output = Result<bool, CliError>>), CliError> {
+        let failed = || CliError::local("the thread that prints the log has failed", "check `ulimit -u`");
         let ((queue, lines), (done, outcome)) = (mpsc::channel(), oneshot::channel());
         let room = Arc::new(Semaphore::new(BUFFER_BYTES as usize));
         let printer = Self { queue, room };
@@ -57,7 +57,7 @@ impl Printer {
 }
 
 /// Writes to the stream that the agent used, and notes to standard error. Returns whether the stream is still open.
-fn write(source: OutputSource, mut bytes: Vec<u8>, terminals: [bool; 2]) -> Result<bool, Failure> {
+fn write(source: OutputSource, mut bytes: Vec<u8>, terminals: [bool; 2]) -> Result<bool, CliError> {
     let to_stderr = source != OutputSource::Stdout;
     if terminals[usize::from(to_stderr)] {
         bytes = escaped_text(&String::from_utf8_lossy(&bytes))

@@ -77,11 +77,11 @@ pub struct Levels {
 }
 
 /// Looks at the machine. It may block for a moment.
-pub type Gauge = Arc<dyn Fn() -> Levels + Send + Sync>;
+pub type ResourceProbe = Arc<dyn Fn() -> Levels + Send + Sync>;
 
 /// What a manager has room for; the text says what it has left.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::consensus) enum Room {
+pub(in crate::consensus) enum ResourcePressure {
     #[default]
     Ample,
     /// For nothing that adds.
@@ -92,7 +92,7 @@ pub(in crate::consensus) enum Room {
 
 /// What a manager keeps on its disk, in bytes.
 #[derive(Debug, Clone, Copy, Default)]
-struct Kept {
+struct DiskUsage {
     /// What the next snapshot takes, about.
     next: u64,
     /// The snapshots that are there.
@@ -103,7 +103,7 @@ struct Kept {
     inside: u64,
 }
 
-impl Kept {
+impl DiskUsage {
     /// By the files in a manager's data directory. Blocks.
     fn look(dir: &Path, next: u64, last: u64, log: u64) -> io::Result<Self> {
         let (files, snapshots) = (files(&dir.join("raft"))?, files(&dir.join("snapshots"))?);
@@ -132,9 +132,9 @@ fn files(dir: &Path) -> io::Result<u64> {
     sizes.sum()
 }
 
-impl Room {
+impl ResourcePressure {
     /// Once there is too little, a quarter more than that has to be there.
-    fn of(levels: Levels, kept: Kept, before: &Self) -> Self {
+    fn of(levels: Levels, kept: DiskUsage, before: &Self) -> Self {
         let more = |bound: u64, was: bool| if was { bound / 4 * 5 } else { bound };
         let (was_low, was_none) = (before.is_short(), matches!(before, Self::None(_)));
         let told = |level: Level, of: &str| format!("{} MiB left {of}", level.free >> 20);
@@ -187,11 +187,11 @@ impl Admission {
         me: ManagerId,
         voters: &BTreeSet<ManagerId>,
         alive: &BTreeSet<ManagerId>,
-        rooms: &BTreeMap<ManagerId, Room>,
+        rooms: &BTreeMap<ManagerId, ResourcePressure>,
     ) -> Self {
         let short = rooms.iter().filter_map(|(id, room)| Some((id, room.left()?)));
         let short: BTreeMap<_, _> = short.filter(|(id, _)| voters.contains(id)).collect();
-        if let Some(Room::None(left)) = rooms.get(&me) {
+        if let Some(ResourcePressure::None(left)) = rooms.get(&me) {
             return Self::Nothing(format!(
                 "the leader, manager {me}, has only {left}: free up disk space"
             ));
@@ -217,10 +217,10 @@ impl Admission {
 
 /// What one manager knows of everybody's room.
 #[derive(Debug, Default)]
-pub(in crate::consensus) struct Rooms {
-    own: ArcSwap<Room>,
+pub(in crate::consensus) struct PressureTable {
+    own: ArcSwap<ResourcePressure>,
     /// What others said last, while this manager leads.
-    others: Mutex<BTreeMap<ManagerId, Room>>,
+    others: Mutex<BTreeMap<ManagerId, ResourcePressure>>,
     admission: ArcSwap<Admission>,
     /// The size of this manager's disk, once it is known.
     disk: AtomicU64,
@@ -228,25 +228,25 @@ pub(in crate::consensus) struct Rooms {
     no_snapshot: AtomicBool,
 }
 
-impl Rooms {
+impl PressureTable {
     /// The size of this manager's disk, if it is known.
     pub fn disk(&self) -> Option<u64> {
         Some(self.disk.load(Ordering::Relaxed)).filter(|size| *size > 0)
     }
 
     /// This manager's own, to be told.
-    pub fn own(&self) -> Room {
-        Room::clone(&self.own.load())
+    pub fn own(&self) -> ResourcePressure {
+        ResourcePressure::clone(&self.own.load())
     }
 
     /// Notes what another manager says of itself.
-    pub fn hear(&self, from: ManagerId, room: Room) {
+    pub fn hear(&self, from: ManagerId, room: ResourcePressure) {
         self.others().insert(from, room);
     }
 
     /// Whether entries may be written here.
     pub fn takes_entries(&self) -> bool {
-        !matches!(**self.own.load(), Room::None(_))
+        !matches!(**self.own.load(), ResourcePressure::None(_))
     }
 
     /// Whether a snapshot may be made here.
@@ -255,7 +255,7 @@ impl Rooms {
     }
 
     /// What another manager said last, while this one leads.
-    pub fn of(&self, id: ManagerId) -> Option<Room> {
+    pub fn of(&self, id: ManagerId) -> Option<ResourcePressure> {
         self.others().get(&id).cloned()
     }
 
@@ -268,14 +268,14 @@ impl Rooms {
         }
     }
 
-    fn others(&self) -> std::sync::MutexGuard<'_, BTreeMap<ManagerId, Room>> {
+    fn others(&self) -> std::sync::MutexGuard<'_, BTreeMap<ManagerId, ResourcePressure>> {
         // Each critical section is a single operation.
         self.others.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Looks again and again at what is left, and at what a manager keeps in `dir`.
-pub(in crate::consensus) async fn run(core: Arc<Core>, dir: PathBuf, gauge: Gauge) {
+pub(in crate::consensus) async fn run(core: Arc<Core>, dir: PathBuf, gauge: ResourceProbe) {
     let mut looks = interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut shrunk: Option<Instant> = None;
@@ -287,7 +287,8 @@ pub(in crate::consensus) async fn run(core: Arc<Core>, dir: PathBuf, gauge: Gaug
         // What is not counted, such as kept answers and events, takes about as much as before.
         let next = state + last.saturating_sub(in_last);
         let (gauge, dir, log) = (gauge.clone(), dir.clone(), core.log.bytes() as u64);
-        let looked = blocking(move || Kept::look(&dir, next, last, log).map(|kept| (gauge(), kept))).await;
+        let looked =
+            blocking(move || DiskUsage::look(&dir, next, last, log).map(|kept| (gauge(), kept))).await;
         let (levels, kept) = match looked.flatten() {
             Ok(looked) => looked,
             Err(error) => {
@@ -301,7 +302,7 @@ pub(in crate::consensus) async fn run(core: Arc<Core>, dir: PathBuf, gauge: Gaug
         let fits = kept.next_fits(levels);
         core.rooms.no_snapshot.store(!fits, Ordering::Relaxed);
         let before = core.rooms.own();
-        let now = Room::of(levels, kept, &before);
+        let now = ResourcePressure::of(levels, kept, &before);
         tell(&before, &now);
         let disk = levels.disk.filter(|disk| disk.size > 0);
         core.shared.noted.room(disk, now.left());
@@ -327,15 +328,15 @@ pub(in crate::consensus) async fn run(core: Arc<Core>, dir: PathBuf, gauge: Gaug
 }
 
 /// Says in the log what has changed, once.
-fn tell(before: &Room, now: &Room) {
+fn tell(before: &ResourcePressure, now: &ResourcePressure) {
     match now {
-        Room::Ample if before.is_short() => {
+        ResourcePressure::Ample if before.is_short() => {
             tracing::info!("this manager has enough free disk space and memory again")
         }
-        Room::Low(left) if !matches!(before, Room::Low(_)) => {
+        ResourcePressure::Low(left) if !matches!(before, ResourcePressure::Low(_)) => {
             tracing::warn!(%left, "this manager is low on disk space or memory: free some up before its storage fails");
         }
-        Room::None(left) if !matches!(before, Room::None(_)) => {
+        ResourcePressure::None(left) if !matches!(before, ResourcePressure::None(_)) => {
             tracing::error!(%left, "this manager's disk is almost full: it accepts no log entries until space is freed");
         }
         _ => {}
@@ -344,7 +345,7 @@ fn tell(before: &Room, now: &Room) {
 
 impl Core {
     /// Decides what this leader appends from now on.
-    fn weigh_rooms(&self, own: Room) {
+    fn weigh_rooms(&self, own: ResourcePressure) {
         let me = self.me.id;
         let voters: BTreeSet<_> = {
             let metrics = self.raft.metrics();

@@ -20,8 +20,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::{LINE_BYTES, write::LogWriter};
 use crate::{
-    budget::{Budget, Pace},
     model::{OutputLine, OutputPolicy, OutputSource},
+    rate_limit::{RateLimit, TokenBucket},
 };
 
 /// Bytes of one file. With the rotated one a placement has twice that.
@@ -32,7 +32,7 @@ const FILE_BYTES: u64 = 4 << 20;
 const DRAINED_FILE_BYTES: u64 = 30 << 20;
 
 /// How fast a log grows at most.
-const PACE: Pace = Pace {
+const PACE: RateLimit = RateLimit {
     per_second: 1 << 20,
     saved: 2 << 20,
 };
@@ -90,7 +90,7 @@ impl Capture {
 }
 
 fn copy(log: &mut LogWriter, policy: OutputPolicy, mut pipes: Vec<Pipe>, draining: &AtomicBool) {
-    let (mut budget, mut buffer) = (Budget::whole(PACE), vec![0; LINE_BYTES]);
+    let (mut budget, mut buffer) = (TokenBucket::full(PACE), vec![0; LINE_BYTES]);
     // Bytes that are exempt from the rate limit. It is bounded, because a remaining process may keep writing.
     let mut exempt = DRAINED_FILE_BYTES - FILE_BYTES;
     while !pipes.is_empty() {

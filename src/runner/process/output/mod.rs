@@ -26,7 +26,7 @@ pub(in crate::runner) use self::{
     dropped::Dropped,
     read::{LogReader, last_words, last_written},
 };
-use crate::model::{Millis, OutputLine, OutputSource};
+use crate::model::{OutputLine, OutputSource, Timestamp};
 
 const CURRENT: &str = "output.log";
 const ROTATED: &str = "output.log.1";
@@ -44,7 +44,7 @@ const SOURCES: [(OutputSource, u8); 3] = [
 fn parse(line: &[u8]) -> Option<OutputLine> {
     let mut parts = line.splitn(4, |byte| *byte == b' ');
     let mut number = || str::from_utf8(parts.next()?).ok()?.parse().ok();
-    let (number, at) = (number()?, Millis(number()?));
+    let (number, at) = (number()?, Timestamp(number()?));
     let letter = parts.next()?.first()?;
     let (source, _) = SOURCES
         .into_iter()

@@ -11,7 +11,7 @@ use std::{
 
 use super::{CURRENT, LINE_BYTES, ROTATED, parse, start::Start};
 use crate::model::{
-    MAX_STREAM_FRAME_BYTES, Millis, OutputBatch, OutputLine, OutputQuery, OutputSource, text::foreign,
+    MAX_STREAM_FRAME_BYTES, OutputBatch, OutputLine, OutputQuery, OutputSource, Timestamp, text::sanitize,
 };
 
 /// What a line takes beside its text, at most.
@@ -27,7 +27,7 @@ pub(in crate::runner) struct LogReader {
     current: Option<u64>,
     begun: Vec<u8>,
     after: u64,
-    since: Millis,
+    since: Timestamp,
     /// See [`Start::carried`].
     carried: VecDeque<u64>,
 }
@@ -41,11 +41,15 @@ impl LogReader {
             begun: Vec::new(),
             after: query.after,
             // A reader that resumes has passed that time already.
-            since: if query.after == 0 { query.since } else { Millis(0) },
+            since: if query.after == 0 {
+                query.since
+            } else {
+                Timestamp(0)
+            },
             carried: VecDeque::new(),
         };
         reader.rewind();
-        if query.after == 0 && (query.tail.is_some() || query.since > Millis(0)) {
+        if query.after == 0 && (query.tail.is_some() || query.since > Timestamp(0)) {
             let start = Start::find(std::iter::from_fn(|| reader.next_in_files()), query);
             (reader.after, reader.carried) = (start.after, start.carried);
             reader.rewind();
@@ -67,7 +71,7 @@ impl LogReader {
                 }
                 Some(line) if line.number > self.after && line.at >= self.since => {
                     // A clock that is set back hides nothing from here on.
-                    (self.after, self.since) = (line.number, Millis(0));
+                    (self.after, self.since) = (line.number, Timestamp(0));
                     bytes += HEAD_BYTES + line.text.len();
                     lines.push(line);
                 }
@@ -152,7 +156,7 @@ pub(in crate::runner) fn last_words(dir: &Path) -> Option<String> {
     let said = own.filter(|line| !line.text.trim_ascii().is_empty());
     let of = |source| said.clone().find(|line| line.source == source);
     let line = of(OutputSource::Stderr).or_else(|| of(OutputSource::Stdout))?;
-    Some(foreign(String::from_utf8_lossy(&line.text).trim(), 200))
+    Some(sanitize(String::from_utf8_lossy(&line.text).trim(), 200))
 }
 
 /// Changes whenever something is written.

@@ -9,7 +9,7 @@ fn reader(dir: &Path, tail: Option<u64>) -> LogReader {
     let query = OutputQuery {
         placement: PlacementId(1),
         after: 0,
-        since: Millis(0),
+        since: Timestamp(0),
         tail,
     };
     LogReader::open(dir.to_owned(), &query)
@@ -129,7 +129,7 @@ fn since_selects_whole_lines() {
     let query = OutputQuery {
         placement: PlacementId(1),
         after: 0,
-        since: Millis(25),
+        since: Timestamp(25),
         tail: None,
     };
     let lines = rest(&mut LogReader::open(dir.path().to_owned(), &query));

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{CURRENT, ROTATED, SOURCES, dropped, read::last_lines};
-use crate::model::{Millis, OutputSource};
+use crate::model::{OutputSource, Timestamp};
 
 /// A log that one keeper appends to. Blocks.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl LogWriter {
         } else {
             letter
         });
-        let Millis(at) = SystemTime::now().into();
+        let Timestamp(at) = SystemTime::now().into();
         self.number += 1;
         // Writing to memory does not fail.
         let _ = write!(self.unwritten, "{} {at} {letter} ", self.number);

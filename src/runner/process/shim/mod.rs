@@ -52,13 +52,13 @@ use super::{
     exec::{self, CANNOT_RUN, Options, RUNNER_GONE},
     output::Capture,
     program::exit_code,
-    shim_link::{Ending, Tether},
+    shim_link::{ShimExit, ShimLink},
     stray,
 };
 use crate::{
     model::OutputLine,
     runner::liveness::{
-        boot_instant::{Alarm, Moment},
+        boot_instant::{Alarm, BootInstant},
         deadline::LeaseEnd,
     },
 };
@@ -91,7 +91,7 @@ pub(in crate::runner) fn run(
     let tether = options
         .log
         .as_ref()
-        .map(|_| Tether::of_stdout())
+        .map(|_| ShimLink::of_stdout())
         .transpose()
         .map_err(broken)?;
     // The runner may have died before the signal was asked for; then none ever comes.
@@ -106,7 +106,7 @@ pub(in crate::runner) fn run(
         .map_err(broken)?
         .map(LeaseEnd::of);
     if lease.as_ref().is_some_and(|end| end.read().has_passed()) {
-        Ending::Abandoned.leave();
+        ShimExit::Abandoned.leave();
         exit(RUNNER_GONE);
     }
     let alarm = Alarm::new().map_err(broken)?;
@@ -120,7 +120,7 @@ pub(in crate::runner) fn run(
     let apart = getpgid(Some(runner))
         .and_then(|group| setpgid(getpid(), group))
         .is_ok();
-    let mut keeper = Keeper {
+    let mut keeper = Shim {
         runner,
         head,
         ended: None,
@@ -130,7 +130,7 @@ pub(in crate::runner) fn run(
         control: tether.as_ref().and_then(|_| Control::of_stdin()),
         tether,
         capture,
-        started: Moment::now(),
+        started: BootInstant::now(),
         progress: Progress::default(),
     };
     let killed = keeper.watch(&queue).err();
@@ -172,7 +172,7 @@ fn spawn(
     Ok((Pid::from_raw(command.spawn()?.id().cast_signed()), capture))
 }
 
-struct Keeper {
+struct Shim {
     runner: Pid,
     /// The program.
     head: Pid,
@@ -183,14 +183,14 @@ struct Keeper {
     lease: Option<LeaseEnd>,
     alarm: Alarm,
     /// Of an agent.
-    tether: Option<Tether>,
+    tether: Option<ShimLink>,
     control: Option<Control>,
     capture: Option<Capture>,
-    started: Moment,
+    started: BootInstant,
     progress: Progress,
 }
 
-impl Keeper {
+impl Shim {
     /// Takes note of children that have ended. Gives whether there are others.
     fn reap(&mut self) -> bool {
         loop {

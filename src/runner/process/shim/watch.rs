@@ -23,15 +23,15 @@ use nix::{
 };
 
 use super::{
-    END_ALL, Keeper,
+    END_ALL, Shim,
     control::{Control, Request, StopPolicy},
     signals::{self, os_signal},
 };
 use crate::runner::{
-    liveness::boot_instant::Moment,
+    liveness::boot_instant::BootInstant,
     process::{
         program::ending,
-        shim_link::{Ending, Tether},
+        shim_link::{ShimExit, ShimLink},
     },
 };
 
@@ -71,7 +71,7 @@ enum Phase {
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     phase: Phase,
-    phase_ends: Option<Moment>,
+    phase_ends: Option<BootInstant>,
     policy: StopPolicy,
     /// Whether the loop has reacted to the exit of the main process.
     exit_handled: bool,
@@ -79,7 +79,7 @@ pub(super) struct Progress {
     held: Vec<Signal>,
 }
 
-impl Keeper {
+impl Shim {
     /// Runs until no process is left.
     ///
     /// # Errors
@@ -98,7 +98,7 @@ impl Keeper {
             }
             self.advance_phase()?;
             let timers = [self.send_held(), self.progress.phase_ends];
-            let until = timers.into_iter().flatten().fold(deadline, Moment::min);
+            let until = timers.into_iter().flatten().fold(deadline, BootInstant::min);
             if let Some(signal) = self.wait(queue, until).map_err(|_| Cause::Failure)? {
                 self.handle_signal(&signal)?;
             }
@@ -106,7 +106,7 @@ impl Keeper {
     }
 
     /// Starts a stop if a deadline is near. Returns when to check again.
-    fn enforce_deadlines(&mut self) -> Result<Moment, Cause> {
+    fn enforce_deadlines(&mut self) -> Result<BootInstant, Cause> {
         if self.tether.is_none() && getppid() != self.runner {
             return Err(Cause::NoRunner);
         }
@@ -114,11 +114,11 @@ impl Keeper {
             .lease
             .as_ref()
             .map(|lease| (Cause::Lease, lease.notice(), lease.read()));
-        let orphaned = self.tether.as_ref().and_then(Tether::deadline);
+        let orphaned = self.tether.as_ref().and_then(ShimLink::deadline);
         let orphaned = orphaned.map(|end| (Cause::NoRunner, ORPHAN_NOTICE, end));
-        let mut next = Moment(Duration::MAX);
+        let mut next = BootInstant(Duration::MAX);
         for (cause, notice, end) in lease.into_iter().chain(orphaned) {
-            let (now, warning) = (Moment::now(), Moment(end.0.saturating_sub(notice)));
+            let (now, warning) = (BootInstant::now(), BootInstant(end.0.saturating_sub(notice)));
             if end <= now {
                 return Err(cause);
             }
@@ -176,7 +176,7 @@ impl Keeper {
     }
 
     fn advance_phase(&mut self) -> Result<(), Cause> {
-        if !self.progress.phase_ends.is_some_and(Moment::has_passed) {
+        if !self.progress.phase_ends.is_some_and(BootInstant::has_passed) {
             return Ok(());
         }
         if self.progress.phase != Phase::Lingering {
@@ -189,7 +189,7 @@ impl Keeper {
     }
 
     fn enter(&mut self, phase: Phase, length: Duration) {
-        (self.progress.phase, self.progress.phase_ends) = (phase, Some(Moment::now() + length));
+        (self.progress.phase, self.progress.phase_ends) = (phase, Some(BootInstant::now() + length));
     }
 
     fn linger(&self) -> Duration {
@@ -201,7 +201,7 @@ impl Keeper {
     }
 
     /// Sends the held signals that the program is ready for. Returns when to try the others again.
-    fn send_held(&mut self) -> Option<Moment> {
+    fn send_held(&mut self) -> Option<BootInstant> {
         if self.progress.phase != Phase::Running {
             return None;
         }
@@ -212,15 +212,15 @@ impl Keeper {
             held.drain(..)
                 .for_each(|signal| signals::to_process(main, signal));
         }
-        (!held.is_empty()).then(|| Moment::now() + HANDLER_POLL)
+        (!held.is_empty()).then(|| BootInstant::now() + HANDLER_POLL)
     }
 
     /// Waits for any event, and returns the signal if there is one.
-    fn wait(&mut self, queue: &SignalFd, until: Moment) -> std::io::Result<Option<siginfo>> {
+    fn wait(&mut self, queue: &SignalFd, until: BootInstant) -> std::io::Result<Option<siginfo>> {
         self.alarm.set(until)?;
         let fds = [queue.as_fd(), self.alarm.as_fd()]
             .into_iter()
-            .chain(self.tether.as_ref().map(Tether::fd))
+            .chain(self.tether.as_ref().map(ShimLink::fd))
             .chain(self.control.as_ref().map(Control::fd));
         let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         match poll(&mut fds, PollTimeout::NONE) {
@@ -228,7 +228,7 @@ impl Keeper {
             Err(errno) => return Err(errno.into()),
         }
         let [signalled, tugged] = [0, 2].map(|at| fds.get(at).is_some_and(|fd| fd.any().unwrap_or(true)));
-        if tugged && let Some(runner) = self.tether.as_mut().and_then(Tether::attend) {
+        if tugged && let Some(runner) = self.tether.as_mut().and_then(ShimLink::attend) {
             self.runner = runner;
         }
         Ok(if signalled { queue.read_signal()? } else { None })
@@ -275,7 +275,7 @@ impl Keeper {
 
     /// The outcome for the runner, and its description for the log. The exit status of a program that was told to stop is no
     /// outcome: a job that exits with 0 on SIGTERM has not finished its work.
-    pub(super) fn outcome(&self, killed: Option<Cause>) -> (Ending, String) {
+    pub(super) fn outcome(&self, killed: Option<Cause>) -> (ShimExit, String) {
         let exit = self.ended.map(|status| ending(status, None)).unwrap_or_default();
         if let Some(status) = self.ended.filter(|_| self.exited_by_itself()) {
             let cut_off = killed.is_some() || self.progress.phase == Phase::Terminating;
@@ -284,7 +284,7 @@ impl Keeper {
             } else {
                 ""
             };
-            return (Ending::Status(status), exit + rest);
+            return (ShimExit::Status(status), exit + rest);
         }
         let stopped = match self.progress.phase {
             Phase::Stopping(cause) => Some(cause),
@@ -307,6 +307,6 @@ impl Keeper {
             Some(Cause::NoRunner) => "; it was stopped because it had no runner",
             _ => "",
         };
-        (Ending::Abandoned, how + why)
+        (ShimExit::Abandoned, how + why)
     }
 }

@@ -107,14 +107,14 @@ impl Mark {
 
 /// What one look at all processes has found.
 #[derive(Debug)]
-struct Census {
+struct ProcessScan {
     parents: BTreeMap<i32, i32>,
     /// The processes that carry each entry that was asked for. An agent may have any number of others.
     by_entry: BTreeMap<String, BTreeSet<i32>>,
     by_user: BTreeMap<u32, BTreeSet<i32>>,
 }
 
-impl Census {
+impl ProcessScan {
     fn take(proc: &Path, entries: BTreeSet<String>) -> Self {
         let mut census = Self {
             parents: parents(proc),
@@ -173,7 +173,7 @@ impl Census {
 /// Takes one census at a time, for all who wait for one. Otherwise thousands of agents that end together would each read
 /// all processes.
 #[derive(Debug, Default)]
-struct Censuses {
+struct ProcessScanner {
     next: Mutex<NextCensus>,
     turn: Mutex<()>,
 }
@@ -183,12 +183,12 @@ struct Censuses {
 struct NextCensus {
     /// Those of the marks of all who wait for it.
     entries: BTreeSet<String>,
-    taken: Arc<OnceLock<Arc<Census>>>,
+    taken: Arc<OnceLock<Arc<ProcessScan>>>,
 }
 
-impl Censuses {
+impl ProcessScanner {
     /// A census that knows this mark and began after this call did. Blocks.
-    fn fresh(&self, proc: &Path, mark: &Mark) -> Arc<Census> {
+    fn fresh(&self, proc: &Path, mark: &Mark) -> Arc<ProcessScan> {
         let next = || self.next.lock().unwrap_or_else(PoisonError::into_inner);
         let taken = {
             let mut next = next();
@@ -198,7 +198,7 @@ impl Censuses {
         Arc::clone(taken.get_or_init(|| {
             let _turn = self.turn.lock();
             let entries = mem::take(&mut *next()).entries;
-            Arc::new(Census::take(proc, entries))
+            Arc::new(ProcessScan::take(proc, entries))
         }))
     }
 }
@@ -246,7 +246,7 @@ pub(in crate::runner) fn users(proc: &Path) -> BTreeSet<u32> {
 /// Kills what carries the mark and what descends from it, but not this process, until nothing is left.
 /// Gives how many were killed. Blocks.
 pub(in crate::runner) fn sweep(mark: &Mark) -> usize {
-    static CENSUSES: LazyLock<Censuses> = LazyLock::new(Censuses::default);
+    static CENSUSES: LazyLock<ProcessScanner> = LazyLock::new(ProcessScanner::default);
     let proc = Path::new("/proc");
     let (begin, mut complained, mut all) = (Instant::now(), false, 0);
     loop {

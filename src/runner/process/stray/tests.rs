@@ -60,7 +60,7 @@ fn write_process(proc: &Path, (pid, parent): (i32, i32), environ: &str, cmdline:
 }
 
 fn marked(proc: &Path, mark: &Mark) -> BTreeSet<i32> {
-    Censuses::default().fresh(proc, mark).marked(proc, mark)
+    ProcessScanner::default().fresh(proc, mark).marked(proc, mark)
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn the_end_of_the_first_thread_hides_no_mark() {
 /// A runner that was told to end once read all processes for each of its 2,000 agents.
 #[test]
 fn those_who_wait_share_one_census_and_nobody_gets_an_earlier_one() {
-    let (proc, censuses) = (tempfile::tempdir().unwrap(), Censuses::default());
+    let (proc, censuses) = (tempfile::tempdir().unwrap(), ProcessScanner::default());
     let marks = [1, 2].map(Mark::of_look);
     let fresh = |mark| censuses.fresh(proc.path(), mark);
     write_process(proc.path(), (2, 1), "QUORATE_LOOK=2\0QUORATE_LOOK=3\0", "", 0);

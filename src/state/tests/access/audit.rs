@@ -25,7 +25,7 @@ impl Office {
     fn ask(&mut self, by: Principal, at: u64, command: Command) -> bool {
         self.revision += 1;
         let proposal = Proposal {
-            at: Millis(at),
+            at: Timestamp(at),
             by,
             key: None,
             command,
@@ -68,7 +68,7 @@ fn put(name: &str) -> Command {
         name: name.parse().unwrap(),
         content_type: "text/plain".into(),
         value: "swordfish".into(),
-        condition: Condition::Any,
+        condition: Precondition::Any,
     })
 }
 
@@ -112,7 +112,7 @@ fn an_operator_pushes_out_nothing_that_an_admin_did_to_the_cluster() {
         for _ in 0..20_005 {
             office.revision += 1;
             let proposal = Proposal {
-                at: Millis(1),
+                at: Timestamp(1),
                 by: by(2),
                 key: None,
                 command: command.clone(),

@@ -2,32 +2,32 @@
 
 use crate::{
     command::ClusterCommand,
-    model::{KeyPrint, session::RUNNER_LIFETIME, whole_millis},
+    model::{KeyFingerprint, session::RUNNER_LIFETIME, whole_millis},
     state::tests::*,
 };
 
-fn apply(bench: &mut StateBench, command: ClusterCommand) -> Result {
+fn apply(bench: &mut StateFixture, command: ClusterCommand) -> Result {
     bench.apply(Command::Cluster(command))
 }
 
-fn trust(bench: &mut StateBench, ca: u8, version: Revision) -> Result {
+fn trust(bench: &mut StateFixture, ca: u8, version: Revision) -> Result {
     let fingerprint = [ca; 32];
     apply(bench, ClusterCommand::TrustCa { fingerprint, version })
 }
 
-fn cas(bench: &StateBench) -> Vec<u8> {
+fn cas(bench: &StateFixture) -> Vec<u8> {
     let cas = &bench.state.authority().cas;
     cas.iter().map(|ca| ca.fingerprint[0]).collect()
 }
 
-fn ask(bench: &mut StateBench) -> Result {
+fn ask(bench: &mut StateFixture) -> Result {
     let reason = "why".into();
     apply(bench, ClusterCommand::AskForCa { reason })
 }
 
 #[test]
 fn a_ca_takes_over_once() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     assert!(matches!(ask(&mut bench), Err(Rejection::Busy(_))));
     trust(&mut bench, 1, 0).unwrap();
     assert!(matches!(
@@ -45,7 +45,7 @@ fn a_ca_takes_over_once() {
     assert_eq!(cas(&bench), [1, 2]);
 }
 
-fn drop_ended(bench: &mut StateBench) -> Vec<u8> {
+fn drop_ended(bench: &mut StateFixture) -> Vec<u8> {
     let version = bench.state.authority().version;
     apply(bench, ClusterCommand::DropEndedCas { version }).unwrap();
     cas(bench)
@@ -53,9 +53,9 @@ fn drop_ended(bench: &mut StateBench) -> Vec<u8> {
 
 #[test]
 fn an_earlier_ca_counts_while_a_runner_has_a_certificate_of_it_that_has_not_ended() {
-    let mut bench = StateBench::with_containers(2);
-    let certify = |bench: &mut StateBench, id, ca| {
-        let (id, key) = (ContainerId(id), KeyPrint([7; 32]));
+    let mut bench = StateFixture::with_containers(2);
+    let certify = |bench: &mut StateFixture, id, ca| {
+        let (id, key) = (ContainerId(id), KeyFingerprint([7; 32]));
         let pinned = ContainerCommand::PinRunner {
             id,
             key,
@@ -84,7 +84,7 @@ fn an_earlier_ca_counts_while_a_runner_has_a_certificate_of_it_that_has_not_ende
 /// A manager is removed while a CA is made that it was handed, too.
 #[test]
 fn a_removed_manager_knows_no_key_that_signs_afterwards() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     trust(&mut bench, 1, 0).unwrap();
     ask(&mut bench).unwrap();
     let version = bench.state.authority().version;
@@ -102,7 +102,7 @@ fn a_removed_manager_knows_no_key_that_signs_afterwards() {
 
 #[test]
 fn not_more_than_a_few_cas_count_at_a_time() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     for ca in 1..=14 {
         let version = bench.state.authority().version;
         trust(&mut bench, ca, version).unwrap();

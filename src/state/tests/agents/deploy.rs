@@ -7,8 +7,8 @@ fn lenient(spec: &mut AgentSpec) {
     spec.on_disconnect = DisconnectPolicy::AtLeastOnce;
 }
 
-fn placed(change: impl FnOnce(&mut AgentSpec)) -> StateBench {
-    let mut bench = StateBench::new();
+fn placed(change: impl FnOnce(&mut AgentSpec)) -> StateFixture {
+    let mut bench = StateFixture::new();
     bench.ready(1);
     bench.deploy(1, change).unwrap();
     assert!(bench.place(1, 1));
@@ -70,7 +70,7 @@ fn a_report_under_the_old_epoch_does_not_touch_the_new_placement() {
 
 #[test]
 fn a_plan_is_checked_again_when_it_is_applied() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     bench.ready(2);
     let heavy = |spec: &mut AgentSpec| spec.resources.cpu_millis = 600;
@@ -187,7 +187,7 @@ fn conditions_and_names_guard_agents() {
         Command::Agent(AgentCommand::SetDesired {
             id: AgentId(1),
             desired: Desired::Stopped,
-            condition: Condition::Version(vec![version]),
+            condition: Precondition::Version(vec![version]),
         })
     };
     let refused = bench.apply(stop(version + 1));
@@ -203,14 +203,14 @@ fn conditions_and_names_guard_agents() {
 }
 
 /// Which replicas wait, and what each of the others has.
-fn spread(bench: &StateBench) -> Vec<(u32, Option<ContainerId>, Revision)> {
+fn spread(bench: &StateFixture) -> Vec<(u32, Option<ContainerId>, Revision)> {
     let agent = bench.state.agent(AgentId(1)).unwrap();
     let all = bench.state.replicas(agent).into_iter();
     all.map(|status| (status.id.ordinal, status.container(), status.epoch))
         .collect()
 }
 
-fn bind(bench: &mut StateBench, ordinal: u32, after: Revision, container: u64) -> bool {
+fn bind(bench: &mut StateFixture, ordinal: u32, after: Revision, container: u64) -> bool {
     let replica = ReplicaId {
         ordinal,
         ..replica(1)
@@ -225,7 +225,7 @@ fn bind(bench: &mut StateBench, ordinal: u32, after: Revision, container: u64) -
 
 #[test]
 fn each_replica_has_a_placement_and_an_epoch_of_its_own() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     bench.ready(2);
     bench.deploy(1, |spec| spec.replicas = 3).unwrap();
@@ -272,7 +272,7 @@ fn each_replica_has_a_placement_and_an_epoch_of_its_own() {
 
 #[test]
 fn an_agent_has_one_replica_at_least_and_not_any_number() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     for replicas in [0, crate::model::MAX_REPLICAS + 1] {
         let refused = bench.deploy(1, |spec| spec.replicas = replicas);
         assert!(matches!(refused, Err(Rejection::Quota(_))), "{refused:?}");
@@ -400,7 +400,7 @@ fn a_replica_has_one_active_placement_and_others_are_not_it() {
 
 #[test]
 fn the_specs_of_all_agents_are_bounded_in_bytes_together() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     let before = bench.state.index.spec_bytes;
     let large = |spec: &mut AgentSpec| spec.args = vec!["x".repeat(1000); 100];
     bench.deploy(1, large).unwrap();
@@ -443,7 +443,7 @@ fn what_a_report_would_change_is_known_before_it_is_applied() {
         ..now.clone()
     };
     let matters =
-        |bench: &StateBench, container, report| bench.state.report_matters(ContainerId(container), report);
+        |bench: &StateFixture, container, report| bench.state.report_matters(ContainerId(container), report);
     assert!(matters(&bench, 1, &now));
     for (container, report) in [(2, &now), (3, &now), (1, &earlier), (1, &invented)] {
         assert!(!matters(&bench, container, report), "{container}: {report:?}");

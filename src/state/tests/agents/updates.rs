@@ -13,7 +13,7 @@ const ID: AgentId = AgentId(1);
 
 /// One agent in one container. Its command says what its processes do: `crash`, `quit`, `hang` (never healthy), or run.
 pub(in crate::state::tests) struct World {
-    pub bench: StateBench,
+    pub bench: StateFixture,
 }
 
 fn changed(spec: &AgentSpec, fields: &Value) -> AgentSpec {
@@ -33,7 +33,7 @@ impl World {
 
     pub fn at_version(version: u16, fields: Value) -> Self {
         let mut world = Self {
-            bench: StateBench::with_containers(1).at_version(version),
+            bench: StateFixture::with_containers(1).at_version(version),
         };
         world
             .bench
@@ -51,7 +51,7 @@ impl World {
         self.bench.apply(Command::Agent(AgentCommand::Change {
             id: ID,
             change,
-            condition: Condition::Any,
+            condition: Precondition::Any,
         }))
     }
 
@@ -98,7 +98,12 @@ impl World {
         for _ in 0..seconds {
             self.bench.revision += 1_000;
             self.runner();
-            if !self.bench.state.steps_due(Millis(self.bench.revision)).is_empty() {
+            if !self
+                .bench
+                .state
+                .steps_due(Timestamp(self.bench.revision))
+                .is_empty()
+            {
                 // Each proposal may arrive twice.
                 self.bench
                     .apply(Command::Agent(AgentCommand::Advance(vec![ID, ID])))
@@ -139,7 +144,7 @@ impl World {
 
     fn runner(&mut self) {
         let state = self.bench.state.clone();
-        for one in state.placements_of(ID).filter(|one| !one.is_over()) {
+        for one in state.placements_of(ID).filter(|one| !one.is_terminal()) {
             let (seen, crashes) = match (state.spec_of(one).unwrap().command.as_str(), one.state) {
                 _ if !state.shall_run(one) => (AgentState::Stopped, 0),
                 ("crash", AgentState::Running) if one.restarts == 2 => (AgentState::CrashLoop, 0),

@@ -11,7 +11,7 @@ use crate::{
     state::tests::*,
 };
 
-impl StateBench {
+impl StateFixture {
     fn told(&self, after: Revision) -> Vec<Event> {
         let after = (after > 0).then(|| EventId::end_of(after));
         let events = self.state.events(after).unwrap();
@@ -31,9 +31,9 @@ impl StateBench {
 #[test]
 fn a_container_s_life_is_told_with_its_reasons() {
     use ContainerState::{Lost, Ready, Suspect};
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.engine(1).unwrap();
-    bench.observe(1, "aa", FoundState::Running).unwrap();
+    bench.observe(1, "aa", ObservedState::Running).unwrap();
     let id = bench.named("aa").id.0;
     bench.enroll(9, "aa", Some("aa")).unwrap();
     bench.connect(id, 1, Some("aa")).unwrap();
@@ -44,12 +44,12 @@ fn a_container_s_life_is_told_with_its_reasons() {
     bench.judge(id, Suspect, false).unwrap();
     bench.judge(id, Lost, false).unwrap();
     bench.judge(id, Lost, true).unwrap();
-    bench.cordon(id, Some("disk"), Condition::Any).unwrap();
-    bench.cordon(id, None, Condition::Any).unwrap();
+    bench.cordon(id, Some("disk"), Precondition::Any).unwrap();
+    bench.cordon(id, None, Precondition::Any).unwrap();
     bench
         .container_command(ContainerCommand::Remove {
             id: ContainerId(id),
-            condition: Condition::Any,
+            condition: Precondition::Any,
         })
         .unwrap();
     let expected = [
@@ -71,7 +71,7 @@ fn a_container_s_life_is_told_with_its_reasons() {
     let told = bench.told(0);
     assert!(
         told.iter()
-            .all(|event| !event.reason.is_empty() && event.at == Millis(event.id.revision))
+            .all(|event| !event.reason.is_empty() && event.at == Timestamp(event.id.revision))
     );
     assert_eq!(
         (told[5].reason.as_str(), told[10].reason.as_str()),
@@ -86,7 +86,7 @@ fn a_container_s_life_is_told_with_its_reasons() {
 
 #[test]
 fn one_command_tells_of_all_it_changed_and_reading_goes_on_behind_any_of_it() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     for agent in 1..=2 {
         bench
@@ -128,7 +128,7 @@ fn one_command_tells_of_all_it_changed_and_reading_goes_on_behind_any_of_it() {
 fn who_takes_a_name_over_comes_after_whose_it_was() {
     // By id the new record would come first, and last.
     for fresh in [1, 9] {
-        let mut bench = StateBench::new();
+        let mut bench = StateFixture::new();
         bench.enroll(5, "db", None).unwrap();
         bench.connect(5, 1, None).unwrap();
         bench.judge(5, ContainerState::Lost, true).unwrap();
@@ -144,9 +144,9 @@ fn who_takes_a_name_over_comes_after_whose_it_was() {
 
 #[test]
 fn a_death_and_another_of_its_name_are_told_both() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.engine(1).unwrap();
-    bench.observe(1, "aa", FoundState::Running).unwrap();
+    bench.observe(1, "aa", ObservedState::Running).unwrap();
     let id = bench.named("aa").id.0;
     bench.enroll(9, "aa", Some("aa")).unwrap();
     bench.connect(id, 1, Some("aa")).unwrap();
@@ -157,8 +157,8 @@ fn a_death_and_another_of_its_name_are_told_both() {
             engine: EngineId(1),
             as_of,
             found: vec![
-                found("aa", "aa", FoundState::Dead),
-                found("bb", "aa", FoundState::Running),
+                found("aa", "aa", ObservedState::Dead),
+                found("bb", "aa", ObservedState::Running),
             ],
         })
         .unwrap();
@@ -172,11 +172,11 @@ fn a_death_and_another_of_its_name_are_told_both() {
 
 #[test]
 fn what_others_write_stays_one_line_of_bounded_length() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     let before = bench.revision;
     let hostile = format!("a\nb\u{1b}[31m{}", "x".repeat(400));
-    bench.cordon(1, Some(&hostile), Condition::Any).unwrap();
+    bench.cordon(1, Some(&hostile), Precondition::Any).unwrap();
     let reason = &bench.told(before)[0].reason;
     assert!(
         reason.starts_with("a b [31mx") && reason.chars().count() == 200,
@@ -186,7 +186,7 @@ fn what_others_write_stays_one_line_of_bounded_length() {
 
 #[test]
 fn what_changes_nothing_and_what_is_refused_tells_nothing() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     let known = bench.revision;
     bench.register(2, "c1").unwrap_err();
@@ -197,7 +197,7 @@ fn what_changes_nothing_and_what_is_refused_tells_nothing() {
             name: "a".parse().unwrap(),
             value: "x".into(),
             content_type: "text/plain".into(),
-            condition: Condition::Any,
+            condition: Precondition::Any,
         }))
         .unwrap();
     assert_eq!(bench.lines(known), [""; 0]);
@@ -205,7 +205,7 @@ fn what_changes_nothing_and_what_is_refused_tells_nothing() {
 
 #[test]
 fn what_runners_say_of_agents_is_told_once() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     let known = bench.revision;
     bench.deploy(1, |_| ()).unwrap();
@@ -248,7 +248,7 @@ fn what_is_too_old_goes_and_whoever_missed_it_is_told_so() {
             labels: Labels::default(),
         });
         let proposal = Proposal {
-            at: Millis(n * hour),
+            at: Timestamp(n * hour),
             by: crate::command::Principal::Manager,
             key: None,
             command,
@@ -294,13 +294,13 @@ fn every_one_of_a_large_table_is_told_and_so_many_are_kept() {
         .enumerate()
     {
         for part in 0..40 {
-            let one = |n: u64| Found {
+            let one = |n: u64| ObservedContainer {
                 id: ContainerId(part * EACH + n),
                 health,
                 ..found(
                     &format!("{:08x}", part * EACH + n),
                     &format!("c{part}-{n}"),
-                    FoundState::Running,
+                    ObservedState::Running,
                 )
             };
             let command = ContainerCommand::Observe {

@@ -2,11 +2,11 @@
 
 use crate::{
     command::ClusterCommand,
-    model::{KeyPrint, ManagerPin},
+    model::{KeyFingerprint, ManagerPin},
     state::tests::*,
 };
 
-fn join(bench: &mut StateBench, incarnation: u64) -> u64 {
+fn join(bench: &mut StateFixture, incarnation: u64) -> u64 {
     let allocate = ClusterCommand::AllocateManager {
         token: JoinTokenId(2),
         incarnation,
@@ -19,7 +19,7 @@ fn join(bench: &mut StateBench, incarnation: u64) -> u64 {
 
 #[test]
 fn the_id_of_a_manager_is_never_given_again() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     let token = JoinToken {
         id: JoinTokenId(2),
         role: JoinRole::Manager,
@@ -46,17 +46,17 @@ fn the_id_of_a_manager_is_never_given_again() {
 
 #[test]
 fn a_manager_is_known_by_the_key_it_told_last_and_a_removed_one_tells_none() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     let mut pin = |key| {
         let pinned = ClusterCommand::PinManager {
             id: 3,
-            key: KeyPrint([key; 32]),
+            key: KeyFingerprint([key; 32]),
         };
         let decision = bench.apply(Command::Cluster(pinned));
         (decision.is_ok(), bench.state.manager_pin(3))
     };
     let known = |key, retired| ManagerPin {
-        key: Some(KeyPrint([key; 32])),
+        key: Some(KeyFingerprint([key; 32])),
         retired,
     };
     assert_eq!(pin(1), (true, known(1, false)));
@@ -66,7 +66,7 @@ fn a_manager_is_known_by_the_key_it_told_last_and_a_removed_one_tells_none() {
     assert_eq!(bench.state.manager_pin(3), known(2, true));
     let late = ClusterCommand::PinManager {
         id: 3,
-        key: KeyPrint([3; 32]),
+        key: KeyFingerprint([3; 32]),
     };
     assert!(matches!(
         bench.apply(Command::Cluster(late)),
@@ -77,16 +77,16 @@ fn a_manager_is_known_by_the_key_it_told_last_and_a_removed_one_tells_none() {
 
 #[test]
 fn the_key_of_a_manager_is_nobody_else_s() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     let mut pin = |id, key| {
-        let key = KeyPrint([key; 32]);
+        let key = KeyFingerprint([key; 32]);
         let pinned = bench.apply(Command::Cluster(ClusterCommand::PinManager { id, key }));
         pinned.is_ok()
     };
     assert!(pin(3, 1) && pin(4, 2) && !pin(5, 1));
     let retire = Command::Cluster(ClusterCommand::RetireManager(3));
     bench.apply(retire).unwrap();
-    let (id, key) = (5, KeyPrint([1; 32]));
+    let (id, key) = (5, KeyFingerprint([1; 32]));
     let late = bench.apply(Command::Cluster(ClusterCommand::PinManager { id, key }));
     assert!(
         matches!(late, Err(Rejection::Refused(_))),
@@ -97,7 +97,7 @@ fn the_key_of_a_manager_is_nobody_else_s() {
 /// It had them on its disk, or had seen them, and let a runner of its own in.
 #[test]
 fn join_tokens_end_with_the_manager_that_may_know_them() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     let retire = || Command::Cluster(ClusterCommand::RetireManager(3));
     bench.apply(retire()).unwrap();
     assert!(matches!(bench.enroll(2, "c2", None), Err(Rejection::Refused(_))));

@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::command::ClusterCommand;
 use crate::state::tests::{migrations::migration, *};
 
-fn last_event(bench: &StateBench) -> String {
+fn last_event(bench: &StateFixture) -> String {
     let events = bench.state.events(None).unwrap();
     events.back().unwrap().reason.clone()
 }
@@ -13,7 +13,7 @@ fn last_event(bench: &StateBench) -> String {
 #[test]
 fn a_container_and_its_event_use_the_wording_of_the_cluster_version() {
     for (version, expected) in [(1, "its session is open"), (2, "the runner is connected")] {
-        let mut bench = StateBench::new().at_version(version);
+        let mut bench = StateFixture::new().at_version(version);
         bench.ready(1);
         assert_eq!(bench.container(1).reason, expected);
         assert_eq!(last_event(&bench), expected);
@@ -31,7 +31,7 @@ fn a_replica_and_its_events_use_the_wording_of_the_cluster_version() {
         "container `c1` is unavailable: the runner shut down",
     );
     for (version, (pending, unplaced)) in [(1, released), (2, current)] {
-        let mut bench = StateBench::new().at_version(version);
+        let mut bench = StateFixture::new().at_version(version);
         bench.ready(1);
         bench.deploy(1, |_| {}).unwrap();
         assert_eq!(last_event(&bench), pending);
@@ -58,7 +58,7 @@ fn a_migration_and_its_placement_use_the_wording_of_the_cluster_version() {
         "timed out after ",
     ];
     for (version, [started, stopping, late]) in [(1, released), (2, current)] {
-        let mut bench = StateBench::with_room(2).at_version(version);
+        let mut bench = StateFixture::with_room(2).at_version(version);
         bench.running_in(&[1], 1, 100, json!({"on_disconnect": "exclusive"}));
         bench.apply(bench.moving(replica(1), 2)).unwrap();
         let id = migration(&bench).id;
@@ -77,7 +77,7 @@ fn a_migration_and_its_placement_use_the_wording_of_the_cluster_version() {
 
 #[test]
 fn a_breaker_that_was_open_during_finalizing_leaves_no_suffix() {
-    let mut bench = StateBench::v1();
+    let mut bench = StateFixture::v1();
     (1..=2).for_each(|n| bench.ready(n));
     bench.judge(1, ContainerState::Suspect, false).unwrap();
     bench.open_breaker().unwrap();

@@ -9,8 +9,8 @@ use crate::{
 /// A join token that lets anybody in.
 const COMMON: u64 = 7;
 
-fn with_tokens(bounds: JoinBounds) -> StateBench {
-    let mut bench = StateBench::new();
+fn with_tokens(bounds: JoinBounds) -> StateFixture {
+    let mut bench = StateFixture::new();
     for (id, bounds) in [(COMMON, JoinBounds::default()), (8, bounds)] {
         let token = JoinToken {
             id: JoinTokenId(id),
@@ -43,7 +43,7 @@ fn labels(key: &str, value: &str) -> Labels {
     Labels::lenient([(key.to_owned(), value.to_owned())]).0
 }
 
-impl StateBench {
+impl StateFixture {
     fn joins(&mut self, id: u64, token: u64, name: &str) -> Result {
         self.container_command(ContainerCommand::Enroll {
             id: ContainerId(id),
@@ -67,7 +67,7 @@ impl StateBench {
         self.container_command(ContainerCommand::Label {
             id: ContainerId(id),
             labels,
-            condition: Condition::Any,
+            condition: Precondition::Any,
         })
         .unwrap();
     }
@@ -143,7 +143,7 @@ fn a_runner_hosts_no_more_than_its_token_and_an_operator_say() {
             .container_command(ContainerCommand::Limit {
                 id: ContainerId(1),
                 capacity,
-                condition: Condition::Any,
+                condition: Precondition::Any,
             })
             .unwrap();
         bench.container(1).capacity()

@@ -8,10 +8,10 @@ struct Runner {
     boot: u64,
     /// On which machine it is.
     host: u64,
-    start: Start,
+    start: IncarnationClaim,
 }
 
-impl StateBench {
+impl StateFixture {
     /// Its next session, asked for when `as_of` was applied; gives whether it is open, and otherwise whether it may
     /// be asked for again.
     fn ask_as_of(&mut self, runner: &mut Runner, as_of: Revision) -> std::result::Result<(), bool> {
@@ -47,7 +47,7 @@ fn copy(boot: u64, of: &Runner) -> Runner {
     Runner {
         boot,
         host: boot,
-        start: Start {
+        start: IncarnationClaim {
             after: of.start.after,
             claim: boot,
             lock: boot,
@@ -62,19 +62,19 @@ fn first() -> Runner {
         &Runner {
             boot: 0,
             host: 0,
-            start: Start::default(),
+            start: IncarnationClaim::default(),
         },
     )
 }
 
-fn fence(bench: &mut StateBench) {
+fn fence(bench: &mut StateFixture) {
     bench.judge(1, ContainerState::Lost, true).unwrap();
 }
 
 /// Two copies of a machine took the session from each other for ever, and both ran its exclusive agents.
 #[test]
 fn a_runner_that_another_one_has_followed_never_comes_back() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.enroll(1, "web", None).unwrap();
     let mut runner = first();
     bench.ask(&mut runner).unwrap();
@@ -107,7 +107,7 @@ fn a_runner_that_another_one_has_followed_never_comes_back() {
 
 #[test]
 fn a_runner_that_answers_keeps_its_place_from_a_copy() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.enroll(1, "web", None).unwrap();
     let mut runner = first();
     bench.ask(&mut runner).unwrap();
@@ -137,7 +137,7 @@ fn a_runner_that_answers_keeps_its_place_from_a_copy() {
 
 #[test]
 fn a_runner_that_starts_anew_in_its_place_has_its_session_at_once() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.enroll(1, "web", None).unwrap();
     let mut runner = first();
     bench.ask(&mut runner).unwrap();
@@ -169,9 +169,9 @@ fn a_runner_that_starts_anew_in_its_place_has_its_session_at_once() {
 /// for before.
 #[test]
 fn a_session_that_was_asked_for_before_the_runner_s_death_does_not_open() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.engine(1).unwrap();
-    bench.observe(1, "aa", FoundState::Running).unwrap();
+    bench.observe(1, "aa", ObservedState::Running).unwrap();
     let id = bench.named("aa").id;
     let mut asked = bench.connecting(id.0, 5, None, Resources::default());
     bench.apply(asked.clone()).unwrap();
@@ -180,7 +180,7 @@ fn a_session_that_was_asked_for_before_the_runner_s_death_does_not_open() {
             *boot = later;
             start.session += 1;
         }
-        bench.observe(1, "aa", FoundState::Dead).unwrap();
+        bench.observe(1, "aa", ObservedState::Dead).unwrap();
         assert!(matches!(bench.apply(asked.clone()), Err(Rejection::Busy(_))));
         assert!(bench.container(id.0).fenced);
         // Who asks now lives now.
@@ -191,7 +191,7 @@ fn a_session_that_was_asked_for_before_the_runner_s_death_does_not_open() {
 
 #[test]
 fn an_earlier_session_of_a_start_takes_no_later_ones_place() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.enroll(1, "web", None).unwrap();
     let first = bench.connecting(1, 7, None, Resources::default());
     bench.apply(first.clone()).unwrap();
@@ -212,11 +212,11 @@ fn an_earlier_session_of_a_start_takes_no_later_ones_place() {
 /// A manager that had been cut off passed on that the job runs, when it had ended.
 #[test]
 fn an_earlier_report_does_not_make_a_finished_job_run_again() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     bench.deploy(1, |_| {}).unwrap();
     assert!(bench.place(1, 1));
-    let tell = |bench: &mut StateBench, boot, number, state| {
+    let tell = |bench: &mut StateFixture, boot, number, state| {
         let report = PlacementReport {
             number,
             ..bench.seen(1, state)

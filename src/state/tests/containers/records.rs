@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use crate::{
     command::{ClusterCommand, DiscoveryCommand},
-    model::{EventId, EventType, HealthStatus, LabelSource, Met, Networks, ScanCount, ScanId, ScanPlan},
+    model::{
+        DiscoveredRunner, EventId, EventType, HealthStatus, LabelSource, Networks, ScanCount, ScanId,
+        ScanPlan,
+    },
     state::tests::*,
 };
 
@@ -15,29 +18,29 @@ fn labels(text: &str) -> Labels {
 }
 
 /// What counts of a container's labels, as text.
-fn shown(bench: &StateBench, name: &str) -> String {
+fn shown(bench: &StateFixture, name: &str) -> String {
     let all = bench.named(name).labels.iter();
     let all: Vec<_> = all.map(|(key, value, _)| format!("{key}={value}")).collect();
     all.join(",")
 }
 
 /// A container that runs, as its engine tells of it.
-fn runs(theirs: &str, name: &str, told: &str) -> Found {
-    Found {
+fn runs(theirs: &str, name: &str, told: &str) -> ObservedContainer {
+    ObservedContainer {
         labels: labels(told),
-        ..found(theirs, name, FoundState::Running)
+        ..found(theirs, name, ObservedState::Running)
     }
 }
 
-fn ended(theirs: &str, name: &str, in_order: bool) -> Found {
-    Found {
+fn ended(theirs: &str, name: &str, in_order: bool) -> ObservedContainer {
+    ObservedContainer {
         in_order,
-        ..found(theirs, name, FoundState::Dead)
+        ..found(theirs, name, ObservedState::Dead)
     }
 }
 
-impl StateBench {
-    fn tell(&mut self, found: Found) {
+impl StateFixture {
+    fn tell(&mut self, found: ObservedContainer) {
         self.observe_as_of(self.revision, 1, found).unwrap();
     }
 
@@ -61,7 +64,7 @@ impl StateBench {
         self.apply(connect).unwrap();
         if let Some(theirs) = theirs {
             // Where it is found already it has not been looked for.
-            let _ = self.locate(id, boot, theirs, EngineAnswer::There);
+            let _ = self.locate(id, boot, theirs, LocateResult::There);
         }
     }
 
@@ -69,7 +72,7 @@ impl StateBench {
         self.container_command(ContainerCommand::Label {
             id: ContainerId(id),
             labels: labels(told),
-            condition: Condition::Any,
+            condition: Precondition::Any,
         })
     }
 
@@ -94,8 +97,8 @@ impl StateBench {
     }
 }
 
-fn with_engine() -> StateBench {
-    let mut bench = StateBench::new();
+fn with_engine() -> StateFixture {
+    let mut bench = StateFixture::new();
     bench.engine(1).unwrap();
     bench
 }
@@ -124,7 +127,7 @@ fn a_label_leaves_when_its_source_does_not_tell_it_any_more() {
 
     let remove = EngineCommand::Remove {
         id: EngineId(1),
-        condition: Condition::Any,
+        condition: Precondition::Any,
     };
     bench.enroll(id, "web", Some("bb")).unwrap();
     bench.apply(Command::Engine(remove)).unwrap();
@@ -275,10 +278,10 @@ fn two_names_that_are_one_here_are_not_fought_over() {
 
 #[test]
 fn a_candidate_of_a_scan_goes_by_what_it_calls_itself_now() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     for (scan, name) in [(1, "old"), (2, "new"), (3, "new")] {
         let id = ScanId(scan);
-        let met = Met {
+        let met = DiscoveredRunner {
             id: ContainerId(scan),
             name: name.parse().unwrap(),
             address: "10.0.0.2:7".parse().unwrap(),
@@ -308,7 +311,7 @@ fn who_ends_in_order_is_stopped_and_not_missed() {
     let mut bench = with_engine();
     bench.tell(runs("aa", "web", ""));
     let id = bench.named("web").id.0;
-    let state = |bench: &StateBench| (bench.container(id).state, bench.container(id).fenced);
+    let state = |bench: &StateFixture| (bench.container(id).state, bench.container(id).fenced);
     bench.says(id, 1, Some("aa"), "");
     bench.deploy(1, |_| {}).unwrap();
     assert!(bench.place(1, id));
@@ -335,16 +338,16 @@ fn who_ends_in_order_is_stopped_and_not_missed() {
 
 #[test]
 fn who_was_stopped_is_forgotten_after_a_while_unless_an_operator_s_word_stands_in_it() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     for id in 1..=5 {
         bench.ready(id);
     }
     bench.label(2, "disk=ssd").unwrap();
-    bench.cordon(3, Some("disk"), Condition::Any).unwrap();
+    bench.cordon(3, Some("disk"), Precondition::Any).unwrap();
     bench.judge(5, ContainerState::Lost, true).unwrap();
     let stopped = bench.revision + 1;
     (1..=3).for_each(|id| bench.leave(id));
-    assert_eq!(bench.container(1).since, Millis(stopped));
+    assert_eq!(bench.container(1).since, Timestamp(stopped));
     let all = [1, 2, 3, 4, 5, 9];
     bench.forget(&all, 1_000);
     assert_eq!(bench.state.containers(None).count(), 5, "too soon");
@@ -359,7 +362,7 @@ fn who_was_stopped_is_forgotten_after_a_while_unless_an_operator_s_word_stands_i
 #[test]
 fn what_an_engine_told_of_one_container_is_not_said_of_the_next() {
     let mut bench = with_engine();
-    let first = Found {
+    let first = ObservedContainer {
         networks: Some(Networks::lenient(["inner".to_owned()])),
         health: Some(HealthStatus::Unhealthy),
         labels_left_out: 3,

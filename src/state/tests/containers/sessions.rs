@@ -2,7 +2,7 @@ use crate::state::{MAX_CONTAINER_TOTAL_BYTES, MAX_JOINED, tests::*};
 
 #[test]
 fn a_runner_enrols_and_connects() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     assert_eq!(
         bench.enroll(1, "web", None),
         Ok(Outcome::Enrolled(ContainerId(1)))
@@ -19,10 +19,10 @@ fn a_runner_enrols_and_connects() {
 
 #[test]
 fn a_record_names_the_manager_that_holds_its_session() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.enroll(1, "web", None).unwrap();
     assert_eq!(bench.container(1).holder(), None);
-    let connect = |bench: &mut StateBench, manager| {
+    let connect = |bench: &mut StateFixture, manager| {
         let mut command = bench.connecting(1, 7, None, Resources::default());
         if let Command::Container(ContainerCommand::Connect { manager: with, .. }) = &mut command {
             *with = manager;
@@ -57,7 +57,7 @@ fn a_record_names_the_manager_that_holds_its_session() {
 
 #[test]
 fn a_live_runners_name_is_not_given_away() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     for state in [ContainerState::Suspect, ContainerState::Lost] {
         assert!(matches!(bench.enroll(2, "c1", None), Err(Rejection::Busy(_))));
@@ -71,7 +71,7 @@ fn a_live_runners_name_is_not_given_away() {
 /// Two runners of one name used to get certificates for one id, and ran its agents both.
 #[test]
 fn two_runners_of_one_name_never_share_an_id() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.enroll(1, "web", None).unwrap();
     assert_eq!(
         bench.enroll(2, "web", None),
@@ -88,7 +88,7 @@ fn two_runners_of_one_name_never_share_an_id() {
 
 #[test]
 fn a_name_that_an_operator_registered_keeps_its_id_for_the_first_runner() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.register(1, "web").unwrap();
     assert!(matches!(bench.register(2, "web"), Err(Rejection::Exists { .. })));
     assert_eq!(
@@ -99,7 +99,7 @@ fn a_name_that_an_operator_registered_keeps_its_id_for_the_first_runner() {
 
 #[test]
 fn a_join_token_is_needed_each_time() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     let enroll = |token, id| ContainerCommand::Enroll {
         id: ContainerId(id),
         token,
@@ -123,7 +123,7 @@ fn a_join_token_is_needed_each_time() {
     };
     let expired = JoinToken {
         id: JoinTokenId(4),
-        expires_at: Some(Millis(1)),
+        expires_at: Some(Timestamp(1)),
         ..once.clone()
     };
     for token in [once, manager, expired] {
@@ -148,7 +148,7 @@ fn a_join_token_is_needed_each_time() {
 /// heartbeats that leader had acknowledged.
 #[test]
 fn a_verdict_of_another_term_or_version_is_refused() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     let version = bench.container(1).version;
     bench
@@ -164,7 +164,7 @@ fn a_verdict_of_another_term_or_version_is_refused() {
 #[test]
 fn verdicts_follow_the_life_of_a_container() {
     use ContainerState::{Candidate, Lost, Ready, Registered, Suspect};
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.register(9, "waits").unwrap();
     bench.judge(9, Ready, false).unwrap_err();
     bench.judge(9, Lost, true).unwrap_err();
@@ -188,12 +188,12 @@ fn verdicts_follow_the_life_of_a_container() {
 /// A heartbeat that was counted just before `docker kill` used to make the dead container ready.
 #[test]
 fn no_heartbeat_revives_a_container_that_is_proven_dead() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.engine(1).unwrap();
-    bench.observe(1, "aa", FoundState::Running).unwrap();
+    bench.observe(1, "aa", ObservedState::Running).unwrap();
     let id = bench.named("aa").id.0;
     bench.connect(id, 5, None).unwrap();
-    bench.observe(1, "aa", FoundState::Dead).unwrap();
+    bench.observe(1, "aa", ObservedState::Dead).unwrap();
     assert!(bench.container(id).fenced);
     bench.judge(id, ContainerState::Ready, false).unwrap_err();
     bench.connect(id, 6, None).unwrap();
@@ -202,7 +202,7 @@ fn no_heartbeat_revives_a_container_that_is_proven_dead() {
 
 #[test]
 fn a_goodbye_frees_the_agents_of_that_start_only() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     bench.deploy(1, |_| {}).unwrap();
     assert!(bench.place(1, 1));
@@ -219,7 +219,7 @@ fn a_goodbye_frees_the_agents_of_that_start_only() {
 
 #[test]
 fn a_container_with_agents_is_not_removed() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     bench.deploy(1, |_| {}).unwrap();
     assert!(bench.place(1, 1));
@@ -228,28 +228,28 @@ fn a_container_with_agents_is_not_removed() {
         condition,
     };
     assert!(matches!(
-        bench.container_command(remove(Condition::Any)),
+        bench.container_command(remove(Precondition::Any)),
         Err(Rejection::Busy(_))
     ));
     bench.desire(1, crate::model::Desired::Removed).unwrap();
     bench.report(1, 1, AgentState::Stopped).unwrap();
-    let stale = bench.container_command(remove(Condition::Version(vec![1])));
+    let stale = bench.container_command(remove(Precondition::Version(vec![1])));
     assert!(matches!(stale, Err(Rejection::Condition { .. })));
-    bench.container_command(remove(Condition::Exists)).unwrap();
+    bench.container_command(remove(Precondition::Exists)).unwrap();
     assert!(bench.state.find_container("c1").is_none());
 }
 
-fn found(number: u64, kernel: &str) -> Assessment {
-    Assessment {
+fn found(number: u64, kernel: &str) -> HostInfo {
+    HostInfo {
         number,
         kernel: kernel.into(),
-        ..Assessment::default()
+        ..HostInfo::default()
     }
 }
 
 #[test]
 fn of_a_starts_looks_the_latest_counts_whatever_order_they_arrive_in() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.enroll(1, "c1", None).unwrap();
     bench.assess(1, 0, found(1, "a")).unwrap_err();
     bench.connect(1, 7, None).unwrap();
@@ -276,9 +276,9 @@ fn of_a_starts_looks_the_latest_counts_whatever_order_they_arrive_in() {
 
 #[test]
 fn an_assessment_beyond_all_bounds_is_kept_within_them() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
-    let liar = Assessment {
+    let liar = HostInfo {
         memory_bytes: u64::MAX,
         declared: vec!["x".repeat(1 << 16); 1 << 10],
         ..found(1, &"k".repeat(1 << 20))
@@ -291,7 +291,7 @@ fn an_assessment_beyond_all_bounds_is_kept_within_them() {
 /// Whoever takes a record over has another container: what its former runner found says nothing of it.
 #[test]
 fn a_runner_that_takes_a_record_over_takes_no_assessment_over() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     bench.assess(1, 1, found(1, "a")).unwrap();
     bench.judge(1, ContainerState::Lost, true).unwrap();
@@ -301,7 +301,7 @@ fn a_runner_that_takes_a_record_over_takes_no_assessment_over() {
 
 #[test]
 fn the_records_of_all_containers_are_bounded_in_bytes_together() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready_with(1, &format!("a={}", "x".repeat(200)), 100);
     let one = bench.state.index.container_bytes;
     assert!(one > 200 && one < 2_000, "{one}");
@@ -321,7 +321,7 @@ fn the_records_of_all_containers_are_bounded_in_bytes_together() {
 /// Whoever had the common token could fill all hundred thousand records with names.
 #[test]
 fn a_join_token_makes_so_many_records_and_no_more() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     bench.ready(2);
     bench.register(3, "promised").unwrap();
@@ -345,13 +345,13 @@ fn a_join_token_makes_so_many_records_and_no_more() {
 
 #[test]
 fn a_record_says_why_its_runner_was_cut_off_until_that_starts_anew() {
-    let mut bench = StateBench::with_containers(1);
+    let mut bench = StateFixture::with_containers(1);
     let cut_off = |boot| ContainerCommand::CutOff {
         id: ContainerId(1),
         boot,
         reason: "it said too much".into(),
     };
-    let known = |bench: &StateBench| bench.container(1).cut_off.clone();
+    let known = |bench: &StateFixture| bench.container(1).cut_off.clone();
     bench.container_command(cut_off(9)).unwrap_err();
     assert_eq!(known(&bench), None);
     bench.container_command(cut_off(1)).unwrap();

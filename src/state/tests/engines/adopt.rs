@@ -5,11 +5,11 @@ use crate::{
     state::tests::{property::commands::ticket, *},
 };
 
-fn adopt(bench: &mut StateBench, id: u64, token: u64, adopted: bool) -> Result {
+fn adopt(bench: &mut StateFixture, id: u64, token: u64, adopted: bool) -> Result {
     adopt_as(bench, TERM, id, token, adopted)
 }
 
-fn adopt_as(bench: &mut StateBench, term: u64, id: u64, token: u64, adopted: bool) -> Result {
+fn adopt_as(bench: &mut StateFixture, term: u64, id: u64, token: u64, adopted: bool) -> Result {
     bench.container_command(ContainerCommand::Adopt {
         id: ContainerId(id),
         term,
@@ -21,15 +21,15 @@ fn adopt_as(bench: &mut StateBench, term: u64, id: u64, token: u64, adopted: boo
 }
 
 /// A container found on an engine, and its id.
-fn lone() -> (StateBench, u64) {
-    let mut bench = StateBench::new();
+fn lone() -> (StateFixture, u64) {
+    let mut bench = StateFixture::new();
     bench.engine(1).unwrap();
-    bench.observe(1, "ab", FoundState::Running).unwrap();
+    bench.observe(1, "ab", ObservedState::Running).unwrap();
     let id = bench.named("ab").id.0;
     (bench, id)
 }
 
-fn tokens(bench: &StateBench) -> Vec<u64> {
+fn tokens(bench: &StateFixture) -> Vec<u64> {
     bench.state.join_tokens().map(|token| token.id.0).collect()
 }
 
@@ -76,7 +76,7 @@ fn the_token_of_an_adoption_outlives_the_removal_of_a_manager() {
 fn the_token_of_an_adoption_is_good_for_its_container_alone() {
     let (mut bench, id) = lone();
     bench.register(3, "promised").unwrap();
-    bench.observe(1, "cd", FoundState::Running).unwrap();
+    bench.observe(1, "cd", ObservedState::Running).unwrap();
     let other = bench.named("cd").id;
     adopt(&mut bench, id, 1, true).unwrap();
     let mut enroll = |theirs: Option<&str>| {
@@ -130,7 +130,7 @@ fn a_runner_elsewhere_that_takes_an_adopted_record_over_is_not_called_adopted() 
     adopt(&mut bench, id, 1, true).unwrap();
     bench.enroll(id, "ab", Some("ab")).unwrap();
     bench.connect(id, 7, Some("ab")).unwrap();
-    bench.observe(1, "ab", FoundState::Dead).unwrap();
+    bench.observe(1, "ab", ObservedState::Dead).unwrap();
     let Ok(Outcome::Enrolled(anew)) = bench.enroll(9, "ab", None) else {
         panic!("not enrolled");
     };
@@ -169,7 +169,7 @@ fn attempts_leave_no_tokens_behind() {
     adopt(&mut bench, id, 0, false).unwrap();
     assert_eq!(tokens(&bench), [1]);
     adopt(&mut bench, id, 1, true).unwrap();
-    bench.observe(1, "ab", FoundState::Dead).unwrap();
+    bench.observe(1, "ab", ObservedState::Dead).unwrap();
     assert_eq!(tokens(&bench), [1], "gone with the candidate");
 }
 
@@ -189,18 +189,18 @@ fn an_adopted_container_that_starts_again_is_known_as_such_and_a_new_one_of_its_
     adopt(&mut bench, id, 1, true).unwrap();
     bench.enroll(id, "ab", Some("ab")).unwrap();
     bench.connect(id, 7, Some("ab")).unwrap();
-    bench.observe(1, "ab", FoundState::Dead).unwrap();
+    bench.observe(1, "ab", ObservedState::Dead).unwrap();
     let lost = bench.container(id);
     assert!(lost.fenced && lost.adoption.is_some());
     adopt(&mut bench, id, 2, true).unwrap();
     bench.connect(id, 8, Some("ab")).unwrap();
     assert_eq!(bench.container(id).state, ContainerState::Ready);
 
-    bench.observe(1, "ab", FoundState::Dead).unwrap();
+    bench.observe(1, "ab", ObservedState::Dead).unwrap();
     adopt(&mut bench, id, 2, true).unwrap();
     let as_of = bench.revision;
     bench
-        .observe_as_of(as_of, 1, found("cd", "ab", FoundState::Running))
+        .observe_as_of(as_of, 1, found("cd", "ab", ObservedState::Running))
         .unwrap();
     assert_eq!(bench.named("ab").adoption, None);
     assert_eq!(tokens(&bench), [1]);

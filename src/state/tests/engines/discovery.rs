@@ -2,7 +2,7 @@
 
 use crate::{
     command::{ClusterCommand, DiscoveryCommand},
-    model::{Finding, FindingKind, Met, ScanCount, ScanId, ScanPlan, ScanState},
+    model::{DiscoveredRunner, Finding, FindingKind, ScanCount, ScanId, ScanPlan, ScanState},
     state::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY, tests::*},
 };
 
@@ -10,8 +10,8 @@ fn plan(cidr: &str) -> ScanPlan {
     ScanPlan::new(vec![cidr.parse().unwrap()], Some(vec![7997])).unwrap()
 }
 
-fn met(id: u64, name: &str, address: &str, key: &str) -> Met {
-    Met {
+fn met(id: u64, name: &str, address: &str, key: &str) -> DiscoveredRunner {
+    DiscoveredRunner {
         id: ContainerId(id),
         name: name.parse().unwrap(),
         address: address.parse().unwrap(),
@@ -25,7 +25,7 @@ fn finding(address: &str) -> Finding {
         kind: FindingKind::OpenEngine,
         detail: "28.0".into(),
         scan: ScanId(0),
-        seen_at: Millis(0),
+        seen_at: Timestamp(0),
     }
 }
 
@@ -42,7 +42,7 @@ fn invitation(id: u64) -> JoinToken {
     }
 }
 
-impl StateBench {
+impl StateFixture {
     fn discovery(&mut self, command: DiscoveryCommand) -> Result {
         self.apply(Command::Discovery(command))
     }
@@ -55,7 +55,7 @@ impl StateBench {
         })
     }
 
-    fn progress(&mut self, id: u64, term: u64, met: Vec<Met>, findings: Vec<Finding>) -> Result {
+    fn progress(&mut self, id: u64, term: u64, met: Vec<DiscoveredRunner>, findings: Vec<Finding>) -> Result {
         self.discovery(DiscoveryCommand::Progress {
             id: ScanId(id),
             term,
@@ -79,7 +79,7 @@ impl StateBench {
         })
     }
 
-    fn scanned(&mut self, id: u64, cidr: &str, met: Vec<Met>, findings: Vec<Finding>) {
+    fn scanned(&mut self, id: u64, cidr: &str, met: Vec<DiscoveredRunner>, findings: Vec<Finding>) {
         self.scan(id, cidr).unwrap();
         self.progress(id, TERM, met, findings).unwrap();
         self.end(id, ScanState::Done).unwrap();
@@ -90,7 +90,7 @@ impl StateBench {
             id: ContainerId(id),
             fingerprint: key.into(),
             token: invitation(token),
-            condition: Condition::Any,
+            condition: Precondition::Any,
         })
     }
 
@@ -106,7 +106,7 @@ impl StateBench {
 
 #[test]
 fn a_candidate_is_found_moves_and_goes_when_a_whole_scan_misses_it() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     let there = || met(7, "web", "10.0.0.2:7997", "aa11");
     bench.scanned(1, "10.0.0.0/28", vec![there()], vec![finding("10.0.0.3:7997")]);
     let found = bench.container(7).clone();
@@ -144,7 +144,7 @@ fn a_candidate_is_found_moves_and_goes_when_a_whole_scan_misses_it() {
 /// A stranger that called itself like a container that was still to come was found, shown and approved as that.
 #[test]
 fn a_stranger_takes_no_name_and_hides_nobody() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     let (key, alike) = ("aabbccddeeff00112233", "aabbccddeeff00119999");
     let long = "x".repeat(63);
@@ -172,7 +172,7 @@ fn a_stranger_takes_no_name_and_hides_nobody() {
 /// It was approved, and had not joined yet when a scan with a bad moment missed it.
 #[test]
 fn an_approved_candidate_outlives_a_scan_that_misses_it() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     let there = vec![
         met(2, "web", "10.0.0.2:7997", "aa"),
         met(3, "other", "10.0.0.3:7997", "bb"),
@@ -190,7 +190,7 @@ fn an_approved_candidate_outlives_a_scan_that_misses_it() {
 /// Places that could not be looked at, or were seen and not told of, were taken for empty.
 #[test]
 fn a_scan_that_is_not_complete_forgets_nothing() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     let there = vec![met(2, "web", "10.0.0.2:7997", "aa")];
     bench.scanned(1, "10.0.0.0/28", there, vec![finding("10.0.0.3:7997")]);
     bench.scan(2, "10.0.0.0/28").unwrap();
@@ -205,7 +205,7 @@ fn a_scan_that_is_not_complete_forgets_nothing() {
 /// Strangers that look odd by the hundred had hidden the engine that is open to all.
 #[test]
 fn an_open_engine_is_shown_however_many_strangers_there_are() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.scan(1, "10.0.0.0/16").unwrap();
     let odd = |place: String| Finding {
         kind: FindingKind::OddRunner,
@@ -239,7 +239,7 @@ fn an_open_engine_is_shown_however_many_strangers_there_are() {
 
 #[test]
 fn an_approved_candidate_becomes_its_own_record_and_no_other() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.register(1, "db").unwrap();
     bench.scanned(
         1,
@@ -283,7 +283,7 @@ fn an_approved_candidate_becomes_its_own_record_and_no_other() {
 /// It may have told the candidate the token, and could be that candidate itself.
 #[test]
 fn an_approval_ends_with_the_manager_that_may_know_its_token() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     let there = vec![met(2, "web", "10.0.0.2:7997", "aa")];
     bench.scanned(1, "10.0.0.0/28", there, vec![]);
     bench.approve(2, "aa", 20).unwrap();
@@ -301,7 +301,7 @@ fn an_approval_ends_with_the_manager_that_may_know_its_token() {
 /// The token of an approval would otherwise have let its holder in under any name.
 #[test]
 fn a_removed_candidate_takes_its_token_with_it() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.scanned(
         1,
         "10.0.0.0/28",
@@ -312,7 +312,7 @@ fn a_removed_candidate_takes_its_token_with_it() {
     bench
         .container_command(ContainerCommand::Remove {
             id: ContainerId(2),
-            condition: Condition::Any,
+            condition: Precondition::Any,
         })
         .unwrap();
     assert!(bench.state.join_token(JoinTokenId(20)).is_none());
@@ -324,7 +324,7 @@ fn a_removed_candidate_takes_its_token_with_it() {
 
 #[test]
 fn a_scan_belongs_to_the_leader_that_runs_it() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.scan(1, "10.0.0.0/28").unwrap();
     assert!(matches!(
         bench.scan(1, "10.0.0.0/28"),
@@ -337,10 +337,10 @@ fn a_scan_belongs_to_the_leader_that_runs_it() {
     bench.progress(1, TERM, vec![], vec![]).unwrap();
 
     // A later leader neither goes on with it nor ends it as done.
-    let later = |bench: &mut StateBench, command| {
+    let later = |bench: &mut StateFixture, command| {
         bench.revision += 1;
         let proposal = Proposal {
-            at: Millis(bench.revision),
+            at: Timestamp(bench.revision),
             by: crate::command::Principal::Manager,
             key: None,
             command: Command::Discovery(command),
@@ -376,7 +376,7 @@ fn a_scan_belongs_to_the_leader_that_runs_it() {
 /// A leader's loops may start anew in the same term.
 #[test]
 fn a_scan_that_its_own_leader_left_is_interrupted_too() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.scan(1, "10.0.0.0/28").unwrap();
     bench.progress(1, TERM, vec![], vec![]).unwrap();
     bench.end(1, ScanState::Interrupted).unwrap();
@@ -386,7 +386,7 @@ fn a_scan_that_its_own_leader_left_is_interrupted_too() {
 
 #[test]
 fn whoever_answers_everywhere_fills_nothing() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.scan(1, "10.0.0.0/16").unwrap();
     for n in 0..300_u64 {
         let place = format!("10.0.{}.{}:7997", n / 256, n % 256);

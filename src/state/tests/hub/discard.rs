@@ -7,18 +7,18 @@ use crate::{
     command::{Command, HubCommand, Outcome, Rejection},
     model::{Desired, hub::DeadReason},
     state::{
-        fixture::{Result, StateBench},
+        fixture::{Result, StateFixture},
         tests::migration_fixture::stored,
     },
 };
 
-fn purge(bench: &mut StateBench, address: &str) -> Result {
+fn purge(bench: &mut StateFixture, address: &str) -> Result {
     bench.apply(Command::Hub(HubCommand::PurgeMailbox(address.parse().unwrap())))
 }
 
 /// Agent `a2` has 1,500 messages in its shared mailbox, and a large one that asks for receipts in that of its replica.
-fn with_backlog() -> StateBench {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+fn with_backlog() -> StateFixture {
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     let posts = (0..1500).map(|n| post(&n.to_string(), "a2")).collect();
     bench.send_all(&operator(None), sending(posts)).unwrap();
     bench.mail_with("large", "a2/1", |post| {
@@ -27,7 +27,7 @@ fn with_backlog() -> StateBench {
     bench
 }
 
-fn only_receipt(bench: &mut StateBench) -> [Value; 3] {
+fn only_receipt(bench: &mut StateFixture) -> [Value; 3] {
     let receipts = bench.consume(&bench.process(1, 1));
     assert_eq!(receipts.len(), 1);
     let receipt: Value = serde_json::from_slice(&receipts[0].message.post.payload).unwrap();
@@ -68,7 +68,7 @@ fn a_purge_empties_the_mailboxes_at_once_and_keeps_later_messages() {
 
 #[test]
 fn a_purge_affects_only_the_mailboxes_at_its_address() {
-    let mut bench = StateBench::with_hub(&[2, 3], json!({}));
+    let mut bench = StateFixture::with_hub(&[2, 3], json!({}));
     for name in ["a2", "ops"] {
         bench.inbox_with(name, &[], json!({})).unwrap();
     }
@@ -94,7 +94,7 @@ fn a_purge_affects_only_the_mailboxes_at_its_address() {
 #[test]
 fn events_about_dead_letters_count_as_work_of_their_entry() {
     for version in [1, 2] {
-        let mut bench = StateBench::with_hub(&[2], json!({}));
+        let mut bench = StateFixture::with_hub(&[2], json!({}));
         (bench.state.cluster_version, bench.unchecked) = (version, true);
         for n in 0..80 {
             bench.inbox_with(&format!("i{n}"), &[">"], json!({})).unwrap();

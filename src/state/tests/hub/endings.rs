@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::fixture::*;
 use crate::{
-    command::{CheckpointCommand, Errand, HubCommand},
+    command::{CheckpointCommand, HubCommand, HubOp},
     model::{
         Desired, EventType,
         hub::{
@@ -20,7 +20,7 @@ const DAY: u64 = 24 * 3600;
 
 #[test]
 fn the_first_reply_is_kept_for_a_moment_and_each_one_acknowledges_its_request() {
-    let mut bench = StateBench::with_hub(&[2, 3], json!({}));
+    let mut bench = StateFixture::with_hub(&[2, 3], json!({}));
     let (one, other) = (bench.process(2, 1), bench.process(2, 2));
     let asked = full_post("q", "all".parse().unwrap());
     let request = bench.send_as(&bench.process(1, 1), asked.clone()).unwrap().number;
@@ -47,7 +47,7 @@ fn the_first_reply_is_kept_for_a_moment_and_each_one_acknowledges_its_request() 
 
 #[test]
 fn receipts_tell_the_first_delivery_and_the_end() {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     let receiver = bench.process(2, 1);
     let [a, b] = ["a", "b"].map(|id| bench.mail_with(id, "a2", |post| post.receipts = true));
     bench.take(&receiver, 9);
@@ -71,7 +71,7 @@ fn receipts_tell_the_first_delivery_and_the_end() {
 
 #[test]
 fn a_dead_letter_takes_room_until_it_is_sent_again_and_then_goes_first() {
-    let mut bench = StateBench::with_hub(&[2], json!({"mailbox": {"max_attempts": 1, "max_messages": 3}}));
+    let mut bench = StateFixture::with_hub(&[2], json!({"mailbox": {"max_attempts": 1, "max_messages": 3}}));
     let receiver = bench.process(2, 1);
     let [a, b, _] = bench.mail("a2", ["a", "b", "c"]);
     for (number, dead) in [(a, false), (b, true)] {
@@ -103,7 +103,7 @@ fn a_dead_letter_takes_room_until_it_is_sent_again_and_then_goes_first() {
 
 #[test]
 fn a_dead_letter_goes_when_it_is_purged_or_two_weeks_old() {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     bench.mail_with("short", "a2", |post| post.ttl_seconds = Some(1));
     bench.mail("a2", ["long"]);
     bench.tick_after(7 * DAY - 1);
@@ -113,7 +113,7 @@ fn a_dead_letter_goes_when_it_is_purged_or_two_weeks_old() {
     bench.tick_after(1);
     assert_eq!(
         bench.state.hub_due(),
-        Some(Millis(bench.revision + 14 * DAY * 1_000))
+        Some(Timestamp(bench.revision + 14 * DAY * 1_000))
     );
     bench.tick_after(14 * DAY - 1);
     assert_eq!(bench.dead(), [("long", Expired)]);
@@ -124,7 +124,7 @@ fn a_dead_letter_goes_when_it_is_purged_or_two_weeks_old() {
 
 #[test]
 fn what_waits_for_a_deleted_agent_is_dead_and_reaches_the_next_one_of_its_name() {
-    let mut bench = StateBench::with_hub(&[2], json!({"subscribe": ["cluster.mailbox.*"]}));
+    let mut bench = StateFixture::with_hub(&[2], json!({"subscribe": ["cluster.mailbox.*"]}));
     let receiver = bench.process(2, 1);
     bench.mail("a2", ["held"]);
     bench.mail_with("delayed", "a2/1", |post| post.delay_seconds = 99);
@@ -147,7 +147,7 @@ fn what_waits_for_a_deleted_agent_is_dead_and_reaches_the_next_one_of_its_name()
 
 #[test]
 fn an_agent_that_waits_for_its_own_receipts_can_be_deleted() {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     for to in ["a1", "a1/1", "a2"] {
         bench.mail_with(to, to, |post| post.receipts = true);
     }
@@ -158,7 +158,7 @@ fn an_agent_that_waits_for_its_own_receipts_can_be_deleted() {
 
 #[test]
 fn an_inbox_keeps_its_messages_when_it_is_changed_and_leaves_dead_letters_when_it_is_deleted() {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     let (reader, delete) = (
         operator(Some("ops")),
         HubCommand::DeleteInbox("ops".parse().unwrap()),
@@ -177,7 +177,7 @@ fn an_inbox_keeps_its_messages_when_it_is_changed_and_leaves_dead_letters_when_i
     assert_eq!(bench.take(&reader, 9), "a b");
     bench.apply(Command::Hub(delete.clone())).unwrap();
     assert_eq!(bench.dead(), [("a", MailboxRemoved), ("b", MailboxRemoved)]);
-    assert_eq!(refusal(bench.errand(&reader, fetching(&[], 1, None))), NotFound);
+    assert_eq!(refusal(bench.op(&reader, fetching(&[], 1, None))), NotFound);
     assert!(matches!(
         bench.apply(Command::Hub(delete)),
         Err(Rejection::NotFound { .. })
@@ -186,7 +186,7 @@ fn an_inbox_keeps_its_messages_when_it_is_changed_and_leaves_dead_letters_when_i
 
 #[test]
 fn a_blob_is_named_until_its_last_letter_is_gone() {
-    let mut bench = StateBench::with_hub(&[2, 3], json!({}));
+    let mut bench = StateFixture::with_hub(&[2, 3], json!({}));
     let (one, other) = (bench.process(2, 1), bench.process(2, 2));
     let blob = crate::state::tests::migration_fixture::stored(1).blob;
     let number = bench.mail_with("a", "all", |post| post.blob = Some(blob));
@@ -203,7 +203,7 @@ fn a_blob_is_named_until_its_last_letter_is_gone() {
 
 #[test]
 fn a_blob_that_may_have_been_collected_is_not_named() {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     let (before, blob) = (
         bench.revision,
         crate::state::tests::migration_fixture::stored(1).blob,
@@ -213,7 +213,7 @@ fn a_blob_that_may_have_been_collected_is_not_named() {
         .unwrap();
     for (stored, kind) in [(before - 1, Some(Unavailable)), (before, None)] {
         let posts = vec![post_with("a", "a2", |post| post.blob = Some(blob))];
-        let sent = bench.send_all(&operator(None), Errand::Send { posts, stored });
+        let sent = bench.send_all(&operator(None), HubOp::Send { posts, stored });
         assert_eq!(sent.unwrap().refusal.map(|why| why.kind), kind);
         assert_eq!(bench.state.names_blob(blob.id), kind.is_none());
     }

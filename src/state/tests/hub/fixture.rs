@@ -3,12 +3,13 @@
 use serde_json::{Value, json};
 
 use crate::{
-    command::{AgentEdit, ClusterCommand, Errand, ErrandAnswer, HubCommand, Offence},
+    command::{AgentEdit, ClusterCommand, DenialReason, HubCommand, HubOp, HubOpResult},
     model::{
         Desired, TokenId,
         hub::{
-            Accepted, Address, DeadReason, Delivery, Fetch, Fetched, HubAnswer, HubError, HubErrorKind,
-            MailboxId, MessageKind, MessageView, Party, Post, Sent, Stamp, TopicPattern, Verdict,
+            Address, DeadReason, Delivery, Disposition, Fetch, FetchResult, HubCaller, HubError,
+            HubErrorKind, HubResponse, MailboxId, MessageKind, MessageView, OutgoingMessage, ProcessIdentity,
+            SendAck, SendResult, TopicPattern,
         },
     },
     state::tests::{
@@ -24,38 +25,38 @@ pub(in crate::state::tests) type Answer<T> = std::result::Result<T, HubError>;
 /// The mailbox that the replicas of `a2` share.
 pub(super) const SHARED: MailboxId = MailboxId::Agent(AgentId(2));
 
-pub(in crate::state::tests) fn post(id: &str, to: &str) -> Post {
-    Post::new(id, to.parse().unwrap(), "")
+pub(in crate::state::tests) fn post(id: &str, to: &str) -> OutgoingMessage {
+    OutgoingMessage::new(id, to.parse().unwrap(), "")
 }
 
 /// One that is changed in some way.
-pub(super) fn post_with(id: &str, to: &str, change: impl FnOnce(&mut Post)) -> Post {
+pub(super) fn post_with(id: &str, to: &str, change: impl FnOnce(&mut OutgoingMessage)) -> OutgoingMessage {
     let mut post = post(id, to);
     change(&mut post);
     post
 }
 
-pub(in crate::state::tests) fn reply(id: &str, request: u64) -> Post {
+pub(in crate::state::tests) fn reply(id: &str, request: u64) -> OutgoingMessage {
     let (to, kind) = (Address::Reply(request), MessageKind::Reply);
-    Post {
+    OutgoingMessage {
         kind,
-        ..Post::new(id, to, "")
+        ..OutgoingMessage::new(id, to, "")
     }
 }
 
-pub(in crate::state::tests) fn sending(posts: Vec<Post>) -> Errand {
+pub(in crate::state::tests) fn sending(posts: Vec<OutgoingMessage>) -> HubOp {
     let stored = Revision::MAX;
-    Errand::Send { posts, stored }
+    HubOp::Send { posts, stored }
 }
 
-pub(super) fn fetching(ack: &[u64], max: u32, after: Option<u64>) -> Errand {
+pub(super) fn fetching(ack: &[u64], max: u32, after: Option<u64>) -> HubOp {
     let ack = ack.to_vec();
-    Errand::Fetch(Fetch { ack, max, after })
+    HubOp::Fetch(Fetch { ack, max, after })
 }
 
-pub(super) fn nack(delay_seconds: u32, dead: bool) -> Verdict {
+pub(super) fn nack(delay_seconds: u32, dead: bool) -> Disposition {
     let reason = "no good".into();
-    Verdict::Nack {
+    Disposition::Nack {
         delay_seconds,
         dead,
         reason,
@@ -66,15 +67,15 @@ pub(in crate::state::tests) fn patterns(texts: &[&str]) -> Vec<TopicPattern> {
     texts.iter().map(|text| text.parse().unwrap()).collect()
 }
 
-pub(in crate::state::tests) fn operator(inbox: Option<&str>) -> Party {
+pub(in crate::state::tests) fn operator(inbox: Option<&str>) -> HubCaller {
     let (token, inbox) = (TokenId(1), inbox.map(|name| name.parse().unwrap()));
-    Party::Operator { token, inbox }
+    HubCaller::Operator { token, inbox }
 }
 
 /// The process of the same placement that was started at another time.
-pub(super) fn started_at(party: &Party, started: u64) -> Party {
-    let mut other = party.clone();
-    if let Party::Replica { stamp, .. } = &mut other {
+pub(super) fn started_at(caller: &HubCaller, started: u64) -> HubCaller {
+    let mut other = caller.clone();
+    if let HubCaller::Replica { stamp, .. } = &mut other {
         stamp.started = started;
     }
     other
@@ -95,7 +96,7 @@ pub(in crate::state::tests) fn shown(deliveries: &[Delivery]) -> String {
     each.collect::<Vec<_>>().join(" ")
 }
 
-impl StateBench {
+impl StateFixture {
     /// Three containers and an operator. Agent `a1` is in the first container, and may send anywhere. Agent `a2` has these fields,
     /// and a replica in each of these containers.
     pub(in crate::state::tests) fn with_hub(containers: &[u64], fields: Value) -> Self {
@@ -130,7 +131,7 @@ impl StateBench {
         bench.settle_as(&receiver, &[resting], nack(9, false));
         let note = HubCommand::NoteRefusal {
             placement: PlacementId(0),
-            offence: Offence::OutsidePolicy,
+            offence: DenialReason::OutsidePolicy,
             target: Some("all".into()),
         };
         bench.apply(Command::Hub(note)).unwrap();
@@ -138,7 +139,7 @@ impl StateBench {
     }
 
     /// The process of a replica, as its runner would stamp it now.
-    pub(in crate::state::tests) fn process(&self, agent: u64, ordinal: u32) -> Party {
+    pub(in crate::state::tests) fn process(&self, agent: u64, ordinal: u32) -> HubCaller {
         let one = self
             .state
             .active(ReplicaId {
@@ -147,8 +148,8 @@ impl StateBench {
             })
             .unwrap();
         let (placement, epoch, started) = (one.id, one.epoch, 100);
-        Party::Replica {
-            stamp: Stamp {
+        HubCaller::Replica {
+            stamp: ProcessIdentity {
                 placement,
                 epoch,
                 started,
@@ -159,36 +160,32 @@ impl StateBench {
     }
 
     /// One entry with these errands of one party.
-    pub(in crate::state::tests) fn errands(
-        &mut self,
-        party: &Party,
-        errands: Vec<Errand>,
-    ) -> Vec<ErrandAnswer> {
-        let batch = errands.into_iter().map(|errand| (party.clone(), errand));
+    pub(in crate::state::tests) fn ops(&mut self, caller: &HubCaller, ops: Vec<HubOp>) -> Vec<HubOpResult> {
+        let batch = ops.into_iter().map(|op| (caller.clone(), op));
         match self.apply(Command::Hub(HubCommand::Batch(batch.collect()))) {
             Ok(Outcome::Errands(answers)) => answers,
             other => panic!("{other:?}"),
         }
     }
 
-    pub(in crate::state::tests) fn errand(&mut self, party: &Party, errand: Errand) -> Answer<HubAnswer> {
-        self.errands(party, vec![errand]).remove(0).unwrap()
+    pub(in crate::state::tests) fn op(&mut self, caller: &HubCaller, op: HubOp) -> Answer<HubResponse> {
+        self.ops(caller, vec![op]).remove(0).unwrap()
     }
 
-    pub(in crate::state::tests) fn send_all(&mut self, party: &Party, errand: Errand) -> Answer<Sent> {
-        self.errand(party, errand).map(|answer| match answer {
-            HubAnswer::Sent(sent) => sent,
+    pub(in crate::state::tests) fn send_all(&mut self, caller: &HubCaller, op: HubOp) -> Answer<SendResult> {
+        self.op(caller, op).map(|answer| match answer {
+            HubResponse::Sent(sent) => sent,
             other => panic!("{other:?}"),
         })
     }
 
-    pub(super) fn send_as(&mut self, party: &Party, post: Post) -> Answer<Accepted> {
-        let mut sent = self.send_all(party, sending(vec![post]))?;
+    pub(super) fn send_as(&mut self, caller: &HubCaller, post: OutgoingMessage) -> Answer<SendAck> {
+        let mut sent = self.send_all(caller, sending(vec![post]))?;
         sent.refusal.map_or_else(|| Ok(sent.accepted.remove(0)), Err)
     }
 
     /// Has `a1` send a message, and gives its number.
-    pub(super) fn mail_with(&mut self, id: &str, to: &str, change: impl FnOnce(&mut Post)) -> u64 {
+    pub(super) fn mail_with(&mut self, id: &str, to: &str, change: impl FnOnce(&mut OutgoingMessage)) -> u64 {
         let accepted = self.send_as(&self.process(1, 1), post_with(id, to, change));
         accepted.unwrap().number
     }
@@ -198,23 +195,23 @@ impl StateBench {
     }
 
     /// Has an errand done that takes or settles messages.
-    pub(in crate::state::tests) fn fetched(&mut self, party: &Party, errand: Errand) -> Fetched {
-        match self.errand(party, errand) {
-            Ok(HubAnswer::Fetched(fetched)) => fetched,
+    pub(in crate::state::tests) fn fetched(&mut self, caller: &HubCaller, op: HubOp) -> FetchResult {
+        match self.op(caller, op) {
+            Ok(HubResponse::Fetched(fetched)) => fetched,
             other => panic!("{other:?}"),
         }
     }
 
     /// Takes messages, and gives them as [`shown`].
-    pub(in crate::state::tests) fn take(&mut self, party: &Party, max: u32) -> String {
-        shown(&self.fetched(party, fetching(&[], max, None)).deliveries)
+    pub(in crate::state::tests) fn take(&mut self, caller: &HubCaller, max: u32) -> String {
+        shown(&self.fetched(caller, fetching(&[], max, None)).deliveries)
     }
 
     /// Takes and acknowledges all that there is.
-    pub(super) fn consume(&mut self, party: &Party) -> Vec<Delivery> {
+    pub(super) fn consume(&mut self, caller: &HubCaller) -> Vec<Delivery> {
         let (mut all, mut ack) = (Vec::new(), Vec::new());
         loop {
-            let got = self.fetched(party, fetching(&ack, 1000, None)).deliveries;
+            let got = self.fetched(caller, fetching(&ack, 1000, None)).deliveries;
             if got.is_empty() {
                 return all;
             }
@@ -224,14 +221,19 @@ impl StateBench {
     }
 
     /// Gives the numbers that are unknown.
-    pub(super) fn settle_as(&mut self, party: &Party, numbers: &[u64], verdict: Verdict) -> Vec<u64> {
-        self.fetched(party, Errand::Settle(numbers.to_vec(), verdict))
+    pub(super) fn settle_as(
+        &mut self,
+        caller: &HubCaller,
+        numbers: &[u64],
+        verdict: Disposition,
+    ) -> Vec<u64> {
+        self.fetched(caller, HubOp::Settle(numbers.to_vec(), verdict))
             .unknown
     }
 
     /// Whether all of them were known.
-    pub(in crate::state::tests) fn ack(&mut self, party: &Party, numbers: &[u64]) -> bool {
-        self.settle_as(party, numbers, Verdict::Ack).is_empty()
+    pub(in crate::state::tests) fn ack(&mut self, caller: &HubCaller, numbers: &[u64]) -> bool {
+        self.settle_as(caller, numbers, Disposition::Ack).is_empty()
     }
 
     /// Lets time pass, with an entry that does what is due in the hub then.

@@ -14,23 +14,23 @@ use serde_json::json;
 use self::fixture::*;
 use super::*;
 use crate::{
-    command::{Errand, HubCommand},
+    command::{HubCommand, HubOp},
     model::{
         Desired,
-        hub::{DeadReason, HubAnswer, HubErrorKind, MessagePriority, Party, Verdict},
+        hub::{DeadReason, Disposition, HubCaller, HubErrorKind, HubResponse, MessagePriority},
     },
 };
 
 /// The bench, and the one process of `a2`.
-fn one_receiver(mailbox: serde_json::Value) -> (StateBench, Party) {
-    let bench = StateBench::with_hub(&[2], json!({"mailbox": mailbox}));
+fn one_receiver(mailbox: serde_json::Value) -> (StateFixture, HubCaller) {
+    let bench = StateFixture::with_hub(&[2], json!({"mailbox": mailbox}));
     let receiver = bench.process(2, 1);
     (bench, receiver)
 }
 
 #[test]
 fn nobody_gets_later_messages_of_a_series_while_some_are_held() {
-    let mut bench = StateBench::with_hub(&[2, 3], json!({}));
+    let mut bench = StateFixture::with_hub(&[2, 3], json!({}));
     let (one, other) = (bench.process(2, 1), bench.process(2, 2));
     let [a, b, _] = bench.mail("a2", ["a", "b", "c"]);
     assert_eq!(bench.take(&one, 2), "a b");
@@ -38,7 +38,7 @@ fn nobody_gets_later_messages_of_a_series_while_some_are_held() {
     bench.send_as(&operator(None), post("x", "a2")).unwrap();
     assert_eq!(bench.take(&other, 9), "x", "another sender has another series");
     assert!(bench.ack(&one, &[a]));
-    let who = bench.state.correspondent(&other).unwrap();
+    let who = bench.state.resolve_caller(&other).unwrap();
     assert!(!bench.state.has_mail(&who, None));
     assert!(bench.ack(&one, &[b]));
     assert!(bench.state.has_mail(&who, None));
@@ -47,7 +47,7 @@ fn nobody_gets_later_messages_of_a_series_while_some_are_held() {
 
 #[test]
 fn replicas_share_the_keys_of_their_agent_and_keep_what_is_their_own() {
-    let mut bench = StateBench::with_hub(&[2, 3], json!({}));
+    let mut bench = StateFixture::with_hub(&[2, 3], json!({}));
     let (one, other) = (bench.process(2, 1), bench.process(2, 2));
     for (id, key) in [("a1", "a"), ("a2", "a"), ("b1", "b")] {
         bench.mail_with(id, "a2", |post| post.key = Some(key.into()));
@@ -79,7 +79,7 @@ fn a_delayed_message_is_in_nobody_s_way_and_lives_from_when_it_is_due() {
     bench.mail_with("late", "a2", |post| {
         (post.delay_seconds, post.ttl_seconds) = (10, Some(5))
     });
-    let due = Millis(bench.revision + 10_000);
+    let due = Timestamp(bench.revision + 10_000);
     bench.mail("a2", ["now"]);
     assert_eq!(shown(&bench.consume(&receiver)), "now");
     assert_eq!(bench.state.hub_due(), Some(due));
@@ -114,7 +114,7 @@ fn what_expired_while_its_answer_was_lost_is_not_handed_out() {
 fn a_move_gives_back_what_was_held_and_costs_no_attempt() {
     for policy in ["exclusive", "at_least_once"] {
         let fields = json!({"on_disconnect": policy, "mailbox": {"max_attempts": 1}});
-        let mut bench = StateBench::with_hub(&[2], fields);
+        let mut bench = StateFixture::with_hub(&[2], fields);
         let source = bench.process(2, 1);
         let [a, ..] = bench.mail("a2", ["a", "b", "c"]);
         bench.mail("a2/1", ["own"]);
@@ -122,7 +122,7 @@ fn a_move_gives_back_what_was_held_and_costs_no_attempt() {
         assert_eq!(bench.take(&source, 2), "own");
         bench.move_to(2, 3);
         assert_eq!(bench.state.mailbox(&SHARED).unwrap().taken(), 0, "{policy}");
-        let late = bench.errand(&source, Errand::Settle(vec![a], Verdict::Ack));
+        let late = bench.op(&source, HubOp::Settle(vec![a], Disposition::Ack));
         assert_eq!(refusal(late), HubErrorKind::Fenced);
         assert_eq!(bench.take(&bench.process(2, 1), 9), "a* b* c own*", "{policy}");
     }
@@ -147,7 +147,7 @@ fn a_replica_that_is_told_to_stop_settles_what_it_has_and_gets_no_more() {
 
 #[test]
 fn what_a_lost_container_held_goes_to_another_replica_at_once() {
-    let mut bench = StateBench::with_hub(&[2, 3], json!({}));
+    let mut bench = StateFixture::with_hub(&[2, 3], json!({}));
     bench.mail("a2", ["a", "b"]);
     assert_eq!(bench.take(&bench.process(2, 1), 1), "a");
     bench.judge(2, ContainerState::Lost, true).unwrap();
@@ -195,7 +195,7 @@ fn an_answer_that_was_lost_comes_again_at_once_and_costs_no_attempt() {
     let lost = bench.fetched(&receiver, fetching(&[], 2, cursor));
     assert_eq!(shown(&lost.deliveries), "a b");
     bench.through_snapshot();
-    let who = bench.state.correspondent(&receiver).unwrap();
+    let who = bench.state.resolve_caller(&receiver).unwrap();
     assert!(bench.state.has_mail(&who, cursor) && !bench.state.has_mail(&who, lost.cursor));
     let again = bench.fetched(&receiver, fetching(&[], 9, cursor));
     assert_eq!(shown(&again.deliveries), "a* b* c");
@@ -241,19 +241,19 @@ fn who_asks_for_more_time_keeps_its_messages() {
     bench.take(&receiver, 1);
     for _ in 0..3 {
         bench.tick_after(4);
-        assert!(bench.settle_as(&receiver, &[a], Verdict::Extend).is_empty());
+        assert!(bench.settle_as(&receiver, &[a], Disposition::Extend).is_empty());
     }
     bench.tick_after(5);
-    assert_eq!(bench.settle_as(&receiver, &[a], Verdict::Extend), [a]);
+    assert_eq!(bench.settle_as(&receiver, &[a], Disposition::Extend), [a]);
 }
 
 #[test]
 fn only_who_got_a_message_last_acknowledges_it_and_only_once() {
-    let mut bench = StateBench::with_hub(&[2, 3], json!({}));
+    let mut bench = StateFixture::with_hub(&[2, 3], json!({}));
     let (one, other) = (bench.process(2, 1), bench.process(2, 2));
     let [a, b, c] = bench.mail("a2", ["a", "b", "c"]);
     assert_eq!(bench.take(&one, 2), "a b");
-    for verdict in [Verdict::Ack, Verdict::Extend, nack(0, true)] {
+    for verdict in [Disposition::Ack, Disposition::Extend, nack(0, true)] {
         assert_eq!(
             bench.settle_as(&one, &[c, u64::MAX], verdict.clone()),
             [c, u64::MAX]
@@ -264,7 +264,7 @@ fn only_who_got_a_message_last_acknowledges_it_and_only_once() {
     bench.tick_after(30);
     assert_eq!(bench.take(&other, 9), "a*!");
     assert_eq!(
-        bench.settle_as(&one, &[a, b, b], Verdict::Ack),
+        bench.settle_as(&one, &[a, b, b], Disposition::Ack),
         [a],
         "late work counts"
     );
@@ -285,7 +285,7 @@ fn an_answer_is_bounded_in_bytes_but_has_one_message_at_least() {
 }
 
 /// Errands that send so many thousand messages to `a2`, each thousand with a key of its own.
-fn thousands(count: u32) -> Vec<Errand> {
+fn thousands(count: u32) -> Vec<HubOp> {
     let one = |key: u32, n: u32| {
         post_with(&format!("{key}-{n}"), "a2", |post| {
             (post.key, post.ttl_seconds) = (Some(key.to_string().into()), Some(10));
@@ -299,17 +299,17 @@ fn thousands(count: u32) -> Vec<Errand> {
 fn an_entry_does_a_bounded_amount_of_work_and_leaves_the_rest() {
     let (mut bench, receiver) = one_receiver(json!({}));
     bench.unchecked = true;
-    let answers = bench.errands(&operator(None), thousands(6));
-    let Some(Ok(HubAnswer::Sent(cut))) = &answers[4] else {
+    let answers = bench.ops(&operator(None), thousands(6));
+    let Some(Ok(HubResponse::Sent(cut))) = &answers[4] else {
         panic!("{:?}", answers[4]);
     };
     assert_eq!(
         (cut.accepted.len(), &cut.refusal, &answers[5]),
         (96, &None, &None)
     );
-    bench.errands(&operator(None), thousands(6).split_off(4));
+    bench.ops(&operator(None), thousands(6).split_off(4));
     bench.revision += 10_000;
-    assert_eq!(bench.errands(&receiver, vec![fetching(&[], 9, None)]), [None]);
+    assert_eq!(bench.ops(&receiver, vec![fetching(&[], 9, None)]), [None]);
     assert_eq!(bench.dead().len(), 4096);
     assert!(bench.state.hub_due() <= Some(bench.state.now()));
     bench.unchecked = false;
@@ -322,8 +322,8 @@ fn receivers_hold_no_more_than_one_entry_can_give_back() {
     let (mut bench, receiver) = one_receiver(json!({}));
     bench.unchecked = true;
     let mut firsts = Vec::new();
-    for errand in thousands(11) {
-        bench.errand(&operator(None), errand).unwrap();
+    for op in thousands(11) {
+        bench.op(&operator(None), op).unwrap();
         let got = bench.fetched(&receiver, fetching(&[], 1000, None)).deliveries;
         firsts.extend(got.first().map(|one| one.message.number));
     }
@@ -331,8 +331,8 @@ fn receivers_hold_no_more_than_one_entry_can_give_back() {
     // Each of these names one message, and gives back a thousand.
     let refusals = firsts
         .iter()
-        .map(|first| Errand::Settle(vec![*first], nack(0, false)));
-    let answers = bench.errands(&receiver, refusals.collect());
+        .map(|first| HubOp::Settle(vec![*first], nack(0, false)));
+    let answers = bench.ops(&receiver, refusals.collect());
     assert_eq!(answers.iter().flatten().count(), 5);
     assert_eq!(bench.take(&receiver, 9), "0-0*!");
 }

@@ -4,21 +4,21 @@ use serde_json::json;
 
 use super::fixture::*;
 use crate::{
-    command::Errand,
+    command::HubOp,
     model::{ContainerState, hub::DeadReason},
-    state::fixture::StateBench,
+    state::fixture::StateFixture,
 };
 
 #[test]
 fn a_deadline_that_an_outage_affects_costs_no_attempt() {
-    let outages: [fn(&mut StateBench); 3] = [
+    let outages: [fn(&mut StateFixture); 3] = [
         |bench| bench.elections += 1,
         |bench| bench.revision += 60_000,
         |bench| drop(bench.judge(2, ContainerState::Suspect, false).unwrap()),
     ];
     for outage in outages {
         for (version, expected) in [(1, ""), (2, "a*")] {
-            let mut bench = StateBench::with_hub(&[2], json!({"mailbox": {"max_attempts": 1}}));
+            let mut bench = StateFixture::with_hub(&[2], json!({"mailbox": {"max_attempts": 1}}));
             bench.state.cluster_version = version;
             let receiver = bench.process(2, 1);
             bench.mail("a2", ["a"]);
@@ -33,7 +33,7 @@ fn a_deadline_that_an_outage_affects_costs_no_attempt() {
 
 #[test]
 fn an_election_before_the_delivery_excuses_nothing() {
-    let mut bench = StateBench::with_hub(&[2], json!({"mailbox": {"max_attempts": 1}}));
+    let mut bench = StateFixture::with_hub(&[2], json!({"mailbox": {"max_attempts": 1}}));
     bench.mail("a2", ["a"]);
     bench.elections += 1;
     assert_eq!(bench.take(&bench.process(2, 1), 1), "a");
@@ -43,16 +43,16 @@ fn an_election_before_the_delivery_excuses_nothing() {
 
 #[test]
 fn withdrawn_messages_keep_their_order_and_their_attempts() {
-    let mut bench = StateBench::with_hub(&[2], json!({"mailbox": {"max_attempts": 1}}));
+    let mut bench = StateFixture::with_hub(&[2], json!({"mailbox": {"max_attempts": 1}}));
     let receiver = bench.process(2, 1);
     let [a, b, c, d] = bench.mail("a2", ["a", "b", "c", "d"]);
-    let withdrawal = |bench: &mut StateBench| Errand::Withdraw {
+    let withdrawal = |bench: &mut StateFixture| HubOp::Withdraw {
         cursor: bench.fetched(&receiver, fetching(&[], 9, None)).cursor.unwrap(),
         lost: vec![a],
         deferred: vec![c, d],
     };
     let first = withdrawal(&mut bench);
-    bench.errands(&receiver, vec![first.clone(); 2]);
+    bench.ops(&receiver, vec![first.clone(); 2]);
     assert_eq!(bench.take(&receiver, 9), "", "b is still held");
     assert!(bench.ack(&receiver, &[b]));
     let second = withdrawal(&mut bench);

@@ -10,9 +10,10 @@ use serde_json::json;
 
 use super::fixture::*;
 use crate::{
-    command::{Errand, HubCommand},
+    command::{HubCommand, HubOp},
     model::hub::{
-        DeadReason, Delivery, HubAnswer, HubErrorKind, MessagePriority, Party, Post, Sender, Series, Verdict,
+        DeadReason, Delivery, Disposition, HubCaller, HubErrorKind, HubResponse, MessagePriority,
+        OrderingKey, OutgoingMessage, Sender,
     },
     state::tests::{property::fitting::one_of, *},
 };
@@ -24,28 +25,28 @@ const MAX_MESSAGES: u64 = 8;
 /// A message for `a2` that was accepted, and is neither acknowledged nor purged.
 #[derive(Debug)]
 struct Letter {
-    post: Post,
+    post: OutgoingMessage,
     /// Whether it is in the mailbox of a replica, and its series there.
-    series: (bool, Series),
+    series: (bool, OrderingKey),
     due: u64,
     deliveries: u32,
     /// Who surely holds it, and until when.
-    held: Option<(Party, u64)>,
+    held: Option<(HubCaller, u64)>,
 }
 
 #[derive(Debug, Default)]
 struct Model {
     letters: BTreeMap<u64, Letter>,
     /// All processes that have called, with the cursors of their last answers.
-    callers: Vec<(Party, Option<u64>)>,
+    callers: Vec<(HubCaller, Option<u64>)>,
     /// Tells the processes of a placement apart.
     crashes: u64,
     reached: BTreeSet<String>,
 }
 
 /// By the placements alone.
-fn acts(state: &State, party: &Party) -> bool {
-    let Party::Replica { stamp, .. } = party else {
+fn acts(state: &State, caller: &HubCaller) -> bool {
+    let HubCaller::Replica { stamp, .. } = caller else {
         return true;
     };
     let active = state
@@ -63,7 +64,7 @@ fn dead_numbers(state: &State) -> BTreeSet<u64> {
         .collect()
 }
 
-fn any_post(pick: u64, id: u64) -> Post {
+fn any_post(pick: u64, id: u64) -> OutgoingMessage {
     let to = ["a2", "a2", "topic:t", "a2/1"][(pick % 4) as usize];
     post_with(&id.to_string(), to, |post| {
         post.key = (pick % 5 < 1).then(|| "k".into());
@@ -79,7 +80,7 @@ fn any_post(pick: u64, id: u64) -> Post {
 
 impl Model {
     /// A command about what is there. `pick` makes its choices.
-    fn command(&mut self, bench: &StateBench, kind: u8, pick: u64) -> Option<Command> {
+    fn command(&mut self, bench: &StateFixture, kind: u8, pick: u64) -> Option<Command> {
         let (state, way) = (&bench.state, pick / 2);
         let process = |agent, ordinal| {
             state.active(ReplicaId {
@@ -96,20 +97,20 @@ impl Model {
             .filter(|(_, one)| one.deliveries > 0 || pick % 9 < 1);
         let some = Vec::from_iter(one_of(known.map(|(number, _)| *number), way));
         let dead = Vec::from_iter(one_of(state.dead_letters(None).map(|dead| dead.number), way));
-        let call = |party, errand| Command::Hub(HubCommand::Batch(vec![(party, errand)]));
+        let call = |caller, op| Command::Hub(HubCommand::Batch(vec![(caller, op)]));
         Some(match kind {
             0..=5 => {
                 let last = self
                     .callers
                     .iter()
-                    .rfind(|(party, _)| Some(party) == receiver.as_ref());
+                    .rfind(|(caller, _)| Some(caller) == receiver.as_ref());
                 let after = last.and_then(|(_, cursor)| *cursor).filter(|_| kind != 1);
                 let ack = if kind == 2 { &some[..] } else { &[] };
                 call(receiver?, fetching(ack, 1 + (way % 3) as u32, after.or(Some(0))))
             }
             6..=9 => call(operator(None), sending(vec![any_post(pick, bench.revision)])),
             10 => {
-                let post = Post {
+                let post = OutgoingMessage {
                     receipts: true,
                     ..any_post(pick, way % 4)
                 };
@@ -117,16 +118,16 @@ impl Model {
             }
             11 | 12 => {
                 let all = [
-                    Verdict::Ack,
-                    Verdict::Extend,
+                    Disposition::Ack,
+                    Disposition::Extend,
                     nack(0, false),
                     nack(3, false),
                     nack(0, true),
                 ];
-                call(receiver?, Errand::Settle(some, one_of(all, way / 8)?))
+                call(receiver?, HubOp::Settle(some, one_of(all, way / 8)?))
             }
             13 => {
-                let fenced = self.callers.iter().filter(|(party, _)| !acts(state, party));
+                let fenced = self.callers.iter().filter(|(caller, _)| !acts(state, caller));
                 call(one_of(fenced, way)?.0.clone(), fetching(&some, 9, None))
             }
             14 => Command::Hub(HubCommand::Tick),
@@ -146,11 +147,11 @@ impl Model {
         let gone = || Vec::from_iter(dead_numbers(before).difference(&dead_numbers(after)).copied());
         match (command, outcome) {
             (Command::Hub(HubCommand::Batch(calls)), Outcome::Errands(answers)) => {
-                let ((party, errand), answer) = (&calls[0], answers[0].clone().unwrap());
+                let ((caller, op), answer) = (&calls[0], answers[0].clone().unwrap());
                 let fenced = answer.as_ref().is_err_and(|why| why.kind == HubErrorKind::Fenced);
-                assert!(fenced || acts(before, party), "{party:?}");
+                assert!(fenced || acts(before, caller), "{caller:?}");
                 match answer {
-                    Ok(answer) => self.answered(after, party, errand, answer),
+                    Ok(answer) => self.answered(after, caller, op, answer),
                     Err(why) => drop(self.reached.insert(format!("{:?}", why.kind))),
                 }
             }
@@ -168,9 +169,9 @@ impl Model {
         }
     }
 
-    fn answered(&mut self, state: &State, party: &Party, errand: &Errand, answer: HubAnswer) {
-        match (errand, answer) {
-            (Errand::Send { posts, .. }, HubAnswer::Sent(sent)) => {
+    fn answered(&mut self, state: &State, caller: &HubCaller, op: &HubOp, answer: HubResponse) {
+        match (op, answer) {
+            (HubOp::Send { posts, .. }, HubResponse::Sent(sent)) => {
                 self.reached
                     .extend(sent.refusal.map(|why| format!("{:?}", why.kind)));
                 for one in sent
@@ -178,9 +179,9 @@ impl Model {
                     .iter()
                     .filter(|one| !one.repeated && one.recipients > 0)
                 {
-                    let (post, sender) = (posts[0].clone(), state.correspondent(party).unwrap().sender);
+                    let (post, sender) = (posts[0].clone(), state.resolve_caller(caller).unwrap().sender);
                     let letter = Letter {
-                        series: (post.to.to_string() == "a2/1", Series::of(sender, &post)),
+                        series: (post.to.to_string() == "a2/1", OrderingKey::of(sender, &post)),
                         due: state.now().0 + u64::from(post.delay_seconds) * 1_000,
                         post,
                         deliveries: 0,
@@ -189,28 +190,29 @@ impl Model {
                     assert!(self.letters.insert(one.number, letter).is_none());
                 }
             }
-            (Errand::Fetch(fetch), HubAnswer::Fetched(fetched)) => {
+            (HubOp::Fetch(fetch), HubResponse::Fetched(fetched)) => {
                 self.acknowledged(&fetch.ack, &fetched.unknown);
                 if fetch.after == Some(0) {
-                    self.lets_go(state, party);
+                    self.lets_go(state, caller);
                 }
                 assert!(fetched.deliveries.len() <= fetch.max as usize);
-                self.delivered(state, party, &fetched.deliveries);
-                self.callers.push((party.clone(), fetched.cursor.or(fetch.after)));
+                self.delivered(state, caller, &fetched.deliveries);
+                self.callers
+                    .push((caller.clone(), fetched.cursor.or(fetch.after)));
             }
-            (Errand::Settle(numbers, Verdict::Ack), HubAnswer::Fetched(settled)) => {
+            (HubOp::Settle(numbers, Disposition::Ack), HubResponse::Fetched(settled)) => {
                 self.acknowledged(numbers, &settled.unknown)
             }
-            (Errand::Settle(_, Verdict::Nack { .. }), _) => self.lets_go(state, party),
+            (HubOp::Settle(_, Disposition::Nack { .. }), _) => self.lets_go(state, caller),
             _ => {}
         }
     }
 
     /// The replica of this process may have given back all that it held.
-    fn lets_go(&mut self, state: &State, party: &Party) {
-        let sender = |party: &Party| state.correspondent(party).ok().map(|who| who.sender);
+    fn lets_go(&mut self, state: &State, caller: &HubCaller) {
+        let sender = |caller: &HubCaller| state.resolve_caller(caller).ok().map(|who| who.sender);
         for letter in self.letters.values_mut() {
-            letter.held.take_if(|(by, _)| sender(by) == sender(party));
+            letter.held.take_if(|(by, _)| sender(by) == sender(caller));
         }
     }
 
@@ -221,7 +223,7 @@ impl Model {
         }
     }
 
-    fn delivered(&mut self, state: &State, party: &Party, deliveries: &[Delivery]) {
+    fn delivered(&mut self, state: &State, caller: &HubCaller, deliveries: &[Delivery]) {
         let (now, dead, mut so_far) = (state.now().0, dead_numbers(state), BTreeSet::new());
         for delivery in deliveries {
             let number = delivery.message.number;
@@ -247,7 +249,7 @@ impl Model {
             assert!(delivery.attempts <= letter.deliveries.min(MAX_ATTEMPTS - 1));
             assert!(delivery.attempts == 0 || deliveries.len() == 1, "{deliveries:?}");
             (letter.deliveries, letter.held) =
-                (letter.deliveries + 1, Some((party.clone(), now + ACK_MILLIS)));
+                (letter.deliveries + 1, Some((caller.clone(), now + ACK_MILLIS)));
             assert_eq!(
                 (delivery.deliveries, &delivery.message.post),
                 (letter.deliveries, &letter.post)
@@ -276,16 +278,16 @@ fn one_run(entries: Vec<(u8, u64, u64)>, cut: usize) -> BTreeSet<String> {
     let mailbox = json!({"ack_seconds": ACK_MILLIS / 1_000, "max_attempts": MAX_ATTEMPTS, "max_messages": MAX_MESSAGES});
     let policy = ["exclusive", "at_least_once"][cut % 2];
     let fields = json!({"subscribe": ["t"], "mailbox": mailbox, "on_disconnect": policy});
-    let (mut bench, mut model) = (StateBench::with_hub(&[2, 3], fields), Model::default());
+    let (mut bench, mut model) = (StateFixture::with_hub(&[2, 3], fields), Model::default());
     let mut restored = None;
     for (at, (kind, pick, seconds)) in entries.into_iter().enumerate() {
         if at == cut {
             let state =
                 State::read_from(&*crate::state::tests::property::invariants::bytes(&bench.state)).unwrap();
-            restored = Some(StateBench {
+            restored = Some(StateFixture {
                 state,
                 unchecked: true,
-                ..StateBench::default()
+                ..StateFixture::default()
             });
         }
         bench.revision += seconds * 1_000;

@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use super::fixture::*;
-use crate::state::{MAX_HUB_BYTES, fixture::StateBench, tests::migration_fixture::stored};
+use crate::state::{MAX_HUB_BYTES, fixture::StateFixture, tests::migration_fixture::stored};
 
 /// A cluster with 600 inboxes that subscribe to `t` and are never read.
-fn with_stuck_subscribers(version: u16) -> StateBench {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+fn with_stuck_subscribers(version: u16) -> StateFixture {
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     (bench.state.cluster_version, bench.unchecked) = (version, true);
     for n in 0..600 {
         bench.inbox_with(&format!("i{n}"), &["t"], json!({})).unwrap();
@@ -16,7 +16,7 @@ fn with_stuck_subscribers(version: u16) -> StateBench {
 }
 
 /// Returns whether any mailbox accepted the message.
-fn send(bench: &mut StateBench, to: &str, bytes: u64) -> bool {
+fn send(bench: &mut StateFixture, to: &str, bytes: u64) -> bool {
     let mut blob = stored(1).blob;
     blob.bytes = bytes;
     let post = post_with(&bench.revision.to_string(), to, |post| post.blob = Some(blob));

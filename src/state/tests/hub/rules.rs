@@ -4,32 +4,32 @@ use serde_json::json;
 
 use super::fixture::*;
 use crate::{
-    command::{ClusterCommand, Errand, HubCommand, Offence},
+    command::{ClusterCommand, DenialReason, HubCommand, HubOp},
     model::{
         Desired, TokenId,
         hub::{
-            Accepted, HubAnswer,
+            HubCaller,
             HubErrorKind::{
                 Fenced, Forbidden, Invalid, MailboxFull, NotFound, NotListening, Quota, TooLarge,
             },
-            MessageKind, Party, TopicPattern,
+            HubResponse, MessageKind, SendAck, TopicPattern,
         },
     },
     state::{MAX_HUB_BYTES, tests::*},
 };
 
-fn subscribing(add: &[&str], remove: &[&str]) -> Errand {
+fn subscribing(add: &[&str], remove: &[&str]) -> HubOp {
     let (add, remove) = (patterns(add), patterns(remove));
-    Errand::Subscribe { add, remove }
+    HubOp::Subscribe { add, remove }
 }
 
-fn subscriptions(bench: &StateBench) -> Vec<TopicPattern> {
-    let who = bench.state.correspondent(&bench.process(2, 1)).unwrap();
+fn subscriptions(bench: &StateFixture) -> Vec<TopicPattern> {
+    let who = bench.state.resolve_caller(&bench.process(2, 1)).unwrap();
     bench.state.subscriptions_of(&who)
 }
 
 /// How many mailboxes take a new message of the operator, and how many are full.
-fn reached(bench: &mut StateBench, to: &str) -> (u32, u32) {
+fn reached(bench: &mut StateFixture, to: &str) -> (u32, u32) {
     let id = bench.revision.to_string();
     let accepted = bench.send_as(&operator(None), post(&id, to)).unwrap();
     (accepted.recipients, accepted.refused)
@@ -37,7 +37,7 @@ fn reached(bench: &mut StateBench, to: &str) -> (u32, u32) {
 
 #[test]
 fn a_forged_container_start_or_epoch_is_refused() {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     let lies: [fn(&mut PlacementId, &mut Revision, &mut ContainerId, &mut u64); 4] = [
         |_, _, container, _| container.0 = 3,
         |_, _, _, boot| *boot += 1,
@@ -45,21 +45,21 @@ fn a_forged_container_start_or_epoch_is_refused() {
         |placement, _, _, _| placement.0 += 99,
     ];
     for lie in lies {
-        let mut party = bench.process(1, 1);
-        if let Party::Replica {
+        let mut caller = bench.process(1, 1);
+        if let HubCaller::Replica {
             stamp,
             container,
             boot,
-        } = &mut party
+        } = &mut caller
         {
             lie(&mut stamp.placement, &mut stamp.epoch, container, boot);
         }
-        for errand in [
+        for op in [
             sending(vec![post("a", "a2")]),
             fetching(&[], 1, None),
             subscribing(&["a1.x"], &[]),
         ] {
-            assert_eq!(refusal(bench.errand(&party, errand)), Fenced, "{party:?}");
+            assert_eq!(refusal(bench.op(&caller, op)), Fenced, "{caller:?}");
         }
     }
     bench.mail("a2", ["a"]);
@@ -73,10 +73,10 @@ fn a_forged_container_start_or_epoch_is_refused() {
 
 #[test]
 fn the_target_of_a_move_and_a_revoked_token_have_no_say() {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     bench.apply(bench.moving(replica(1), 3)).unwrap();
     let (mut early, target) = (bench.process(1, 1), migrations::migration(&bench).target);
-    if let Party::Replica { stamp, container, .. } = &mut early {
+    if let HubCaller::Replica { stamp, container, .. } = &mut early {
         (stamp.placement, stamp.epoch, container.0) = (target, 0, 3);
     }
     assert_eq!(refusal(bench.send_as(&early, post("a", "a2"))), Fenced);
@@ -92,7 +92,7 @@ fn the_target_of_a_move_and_a_revoked_token_have_no_say() {
 
 #[test]
 fn a_policy_is_checked_before_any_name_is_looked_up_and_a_change_of_it_restarts_nothing() {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     let agent = bench.process(2, 1);
     for to in [
         "a1",
@@ -105,9 +105,9 @@ fn a_policy_is_checked_before_any_name_is_looked_up_and_a_change_of_it_restarts_
     ] {
         assert_eq!(refusal(bench.send_as(&agent, post("a", to))), Forbidden, "{to}");
     }
-    for party in [bench.process(1, 1), operator(None)] {
+    for caller in [bench.process(1, 1), operator(None)] {
         let event = post("a", "topic:cluster.container.lost");
-        assert_eq!(refusal(bench.send_as(&party, event)), Forbidden);
+        assert_eq!(refusal(bench.send_as(&caller, event)), Forbidden);
     }
     bench.send_as(&agent, post("own", "topic:a2.x")).unwrap();
     bench.change_spec(2, |spec| {
@@ -120,7 +120,7 @@ fn a_policy_is_checked_before_any_name_is_looked_up_and_a_change_of_it_restarts_
 
 #[test]
 fn each_address_stands_for_its_mailboxes_and_a_stopped_agent_has_none() {
-    let mut bench = StateBench::with_hub(&[1, 2], json!({"subscribe": ["t.*", "t.>"]}));
+    let mut bench = StateFixture::with_hub(&[1, 2], json!({"subscribe": ["t.*", "t.>"]}));
     bench.inbox_with("ops", &[">"], json!({})).unwrap();
     let many = ["all", "container:c1", "container:c3", "topic:t.a", "topic:t"];
     assert_eq!(many.map(|to| reached(&mut bench, to).0), [3, 2, 0, 2, 1]);
@@ -154,7 +154,7 @@ fn each_address_stands_for_its_mailboxes_and_a_stopped_agent_has_none() {
 
 #[test]
 fn a_repeat_gets_the_first_answer_across_a_move_and_a_snapshot_for_an_hour() {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     let first = bench.send_as(&bench.process(1, 1), post("a", "a2")).unwrap();
     assert_eq!(shown(&bench.consume(&bench.process(2, 1))), "a");
     bench.move_to(1, 3);
@@ -164,7 +164,7 @@ fn a_repeat_gets_the_first_answer_across_a_move_and_a_snapshot_for_an_hour() {
     let again = bench.send_as(&sender, post("a", "a2")).unwrap();
     assert_eq!(
         again,
-        Accepted {
+        SendAck {
             repeated: true,
             ..first
         }
@@ -172,14 +172,14 @@ fn a_repeat_gets_the_first_answer_across_a_move_and_a_snapshot_for_an_hour() {
     assert_eq!(bench.take(&bench.process(2, 1), 9), "");
     bench.tick_after(10);
     assert!(bench.state.sent.is_empty() && bench.state.hub_due().is_none());
-    for party in [sender, operator(None)] {
-        assert!(!bench.send_as(&party, post("a", "a2")).unwrap().repeated);
+    for caller in [sender, operator(None)] {
+        assert!(!bench.send_as(&caller, post("a", "a2")).unwrap().repeated);
     }
 }
 
 #[test]
 fn a_full_mailbox_refuses_with_its_bound_and_nothing_overtakes_what_was_refused() {
-    let mut bench = StateBench::with_hub(&[2], json!({"mailbox": {"max_messages": 2, "max_bytes": 2048}}));
+    let mut bench = StateFixture::with_hub(&[2], json!({"mailbox": {"max_messages": 2, "max_bytes": 2048}}));
     let (sender, receiver) = (bench.process(1, 1), bench.process(2, 1));
     let posts = vec![
         post("a", "a2"),
@@ -204,7 +204,7 @@ fn a_full_mailbox_refuses_with_its_bound_and_nothing_overtakes_what_was_refused(
 
 #[test]
 fn all_mailboxes_together_have_a_bound() {
-    let mut bench = StateBench::with_hub(&[2], json!({"mailbox": {"max_bytes": 256 << 20}}));
+    let mut bench = StateFixture::with_hub(&[2], json!({"mailbox": {"max_bytes": 256 << 20}}));
     // Later versions never fill the reserve: see `hub/room.rs`.
     bench.state.cluster_version = 1;
     let mut blob = crate::state::tests::migration_fixture::stored(1).blob;
@@ -235,7 +235,7 @@ fn all_mailboxes_together_have_a_bound() {
 
 #[test]
 fn a_subscriber_that_is_stuck_does_not_stop_the_others() {
-    let mut bench = StateBench::with_hub(&[2], json!({"subscribe": ["t"], "mailbox": {"max_messages": 1}}));
+    let mut bench = StateFixture::with_hub(&[2], json!({"subscribe": ["t"], "mailbox": {"max_messages": 1}}));
     bench
         .inbox_with("ops", &["t"], json!({"max_messages": 2}))
         .unwrap();
@@ -251,7 +251,7 @@ fn a_subscriber_that_is_stuck_does_not_stop_the_others() {
 
 #[test]
 fn a_topic_reaches_exactly_those_whose_patterns_match() {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     let all = [
         ">", "*", "a", "a.>", "a.*", "a.b", "a.bc", "a-b.*", "*.b", "*.*.c", "a.*.>", "a.b.c",
     ];
@@ -270,23 +270,23 @@ fn a_topic_reaches_exactly_those_whose_patterns_match() {
 #[test]
 fn subscriptions_outlive_a_process_and_follow_the_spec() {
     let fields = json!({"subscribe": ["market.*"], "allow": {"read": ["news.>"]}});
-    let mut bench = StateBench::with_hub(&[2], fields);
+    let mut bench = StateFixture::with_hub(&[2], fields);
     let agent = bench.process(2, 1);
     assert_eq!(
-        refusal(bench.errand(&agent, subscribing(&["a2.x", ">"], &[]))),
+        refusal(bench.op(&agent, subscribing(&["a2.x", ">"], &[]))),
         Forbidden
     );
     assert_eq!(
-        refusal(bench.errand(&agent, subscribing(&[], &["market.*"]))),
+        refusal(bench.op(&agent, subscribing(&[], &["market.*"]))),
         Invalid
     );
     bench
-        .errand(&agent, subscribing(&["a2.x", "a2.y", "news.*"], &[]))
+        .op(&agent, subscribing(&["a2.x", "a2.y", "news.*"], &[]))
         .unwrap();
-    let all = bench.errand(&agent, subscribing(&[], &["a2.y"]));
+    let all = bench.op(&agent, subscribing(&[], &["a2.y"]));
     assert_eq!(
         all,
-        Ok(HubAnswer::Subscribed(patterns(&["a2.x", "market.*", "news.*"])))
+        Ok(HubResponse::Subscribed(patterns(&["a2.x", "market.*", "news.*"])))
     );
     bench.move_to(2, 3);
     assert_eq!(reached(&mut bench, "topic:news.a"), (1, 0));
@@ -302,27 +302,24 @@ fn subscriptions_outlive_a_process_and_follow_the_spec() {
 
 #[test]
 fn subscriptions_are_bounded_and_so_is_the_work_of_changing_them() {
-    let mut bench = StateBench::with_hub(&[2], json!({"subscribe": ["t"]}));
+    let mut bench = StateFixture::with_hub(&[2], json!({"subscribe": ["t"]}));
     let agent = bench.process(2, 1);
     let texts: Vec<_> = (0..257).map(|n| format!("a2.{n}")).collect();
     let texts: Vec<_> = texts.iter().map(String::as_str).collect();
-    bench.errand(&agent, subscribing(&texts[..255], &[])).unwrap();
-    assert_eq!(
-        refusal(bench.errand(&agent, subscribing(&["a2.more"], &[]))),
-        Quota
-    );
+    bench.op(&agent, subscribing(&texts[..255], &[])).unwrap();
+    assert_eq!(refusal(bench.op(&agent, subscribing(&["a2.more"], &[]))), Quota);
     assert!(matches!(
         bench.inbox_with("ops", &texts, json!({})),
         Err(Rejection::Quota(_))
     ));
-    let answers = bench.errands(&agent, vec![subscribing(&["a2.0"], &[]); 100]);
+    let answers = bench.ops(&agent, vec![subscribing(&["a2.0"], &[]); 100]);
     assert_eq!(answers.iter().flatten().count(), 16);
     assert_eq!(subscriptions(&bench).len(), 256);
 }
 
 #[test]
 fn events_of_the_cluster_are_messages_on_their_topics() {
-    let mut bench = StateBench::with_hub(&[2], json!({"subscribe": ["cluster.container.lost"]}));
+    let mut bench = StateFixture::with_hub(&[2], json!({"subscribe": ["cluster.container.lost"]}));
     bench.judge(3, ContainerState::Lost, true).unwrap();
     let got = bench.consume(&bench.process(2, 1));
     assert_eq!(got.len(), 1);
@@ -340,12 +337,12 @@ fn events_of_the_cluster_are_messages_on_their_topics() {
 
 #[test]
 fn refusals_are_in_the_audit_and_messages_are_not() {
-    let mut bench = StateBench::with_hub(&[2], json!({}));
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
     bench.mail("a2", ["a"]);
     let placement = bench.agent(2).placement.unwrap();
     for (offence, target) in [
-        (Offence::ForgedSender, None),
-        (Offence::OutsidePolicy, Some("all".into())),
+        (DenialReason::ForgedSender, None),
+        (DenialReason::OutsidePolicy, Some("all".into())),
     ] {
         let note = HubCommand::NoteRefusal {
             placement,

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::fixture::*;
 use crate::{
-    command::{Errand, HubCommand},
-    model::hub::{DeadReason, HubErrorKind, Message, NatsReading, Party, Verdict, first_number_of},
+    command::{HubCommand, HubOp},
+    model::hub::{DeadReason, Disposition, HubCaller, HubErrorKind, Message, NatsReading, first_number_of},
     state::tests::*,
 };
 
@@ -22,7 +22,7 @@ fn reading(dead: &[u64], max: u32, after: Option<u64>) -> NatsReading {
     let whole = |n: &u64| {
         Arc::new(Message::of_cluster(
             number(*n),
-            Millis(0),
+            Timestamp(0),
             post(&n.to_string(), "topic:t.a"),
         ))
     };
@@ -37,16 +37,16 @@ fn reading(dead: &[u64], max: u32, after: Option<u64>) -> NatsReading {
     }
 }
 
-impl StateBench {
+impl StateFixture {
     fn with_stream(containers: &[u64], mailbox: Value) -> Self {
         let mut bench = Self::with_hub(containers, json!({"subscribe": ["t.*"], "mailbox": mailbox}));
         // The second one changes nothing.
         for next in [1, 9] {
             let (stream, mailboxes) = (STREAM.into(), vec![SHARED]);
             bench
-                .errand(
+                .op(
                     &operator(None),
-                    Errand::OpenPositions {
+                    HubOp::OpenPositions {
                         stream,
                         mailboxes,
                         next,
@@ -58,8 +58,8 @@ impl StateBench {
     }
 
     /// The sequences that are handed out, marked as by [`shown`].
-    fn streamed(&mut self, party: &Party, reading: NatsReading) -> String {
-        let cursor = self.fetched(party, Errand::TakeFromNats(reading)).cursor;
+    fn streamed(&mut self, caller: &HubCaller, reading: NatsReading) -> String {
+        let cursor = self.fetched(caller, HubOp::TakeFromNats(reading)).cursor;
         let position = self.state.position(&SHARED, STREAM).unwrap();
         let each = cursor
             .into_iter()
@@ -74,7 +74,7 @@ impl StateBench {
 
 #[test]
 fn one_replica_at_a_time_holds_messages_of_a_stream() {
-    let mut bench = StateBench::with_stream(&[2, 3], json!({}));
+    let mut bench = StateFixture::with_stream(&[2, 3], json!({}));
     let (one, other) = (bench.process(2, 1), bench.process(2, 2));
     assert_eq!(bench.streamed(&one, reading(&[], 2, None)), "1 3");
     bench.through_snapshot();
@@ -95,11 +95,11 @@ fn one_replica_at_a_time_holds_messages_of_a_stream() {
 
 #[test]
 fn a_move_costs_no_attempt_in_a_stream_and_fences_the_source() {
-    let mut bench = StateBench::with_stream(&[2], json!({}));
+    let mut bench = StateFixture::with_stream(&[2], json!({}));
     let source = bench.process(2, 1);
     assert_eq!(bench.streamed(&source, reading(&[], 9, None)), "1 3 4");
     bench.move_to(2, 3);
-    let late = bench.errand(&source, Errand::TakeFromNats(reading(&[], 9, None)));
+    let late = bench.op(&source, HubOp::TakeFromNats(reading(&[], 9, None)));
     assert_eq!(refusal(late), HubErrorKind::Fenced);
     let target = bench.process(2, 1);
     assert_eq!(bench.streamed(&target, reading(&[], 9, None)), "1* 3* 4*");
@@ -112,7 +112,7 @@ fn a_move_costs_no_attempt_in_a_stream_and_fences_the_source() {
 
 #[test]
 fn deadlines_and_delays_end_in_a_stream_and_a_dead_letter_is_made_once() {
-    let mut bench = StateBench::with_stream(&[2], json!({"ack_seconds": 10, "max_attempts": 2}));
+    let mut bench = StateFixture::with_stream(&[2], json!({"ack_seconds": 10, "max_attempts": 2}));
     let receiver = bench.process(2, 1);
     assert_eq!(bench.streamed(&receiver, reading(&[], 9, None)), "1 3 4");
     bench.settle_as(&receiver, &[number(1)], nack(5, false));
@@ -122,7 +122,7 @@ fn deadlines_and_delays_end_in_a_stream_and_a_dead_letter_is_made_once() {
     bench.tick_after(6);
     assert!(
         bench
-            .settle_as(&receiver, &[number(1)], Verdict::Extend)
+            .settle_as(&receiver, &[number(1)], Disposition::Extend)
             .is_empty()
     );
     bench.tick_after(6);
@@ -152,7 +152,7 @@ fn deadlines_and_delays_end_in_a_stream_and_a_dead_letter_is_made_once() {
 #[test]
 fn a_deadline_that_ends_late_costs_a_message_of_a_stream_no_attempt() {
     for (seconds, expected) in [(10, "1*!"), (12, "1*")] {
-        let mut bench = StateBench::with_stream(&[2], json!({"ack_seconds": 10}));
+        let mut bench = StateFixture::with_stream(&[2], json!({"ack_seconds": 10}));
         let receiver = bench.process(2, 1);
         assert_eq!(bench.streamed(&receiver, reading(&[], 1, None)), "1");
         bench.tick_after(seconds);
@@ -162,9 +162,9 @@ fn a_deadline_that_ends_late_costs_a_message_of_a_stream_no_attempt() {
 
 #[test]
 fn dead_letters_from_a_stream_are_bounded_by_their_mailbox() {
-    let mut bench = StateBench::with_stream(&[2], json!({"max_messages": 1}));
+    let mut bench = StateFixture::with_stream(&[2], json!({"max_messages": 1}));
     let receiver = bench.process(2, 1);
-    let full = bench.errand(&receiver, Errand::TakeFromNats(reading(&[1, 3], 9, None)));
+    let full = bench.op(&receiver, HubOp::TakeFromNats(reading(&[1, 3], 9, None)));
     assert_eq!(refusal(full), HubErrorKind::MailboxFull);
     bench.all_dead(HubCommand::Purge).unwrap();
     assert_eq!(bench.streamed(&receiver, reading(&[1, 3], 9, None)), "4");

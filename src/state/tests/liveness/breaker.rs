@@ -2,12 +2,12 @@
 
 use crate::{command::ClusterCommand, state::tests::*};
 
-impl StateBench {
+impl StateFixture {
     fn breaker(&mut self, command: ClusterCommand) -> Result {
         self.apply(Command::Cluster(command))
     }
 
-    pub(super) fn open_breaker(&mut self) -> Result {
+    pub(in crate::state::tests) fn open_breaker(&mut self) -> Result {
         let version = self.state.breaker().version;
         self.open_breaker_as(TERM, version)
     }
@@ -23,7 +23,7 @@ impl StateBench {
         })
     }
 
-    fn lift(&mut self, condition: Condition) -> Result {
+    fn lift(&mut self, condition: Precondition) -> Result {
         self.breaker(ClusterCommand::LiftBreaker { condition })
     }
 
@@ -31,7 +31,7 @@ impl StateBench {
         &mut self,
         id: u64,
         why: Option<&str>,
-        condition: Condition,
+        condition: Precondition,
     ) -> Result {
         let id = ContainerId(id);
         self.container_command(match why {
@@ -48,7 +48,7 @@ impl StateBench {
 #[test]
 fn while_the_breaker_is_open_silence_makes_nobody_lost() {
     use ContainerState::{Lost, Ready, Suspect};
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     (1..=3).for_each(|n| bench.ready(n));
     bench.judge(1, Suspect, false).unwrap();
     bench.judge(3, Lost, false).unwrap();
@@ -70,7 +70,7 @@ fn while_the_breaker_is_open_silence_makes_nobody_lost() {
     bench.judge(2, Ready, false).unwrap();
     assert_eq!(bench.container(2).reason, "silent", "the judge's own words");
 
-    bench.lift(Condition::Any).unwrap();
+    bench.lift(Precondition::Any).unwrap();
     assert_eq!(bench.container(1).reason, "silent");
     bench.judge(1, Lost, true).unwrap();
     bench.judge(3, Lost, true).unwrap();
@@ -78,7 +78,7 @@ fn while_the_breaker_is_open_silence_makes_nobody_lost() {
 
 #[test]
 fn proof_of_death_counts_while_the_breaker_is_open() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     bench.deploy(1, |_| {}).unwrap();
     assert!(bench.place(1, 1));
@@ -95,10 +95,10 @@ fn proof_of_death_counts_while_the_breaker_is_open() {
 
 #[test]
 fn the_breaker_is_judged_by_one_leader_on_what_it_saw() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.open_breaker_as(TERM - 1, 0).unwrap_err();
     bench.open_breaker_as(TERM, 1).unwrap_err();
-    assert!(bench.lift(Condition::Any).is_err(), "it is closed");
+    assert!(bench.lift(Precondition::Any).is_err(), "it is closed");
     bench.open_breaker_as(TERM, 0).unwrap();
     let opened = bench.state.breaker().clone();
     assert_eq!(opened.open.as_ref().unwrap().since, opened.version);
@@ -117,23 +117,23 @@ fn the_breaker_is_judged_by_one_leader_on_what_it_saw() {
 
 #[test]
 fn a_lift_says_which_breaker_it_means() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.open_breaker().unwrap();
     let version = bench.state.breaker().version;
-    let refused = bench.lift(Condition::Version(vec![version + 1]));
+    let refused = bench.lift(Precondition::Version(vec![version + 1]));
     assert_eq!(
         refused,
         Err(Rejection::Condition {
             current: Some(version)
         })
     );
-    bench.lift(Condition::Version(vec![version])).unwrap();
+    bench.lift(Precondition::Version(vec![version])).unwrap();
 }
 
 #[test]
 fn a_container_knows_since_when_it_is_not_ready() {
     use ContainerState::{Lost, Ready, Suspect};
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     assert_eq!(bench.container(1).silent_since, 0);
     bench.judge(1, Suspect, false).unwrap();
@@ -151,13 +151,13 @@ fn a_container_knows_since_when_it_is_not_ready() {
 
 #[test]
 fn a_cordon_keeps_new_agents_out_and_leaves_those_that_run() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     bench.deploy(1, |_| {}).unwrap();
     bench.deploy(2, |_| {}).unwrap();
     assert!(bench.place(1, 1));
     bench.report(1, 1, AgentState::Running).unwrap();
-    bench.cordon(1, Some("disk"), Condition::Any).unwrap();
+    bench.cordon(1, Some("disk"), Precondition::Any).unwrap();
     assert_eq!(bench.container(1).cordoned.as_deref(), Some("disk"));
     assert_eq!(bench.container(1).version, bench.revision);
     assert!(!bench.place(2, 1));
@@ -171,16 +171,16 @@ fn a_cordon_keeps_new_agents_out_and_leaves_those_that_run() {
     assert_eq!(bench.container(7).cordoned.as_deref(), Some("disk"));
     assert!(!bench.place(2, 7));
 
-    bench.cordon(7, None, Condition::Any).unwrap();
+    bench.cordon(7, None, Precondition::Any).unwrap();
     assert!(bench.place(2, 7));
 }
 
 #[test]
 fn a_cordon_is_conditional_and_says_when_it_changes_nothing() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.ready(1);
     let version = bench.container(1).version;
-    let stale = Condition::Version(vec![version - 1]);
+    let stale = Precondition::Version(vec![version - 1]);
     assert_eq!(
         bench.cordon(1, Some(""), stale.clone()),
         Err(Rejection::Condition {
@@ -188,15 +188,17 @@ fn a_cordon_is_conditional_and_says_when_it_changes_nothing() {
         })
     );
     assert!(bench.cordon(1, None, stale).is_err());
-    bench.cordon(1, None, Condition::Version(vec![version])).unwrap();
+    bench
+        .cordon(1, None, Precondition::Version(vec![version]))
+        .unwrap();
     assert_eq!(bench.container(1).version, version, "it was not cordoned");
-    bench.cordon(1, Some("a"), Condition::Exists).unwrap();
-    bench.cordon(1, Some("b"), Condition::Any).unwrap();
+    bench.cordon(1, Some("a"), Precondition::Exists).unwrap();
+    bench.cordon(1, Some("b"), Precondition::Any).unwrap();
     let version = bench.container(1).version;
-    bench.cordon(1, Some("b"), Condition::Any).unwrap();
+    bench.cordon(1, Some("b"), Precondition::Any).unwrap();
     assert_eq!(bench.container(1).version, version);
     assert!(matches!(
-        bench.cordon(9, Some(""), Condition::Any),
+        bench.cordon(9, Some(""), Precondition::Any),
         Err(Rejection::NotFound { .. })
     ));
 }
@@ -204,11 +206,11 @@ fn a_cordon_is_conditional_and_says_when_it_changes_nothing() {
 /// What an operator says of a candidate counts for the container that it turns out to be.
 #[test]
 fn a_cordoned_candidate_stays_cordoned_when_its_runner_claims_it() {
-    let mut bench = StateBench::new();
+    let mut bench = StateFixture::new();
     bench.engine(1).unwrap();
-    bench.observe(1, "aa", FoundState::Running).unwrap();
+    bench.observe(1, "aa", ObservedState::Running).unwrap();
     let candidate = bench.named("aa").id.0;
-    bench.cordon(candidate, Some("x"), Condition::Any).unwrap();
+    bench.cordon(candidate, Some("x"), Precondition::Any).unwrap();
     bench.ready(1);
     bench.connect(1, 1, Some("aa")).unwrap();
     assert_eq!(bench.container(1).cordoned.as_deref(), Some("x"));

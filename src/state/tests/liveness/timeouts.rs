@@ -2,20 +2,20 @@ use std::time::Duration;
 
 use crate::{
     command::ClusterCommand,
-    model::{Liveness, Revision, Windows},
+    model::{Liveness, LivenessTimeouts, Revision},
     state::tests::*,
 };
 
-fn windows(self_stop: u64, fence: u64) -> Windows {
-    Windows {
+fn windows(self_stop: u64, fence: u64) -> LivenessTimeouts {
+    LivenessTimeouts {
         self_stop: Duration::from_secs(self_stop),
         fence: Duration::from_secs(fence),
-        ..Windows::default()
+        ..LivenessTimeouts::default()
     }
 }
 
-impl StateBench {
-    fn set(&mut self, windows: Windows, condition: Condition) -> Result {
+impl StateFixture {
+    fn set(&mut self, windows: LivenessTimeouts, condition: Precondition) -> Result {
         self.apply(Command::Cluster(ClusterCommand::SetWindows {
             windows,
             condition,
@@ -40,18 +40,18 @@ impl StateBench {
 
 #[test]
 fn windows_grow_at_once_and_shrink_when_the_leases_of_before_have_ended() {
-    let mut bench = StateBench::default();
+    let mut bench = StateFixture::default();
     assert_eq!(
         (*bench.state.liveness(), bench.judged_by()),
         (Liveness::default(), (8, 10))
     );
-    bench.set(windows(20, 30), Condition::Any).unwrap();
+    bench.set(windows(20, 30), Precondition::Any).unwrap();
     assert_eq!(bench.judged_by(), (20, 30));
     // New leases are short at once; nobody is fenced earlier than before.
-    bench.set(windows(8, 10), Condition::Any).unwrap();
+    bench.set(windows(8, 10), Precondition::Any).unwrap();
     assert_eq!(bench.judged_by(), (8, 30));
     // Nor by another change meanwhile.
-    bench.set(windows(12, 15), Condition::Any).unwrap();
+    bench.set(windows(12, 15), Precondition::Any).unwrap();
     assert_eq!(bench.judged_by(), (12, 30));
     let version = bench.state.liveness().version;
     for (term, version) in [(TERM - 1, version), (TERM, version - 1)] {
@@ -66,10 +66,10 @@ fn windows_grow_at_once_and_shrink_when_the_leases_of_before_have_ended() {
 
 #[test]
 fn windows_that_could_let_an_agent_run_twice_are_refused() {
-    let mut bench = StateBench::default();
-    let refused = bench.set(windows(20, 22), Condition::Any);
+    let mut bench = StateFixture::default();
+    let refused = bench.set(windows(20, 22), Precondition::Any);
     assert!(matches!(refused, Err(Rejection::Refused(why)) if why.contains("liveness.fence")));
-    let stale = bench.set(windows(20, 30), Condition::Version(vec![7]));
+    let stale = bench.set(windows(20, 30), Precondition::Version(vec![7]));
     assert_eq!(stale, Err(Rejection::Condition { current: Some(0) }));
     assert_eq!(bench.judged_by(), (8, 10));
 }

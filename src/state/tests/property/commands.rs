@@ -6,10 +6,10 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use crate::{
-    command::{ClusterCommand, ConfigCommand, DiscoveryCommand, Loop, Principal},
+    command::{ClusterCommand, ConfigCommand, ControllerKind, DiscoveryCommand, Principal},
     model::{
-        EngineState, Finding, FindingKind, HealthStatus, KeyPrint, Met, Networks, Role, ScanCount, ScanId,
-        ScanPlan, ScanState, Token, TokenId, Windows,
+        DiscoveredRunner, EngineState, Finding, FindingKind, HealthStatus, KeyFingerprint, LivenessTimeouts,
+        Networks, Role, ScanCount, ScanId, ScanPlan, ScanState, Token, TokenId,
     },
     state::tests::*,
 };
@@ -31,12 +31,12 @@ pub(in crate::state::tests) fn revision() -> impl Strategy<Value = Revision> {
     0..60u64
 }
 
-pub(in crate::state::tests) fn condition() -> impl Strategy<Value = Condition> {
+pub(in crate::state::tests) fn condition() -> impl Strategy<Value = Precondition> {
     prop_oneof![
-        4 => Just(Condition::Any),
-        1 => Just(Condition::Exists),
-        1 => Just(Condition::Absent),
-        1 => revision().prop_map(|v| Condition::Version(vec![v])),
+        4 => Just(Precondition::Any),
+        1 => Just(Precondition::Exists),
+        1 => Just(Precondition::Absent),
+        1 => revision().prop_map(|v| Precondition::Version(vec![v])),
     ]
 }
 
@@ -78,7 +78,7 @@ fn labels() -> impl Strategy<Value = Labels> {
 
 fn connect() -> impl Strategy<Value = ContainerCommand> {
     let start = (revision(), 0..3u64, 0..2u64, 0..9u64);
-    let start = start.prop_map(|(after, claim, lock, session)| Start {
+    let start = start.prop_map(|(after, claim, lock, session)| IncarnationClaim {
         after,
         claim,
         lock,
@@ -106,7 +106,7 @@ fn connect() -> impl Strategy<Value = ContainerCommand> {
 }
 
 fn observe() -> impl Strategy<Value = ContainerCommand> {
-    use FoundState::{Dead, NotRunning, Paused, Running};
+    use ObservedState::{Dead, NotRunning, Paused, Running};
     let state = proptest::sample::select(vec![Running, Running, Dead, Paused, NotRunning]);
     let health = proptest::option::of(proptest::sample::select(vec![
         HealthStatus::Healthy,
@@ -116,7 +116,7 @@ fn observe() -> impl Strategy<Value = ContainerCommand> {
     let told = (state, any::<bool>(), health, networks, labels());
     let one = (id(), id(), id(), told).prop_map(|(n, theirs, name, told)| {
         let (state, in_order, health, networks, labels) = told;
-        Found {
+        ObservedContainer {
             id: ContainerId(n),
             in_order,
             health,
@@ -134,23 +134,23 @@ fn observe() -> impl Strategy<Value = ContainerCommand> {
 }
 
 /// Some are beyond all bounds.
-fn assessment() -> impl Strategy<Value = Assessment> {
-    (0..5u64, any::<u64>(), ".{0,9}").prop_map(|(number, figure, text)| Assessment {
+fn assessment() -> impl Strategy<Value = HostInfo> {
+    (0..5u64, any::<u64>(), ".{0,9}").prop_map(|(number, figure, text)| HostInfo {
         number,
         kernel: text.clone(),
         disk_bytes: figure,
         disk_free_bytes: figure.rotate_left(7),
         interpreters: [(text.clone(), text.clone())].into(),
         declared: vec![text; 2],
-        ..Assessment::default()
+        ..HostInfo::default()
     })
 }
 
-fn answer() -> impl Strategy<Value = EngineAnswer> {
+fn answer() -> impl Strategy<Value = LocateResult> {
     prop_oneof![
-        2 => Just(EngineAnswer::There),
-        1 => Just(EngineAnswer::Missing("why".into())),
-        1 => Just(EngineAnswer::Unknown("why".into())),
+        2 => Just(LocateResult::There),
+        1 => Just(LocateResult::Missing("why".into())),
+        1 => Just(LocateResult::Unknown("why".into())),
     ]
 }
 
@@ -202,7 +202,7 @@ fn container() -> impl Strategy<Value = ContainerCommand> {
             id: ContainerId(n), boot, engine_container: theirs.unwrap_or_default(), answer,
         }),
         1 => id().prop_map(|n| ContainerCommand::PinRunner {
-            id: ContainerId(n), key: KeyPrint([7; 32]), ca: [7; 32],
+            id: ContainerId(n), key: KeyFingerprint([7; 32]), ca: [7; 32],
         }),
         1 => id().prop_map(|n| ContainerCommand::Quarantine { id: ContainerId(n) }),
         3 => (id(), 0..9u64).prop_map(|(n, after)| ContainerCommand::Forget {
@@ -218,7 +218,7 @@ fn discovery() -> impl Strategy<Value = DiscoveryCommand> {
     let scan = || (1..4u64).prop_map(ScanId);
     let term = || prop_oneof![3 => Just(TERM), 1 => Just(TERM + 1)];
     let place = |n: u64| format!("10.0.0.{n}:7").parse().unwrap();
-    let met = (1..9u64, name(), id(), 1..3u64).prop_map(move |(n, name, at, key)| Met {
+    let met = (1..9u64, name(), id(), 1..3u64).prop_map(move |(n, name, at, key)| DiscoveredRunner {
         id: ContainerId(n),
         name,
         address: place(at),
@@ -229,7 +229,7 @@ fn discovery() -> impl Strategy<Value = DiscoveryCommand> {
         kind: FindingKind::OpenEngine,
         detail: "28.0".into(),
         scan: ScanId(0),
-        seen_at: Millis(0),
+        seen_at: Timestamp(0),
     });
     let news = (
         proptest::collection::vec(met, 0..3),
@@ -292,7 +292,7 @@ fn engine() -> impl Strategy<Value = EngineCommand> {
 pub(in crate::state::tests) fn ticket(id: u64) -> Option<JoinToken> {
     (id != 0).then(|| JoinToken {
         id: JoinTokenId(100 + id),
-        expires_at: Some(Millis(1 << 40)),
+        expires_at: Some(Timestamp(1 << 40)),
         ..token(Some(1))
     })
 }
@@ -328,7 +328,7 @@ fn cluster() -> impl Strategy<Value = ClusterCommand> {
             token: MANAGER_TOKEN, incarnation,
         }),
         1 => id().prop_map(ClusterCommand::RetireManager),
-        1 => id().prop_map(|id| ClusterCommand::PinManager { id, key: KeyPrint([7; 32]) }),
+        1 => id().prop_map(|id| ClusterCommand::PinManager { id, key: KeyFingerprint([7; 32]) }),
         1 => Just(ClusterCommand::AskForCa { reason: "why".into() }),
         1 => (6..9u8, 0..60u64).prop_map(|(ca, version)| ClusterCommand::TrustCa {
             fingerprint: [ca; 32], version,
@@ -370,10 +370,10 @@ fn breaker() -> impl Strategy<Value = ClusterCommand> {
 }
 
 /// Some are no good.
-fn windows(n: u64) -> Windows {
-    Windows {
+fn windows(n: u64) -> LivenessTimeouts {
+    LivenessTimeouts {
         fence: Duration::from_secs(8 + n),
-        ..Windows::default()
+        ..LivenessTimeouts::default()
     }
 }
 
@@ -393,7 +393,7 @@ pub(in crate::state::tests) fn api_token(n: u64, admin: bool) -> Token {
         name: format!("t{n}").parse().unwrap(),
         role: if admin { Role::Admin } else { Role::Viewer },
         hash: [1; 32],
-        expires_at: (n > 3).then_some(Millis(n)),
+        expires_at: (n > 3).then_some(Timestamp(n)),
         version: 0,
     }
 }
@@ -402,7 +402,7 @@ fn principal() -> impl Strategy<Value = Principal> {
     let from = any::<std::net::IpAddr>();
     prop_oneof![
         Just(Principal::Manager),
-        Just(Principal::Loop(Loop::Scan)),
+        Just(Principal::Loop(ControllerKind::Scan)),
         (id(), proptest::option::of(from.clone())).prop_map(|(n, from)| Principal::Token {
             id: TokenId(n),
             name: format!("t{n}").parse().unwrap(),
@@ -431,7 +431,7 @@ pub(in crate::state::tests) fn proposal_of(
     let key = proptest::option::weighted(0.2, (id(), 0..2u64));
     (any::<[bool; 2]>(), 0..100_000_000u64, principal(), key, command).prop_map(
         |(fit, at, by, key, command)| {
-            let key = key.map(|(n, fingerprint)| RequestKey {
+            let key = key.map(|(n, fingerprint)| IdempotencyKey {
                 principal: TokenId(1),
                 key: n.to_string(),
                 fingerprint,
@@ -442,7 +442,7 @@ pub(in crate::state::tests) fn proposal_of(
                 fit[0],
                 term,
                 Proposal {
-                    at: Millis(at),
+                    at: Timestamp(at),
                     by,
                     key,
                     command,

@@ -143,7 +143,7 @@ pub(in crate::state::tests) fn fit(state: &State, command: &mut Command) {
             *term = TERM;
         }
         Command::Discovery(DiscoveryCommand::Progress { id, term, .. }) => {
-            let under_way = state.scans.values().find(|scan| !scan.state.is_over());
+            let under_way = state.scans.values().find(|scan| !scan.state.is_terminal());
             (*id, *term) = (under_way.map_or(*id, |scan| scan.id), TERM);
         }
         Command::Checkpoint(CheckpointCommand::Put {

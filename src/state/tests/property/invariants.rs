@@ -170,7 +170,7 @@ pub(in crate::state::tests) fn world() -> Vec<Command> {
                 memory_bytes: 0,
                 gpus: 0,
             },
-            start: Start::default(),
+            start: IncarnationClaim::default(),
             as_of: 0,
         }));
     }
@@ -231,10 +231,10 @@ fn exclusive_agents_moved_safely(before: &State, after: &State, command: &Comman
             .container(container)
             .and_then(|c| c.engine_container.as_deref());
         let told_dead = matches!(command, Command::Container(ContainerCommand::Observe { found, .. })
-            if found.iter().any(|f| f.state == FoundState::Dead && theirs == Some(f.container.as_str())));
+            if found.iter().any(|f| f.state == ObservedState::Dead && theirs == Some(f.container.as_str())));
         let fenced = told_dead || after.container(container).is_none_or(|c| c.fenced);
         assert!(
-            placement.is_over() || reported || fenced,
+            placement.is_terminal() || reported || fenced,
             "{placement:?} left {container} by {command:?}"
         );
     }
@@ -268,7 +268,7 @@ fn epochs_only_grow(before: &State, after: &State) {
 
 pub(in crate::state::tests) fn unkeyed(command: &Command) -> Proposal {
     Proposal {
-        at: Millis(0),
+        at: Timestamp(0),
         by: crate::command::Principal::Manager,
         key: None,
         command: command.clone(),
@@ -431,7 +431,7 @@ fn one_run(
     if furnished {
         let world = world().into_iter().map(|command| {
             let proposal = Proposal {
-                at: Millis(0),
+                at: Timestamp(0),
                 by: crate::command::Principal::Manager,
                 key: None,
                 command,

@@ -20,7 +20,7 @@ pub(in crate::state::tests) const KINDS: u8 = 34;
 
 /// A command about what is there. `pick` makes its choices.
 pub(in crate::state::tests) fn command(
-    bench: &StateBench,
+    bench: &StateFixture,
     log: &[Command],
     kind: u8,
     pick: u64,
@@ -29,7 +29,7 @@ pub(in crate::state::tests) fn command(
     let state = &bench.state;
     let (agent, container, way) = (1 + pick % 2, 1 + pick / 2 % 3, pick / 6);
     let placement = one_of(state.placements.values(), pick / 60);
-    let containers = Selection::One(ContainerId(container), Condition::Any);
+    let containers = Selection::One(ContainerId(container), Precondition::Any);
     let judge = |(verdict, fenced)| {
         Command::Container(ContainerCommand::Judge {
             id: ContainerId(container),
@@ -41,7 +41,7 @@ pub(in crate::state::tests) fn command(
         })
     };
     let desire = |desired| {
-        let (id, condition) = (AgentId(agent), Condition::Any);
+        let (id, condition) = (AgentId(agent), Precondition::Any);
         Command::Agent(AgentCommand::SetDesired {
             id,
             desired,
@@ -83,7 +83,7 @@ pub(in crate::state::tests) fn command(
         }
         26 => {
             let (one, blob) = (placement?, stored(way.to_le_bytes()[0]));
-            saving(one.replica, Some(writer(state, one)), blob, Condition::Any)
+            saving(one.replica, Some(writer(state, one)), blob, Precondition::Any)
         }
         27 => Command::Agent(AgentCommand::Advance(vec![AgentId(agent)])),
         28..=31 => {
@@ -104,7 +104,7 @@ pub(in crate::state::tests) fn command(
 }
 
 fn one_run(entries: Vec<(u8, u64, u64)>, reached: &mut BTreeSet<MigrationStep>) {
-    let (mut bench, mut log) = (StateBench::with_room(3), Vec::new());
+    let (mut bench, mut log) = (StateFixture::with_room(3), Vec::new());
     let update = json!({"max_parallel": 2, "min_healthy": 1, "deadline_seconds": 30});
     let handover = ["cold", "standby"][entries.len() % 2];
     bench.running_in(&[1, 2], 1, 300, json!({"update": update, "handover": handover}));

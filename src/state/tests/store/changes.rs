@@ -92,7 +92,7 @@ fn one_change_in_a_large_table_is_never_missed() {
         let cordon = unkeyed(&Command::Container(ContainerCommand::Cordon {
             id: ContainerId(n),
             reason: "x".into(),
-            condition: Condition::Any,
+            condition: Precondition::Any,
         }));
         changed.apply(1000 + n, TERM, &cordon).result.unwrap();
         let expected = BTreeSet::from([ContainerId(n)]);
@@ -107,7 +107,7 @@ fn one_change_in_a_large_table_is_never_missed() {
         let mut removed = changed.clone();
         let remove = unkeyed(&Command::Container(ContainerCommand::Remove {
             id: ContainerId(n),
-            condition: Condition::Any,
+            condition: Precondition::Any,
         }));
         removed.apply(2001, TERM, &remove).result.unwrap();
         assert_eq!(removed.changes_since(&state).containers, expected);

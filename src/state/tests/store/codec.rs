@@ -7,10 +7,10 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     command::{
-        CheckpointCommand, ClusterCommand, ConfigCommand, DiscoveryCommand, Errand, HubCommand,
+        CheckpointCommand, ClusterCommand, ConfigCommand, DiscoveryCommand, HubCommand, HubOp,
         MigrationCommand, PoolCommand, SecretCommand,
     },
-    model::{Checkpoint, MigrationId, ObjectKind, PoolId, ScanId, TokenId, hub::Verdict},
+    model::{Checkpoint, MigrationId, ObjectKind, PoolId, ScanId, TokenId, hub::Disposition},
     state::tests::{property::commands::proposal, *},
 };
 
@@ -112,16 +112,16 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
         Command::Pool(P::Update { .. }) => 71,
         Command::Pool(P::Delete { .. }) => 72,
         Command::Pool(P::Step { .. }) => 73,
-        Command::Hub(HubCommand::Batch(errands)) => match &errands[0].1 {
-            Errand::Send { .. } => 75,
-            Errand::Fetch(_) => 76,
-            Errand::Settle(_, Verdict::Ack) => 77,
-            Errand::Settle(_, Verdict::Nack { .. }) => 78,
-            Errand::Settle(_, Verdict::Extend) => 79,
-            Errand::Subscribe { .. } => 80,
-            Errand::OpenPositions { .. } => 87,
-            Errand::TakeFromNats(_) => 88,
-            Errand::Withdraw { .. } => 90,
+        Command::Hub(HubCommand::Batch(ops)) => match &ops[0].1 {
+            HubOp::Send { .. } => 75,
+            HubOp::Fetch(_) => 76,
+            HubOp::Settle(_, Disposition::Ack) => 77,
+            HubOp::Settle(_, Disposition::Nack { .. }) => 78,
+            HubOp::Settle(_, Disposition::Extend) => 79,
+            HubOp::Subscribe { .. } => 80,
+            HubOp::OpenPositions { .. } => 87,
+            HubOp::TakeFromNats(_) => 88,
+            HubOp::Withdraw { .. } => 90,
         },
         Command::Hub(HubCommand::Tick) => 81,
         Command::Hub(HubCommand::PutInbox { .. }) => 82,
@@ -172,7 +172,7 @@ fn outcomes() -> Vec<Outcome> {
             version: 8,
             blob: crate::state::tests::migration_fixture::stored(1).blob,
             epoch: 7,
-            at: Millis(9),
+            at: Timestamp(9),
         }),
         Outcome::MigrationBegun(MigrationId(9)),
         Outcome::Selected(vec![ContainerId(10)]),

@@ -78,7 +78,7 @@ fn sections(snapshot: &[u8]) -> BTreeSet<String> {
 /// For each section the first snapshot that has it, by the section's name.
 fn snapshots() -> BTreeMap<String, Vec<u8>> {
     // The first mailbox of random commands would be an empty one.
-    let busy = invariants::bytes(&StateBench::with_busy_hub().state);
+    let busy = invariants::bytes(&StateFixture::with_busy_hub().state);
     let of_hub = ["hub", "mailboxes", "dead-letters", "sent", "refusals"];
     let mut found = BTreeMap::from(of_hub.map(|name| (name.to_owned(), busy.clone())));
     found.insert("discarded".to_owned(), during_a_purge());
@@ -91,7 +91,7 @@ fn snapshots() -> BTreeMap<String, Vec<u8>> {
 
 /// A snapshot with one letter that a purge has left for the next tick.
 fn during_a_purge() -> Vec<u8> {
-    let mut bench = StateBench::with_hub(&[2], serde_json::json!({}));
+    let mut bench = StateFixture::with_hub(&[2], serde_json::json!({}));
     let posts = (0..1025)
         .map(|n| crate::state::tests::hub::fixture::post(&n.to_string(), "a2"))
         .collect();

@@ -20,7 +20,7 @@ fn log(entries: Entries, step: usize) -> Vec<(u64, Proposal)> {
     let mut state = State::default();
     let furniture = world().into_iter().map(|command| {
         let proposal = Proposal {
-            at: Millis(0),
+            at: Timestamp(0),
             by: crate::command::Principal::Manager,
             key: None,
             command,
@@ -124,8 +124,8 @@ proptest! {
         let mut log = log(entries, 2);
         for (number, (_, proposal)) in log.iter_mut().enumerate() {
             // Within a day, or answers would be forgotten.
-            proposal.at = Millis(1_000 + number as u64);
-            proposal.key = Some(RequestKey {
+            proposal.at = Timestamp(1_000 + number as u64);
+            proposal.key = Some(IdempotencyKey {
                 principal: crate::model::TokenId(1),
                 key: number.to_string(),
                 fingerprint: 7,

@@ -241,7 +241,7 @@ pub fn is_chosen(bug: Bug) -> bool {
 #[cfg(feature = "planted")]
 macro_rules! planted {
     ($bug:ident) => {
-        $crate::planted::is_chosen($crate::planted::Bug::$bug)
+        $crate::injected_bugs::is_chosen($crate::injected_bugs::Bug::$bug)
     };
     ($bug:ident => $($code:tt)+) => {
         if planted!($bug) {
@@ -269,7 +269,7 @@ pub fn plays_next() -> bool {
 #[cfg(feature = "planted")]
 macro_rules! plays_next {
     () => {
-        $crate::planted::plays_next()
+        $crate::injected_bugs::plays_next()
     };
 }
 

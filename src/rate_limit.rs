@@ -8,14 +8,14 @@ use tokio::time::Instant;
 
 /// So much a second, and what may be saved up of it.
 #[derive(Debug, Clone, Copy)]
-pub struct Pace {
+pub struct RateLimit {
     /// What comes each second.
     pub per_second: u64,
     /// What is there after a while in which nothing was spent.
     pub saved: u64,
 }
 
-impl Pace {
+impl RateLimit {
     /// The time in which so much comes.
     pub fn time(self, amount: u64) -> Duration {
         let nanos = u128::from(amount) * 1_000_000_000 / u128::from(self.per_second);
@@ -25,14 +25,14 @@ impl Pace {
 
 /// What is left, as the time at which nothing of it will be spent any more.
 #[derive(Debug, Clone, Copy)]
-pub struct Budget {
-    pace: Pace,
+pub struct TokenBucket {
+    pace: RateLimit,
     whole_at: Instant,
 }
 
-impl Budget {
+impl TokenBucket {
     /// Nothing is spent yet.
-    pub fn whole(pace: Pace) -> Self {
+    pub fn full(pace: RateLimit) -> Self {
         let whole_at = Instant::now();
         Self { pace, whole_at }
     }
@@ -57,6 +57,22 @@ impl Budget {
     }
 }
 
+/// The former name of [`TokenBucket`].
+#[deprecated(note = "use `rate_limit::TokenBucket`")]
+pub type Budget = TokenBucket;
+
+/// The former name of [`RateLimit`].
+#[deprecated(note = "use `rate_limit::RateLimit`")]
+pub type Pace = RateLimit;
+
+impl TokenBucket {
+    /// The former name of [`Self::full`].
+    #[deprecated(note = "use `full`")]
+    pub fn whole(pace: RateLimit) -> Self {
+        Self::full(pace)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::time::advance;
@@ -66,7 +82,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_is_saved_is_there_at_once_and_the_rest_as_it_comes() {
         const SECOND: Duration = Duration::from_secs(1);
-        let mut budget = Budget::whole(Pace {
+        let mut budget = TokenBucket::full(RateLimit {
             per_second: 10,
             saved: 30,
         });
