@@ -17,11 +17,14 @@ async fn an_agent_says_at_once_why_it_waits_and_what_to_do() {
     let agent = client.agent("web").await.unwrap();
     let alone = "replica 1: no container has joined yet; start a runner";
     assert!(agent.reason.starts_with(alone), "{}", agent.reason);
-    assert_eq!(agent.replicas[1].reason, "waits like replica 1");
+    assert_eq!(
+        agent.replicas[1].reason,
+        "waiting for the same reason as replica 1"
+    );
 
     let _runner = Runner::start(&cluster, "box");
     let expected =
-        "replica 1: 1 container: 1 does not match `zone=a`; label one with `quorate container label`";
+        "replica 1: 1 container: 1 does not match `zone=a`; label a container with `quorate container label`";
     cluster
         .eventually("the list names the term", async || {
             let listed = client.agents(&Default::default()).await.unwrap().items.remove(0);

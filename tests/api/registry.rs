@@ -85,7 +85,7 @@ async fn an_explanation_is_for_people_and_for_programs() {
     let [told] = told.items.as_slice() else {
         panic!("{told:?}");
     };
-    assert!(!told.fits && told.verdict.starts_with("is not ready but registered: "));
+    assert!(!told.fits && told.verdict.starts_with("is not ready (registered): "));
     assert_eq!(told.why["verdict"], "not_ready");
     assert_eq!(told.why["state"], "registered");
     manager.stop().await;

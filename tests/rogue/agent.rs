@@ -249,6 +249,6 @@ async fn a_runner_that_is_not_root_keeps_agents_from_gaining_anything() {
         .await;
     let told = told.unwrap().separation.clone();
     assert!(!told.own_users && told.unprivileged && told.filtered, "{told:?}");
-    assert_eq!(told.reason, "its runner is not root");
+    assert_eq!(told.reason, "the runner is not root");
     stopped(&cluster, &client, &spec, &home).await;
 }

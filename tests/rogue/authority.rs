@@ -161,7 +161,7 @@ async fn a_fleet_and_writers_notice_nothing_of_another_ca() {
     assert!(wrong.is_empty(), "{wrong:?}");
     for at in 0..3 {
         let log = cluster.log(at);
-        let mut over = log.lines().filter(|line| line.contains("a session is over"));
+        let mut over = log.lines().filter(|line| line.contains("a session closed"));
         let refused = over.find(|line| line.contains("certificate"));
         assert_eq!(refused, None);
     }

@@ -216,12 +216,12 @@ async fn no_answer_takes_more_memory_than_three_times_the_longest_list_that_is_r
     let cluster = Cluster::start(1).await;
     let client = cluster.client_of_all();
     let lies: [(&str, &str, Reply, &str); 9] = [
-        ("crumbs", "GET /containers/json", Reply::Crumbs, "more parts"),
+        ("crumbs", "GET /containers/json", Reply::Crumbs, "small chunks"),
         (
             "things",
             "GET /containers/json",
             Reply::Endless("[{}", ",{}"),
-            "4096 things",
+            "4096 items",
         ),
         (
             "labels",
@@ -233,7 +233,7 @@ async fn no_answer_takes_more_memory_than_three_times_the_longest_list_that_is_r
             "containers",
             "GET /containers/json",
             json(labelled(256, r#""State":"running","#)),
-            "65536 things",
+            "65536 items",
         ),
         (
             "blanks",
@@ -263,7 +263,7 @@ async fn no_answer_takes_more_memory_than_three_times_the_longest_list_that_is_r
             "events",
             "GET /events",
             Reply::Endless("", "{\"Type\":\"container\",\"Action\":\"start\",\"Actor\":{}}\n"),
-            "65536 things",
+            "65536 items",
         ),
     ];
     peak(cluster.pid(0));
@@ -359,7 +359,7 @@ async fn a_manager_that_died_while_it_looked_at_an_engine_does_not_look_again_at
         cluster.kill(0);
         before = looks();
         cluster.restart(0);
-        let words = format!("ended while it looked at it, and leaves it alone for {pause}");
+        let words = format!("exited while querying the engine, and waits {pause} before retrying");
         engine(&cluster, "deadly", "left alone", |engine| {
             engine.reason.contains(&words)
         })
@@ -429,7 +429,7 @@ async fn a_runner_does_not_become_another_container_by_saying_so() {
     });
     let doubted = |view: &ContainerView| {
         let claim = view.engine_claim.as_deref().unwrap_or_default();
-        view.state == ContainerState::Ready && claim.contains("does not find this runner")
+        view.state == ContainerState::Ready && claim.contains("cannot find this runner")
     };
     let thief = container(&cluster, "thief", "doubted", doubted).await;
     assert_eq!((thief.engine, &thief.engine_container), (None, &None));

@@ -180,7 +180,7 @@ async fn no_message_of_a_manager_takes_all_terms_away() {
         for answer in liar.ask_for_votes(&peers, term).await {
             let why = answer.unwrap_err();
             assert!(
-                matches!(&why, RequestError::Refused(why) if why.contains("is refused")),
+                matches!(&why, RequestError::Refused(why) if why.contains("is rejected as implausible")),
                 "{why}"
             );
         }

@@ -261,7 +261,7 @@ async fn a_runner_with_a_copied_directory_ends_and_the_first_one_notices_nothing
             .await
             .unwrap_err()
             .to_string();
-        assert!(error.contains("exists twice"), "{error}");
+        assert!(error.contains("duplicate runner key"), "{error}");
     }
     let container = manager
         .until("a key that exists twice", |found| found.cloned.is_some())
@@ -277,7 +277,7 @@ async fn a_runner_with_a_copied_directory_ends_and_the_first_one_notices_nothing
     let runner = Running::start(manager.runner());
     manager.container(ContainerState::Ready).await;
     let error = Running::start(copied).end().await.unwrap_err().to_string();
-    assert!(error.contains("exists twice"), "{error}");
+    assert!(error.contains("duplicate runner key"), "{error}");
     runner.shutdown.cancel();
     runner.end().await.unwrap();
     manager.stop().await;

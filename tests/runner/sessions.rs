@@ -58,7 +58,7 @@ async fn an_agent_is_started_restarted_stopped_and_reported() {
     assert_eq!((running.epoch, running.restarts), (40, 0));
     let home = home_of(dir.path(), &agent);
     let first = pid_in(&home.join("pid")).await;
-    let keeper = running.reason.strip_prefix("runs as process ").unwrap();
+    let keeper = running.reason.strip_prefix("running as process ").unwrap();
     assert_eq!(parent(first).to_string(), keeper);
     let log = crate::support::runner::log_of(home.parent().unwrap());
     let said = format!("agent-1 40 {}\n", cluster.container);
@@ -238,7 +238,11 @@ async fn without_acknowledgements_exclusive_agents_stop_and_others_go_on() {
         }
     };
     assert_eq!(waits.state, AgentState::Starting);
-    assert!(waits.reason.contains("confirmed"), "{}", waits.reason);
+    assert!(
+        waits.reason.contains("to confirm this container"),
+        "{}",
+        waits.reason
+    );
     assert!(!home(1).join("pid").exists());
     // A busy machine may need longer for a start than a runner waits for an acknowledgement.
     let started = async {

@@ -34,7 +34,7 @@ async fn strangers_get_nothing_without_the_token() {
 
     let later = Versions::only(900);
     for (token, csr, protocol, why) in [
-        ("nonsense", csr.as_str(), PROTOCOL, "begins with"),
+        ("nonsense", csr.as_str(), PROTOCOL, "tokens start with"),
         (&wrong_secret, &csr, PROTOCOL, "is not valid"),
         (&forged, &csr, PROTOCOL, "is not valid"),
         (&foreign.to_string(), &csr, PROTOCOL, "another cluster"),

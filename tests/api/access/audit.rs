@@ -118,7 +118,7 @@ async fn what_is_refused_to_somebody_is_in_the_log_of_the_manager() {
     let began = Instant::now();
     let refused = loop {
         let log = manager.log();
-        let refused = log.lines().filter(|line| line.contains("a request was refused"));
+        let refused = log.lines().filter(|line| line.contains("a request was rejected"));
         let refused: Vec<_> = refused.map(str::to_owned).collect();
         if refused.len() == 2 {
             break refused;

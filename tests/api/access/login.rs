@@ -81,7 +81,10 @@ async fn who_has_logged_in_needs_to_say_nothing_more() {
     let other = fs::read_to_string(&file).unwrap().replace(&id, "another");
     fs::write(&file, &other).unwrap();
     let (refused, said) = code(&["login"]);
-    assert!(refused == 2 && said.contains("for another cluster"), "{said}");
+    assert!(
+        refused == 2 && said.contains("belongs to another cluster"),
+        "{said}"
+    );
     assert_eq!(fs::read_to_string(&file).unwrap(), other);
     assert_eq!(code(&["context", "rm", "prod"]).0, 0);
     assert_eq!(code(&["config", "get", "a"]).0, 2);

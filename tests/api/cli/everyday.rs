@@ -118,7 +118,7 @@ async fn scripts_get_what_they_ask_for_and_people_are_asked() {
     };
     shows(["NAME", "STATE"]).await;
     shell
-        .typed("agent rm web", "n", 1, "Replicas that run: 0 of 10")
+        .typed("agent rm web", "n", 1, "Running replicas: 0 of 10")
         .await;
     shell.typed("agent delete web", "y", 0, "[y/N]").await;
     shows(["web", "gone"]).await;
@@ -126,17 +126,17 @@ async fn scripts_get_what_they_ask_for_and_people_are_asked() {
     // `web` is the beginning of `web-2` now. A script must not get that one, and --yes is no answer about it.
     shell.says("agent rm web db", 3, "`quorate agent ls`").await;
     shell
-        .typed("agent rm web --yes", "n", 3, "Do you mean web-2?")
+        .typed("agent rm web --yes", "n", 3, "Did you mean web-2?")
         .await;
     assert_eq!(shell.ends("agent ls -q", 0).await, "web-2\n");
     shell
-        .typed("agent describe we", "", 0, "is taken for agent web-2")
+        .typed("agent describe we", "", 0, "matches agent web-2")
         .await;
     let id = shell.ends("agent get web-2 -o jsonpath=.id", 0).await;
     shell.ends(&format!("agent rm {}", &id[..7]), 0).await;
     shell.typed("config rm motd --yes", "n", 0, "was deleted").await;
     shell
-        .typed("cluster remove-manager 1", "", 1, "Voters that are left: 0")
+        .typed("cluster remove-manager 1", "", 1, "Remaining voters: 0")
         .await;
 
     shell.ends("cluster join-token create", 0).await;
@@ -182,7 +182,7 @@ async fn files_are_applied(shell: &Shell) {
         .says(
             "config put motd --value x --create",
             4,
-            "config motd exists already",
+            "config motd already exists",
         )
         .await;
 }

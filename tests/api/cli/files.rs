@@ -69,7 +69,7 @@ async fn saved_files_follow_links_and_pipes_and_a_dash_is_standard_output() {
             );
             let summary = String::from_utf8_lossy(&output.stdout);
             assert!(
-                !summary.contains(" is in ") && !summary.contains("revision"),
+                !summary.contains(" is in ") && !summary.contains("saved ") && !summary.contains("revision"),
                 "{verb}: {summary}"
             );
         }

@@ -36,12 +36,15 @@ async fn who_has_the_wrong_port_or_cluster_is_told_so() {
     let foreign = Ca::generate("other").unwrap();
     let error = ask(manager.endpoint.clone(), foreign.trust().pem(), token).await;
     assert!(
-        error.to_string().contains("not of the cluster whose CA"),
+        error.to_string().contains("not issued by the given cluster CA"),
         "{error}"
     );
     let foreign = ApiToken::generate().unwrap().to_string();
     let error = ask(manager.endpoint.clone(), ca, &foreign).await;
     assert!(matches!(&error, ClientError::Refused(problem) if problem.status == 401));
-    assert!(error.to_string().contains("another cluster's"), "{error}");
+    assert!(
+        error.to_string().contains("belongs to another cluster"),
+        "{error}"
+    );
     manager.stop().await;
 }

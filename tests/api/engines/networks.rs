@@ -129,7 +129,7 @@ async fn what_can_not_be_done_to_a_network_is_told_apart() {
             &JSON,
             of("idle"),
             409,
-            "no engine",
+            "not on any watched engine",
         ),
         (
             "POST",
@@ -145,7 +145,7 @@ async fn what_can_not_be_done_to_a_network_is_told_apart() {
             &JSON,
             of(&name),
             400,
-            "network's name",
+            "network name",
         ),
         (
             "GET",
@@ -161,7 +161,7 @@ async fn what_can_not_be_done_to_a_network_is_told_apart() {
             &[],
             String::new(),
             409,
-            "pre-defined",
+            "predefined",
         ),
         ("DELETE", &nowhere, &[], String::new(), 404, &network),
         (
@@ -170,7 +170,7 @@ async fn what_can_not_be_done_to_a_network_is_told_apart() {
             &key,
             new.clone(),
             400,
-            "not in the log",
+            "idempotency keys are not supported",
         ),
     ] {
         let answer = http.send(method, path, headers, body).await;

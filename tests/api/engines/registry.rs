@@ -271,7 +271,7 @@ async fn an_engine_that_falls_silent_is_found_out_and_left_alone_in_the_end() {
         }
     });
     let reason = silence.await.expect("it is found out");
-    assert!(reason.contains("did not answer"), "{reason}");
+    assert!(reason.contains("did not respond"), "{reason}");
     watching.shutdown().await;
     timeout(PATIENCE, proxy.until_left())
         .await

@@ -1,4 +1,4 @@
-//! What the hub's calls refuse. `hub.rs` has the cluster, with the inbox `ops` in it.
+//! What the hub's calls refuse. `messages.rs` has the cluster, with the inbox `ops` in it.
 
 use quorate::{
     client::{Client, Page},
@@ -56,7 +56,7 @@ pub async fn bad_input_is_refused_and_has_no_effect(client: &Client, http: &Http
             "POST send",
             json!({"to": "topic:cluster.agent.running"}),
             403,
-            "only the cluster",
+            "reserved for the cluster",
         ),
         ("POST batch", json!({"messages": []}), 400, "1 to 1000"),
         (
@@ -69,14 +69,14 @@ pub async fn bad_input_is_refused_and_has_no_effect(client: &Client, http: &Http
             "POST request",
             json!({"to": "topic:nobody.listens"}),
             409,
-            "nobody",
+            "has no recipients",
         ),
         ("PUT inboxes/ops", json!({"subscribe": many}), 409, "256"),
         (
             "PUT inboxes/ops",
             json!({"subscribe": ["a.>.b"]}),
             400,
-            "goes on after `>`",
+            "has tokens after `>`",
         ),
         (
             "PUT inboxes/ops",

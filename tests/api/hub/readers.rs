@@ -244,8 +244,13 @@ async fn the_command_line_sends_reads_and_mends() {
     let mut notes = BufReader::new(watcher.stderr.take().unwrap()).lines();
     assert_eq!(notes.next_line().await.unwrap().unwrap(), "-- watching shop.>");
 
-    says("hub inbox put ops --subscribe shop.> --ack 1h", 0, "is made").await;
-    says("hub inbox put ops --max-attempts 2", 0, "is updated").await;
+    says(
+        "hub inbox put ops --subscribe shop.> --ack 1h",
+        0,
+        "inbox ops created",
+    )
+    .await;
+    says("hub inbox put ops --max-attempts 2", 0, "inbox ops updated").await;
     says(
         r#"hub send topic:shop.sold --json {"order":17} --id a --header k=v"#,
         0,
@@ -255,7 +260,7 @@ async fn the_command_line_sends_reads_and_mends() {
     says(
         r#"hub send topic:shop.sold --json {"order":17} --id a"#,
         0,
-        "accepted before",
+        "already accepted",
     )
     .await;
     let watched = timeout(PATIENCE, watcher.wait_with_output())
@@ -318,9 +323,9 @@ async fn the_command_line_sends_reads_and_mends() {
     tokio::join!(says("hub request inbox:ops USD? --wait 2m", 0, "1.08\n"), answer);
 
     says("hub send nobody x", 3, "no agent").await;
-    says("hub send inbox:ops --json {", 2, "no JSON").await;
+    says("hub send inbox:ops --json {", 2, "not valid JSON").await;
     says("hub send inbox:ops --json [1] --delay 1h", 0, "accepted").await;
-    says("hub inbox rm ops", 0, "is deleted").await;
+    says("hub inbox rm ops", 0, "inbox ops deleted").await;
     says("hub dead-letters ls ops", 0, "mailbox_removed").await;
     let number = shell.ends("hub dead-letters ls -q", 0).await;
     says(&format!("hub dead-letters get {}", number.trim()), 0, "\n[1]\n").await;
