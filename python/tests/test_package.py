@@ -218,7 +218,7 @@ class Operators(unittest.TestCase):
             waiting = pool.submit(client.deploy, unready, wait=PATIENCE)
             until("it is checked", lambda: any(a["name"] == "py-unready" and "check" in a["reason"] for a in client.agents()))
             client.deploy({**unready, "health": None})
-            self.assertRaisesRegex(quorate.RolloutFailed, "another spec", waiting.result)
+            self.assertRaisesRegex(quorate.RolloutFailed, "updated again", waiting.result)
         for name in ("py-crash", "py-late", "py-unready"):
             client.remove(name)
 
@@ -236,7 +236,7 @@ class Operators(unittest.TestCase):
             return other.deploy(spec, wait=wait)
 
     def test_a_deployment_fails_if_its_spec_is_replaced_before_the_first_read(self) -> None:
-        with self.assertRaisesRegex(quorate.RolloutFailed, "another spec"):
+        with self.assertRaisesRegex(quorate.RolloutFailed, "updated again"):
             self.deploy_with_interference("py-overtaken", "GET", lambda spec: client.deploy({**spec, "args": ["other"]}))
 
     def test_a_deployment_fails_if_its_agent_is_removed(self) -> None:
@@ -301,7 +301,7 @@ class Operators(unittest.TestCase):
     def test_an_update_that_fits_nowhere_fails(self) -> None:
         spec = {"name": "py-stuck", "command": "sleep", "args": ["1000"], "update": {"settle_seconds": 0}}
         client.deploy(spec, wait=PATIENCE)
-        with self.assertRaisesRegex(quorate.RolloutFailed, "cannot go on"):
+        with self.assertRaisesRegex(quorate.RolloutFailed, "is blocked"):
             client.deploy({**spec, "constraints": "zone=nowhere"}, wait=PATIENCE)
 
     def test_an_inbox_replies_and_refuses(self) -> None:

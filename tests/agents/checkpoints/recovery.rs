@@ -47,7 +47,7 @@ async fn one_manager_that_is_behind_becomes_a_cluster_and_epochs_only_grow() {
     );
     stage.fails(&recover, 1, "stop it first").await;
     stage.cluster.terminate(SURVIVOR).await;
-    stage.fails(&recover, 1, "something listens").await;
+    stage.fails(&recover, 1, "a process is listening").await;
     stage
         .fails("cluster recover --data-dir nowhere", 1, "not the data directory")
         .await;
@@ -58,7 +58,7 @@ async fn one_manager_that_is_behind_becomes_a_cluster_and_epochs_only_grow() {
 
     // Another program has taken the port of a lost manager.
     let other = TcpListener::bind(&old.managers[1].peer).unwrap();
-    stage.fails(&recover, 1, "give --force").await;
+    stage.fails(&recover, 1, "pass --force").await;
     stage.ok(&format!("{recover} --force")).await;
     drop(other);
     stage.fails(&recover, 1, "nothing to recover").await;

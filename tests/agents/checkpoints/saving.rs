@@ -149,7 +149,7 @@ async fn a_checkpoint_is_fetched_and_mended_and_nobody_starts_without_it() {
 
     (0..3).for_each(damage);
     stage.ok("agent resume one").await;
-    stage.reaches("one", AgentState::Starting, "undamaged").await;
+    stage.reaches("one", AgentState::Starting, "an intact copy").await;
     assert_eq!(stage.inside("a", "pidof sleep | wc -w"), "0");
     stage.cluster.kill(2);
     fs::write(&files[2], &content).unwrap();
@@ -200,8 +200,8 @@ async fn a_backup_is_restored_onto_empty_managers_and_what_runs_is_taken_up() {
     fs::remove_dir_all(stage.cluster.data_dir(0)).unwrap();
     for (rest, words) in [
         ("wrong whole", "another passphrase"),
-        ("right cut", "cut short"),
-        ("right whole --cluster other", "other"),
+        ("right cut", "truncated"),
+        ("right whole --cluster other", "does not match --cluster"),
     ] {
         stage.fails(&restore(rest), 1, words).await;
     }

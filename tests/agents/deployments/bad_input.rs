@@ -1,7 +1,7 @@
 //! Specs that can't be run, and agents that misbehave beside one that does not.
 //!
-//! Floods of output are in `logs`, greed for memory in `jobs`, checks that hang in `checks`, clients that vanish in `exec`,
-//! missing secrets in `inputs`, and two updates at once in `updates`.
+//! Floods of output are in `processes::logs`, greed for memory in `jobs`, checks that hang in `processes::checks`, clients that
+//! vanish in `streams::exec`, missing secrets in `processes::inputs`, and two updates at once in `updates`.
 
 use std::time::Duration;
 

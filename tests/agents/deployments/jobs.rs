@@ -131,7 +131,7 @@ async fn memory_is_limited_as_the_container_allows_and_death_by_it_is_told() {
         .fails(
             &format!("agent run --rm -- {greedy}"),
             137,
-            "oom: its container ran out of memory",
+            "oom: the container ran out of memory",
         )
         .await;
     assert_eq!(stage.running("neighbour").await.replicas, before.replicas);

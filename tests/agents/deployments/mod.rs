@@ -51,7 +51,7 @@ async fn an_update_that_fits_nowhere_fails_its_wait_and_keeps_the_replica() {
         .fails(
             "agent update web --constraints zone=b --wait",
             1,
-            "keeps an old replica running",
+            "an old replica keeps running",
         )
         .await;
     assert_eq!(epochs(&stage.running("web").await), before);
@@ -78,7 +78,7 @@ async fn a_drain_fails_if_a_moved_replica_does_not_start() {
     stage.running("web").await;
     stage.add("b", "-e BROKEN=1").await;
     stage
-        .fails("container drain a", 1, "web/1 was moved to `b`, and then")
+        .fails("container drain a", 1, "web/1 was moved to `b`, but then failed")
         .await;
 }
 
@@ -100,7 +100,7 @@ async fn a_rebalance_fails_if_a_moved_replica_does_not_start() {
         .fails(
             "cluster rebalance --max-moves 1",
             1,
-            "the rebalance is over, but web/",
+            "the rebalance finished, but web/",
         )
         .await;
 }

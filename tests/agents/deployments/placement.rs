@@ -93,7 +93,7 @@ async fn each_strategy_and_each_preference_leads_to_other_containers() {
     for (name, why) in [
         ("a ", "does not match `!spot`"),
         ("b ", "is in the same zone"),
-        ("c ", "no room"),
+        ("c ", "insufficient capacity"),
     ] {
         let told = |line: &str| line.trim_start().starts_with(name) && line.contains(why);
         assert!(explained.lines().any(told), "{explained}");

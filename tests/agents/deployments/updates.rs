@@ -286,7 +286,7 @@ async fn a_lease_that_runs_out_stops_only_exclusive_agents_and_fails_no_rollout(
         .until("web", |agent| {
             let mut both = agent.replicas.iter().zip(&before.replicas);
             agent.counts.running >= 2
-                && both.all(|(now, then)| now.reason.starts_with("runs as") && now.reason != then.reason)
+                && both.all(|(now, then)| now.reason.starts_with("running as") && now.reason != then.reason)
         })
         .await;
     assert_eq!(

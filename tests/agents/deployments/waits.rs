@@ -37,7 +37,7 @@ async fn a_wait_fails_when_another_change_undoes_its_own() {
         return;
     };
     for (name, other, expected) in [
-        ("one", "rollback", "was given another spec"),
+        ("one", "rollback", "was updated again"),
         ("two", "stop", "two is stopped"),
         ("three", "rm", "was removed"),
     ] {

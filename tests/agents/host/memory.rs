@@ -4,7 +4,7 @@ use std::{fs, process::Command};
 
 use crate::{stage::Stage, support::runner::Runner};
 
-const OOM: &str = "oom: it needed more than its `resources.memory_bytes`";
+const OOM: &str = "oom: the agent exceeded its `resources.memory_bytes`";
 
 const PYTHON: &str = "
 import sys, threading, time

@@ -80,7 +80,7 @@ async fn a_nats_certificate_is_checked_against_the_configured_name() {
     .spawn()
     .unwrap();
     for (host, expected) in [
-        ("localhost", "it does not exist: make it in NATS"),
+        ("localhost", "it does not exist: create it in NATS"),
         ("127.0.0.1", "not valid for"),
     ] {
         let topics = format!(

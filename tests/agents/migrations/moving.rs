@@ -58,7 +58,7 @@ async fn a_replica_moves_with_its_count_and_what_can_not_be_done_is_refused() {
         ("agent migrate one --to nowhere", 3, "nowhere"),
         ("agent migrate one --to a", 4, "already"),
         ("agent migrate one --to b", 4, "cordoned"),
-        ("agent migrate one --to small", 4, "can't take it"),
+        ("agent migrate one --to small", 4, "cannot host the replica"),
         ("agent migrate one --replica 2", 3, "replica"),
         ("migration cancel m-aaaaaaaaaaaaa", 3, "migration"),
     ] {
@@ -165,7 +165,7 @@ async fn a_drain_of_everything_stops_nobody_unless_it_is_forced() {
     let one = stage.running("one").await;
     let host = one.container_name.as_deref().unwrap();
     stage
-        .fails("container drain -l !none --deadline 1s", 1, "one/1 can't move")
+        .fails("container drain -l !none --deadline 1s", 1, "cannot move one/1")
         .await;
     drain_is(&stage, host, Some(DrainState::Paused)).await;
     stage
@@ -182,7 +182,7 @@ async fn a_drain_of_everything_stops_nobody_unless_it_is_forced() {
         ))
         .await;
     stage
-        .reaches("one", AgentState::Pending, "no container takes agents")
+        .reaches("one", AgentState::Pending, "no container accepts agents")
         .await;
     stage.shows(host, "pidof sleep | wc -w", "0").await;
     stage.ok(&format!("container undrain {host}")).await;

@@ -120,7 +120,7 @@ async fn every_step_is_repeated_by_an_operator_and_by_runners_that_come_back() {
     let Some(stage) = at_each_step().await else { return };
     for (name, step, _) in STEPS {
         stage
-            .fails(&format!("agent migrate {name}"), 4, "being moved already")
+            .fails(&format!("agent migrate {name}"), 4, "already being moved")
             .await;
         let cancel = format!("migration cancel {}", stage.migration(name).await.unwrap().id);
         match step {

@@ -37,7 +37,7 @@ async fn each_kind_of_check_lets_an_agent_run_and_ends_it() {
             "exec",
             json!({"command": ["sh", "-c", hangs]}),
             "true".to_owned(),
-            "no answer within 2 s",
+            "no response within 2 s",
         ),
         (
             "http",
@@ -115,7 +115,13 @@ async fn who_shows_no_progress_is_stuck_and_who_is_busy_is_not() {
         stage.running(name).await;
     }
     stage.deploy("deaf", "trap '' TERM; sleep 1000", fields(5)).await;
-    stage.reaches("deaf", AgentState::Failed, "stuck: for 5 s").await;
+    stage
+        .reaches(
+            "deaf",
+            AgentState::Failed,
+            "stuck: no output, heartbeat or busy report for 5 s",
+        )
+        .await;
     for (name, _) in well {
         stage.running(name).await;
     }

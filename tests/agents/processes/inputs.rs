@@ -31,7 +31,7 @@ async fn changes_reach_agents_as_their_specs_say() {
     let fields = json!({"secrets": [{"name": "key"}], "configs": [{"name": "mode", "on_change": "signal"}], "local_api": "loopback"});
     stage.deploy("files", script, fields).await;
     stage
-        .reaches("files", AgentState::Starting, "waits for secret `key`")
+        .reaches("files", AgentState::Starting, "waiting for secret `key`")
         .await;
     put(&stage, "secret put key", "one").await;
     let before = stage
@@ -62,7 +62,7 @@ async fn changes_reach_agents_as_their_specs_say() {
     assert_eq!(stage.ok(line).await, "two 400 tmpfs\n");
     let after = stage.running("files").await;
     assert_eq!((after.epoch, after.restarts), (before.epoch, 0));
-    stage.fails("secret rm key", 4, "names secret `key`").await;
+    stage.fails("secret rm key", 4, "uses secret `key`").await;
     put(&stage, "secret put spare", "three").await;
     assert!(stage.ok("secret ls").await.contains("spare"));
     stage.ok("secret rm spare").await;

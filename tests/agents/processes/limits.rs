@@ -103,7 +103,7 @@ async fn control_groups_limit_cpu_memory_and_processes_and_go_with_their_agent()
     stage.ok("agent rm spins --wait").await;
 
     let greedy = "agent run --rm --memory 32MiB -- exec dd if=/dev/zero of=/dev/null bs=200M count=1";
-    stage.fails(greedy, 137, "oom: it needed more than its").await;
+    stage.fails(greedy, 137, "oom: the agent exceeded its").await;
 
     let forks = "agent run --rm -- exec /bin/busybox sh -c 'while :; do sleep 1000 & echo; done'";
     let output = stage.fed(forks, b"").await;

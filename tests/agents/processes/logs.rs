@@ -66,7 +66,7 @@ async fn a_follow_loses_no_line_over_a_restart_a_dead_manager_and_a_move() {
     stage.add("b", "").await;
     stage.ok("container cordon a").await;
     stage.ok("agent restart counter").await;
-    timeout(PATIENCE, read_past("placed anew, in container `b`"))
+    timeout(PATIENCE, read_past("rescheduled to container `b`"))
         .await
         .unwrap();
     stage.ok("agent stop counter --wait").await;
@@ -93,7 +93,11 @@ async fn logs_are_chosen_and_a_flood_fills_nothing() {
         "{stamped}"
     );
     stage
-        .fails("agent logs two --replica 3", 3, "it has 1 to 2")
+        .fails(
+            "agent logs two --replica 3",
+            3,
+            "its replicas are numbered 1 to 2",
+        )
         .await;
 
     let flood = "yes $(seq -s '' 300) | head -c";

@@ -30,7 +30,7 @@ async fn outlive(stage: &Stage, harm: &str) {
             agent
                 .replicas
                 .iter()
-                .all(|replica| replica.reason.contains("taken up")),
+                .all(|replica| replica.reason.contains("reattached")),
             "{agent:?}"
         );
         // It answers once the new runner has a lease of its own.
@@ -108,7 +108,7 @@ async fn without_a_runner_finished_work_stays_finished_and_nothing_is_left_for_l
     }
     stage.shows("a", "pidof sleep | wc -w", "4").await;
     stage.inside("a", leave);
-    stage.reaches("one", AgentState::Pending, "is gone").await;
+    stage.reaches("one", AgentState::Pending, "is unavailable").await;
     assert_eq!(
         stage.inside("a", "ps | grep -c 'lease[=]'; true"),
         "0",

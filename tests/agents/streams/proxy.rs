@@ -318,7 +318,10 @@ async fn a_socket_stands_for_a_port(stage: &Stage, caller: &Caller, target: &Tar
     let link = "ln -s ${QUORATE_LISTEN_SOCKET%/*}/../keeper.sock $QUORATE_LISTEN_SOCKET; test -S $QUORATE_LISTEN_SOCKET";
     stage.ok(&format!("agent exec shop-front -- {link}")).await;
     let linked = caller.get(AT, &[]).await;
-    assert!(linked.text.contains("not a socket of its own"), "{linked:?}");
+    assert!(
+        linked.text.contains("not a socket owned by the agent's user"),
+        "{linked:?}"
+    );
 
     // Busybox can't listen at a socket. Root can do it in the agent's place.
     let path = stage
