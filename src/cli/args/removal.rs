@@ -79,8 +79,8 @@ pub(in crate::cli) async fn of_manager(client: &Client, id: ManagerId) -> Result
         Some(count) => format!("The cluster will tolerate {count} more manager failure(s)."),
     };
     Ok(format!(
-        "Manager {id} at {} will be removed permanently. All join tokens will be revoked, and the CA will be replaced. \
-         Remaining voters: {voters} ({healthy} healthy). {spare}",
+        "Manager {id} at {} will be removed permanently. Join tokens will be revoked, except those of \
+         adoptions in progress, and the CA will be replaced. Remaining voters: {voters} ({healthy} healthy). {spare}",
         manager.api
     ))
 }

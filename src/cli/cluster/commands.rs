@@ -1,4 +1,4 @@
-//! `quorate cluster`.
+//! Defines and runs the `quorate cluster` subcommands.
 
 use std::{
     path::{Path, PathBuf},
@@ -28,7 +28,7 @@ use crate::{
     security::{Bundle, CA_CERT_FILE, SecurityError, files::Access},
 };
 
-/// What can be done with the cluster.
+/// The subcommands of `quorate cluster`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
     /// Show the cluster status as one manager sees it; works without a quorum
@@ -252,7 +252,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: ClusterCommand) -> Resu
             sure.ask(async || removal::of_manager(client, id).await).await?;
             let changed = managers::remove(client, id, force).await?;
             let said = format!(
-                "manager {id} was removed permanently, and join tokens were revoked; \
+                "manager {id} was removed permanently, and join tokens were revoked, except those of adoptions in progress; \
                  revoke any API tokens that it may have seen (`quorate token ls`)"
             );
             output.changed(&said, &changed)
