@@ -1,4 +1,4 @@
-//! Agents, their replicas and their output.
+//! Request and response types for agents, their replicas and their output.
 
 use std::{collections::BTreeMap, sync::Arc};
 

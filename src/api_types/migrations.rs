@@ -1,4 +1,4 @@
-//! Checkpoints, migrations, drains and rebalances.
+//! Request and response types for checkpoints, migrations, drains and rebalances.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

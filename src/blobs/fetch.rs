@@ -26,7 +26,7 @@ const ANSWER: Duration = Duration::from_secs(10);
 /// The slowest transfer that is waited for, in bytes a second.
 const SLOWEST: u64 = 512 << 10;
 
-/// Asks a manager to fetch a blob from the one that asks. It is answered once the blob is synced there.
+/// Tells a manager to fetch a blob from the sender. The manager responds once it has synced the blob to disk.
 #[derive(Debug, Serialize, Deserialize)]
 struct ReplicateRequest {
     blob: Blob,
@@ -38,7 +38,7 @@ impl PeerRequest for ReplicateRequest {
     type Answer = ();
 }
 
-/// Asks for the next bytes of a blob. Who has not got it answers with nothing.
+/// Requests the next part of a blob. A manager that does not have the blob returns no data.
 #[derive(Debug, Serialize, Deserialize)]
 struct PartRequest {
     blob: Blob,

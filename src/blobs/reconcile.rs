@@ -1,4 +1,4 @@
-//! Makes the files be what the state says: fetches the blobs that it names, and deletes those that it never will.
+//! Reconciles the blob files with the state: fetches the blobs that it references, and deletes those that it never will.
 
 use std::{
     sync::{Arc, PoisonError, atomic::Ordering},

@@ -85,7 +85,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// In one word.
+    /// Returns the phase's name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Following => "following",

@@ -70,7 +70,7 @@ pub enum Miss {
 }
 
 impl Miss {
-    /// In one word.
+    /// Returns the reason for the miss as one word.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Off => "off",

@@ -17,7 +17,7 @@ use crate::{
     model::Revision,
 };
 
-/// What can be done with it.
+/// The subcommands of `quorate cluster liveness`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum LivenessCommand {
     /// Change liveness timeouts for all managers and runners at once; omitted settings are not changed

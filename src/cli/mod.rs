@@ -83,7 +83,7 @@ impl Global {
     }
 }
 
-/// The nouns.
+/// The top-level client commands.
 #[derive(Debug, Subcommand)]
 pub enum CliCommand {
     /// Manage the cluster: status, health, managers, backups, join tokens and bootstrap

@@ -1,4 +1,4 @@
-//! Migrations, drains, rebalances and pools.
+//! Client methods for migrations, drains, rebalances and pools.
 
 use reqwest::Method;
 use serde_json::json;

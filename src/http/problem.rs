@@ -21,7 +21,7 @@ macro_rules! codes {
             /// Every code.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// The text in `code`; never changes once released.
+            /// Returns the value of the `code` field, which never changes once released.
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $code,)* }
             }

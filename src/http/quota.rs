@@ -22,12 +22,12 @@ pub struct Quota {
     by_token: Box<[AtomicU64]>,
 }
 
-/// What one holder of a token has of it, until this is dropped.
+/// One token's share of a [`Quota`], which is released on drop.
 #[derive(Debug)]
 pub struct QuotaPermit {
     quota: Arc<Quota>,
     bucket: usize,
-    /// Above so much taken in all this holder gets no more.
+    /// The permit cannot grow the quota's total usage beyond this value.
     ceiling: u64,
     taken: u64,
 }

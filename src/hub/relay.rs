@@ -37,7 +37,7 @@ const ANSWER: Duration = Duration::from_secs(2);
 /// For how long a manager is believed to have watchers once it has said so.
 const WATCHED: Duration = Duration::from_secs(5);
 
-/// A message, and those of its receivers whose sessions the other manager holds.
+/// A message, with those of its receivers whose sessions are on the destination manager.
 #[derive(Debug, Serialize, Deserialize)]
 struct RelayedMessage(Arc<Message>, Vec<ReplicaId>);
 

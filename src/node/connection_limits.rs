@@ -1,8 +1,7 @@
-//! How many connections a manager lets in: as many as it is configured to, and never more than the machine has open
-//! files and memory for.
+//! Computes a manager's connection limits: the configured values, capped by the machine's open file and memory limits.
 //!
-//! Whoever reaches a port can fill it. What the manager itself needs to go on stays free: files of its log and its
-//! snapshots, other managers, engines and scans.
+//! Anyone who can reach a port can use up its connections. The limits therefore reserve the resources that the manager itself
+//! needs: files for its log and snapshots, and connections to other managers, to engines and for scans.
 
 use std::path::Path;
 
@@ -18,7 +17,7 @@ const CONNECTION_BYTES: u64 = 24 << 10;
 /// Other managers' connections. Five managers need some dozens.
 const PEERS: u64 = 256;
 
-/// Connections at a time, by port.
+/// The maximum number of concurrent connections on each port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ConnectionLimits {
     pub api: usize,

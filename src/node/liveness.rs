@@ -1,5 +1,7 @@
-//! The configuration says how long runners may be silent in a new cluster. In one that is there already, whoever changes
-//! it there is told that nothing comes of it, and how it is done.
+//! Warns when the configured liveness timeouts differ from the cluster's.
+//!
+//! The configuration sets the timeouts only for a new cluster. If an operator changes them there for an existing cluster, the
+//! warning explains that this has no effect, and how to change them instead.
 
 use std::time::Duration;
 

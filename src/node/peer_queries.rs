@@ -16,7 +16,7 @@ use crate::{
 /// For each manager to answer, a connection included.
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// The samples that a manager holds of a container, from a moment on.
+/// Requests a manager's samples of a container, from a given time on.
 #[derive(Debug, Serialize, Deserialize)]
 struct SamplesRequest {
     container: ContainerId,
@@ -28,7 +28,7 @@ impl PeerRequest for SamplesRequest {
     type Answer = SampleHistory;
 }
 
-/// What a manager sees of its neighbours.
+/// Requests a manager's view of its neighbours.
 #[derive(Debug, Serialize, Deserialize)]
 struct NeighboursRequest;
 

@@ -23,7 +23,7 @@ pub(super) const HANDSHAKE: Duration = Duration::from_secs(1);
 const MAX_HELLO: usize = 1024;
 const MAX_WELCOME: usize = 4096;
 
-/// What a connection is for. Numbers are added and never used again.
+/// The purpose of a connection between managers. New numbers may be added, but a number is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ConnectionKind(u8);
 

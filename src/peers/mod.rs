@@ -78,19 +78,19 @@ pub trait Dial: Debug + Send + Sync + 'static {
     }
 }
 
-/// What the membership here says of a manager.
+/// A manager's status in the local copy of the membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipStatus {
     /// There is no membership yet.
     Unformed,
-    /// It is a member, with this data directory.
+    /// The manager is a member, with this data directory.
     Member {
-        /// Its data directory's random number.
+        /// The random number that identifies its data directory.
         incarnation: u64,
     },
-    /// There is a membership, without it: one that has come later than this manager has heard, or none at all.
+    /// The membership does not include the manager. It either joined more recently than this manager knows, or never joined.
     Stranger,
-    /// It was a member, and is none any more.
+    /// The manager was a member and has been removed.
     Removed,
 }
 
@@ -106,12 +106,12 @@ pub trait Members: Send + Sync + 'static {
     fn cluster_version(&self) -> u16;
 }
 
-/// This manager's side of every connection.
+/// This manager's identity on every connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LocalNode {
-    /// Its id.
+    /// The manager's id.
     pub id: ManagerId,
-    /// Its data directory's random number.
+    /// The random number that identifies its data directory.
     pub incarnation: u64,
 }
 

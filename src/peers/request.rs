@@ -1,4 +1,4 @@
-//! What one manager asks another, and the frames that carry it.
+//! Requests between managers, and the frames that carry them.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -20,17 +20,18 @@ impl fmt::Display for QuestionId {
     }
 }
 
-/// Something a manager asks another one.
+/// A request from one manager to another.
 ///
-/// Numbers below 10 are of this module, below 50 of consensus, and from 50 on of what is built on it.
+/// Ids below 10 belong to this module, ids below 50 to consensus, and ids from 50 on to the modules that build on consensus.
 pub trait PeerRequest: Serialize + DeserializeOwned + Send + 'static {
-    /// Its number.
+    /// The id of this request type.
     const ID: QuestionId;
-    /// What is answered.
+    /// The response type.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 }
 
-/// Asks what the other side speaks, or only whether it answers. Every manager answers it on every lane of questions.
+/// Requests a manager's supported versions, or only checks that it responds. Every manager handles it on every kind of
+/// connection that carries requests.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Ping;
 
@@ -39,26 +40,26 @@ impl PeerRequest for Ping {
     type Answer = Versions;
 }
 
-/// Why there is no answer.
+/// The reason why a request has no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// The question never left: it certainly had no effect.
+    /// The request was never sent, so it certainly had no effect.
     #[error("not sent: {0}")]
     NotSent(String),
-    /// The other side did nothing, and says why.
+    /// The other manager rejected the request for the given reason, and did nothing.
     #[error("{0}")]
     Refused(String),
-    /// It was sent, and the connection ended or the time ran out before the answer.
+    /// The request was sent, but the connection closed or the timeout expired before the response arrived.
     #[error("no response: {0}")]
     Lost(String),
 }
 
-/// What all other managers answered.
+/// The responses of all other managers to one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerResponses<T> {
-    /// By each manager that answered.
+    /// The response of each manager that sent one.
     pub answered: BTreeMap<ManagerId, T>,
-    /// Who did not answer in time, or refused to.
+    /// The managers that did not respond in time, or rejected the request.
     pub unanswered: Vec<ManagerId>,
 }
 
@@ -71,29 +72,29 @@ impl<T> Default for PeerResponses<T> {
     }
 }
 
-/// A question on its way.
+/// The wire frame of a request.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RequestFrame {
-    /// Tells the answers of a connection apart.
+    /// The number that matches a response to its request on one connection.
     pub number: u64,
-    /// Which question.
+    /// The request type.
     pub id: QuestionId,
-    /// The question in its own form.
+    /// The encoded request.
     pub body: Bytes,
-    /// When it was sent, in milliseconds after the connection's beginning.
+    /// The time of sending, in milliseconds since the connection was opened.
     pub sent: u64,
-    /// How long its answer is waited for after that, in milliseconds.
+    /// The sender's timeout, in milliseconds after `sent`.
     pub limit: u64,
 }
 
-/// What comes back, after the number of the question. Variants are only added.
+/// The wire frame of a response, which follows the request's number. Variants may only be added.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ResponseFrame {
-    /// The answer in its own form.
+    /// The encoded response.
     Done(Bytes),
-    /// Nothing was done, and why.
+    /// The request was rejected for the given reason, and had no effect.
     Refused(String),
-    /// Something was done, and why its answer can't be had.
+    /// The request was handled, but its response is unavailable for the given reason.
     Lost(String),
 }
 

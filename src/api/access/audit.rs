@@ -190,7 +190,7 @@ impl App {
     }
 }
 
-/// What was asked for, for the case that it is refused.
+/// The parts of a request that are logged if it is rejected.
 pub(in crate::api) struct AuditedRequest {
     method: Method,
     uri: Uri,
@@ -225,12 +225,12 @@ impl AuditedRequest {
     }
 }
 
-/// Logs refusals.
+/// Logs rejected requests, with a rate limit per token.
 #[derive(Debug)]
 pub(in crate::api) struct DenialLog {
     forbidden: Rates,
     others: Rates,
-    /// Those that were too many to be logged, since the last one that was.
+    /// The number of rejections that the rate limit suppressed since the last log line.
     unsaid: AtomicU64,
 }
 

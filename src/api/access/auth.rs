@@ -53,7 +53,7 @@ impl Caller {
     }
 }
 
-/// A linearizable read that all who need one at about the same time share.
+/// A linearizable read that is shared by all requests that need one at about the same time.
 #[derive(Debug)]
 pub struct SharedRead {
     last: Mutex<Option<Round>>,

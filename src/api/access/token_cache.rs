@@ -1,9 +1,8 @@
-//! `Authorization` headers that were verified a moment ago.
+//! Caches recently verified `Authorization` headers.
 //!
-//! Reading a token out of its text and hashing its secret costs more than all the rest of a small
-//! read. A header that was verified is therefore kept with the very token that it was verified
-//! against: while the state still holds that one, the same header needs no second look. Whether the
-//! token has expired and what it allows is asked each time.
+//! Parsing a token and hashing its secret costs more than the rest of a small read. A verified header is therefore stored with
+//! the exact token record that it was verified against. While the state still holds that record, the same header is not
+//! verified again. The token's expiry and permissions are checked on every request.
 
 use std::sync::Arc;
 
@@ -25,7 +24,7 @@ struct KnownHeader {
     token: Arc<Token>,
 }
 
-/// The headers, by the id in them.
+/// Verified headers, indexed by the token id that they contain.
 pub struct TokenCache(Vec<ArcSwapOption<KnownHeader>>);
 
 impl Default for TokenCache {

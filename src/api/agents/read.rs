@@ -1,4 +1,4 @@
-//! `/api/v1/agents`: what can be read of agents. Their changes are in `agent_changes`.
+//! The `/api/v1/agents` endpoints that read agents. Those that change agents are in [`write`](mod@super::write).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! `/api/v1/agents`: all that changes an agent. Each call takes `dry_run`.
+//! The `/api/v1/agents` endpoints that change agents. Each accepts `dry_run`.
 
 use std::sync::Arc;
 

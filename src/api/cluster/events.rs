@@ -50,7 +50,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
     routes!(routes: list)
 }
 
-/// Which events are asked for.
+/// Selects the events that a request returns.
 #[derive(Debug, Clone, Default)]
 struct EventFilter {
     kind: Option<ObjectKind>,
@@ -59,7 +59,7 @@ struct EventFilter {
     release: Option<Release>,
 }
 
-/// A kind of object that events are about.
+/// A kind of object that can be the subject of an event.
 struct EventSubjectKind(ObjectKind);
 
 impl FromStr for EventSubjectKind {
@@ -176,7 +176,7 @@ fn gone(oldest: EventId) -> Problem {
     Problem::new(Code::EventsGone, detail).with("oldest", oldest.to_string())
 }
 
-/// Which page of the list is asked for.
+/// The requested page of the event list.
 struct PageRequest {
     limit: usize,
     after: Option<EventId>,

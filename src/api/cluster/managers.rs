@@ -1,4 +1,4 @@
-//! `/api/v1/cluster`: status, health, managers, leadership.
+//! The `/api/v1/cluster` endpoints for status, health, managers and leadership.
 
 use axum::{
     extract::{Request, State},

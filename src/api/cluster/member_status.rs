@@ -1,7 +1,8 @@
-//! How the managers are at this moment: whoever is asked for the status asks all others.
+//! Reports the current status of all managers: the manager that serves a status request polls the others.
 //!
-//! What raft knows is made for deciding, and is slow on purpose. A new leader has heard of nobody yet, and a dead manager
-//! counts for two more seconds. So it is shown only of a manager that neither answers in time nor is known to be away.
+//! Raft's view of the managers is meant for decisions, and lags on purpose. A new leader has not heard from any manager yet, and
+//! a dead manager counts as healthy for two more seconds. That view is therefore used only for a manager that neither responds
+//! in time nor is known to be unreachable.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -26,7 +27,7 @@ const ANSWER: Duration = Duration::from_millis(250);
 const BRIEFLY: Duration = Duration::from_millis(20);
 const REMEMBERED: Duration = Duration::from_secs(3);
 
-/// How a manager is.
+/// Requests a manager's report of its own status.
 #[derive(Debug, Serialize, Deserialize)]
 struct MemberReportRequest;
 
@@ -51,13 +52,13 @@ struct Report {
 
 named!(Report, omit & []);
 
-/// What came of asking a manager.
+/// The result of polling one manager.
 #[derive(Debug, Clone)]
 enum PollResult {
     Said(Report),
-    /// There is no connection to it.
+    /// There is no connection to the manager.
     Away,
-    /// It is slow, or does not know the question.
+    /// The manager is slow, or does not support the request.
     Nothing,
 }
 
@@ -70,7 +71,7 @@ struct Round {
     silent: BTreeMap<ManagerId, Instant>,
 }
 
-/// Asks the other managers, and answers them.
+/// Polls the other managers for their status, and responds to their polls.
 pub(in crate::api) struct MemberStatusPoller {
     consensus: Consensus,
     credentials: Arc<Credentials>,

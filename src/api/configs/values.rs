@@ -1,4 +1,4 @@
-//! `/api/v1/configs`: named values, each a compare-and-swap register.
+//! The `/api/v1/configs` endpoints. A config is a named value that acts as a compare-and-swap register.
 
 use axum::{
     body::Body,

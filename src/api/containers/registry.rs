@@ -1,4 +1,4 @@
-//! `/api/v1/containers`: the registry of containers.
+//! The `/api/v1/containers` endpoints for the container registry.
 
 use std::sync::Arc;
 

@@ -55,7 +55,7 @@ impl From<EngineCallError> for Problem {
     }
 }
 
-/// A request about an engine's networks, with the state that its names are looked up in.
+/// A request about an engine's networks, with the state in which its names are resolved.
 struct NetworkCall {
     call: RequestContext,
     view: View,

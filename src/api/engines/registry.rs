@@ -1,4 +1,4 @@
-//! `/api/v1/engines`: Docker Engines whose containers are watched.
+//! The `/api/v1/engines` endpoints, which manage the Docker Engines whose containers are watched.
 
 use std::sync::Arc;
 

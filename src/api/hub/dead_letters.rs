@@ -1,7 +1,9 @@
-//! `/api/v1/hub/dead-letters`: list, get, send again, purge. They have payloads, so even reading them is for operators.
+//! The `/api/v1/hub/dead-letters` endpoints: list, get, resend and purge.
 //!
-//! "All" means those that are dead when the call begins. It takes one command for each 1,000 of them, so a letter that dies
-//! again meanwhile does not keep the call going.
+//! Dead letters contain payloads, so even reading them requires the operator role.
+//!
+//! "All" means the dead letters that exist when the request starts. They are processed with one command per 1,000, and a
+//! message that becomes a dead letter again in the meantime does not prolong the request.
 
 use std::collections::BTreeMap;
 

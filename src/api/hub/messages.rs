@@ -1,7 +1,7 @@
-//! `/api/v1/hub`: operators send messages, and read them from inboxes.
+//! The `/api/v1/hub` endpoints with which operators send messages and read them from inboxes.
 //!
-//! These are the calls that agents have, and `http::messages` takes them apart for both. What is added here is who calls, and
-//! that a call which waits leaves its place to others. Single messages are not in the audit: each one names its sender.
+//! Agents have the same endpoints, and `http::messages` parses the requests for both. This module adds the caller's identity, and
+//! releases a request's concurrency slot while it waits. Individual messages are not audited: each one records its sender.
 
 use axum::{
     extract::{Request, State},

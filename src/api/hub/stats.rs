@@ -1,5 +1,6 @@
-//! `/api/v1/hub/mailboxes`, `topics` and `stats`: what waits where, and who subscribes to what. No payload is among it, so
-//! viewers may look.
+//! The `/api/v1/hub/mailboxes`, `topics` and `stats` endpoints, which report pending messages and subscriptions.
+//!
+//! The responses contain no payloads, so viewers may read them.
 
 use std::str::FromStr;
 

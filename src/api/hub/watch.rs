@@ -1,7 +1,7 @@
-//! `/api/v1/hub/watch`: the messages on some topics, as they go by.
+//! The `/api/v1/hub/watch` endpoint, which streams the messages on matching topics as they are sent.
 //!
-//! The hub keeps what a watcher has not read yet, and drops one that falls behind. A stream ends with that, with its token, or
-//! when the manager stops. It can't be resumed: that is what inboxes are for.
+//! The hub buffers a watcher's unread messages, and drops a watcher that falls behind. A stream also ends when its token expires
+//! or is revoked, or when the manager stops. It cannot be resumed; a client that needs to resume uses an inbox.
 
 use axum::{
     extract::{Request, State},

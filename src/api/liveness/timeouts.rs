@@ -1,4 +1,4 @@
-//! `/api/v1/cluster/liveness`: how long runners may be silent.
+//! The `/api/v1/cluster/liveness` endpoints, which read and set how long runners may miss heartbeats.
 
 use axum::{
     extract::{Request, State},

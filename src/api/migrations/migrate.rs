@@ -1,4 +1,4 @@
-//! Migrations: `migrate` of an agent, and `/api/v1/migrations`.
+//! The endpoints for migrations: an agent's `migrate`, and `/api/v1/migrations`.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! What each call may be refused for, in the description: every `code` with its status.
+//! Lists each endpoint's error responses in the OpenAPI document: every `code` with its status.
 //!
-//! What is special about a call stands with its handler, where a description begins with the code in backticks. What
-//! follows from what a call takes (a token, a body, a condition, a key) is the same everywhere, and is added here.
+//! Errors that are specific to an endpoint are declared on its handler, where each description starts with the code in backticks.
+//! Errors that follow from an endpoint's inputs (a token, a body, a precondition, an idempotency key) are the same everywhere,
+//! and are added here.
 
 use std::collections::BTreeMap;
 

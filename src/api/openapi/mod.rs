@@ -1,4 +1,4 @@
-//! The OpenAPI 3.1 description, made from the handlers' own annotations.
+//! Builds the OpenAPI 3.1 document from the handlers' annotations, and adds shared parameters, error responses and examples.
 
 mod error_responses;
 mod examples;

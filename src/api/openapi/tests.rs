@@ -1,4 +1,4 @@
-//! What programs that are generated from the description rely on.
+//! Tests the properties of the OpenAPI document that generated clients rely on.
 
 use std::{collections::BTreeSet, path::Path, process::Command};
 

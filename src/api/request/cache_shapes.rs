@@ -1,4 +1,4 @@
-//! What the cache keeps, in the shapes of the API.
+//! Renders the objects that the cache stores in the API's response format.
 
 use std::sync::Arc;
 

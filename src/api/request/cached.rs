@@ -192,7 +192,7 @@ pub(in crate::api) fn explained(mut answer: Response, miss: Option<Miss>) -> Res
     answer
 }
 
-/// A read that Redis is to answer.
+/// A read that should be served from Redis.
 struct CachedRead<'a> {
     app: &'a App,
     reader: &'a Reader,

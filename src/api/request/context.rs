@@ -1,7 +1,7 @@
-//! One request on its way through a handler: admitted first, then taken apart piece by piece.
+//! The context of one request inside a handler. The request is authorized first, and its parts are parsed on demand.
 //!
-//! Handlers take the whole request, so that nothing of it is copied, the body is read only after
-//! the caller was let in, and each refusal is a problem of ours.
+//! Handlers take the whole request, so that nothing is copied, the body is read only after the caller is authorized, and every
+//! rejection is a `Problem`.
 
 use std::{str::FromStr, sync::Arc};
 
@@ -37,18 +37,18 @@ use crate::{
 /// The longest idempotency key, in bytes.
 pub(in crate::api) const MAX_KEY_BYTES: usize = 128;
 
-/// A request whose caller may make it.
+/// An authorized request.
 #[derive(Debug)]
 pub struct RequestContext {
-    /// Who makes it.
+    /// The authenticated caller.
     pub caller: Caller,
-    /// Method, address and headers.
+    /// The method, URI and headers.
     pub parts: Parts,
     body: Body,
     limits: Limits,
-    /// Its place among the requests that are answered.
+    /// The request's slot in the quota of concurrent requests.
     _place: Option<QuotaPermit>,
-    /// What its body takes.
+    /// The body's share of the quota of buffered bytes.
     body_room: QuotaPermit,
 }
 

@@ -1,4 +1,4 @@
-//! Reads: a state that is as fresh as was asked for, and lists in pages.
+//! Serves reads: obtains a state with the requested consistency, and paginates lists.
 
 use std::{sync::Arc, time::Duration};
 

@@ -210,7 +210,7 @@ fn outbound(app: &App, call: &mut RequestContext, segments: usize) -> Result<Out
     Ok(outbound.by(&format!("token:{}", call.caller.name)))
 }
 
-/// A stream to a target, and the caller's place for it.
+/// A stream to a proxy target, with the caller's quota permit for it.
 struct TargetStream {
     stream: Stream,
     destination: Destination,
@@ -261,10 +261,10 @@ enum Way {
     Tunnel,
 }
 
-/// Calls that one record of the audit stands for.
+/// Identifies the proxied requests that share one audit record.
 type AuditKey = (TokenId, Option<IpAddr>, Way, Name);
 
-/// Since when a record stands, and whether it is made.
+/// The time from which an audit record covers requests, and whether the record has been written.
 type AuditEntry = (Instant, Arc<OnceCell<()>>);
 
 /// What the proxy of one manager keeps.

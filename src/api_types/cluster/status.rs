@@ -1,4 +1,4 @@
-//! The cluster and its managers.
+//! Request and response types for the cluster and its managers.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

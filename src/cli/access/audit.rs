@@ -10,7 +10,7 @@ use crate::{
     client::{AuditFilter, Page, types::AuditView},
 };
 
-/// Which changes.
+/// The arguments of `quorate cluster audit`.
 #[derive(Debug, Args)]
 pub struct AuditArgs {
     /// Number of most recent entries to show

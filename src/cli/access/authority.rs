@@ -13,7 +13,7 @@ use crate::{
     security::files::Access,
 };
 
-/// What can be done with the CA.
+/// The subcommands of `quorate cluster ca`.
 #[derive(Debug, Subcommand)]
 pub enum CaCommand {
     /// Replace the CA with a new one, without dropping connections

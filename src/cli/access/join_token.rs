@@ -22,7 +22,7 @@ use crate::{
     model::{JoinRole, NamePattern, Resources},
 };
 
-/// What can be done with join tokens.
+/// The subcommands of `quorate cluster join-token`.
 #[derive(Debug, Subcommand)]
 pub enum JoinTokenCommand {
     /// Create a join token and print it; it cannot be shown again

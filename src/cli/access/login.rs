@@ -19,7 +19,7 @@ use crate::{
     security::{self, ApiToken, Fingerprint, Trust},
 };
 
-/// What to log in to.
+/// The arguments of `quorate login`.
 #[derive(Debug, Args)]
 pub struct LoginArgs {
     /// Name to save the context under [default: the name of the context in use, or `default`]
@@ -31,7 +31,7 @@ pub struct LoginArgs {
     fingerprint: Option<Fingerprint>,
 }
 
-/// What can be done with contexts.
+/// The subcommands of `quorate context`.
 #[derive(Debug, Subcommand)]
 pub enum ContextCommand {
     /// List contexts: the clusters that you have logged in to

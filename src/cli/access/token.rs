@@ -19,7 +19,7 @@ use crate::{
     model::{Name, Role},
 };
 
-/// What can be done with API tokens.
+/// The subcommands of `quorate token`.
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
     /// Create an API token and print it; it cannot be shown again
@@ -46,7 +46,7 @@ pub enum TokenCommand {
     },
 }
 
-/// What a token's holder may do.
+/// The role of an API token.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum TokenRole {
     /// Full access, including managers and tokens

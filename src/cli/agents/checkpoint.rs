@@ -20,7 +20,7 @@ use crate::{
     security::files::Access,
 };
 
-/// What can be done with checkpoints.
+/// The subcommands of `quorate agent checkpoint`.
 #[derive(Debug, Subcommand)]
 pub enum CheckpointCommand {
     /// List the checkpoints of an agent's replicas, oldest first

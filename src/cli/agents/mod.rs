@@ -1,4 +1,4 @@
-//! The `quorate agent` commands, which deploy, inspect, change and remove agents.
+//! The `quorate agent` commands, which deploy, inspect, change and remove agents, and `quorate apply` and `quorate diff`.
 
 pub(super) mod apply;
 mod checkpoint;
@@ -42,7 +42,7 @@ use crate::{
 /// How often an update is made again on an agent that changed between the read and the write.
 const ATTEMPTS: usize = 20;
 
-/// What can be done with agents.
+/// The subcommands of `quorate agent`.
 #[derive(Debug, Subcommand)]
 pub enum AgentCommand {
     /// Deploy an agent from a file or flags, or replace the spec of an existing agent with the same name
@@ -127,7 +127,7 @@ pub enum AgentCommand {
     },
 }
 
-/// Which agent.
+/// The argument that selects one agent.
 #[derive(Debug, Args)]
 pub struct AgentArgs {
     /// Agent name or ID
@@ -152,7 +152,7 @@ pub struct Changes {
     how: ChangeArgs,
 }
 
-/// Options of every change.
+/// The options of every command that changes an agent.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct ChangeArgs {
     /// Apply the change only if the agent is at this version

@@ -43,7 +43,7 @@ complete -c quorate -n __fish_quorate_has_names -f -a '$__fish_quorate_names'
 complete -c quorate -n __fish_quorate_has_names -l secret -l config -x -a '$__fish_quorate_names'
 "#;
 
-/// `quorate completion`.
+/// The arguments of `quorate completion`.
 #[derive(Debug, Args)]
 pub struct CompletionArgs {
     /// Shell to generate the script for

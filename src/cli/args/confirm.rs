@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::{cli::CliError, model::text::escaped};
 
-/// The option of every verb that asks.
+/// The `--yes` option of every command that prompts for confirmation.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct ConfirmArgs {
     /// Skip the confirmation prompt (which is only shown on a terminal)

@@ -37,12 +37,12 @@ pub(in crate::cli) enum NamedKind {
     Token,
 }
 
-/// What becomes of a name that was only begun.
+/// How to handle an argument that is only a prefix of an object's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cli) enum PrefixPolicy {
-    /// The whole one is told: nothing is changed, or a question follows anyway.
+    /// Print the full name and continue: the command changes nothing, or prompts for confirmation anyway.
     Tell,
-    /// The person is asked whether it is the right one.
+    /// Ask the user to confirm the match.
     Ask,
 }
 

@@ -14,7 +14,7 @@ use crate::{
     model::{EventId, ObjectKind, text::escaped},
 };
 
-/// Which events, and whether to stay.
+/// The arguments of `quorate events`.
 #[derive(Debug, Args)]
 pub struct EventsArgs {
     /// Keep running, and print new events as they happen

@@ -22,7 +22,7 @@ use crate::{
     security::backup::{BackupError, Check, Key, Manifest, Seal},
 };
 
-/// What can be done with such a file.
+/// The subcommands of `quorate cluster snapshot`.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
     /// Back up the cluster's keys, state and checkpoints to one encrypted file (requires the admin role)

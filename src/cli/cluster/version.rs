@@ -14,7 +14,7 @@ use crate::{
     model::ManagerId,
 };
 
-/// Whose version.
+/// The arguments of `quorate version`.
 #[derive(Debug, Args)]
 pub struct VersionArgs {
     /// Show only this program's version, without contacting the managers

@@ -24,7 +24,7 @@ use crate::{
     model::{MAX_CONFIG_BYTES, Name, Revision, text::escaped},
 };
 
-/// What can be done with configs.
+/// The subcommands of `quorate config`.
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
     /// Create or update a config

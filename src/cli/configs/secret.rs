@@ -20,7 +20,7 @@ use crate::{
     model::{MAX_SECRET_BYTES, Name, Revision},
 };
 
-/// What can be done with secrets.
+/// The subcommands of `quorate secret`.
 #[derive(Debug, Subcommand)]
 pub enum SecretCommand {
     /// Create a secret, or replace its value

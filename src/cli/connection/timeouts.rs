@@ -1,6 +1,7 @@
-//! How long the command line waits for managers.
+//! The timeouts of the command line's requests to managers.
 //!
-//! One request ends within `--timeout`. A verb that waits for something outlasts that: what it waits for goes on without it.
+//! A single request ends within `--timeout`. A command that waits for an operation keeps waiting beyond that, because the
+//! operation continues regardless.
 
 use std::time::Duration;
 

@@ -27,7 +27,7 @@ use crate::{
     model::{DrainState, HealthStatus, Labels, Name, Resources, Revision},
 };
 
-/// What can be done with containers.
+/// The subcommands of `quorate container`.
 #[derive(Debug, Subcommand)]
 pub enum ContainerCommand {
     /// List containers

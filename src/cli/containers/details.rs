@@ -1,4 +1,4 @@
-//! What `quorate container get` tells people besides the container's line: its labels, and what its runner found.
+//! The details that `quorate container get` prints below the container's row: its labels, and the host information from its runner.
 
 use crate::{
     cli::{

@@ -22,7 +22,7 @@ use crate::{
 /// Between two looks at a scan that is waited for.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// What can be done about containers that are not known yet.
+/// The subcommands of `quorate discovery`.
 #[derive(Debug, Subcommand)]
 pub enum DiscoveryCommand {
     /// Scan networks for runners, and wait for the scan to finish

@@ -20,7 +20,7 @@ use crate::{
     model::{EngineUrl, Name},
 };
 
-/// What can be done with engines.
+/// The subcommands of `quorate engine`.
 #[derive(Debug, Subcommand)]
 pub enum EngineCommand {
     /// Watch a Docker Engine, and discover its containers that have the label `quorate.enable=true` (requires the

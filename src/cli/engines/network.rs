@@ -20,7 +20,7 @@ use crate::{
     model::{Name, NetworkName},
 };
 
-/// What can be done with an engine's networks.
+/// The subcommands of `quorate engine network`.
 #[derive(Debug, Subcommand)]
 pub enum NetworkCommand {
     /// List an engine's networks and their connected containers

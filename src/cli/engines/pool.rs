@@ -18,7 +18,7 @@ use crate::{
     model::{Name, NetworkName, PoolSpec},
 };
 
-/// What can be done with pools.
+/// The subcommands of `quorate pool`.
 #[derive(Debug, Subcommand)]
 pub enum PoolCommand {
     /// Create a pool, which adds containers when agents fit nowhere else and removes idle ones

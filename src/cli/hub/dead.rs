@@ -30,7 +30,7 @@ use crate::{
 /// Characters of a payload that a wide table shows.
 const GLIMPSE: usize = 40;
 
-/// What can be done with dead letters.
+/// The subcommands of `quorate hub dead-letters`.
 #[derive(Debug, Subcommand)]
 pub enum DeadLetterCommand {
     /// List dead letters, oldest first
@@ -59,7 +59,7 @@ pub enum DeadLetterCommand {
     },
 }
 
-/// Which dead letters.
+/// The arguments that select dead letters.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("chosen").required(true).args(["numbers", "all"])))]
 pub struct DeadLetterArgs {

@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// What can be done with messages.
+/// The subcommands of `quorate hub`.
 #[derive(Debug, Subcommand)]
 pub enum HubCommand {
     /// Send a message to an agent, a replica, a topic, a container, an inbox or all agents

@@ -30,7 +30,7 @@ const WAIT_SECONDS: u32 = 20;
 /// Before managers that did not answer are asked again.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Which messages.
+/// The arguments of `quorate hub subscribe`.
 #[derive(Debug, Args)]
 pub struct SubscribeArgs {
     /// Topic pattern: `*` matches one dot-separated segment, and a trailing `>` matches the rest

@@ -22,7 +22,7 @@ use crate::{
     model::{Constraints, DrainState, MigrationCause, MigrationStep, Name, OnDeadline, Revision},
 };
 
-/// Which containers.
+/// The arguments that select the containers of a drain.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("containers").required(true).multiple(true).args(["name", "engine", "selector"])))]
 pub struct DrainTargets {

@@ -22,7 +22,7 @@ use crate::{
 /// Between two looks at what is being moved.
 pub(in crate::cli) const LOOK: Duration = Duration::from_millis(100);
 
-/// What can be done with migrations.
+/// The subcommands of `quorate migration`.
 #[derive(Debug, Subcommand)]
 pub enum MigrationCommand {
     /// List migrations, newest first

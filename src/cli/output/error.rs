@@ -1,16 +1,16 @@
-//! What went wrong, what to do next, and the exit code.
+//! The command line's errors, each with a message, a suggested next step and an exit code.
 
 use crate::{
     client::ClientError,
     model::text::{escaped, escaped_lines},
 };
 
-/// A command that did not work.
+/// The error of a failed command.
 #[derive(Debug)]
 pub struct CliError {
     what: String,
     next: Option<String>,
-    /// Which cluster was asked, where nobody named one.
+    /// The cluster that was contacted, if the user did not specify one.
     cluster: Option<String>,
     code: u8,
 }

@@ -1,4 +1,4 @@
-//! Prints command results as tables for people, or as JSON or YAML for programs.
+//! Prints command results as tables for people, or as JSON or YAML for programs. Also reports progress and errors.
 
 pub mod as_sent;
 pub(super) mod destination;
@@ -274,7 +274,7 @@ impl Output {
         self.rows(std::slice::from_ref(object), object)
     }
 
-    /// A sentence for people, or `value` as data.
+    /// Prints `sentence` if the output format is a table, and otherwise `value` in the selected format.
     pub fn print_result<T: Serialize>(&self, sentence: &str, value: &T) -> Result<(), CliError> {
         if self.is_table() {
             print_lines(&format!("{sentence}\n"))

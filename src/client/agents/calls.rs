@@ -1,4 +1,4 @@
-//! Agents and secrets.
+//! Client methods that read, deploy, change and delete agents, and that manage secrets.
 
 use bytes::Bytes;
 use reqwest::Method;

@@ -12,12 +12,12 @@ use crate::client::{ClientError, Problem, setup::Limits};
 /// The least time that is worth asking a manager again.
 const LEAST: Duration = Duration::from_millis(250);
 
-/// What is known of one manager.
+/// The result of the last attempt on one manager.
 #[derive(Clone, Default)]
 struct EndpointStatus {
-    /// How long its last attempt took.
+    /// The duration of the attempt.
     took: Option<Duration>,
-    /// Why that attempt had no answer of a manager.
+    /// The reason why no manager responded to the attempt.
     silence: Option<String>,
 }
 

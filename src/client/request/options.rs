@@ -1,5 +1,4 @@
-//! Options of requests: the condition of a write, the freshness of a read, and which part of a list it
-//! returns.
+//! Request options: the precondition of a write, the consistency of a read, and the part of a list to return.
 
 use reqwest::header::{HeaderValue, IF_MATCH, IF_NONE_MATCH};
 

@@ -70,7 +70,7 @@ impl Clock {
     }
 }
 
-/// A time that the monotonic clock carries on.
+/// A timestamp that advances with the monotonic clock.
 #[derive(Debug, Clone, Copy)]
 struct ExtrapolatedTime {
     time: Timestamp,

@@ -22,8 +22,8 @@ use crate::{
     state::State,
 };
 
-/// The state after the last entry that a manager has. Entries that it does not know to be committed count: they may have been
-/// acknowledged.
+/// The state after the last entry in a manager's log. Entries that the manager does not know to be committed are included,
+/// because they may have been acknowledged.
 #[derive(Debug)]
 pub struct RecoveredState {
     /// The state.

@@ -1,4 +1,4 @@
-//! What a planted bug of the log does; see [`crate::injected_bugs`].
+//! Implements a deliberate bug in the log store; see [`crate::injected_bugs`].
 
 use super::{row, writer::Writer};
 use openraft::RaftTypeConfig;

@@ -1,4 +1,4 @@
-//! What planted bugs of the proposer do; see [`crate::injected_bugs`].
+//! Implements the deliberate bugs in the proposer; see [`crate::injected_bugs`].
 
 use std::sync::Arc;
 

@@ -129,13 +129,13 @@ async fn carry(core: &Core, mut batch: Vec<Pending>) {
     }
 }
 
-/// What became of one offer.
+/// The result of one attempt to pass a proposal to the leader.
 pub(in crate::consensus) enum ForwardResult {
     Answered(Reply),
     NotTaken,
-    /// As `NotTaken`, by a leader whose disk has fallen behind. Another one may lead soon.
+    /// Like `NotTaken`, but because the leader's disk has fallen behind. Another manager may become the leader soon.
     Behind,
-    /// The managers have no room for it.
+    /// The managers have too little disk space or memory for the proposal.
     NoRoom(String),
     Unknown(String),
 }

@@ -1,4 +1,4 @@
-//! What consensus asks other managers, and answers them.
+//! The requests that consensus sends to other managers, and their responses.
 
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteResponse};
 use serde::{Deserialize, Serialize};
@@ -31,12 +31,12 @@ macro_rules! question {
 pub(in crate::consensus) struct Heartbeat(pub AppendEntriesRequest<TypeConfig>);
 question!(Heartbeat, 10, HeartbeatResponse);
 
-/// A candidate asks for a vote.
+/// A candidate's request for a vote.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct VoteRpc(pub VoteFrame);
 question!(VoteRpc, 11, VoteResponse<TypeConfig>);
 
-/// Whether a candidate would get a vote.
+/// A pre-vote request, which checks whether a candidate would get the vote.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct PreVoteRpc(pub VoteFrame);
 question!(PreVoteRpc, 12, VoteResponse<TypeConfig>);
@@ -56,7 +56,7 @@ question!(Propose, 14, Vec<Result<Reply, ForwardError>>);
 pub(in crate::consensus) struct ReadIndex(pub Vote);
 question!(ReadIndex, 15, Revision);
 
-/// What the leader knows of all managers. It is told how much room there is where it is asked from.
+/// Requests the leader's status of all managers, and reports the sender's resource pressure.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct StatusRequest(pub ResourcePressure);
 question!(StatusRequest, 16, Status);
@@ -78,24 +78,24 @@ pub(in crate::consensus) struct Join {
 }
 question!(Join, 19, Result<(), MembershipError>);
 
-/// What time it is by a manager's wall clock.
+/// Requests the time on a manager's wall clock.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct ClockRequest;
 question!(ClockRequest, 20, Timestamp);
 
-/// Whether it is the turn of the manager that asks to write a snapshot; not `wanted` once it has done.
+/// Requests the permit to write a snapshot. With `wanted` set to false, it releases the permit.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct SnapshotPermitRequest {
     pub wanted: bool,
 }
 question!(SnapshotPermitRequest, 21, bool);
 
-/// What is known there of a manager. Number 22 asked only whether it is a member.
+/// Requests a manager's membership status as the receiver sees it. The former request 22 returned only whether it is a member.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct MembershipStatusRequest(pub ManagerId);
 question!(MembershipStatusRequest, 23, MembershipStatus);
 
-/// Whether a manager is still fetching blobs that the state names. Those who keep the blobs answer it.
+/// Checks whether a manager is still fetching blobs that the state references. The `blobs` module handles this request.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FetchStatusRequest;
 question!(FetchStatusRequest, 72, bool);
@@ -113,13 +113,13 @@ pub(in crate::consensus) enum ForwardError {
     NoRoom(String),
 }
 
-/// What a manager says of itself to one that is about to start.
+/// A manager's description of itself, sent to a manager that is about to start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::consensus) struct ProbeResponse {
-    /// Who answers: at an address that was known, another manager may live by now.
+    /// The responder's id. A known address may belong to another manager by now.
     pub id: ManagerId,
-    /// Whether it has a membership.
+    /// Whether the responder has a membership.
     pub initialized: bool,
-    /// The incarnation that its membership holds for the one who asks.
+    /// The requester's incarnation in that membership.
     pub knows: Option<u64>,
 }

@@ -35,32 +35,32 @@ const STUCK: Duration = Duration::from_secs(5);
 /// Between two signs of life of a receiver that has no answer yet.
 const ALIVE: Duration = Duration::from_secs(1);
 
-/// What is sent, each answered before the next.
+/// One message of a snapshot transfer. Each is acknowledged before the next is sent.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) enum SnapshotChunk {
-    /// The head.
+    /// The header.
     Begin {
-        /// The vote of the leader that sends it.
+        /// The vote of the sending leader.
         vote: Vote,
-        /// What the snapshot is of.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
     },
     /// The next bytes.
     Part(Bytes),
-    /// That was all.
+    /// The end of the snapshot.
     End,
 }
 
-/// The answer to a piece.
+/// The response to a [`SnapshotChunk`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) enum ChunkAck {
-    /// Go on.
+    /// The receiver is ready for the next chunk.
     More,
-    /// It is in place.
+    /// The snapshot is installed.
     Installed(SnapshotResponse<TypeConfig>),
-    /// It failed, and why.
+    /// The transfer failed, for the given reason.
     Failed(String),
-    /// No answer yet: the piece is still coming, or being worked on.
+    /// There is no result yet: the chunk is still arriving or being processed.
     Busy,
 }
 
@@ -125,7 +125,7 @@ async fn step(channel: &mut Channel, piece: &SnapshotChunk) -> Result<ChunkAck, 
     Ok(taken)
 }
 
-/// A snapshot on its way in.
+/// A snapshot that is being received.
 struct IncomingSnapshot {
     vote: Vote,
     meta: SnapshotMeta,

@@ -53,7 +53,7 @@ pub(in crate::consensus) fn write(
     out.flush()
 }
 
-/// Sums up what passes through.
+/// A writer that computes the CRC-32 of the bytes written to it.
 struct Checksummed<W> {
     out: W,
     crc: crc32fast::Hasher,

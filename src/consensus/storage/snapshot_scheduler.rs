@@ -1,7 +1,8 @@
-//! Who writes a snapshot now: one manager at a time, and the leader last.
+//! Staggers snapshots so that one manager writes at a time, the leader last.
 //!
-//! The leader gives the turn. Whoever has it or waits for it asks again and again, and says when it has done; one that
-//! falls silent has lost it. After a change of leader two may write at the same time for once.
+//! The leader grants a single permit. A manager polls the leader while it holds or waits for the permit, and releases it when its
+//! snapshot is written. A manager that stops polling loses the permit or its pending request. After a leader change, two
+//! snapshots may overlap once.
 
 use std::{
     collections::BTreeMap,
@@ -29,13 +30,13 @@ const FIRST_THE_OTHERS: Duration = Duration::from_secs(1);
 /// How long the leader may take to answer.
 const ANSWER: Duration = Duration::from_millis(250);
 
-/// What the leader knows of the turns.
+/// The leader's record of which manager may write a snapshot.
 #[derive(Debug, Default)]
-pub(in crate::consensus) struct SnapshotScheduler(Mutex<PermitRequest>);
+pub(in crate::consensus) struct SnapshotScheduler(Mutex<PermitTable>);
 
 #[derive(Debug, Default)]
-struct PermitRequest {
-    /// Who writes or wants to, with the moments at which it asked first and last.
+struct PermitTable {
+    /// The managers that hold or want the permit, with the times of their first and latest requests.
     who: BTreeMap<ManagerId, (Instant, Instant)>,
     writes: Option<ManagerId>,
 }
@@ -61,13 +62,13 @@ impl SnapshotScheduler {
         self.lock().who.remove(&id);
     }
 
-    fn lock(&self) -> MutexGuard<'_, PermitRequest> {
+    fn lock(&self) -> MutexGuard<'_, PermitTable> {
         // Nothing panics while it is held.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// One manager's way to its turn.
+/// A manager's handle for acquiring and releasing the permit.
 #[derive(Debug, Default)]
 pub(in crate::consensus) struct SnapshotPermit {
     asked: bool,

@@ -5,7 +5,7 @@
 //! their number; where they hold many bytes, all but the newest part of them goes here.
 //!
 //! All managers come to an entry at the same moment. Were all to write then, nobody's disk would be free for the log, and
-//! no write would be acknowledged meanwhile. So they take [`turns`](super::snapshot_scheduler), unless one is long overdue.
+//! no write would be acknowledged meanwhile. So they [take turns](super::snapshot_scheduler), unless one is long overdue.
 //!
 //! A manager that is sent a snapshot needs the entries behind it next. If the leader's next snapshot took these away
 //! meanwhile, it would be sent that one, too, and so on for as long as the writes last. So the leader waits for it.
@@ -34,23 +34,23 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// How long a snapshot waits for a manager that takes the one before it, at most.
 const WAITS: Duration = Duration::from_secs(60);
 
-/// The log as it is at a look.
+/// The state of the log at the time of one check.
 #[derive(Debug, Clone, Copy)]
 struct LogStatus {
-    /// What it holds, and may hold.
+    /// The size of the log, and its limit.
     bytes: usize,
     bound: usize,
-    /// Where its newest part begins, a quarter of the bound; looked up only where it holds more than it may.
+    /// The start of the log's newest part, which is a quarter of the limit. Set only when the log exceeds the limit.
     keep_from: Option<Revision>,
-    /// The last entry that a snapshot holds.
+    /// The last entry that a snapshot covers.
     covered: Option<Revision>,
-    /// The last entry that is applied.
+    /// The last applied entry.
     applied: Option<Revision>,
-    /// Entries between two snapshots.
+    /// The number of entries between two snapshots.
     every: u64,
-    /// Whether the disk takes a snapshot.
+    /// Whether a snapshot fits on the disk.
     fits: bool,
-    /// Whether another manager takes the last snapshot now, or has just taken it.
+    /// Whether another manager is receiving the latest snapshot, or has just received it.
     is_taken: bool,
 }
 

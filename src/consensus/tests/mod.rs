@@ -1,4 +1,4 @@
-//! A whole cluster in one process, over in-memory streams and real logs on disk.
+//! Tests of a whole cluster in one process, with in-memory streams and real logs on disk.
 
 mod clocks;
 mod disks;

@@ -1,10 +1,11 @@
-//! Passes a request on over a connection that somebody else has made, and its answer back. `docs/proxy.md` says what holds.
+//! A reverse proxy that forwards a request over a connection that the caller provides, and returns the response.
 //!
-//! [`Outbound::of`] checks a request before anything is opened for it, and [`Outbound::send`] sends it. Bodies flow as fast as they
-//! are taken, and none is held. A connection carries one request, which is framed anew as HTTP/1.1: whatever its sender
-//! meant by two lengths, the target sees one request. [`proxy_rules`](self::rules) says which headers pass.
+//! [`Outbound::of`] validates a request before any connection is opened for it, and [`Outbound::send`] sends it. Bodies are streamed
+//! with backpressure and never buffered. A connection carries one request, which is framed again as HTTP/1.1, so the target sees
+//! exactly one request even if the sender gave two conflicting lengths. The `rules` module decides which headers are
+//! forwarded. `docs/proxy.md` lists the guarantees.
 //!
-//! It leaves out: who may call whom, how many calls there are, and trailers.
+//! This module does not authorize requests, limit their number or forward trailers.
 
 mod rules;
 pub(super) mod splice;

@@ -1,7 +1,8 @@
-//! What the proxy changes of a request and of its answer. Nothing here waits or connects.
+//! The proxy's rules for rewriting a request and its response. This module does no I/O.
 //!
-//! Neither side is believed. A caller can't say who or where it is, or leave the path of its target. A target can't act as the
-//! server through which it answers: its pages run nothing, and it sets no cookie and sends nobody elsewhere with a token.
+//! Neither side is trusted. A caller cannot forge its identity or address, or escape its target's path. A target cannot act as the
+//! server that relays its response: its pages run no scripts, it sets no cookies, and it cannot redirect a client with its token
+//! elsewhere.
 
 use std::{fmt::Display, ops::RangeInclusive, str::FromStr};
 

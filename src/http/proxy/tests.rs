@@ -1,4 +1,4 @@
-//! What a target and its caller see of each other.
+//! Tests what a target and its caller receive from each other through the proxy.
 
 use std::future::pending;
 

@@ -84,7 +84,7 @@ impl Drop for UnderWay {
     }
 }
 
-/// A connection that notes when something comes.
+/// A connection that records when data arrives.
 pub(in crate::http) struct TrackedConnection<T> {
     stream: T,
     activity: Arc<Activity>,

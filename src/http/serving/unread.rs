@@ -32,14 +32,14 @@ const THROW_AWAY: Duration = Duration::from_secs(1);
 /// How long the rest is read after an early response of an agent. Only callers with a token get that far.
 const LINGER: Duration = Duration::from_secs(30);
 
-/// Where the rest of a request's body comes back to.
+/// Receives the unread part of a request's body.
 pub(in crate::http) struct BodyRemainder<B>(Option<oneshot::Receiver<B>>);
 
-/// A body that comes back when whoever has it lets go of it before its end.
+/// A body that is returned to its [`BodyRemainder`] if it is dropped before its end.
 struct ReclaimableBody<B> {
     body: Option<B>,
     back: Option<oneshot::Sender<B>>,
-    /// Who asks first sends nothing until somebody wants it.
+    /// Whether the client is sending the body. A client that sent `Expect` waits until the body is first read.
     is_wanted: bool,
 }
 

@@ -1,13 +1,13 @@
-//! Answers that are ready together leave an HTTP/2 connection in one write.
+//! Coalesces the responses that are ready at the same time into one write on an HTTP/2 connection.
 //!
-//! Requests end in batches: one round of consensus answers many of them. Each request is a task, and wakes its connection when it
-//! ends. Tokio runs the task that was woken last before all others, so the connection would write each answer by itself, with a
-//! system call and a packet for each. So it first goes to the end of the queue, behind the requests that are ready.
+//! Requests finish in batches, because one consensus round completes many of them. Each request is a task that wakes its connection
+//! when it finishes. Tokio runs the most recently woken task first, so the connection would write each response separately, with
+//! one system call and one packet each. To avoid that, it first yields to the end of the run queue, behind the ready requests.
 //!
-//! It waits for no time and for no request that is not ready.
+//! The connection never waits for a timer, or for a request that is not ready.
 //!
-//! Where a stream takes vectored writes, h2 also writes at once after each body of 256 bytes or more. Elsewhere it copies bodies of
-//! up to 1 KiB together. So it is given a stream that takes none.
+//! If a stream supports vectored writes, h2 also writes immediately after each body of 256 bytes or more. Otherwise it copies
+//! bodies of up to 1 KiB into one buffer. It is therefore given a stream without vectored writes.
 
 use std::{
     io,

@@ -37,12 +37,12 @@ const TURN: Duration = Duration::from_secs(1);
 /// The messages of a reading that may be handed out, by their sequences. With each comes whether it may be a copy.
 type Live = BTreeMap<u64, (Message, bool)>;
 
-/// What came of reading a stream.
+/// The result of reading a stream.
 enum ReadResult {
     Got(FetchResult),
-    /// The position has changed, and there may be more.
+    /// The position has changed, and more messages may be available.
     Moved,
-    /// There is nothing now. It is worth looking again after this.
+    /// No message is available. Check again after this delay.
     Nothing(Duration),
 }
 

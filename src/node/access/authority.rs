@@ -36,7 +36,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// For each manager to answer, a connection included.
 const ANSWER: Duration = Duration::from_secs(2);
 
-/// The keys of a CA, by its fingerprint.
+/// Requests the keys of the CA with this fingerprint.
 #[derive(Debug, Serialize, Deserialize)]
 struct CaRequest([u8; 32]);
 

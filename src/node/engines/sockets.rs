@@ -1,7 +1,7 @@
-//! The Unix sockets of engines: each is on one manager's machine, and whoever asks the engine may be another one.
+//! Relays connections to an engine's Unix socket, which exists on one manager's machine but may be needed by another manager.
 //!
-//! A connection on this lane begins with the engine that is meant. The manager opens that engine's socket, if it is one
-//! of its own by the state, says so, and passes bytes on until either end closes.
+//! A connection of this kind starts by identifying the engine. If the state shows that the socket is on the receiving manager, that
+//! manager opens it, confirms, and relays bytes until either end closes.
 
 use std::{fmt, io, sync::Arc, time::Duration};
 

@@ -1,8 +1,8 @@
-//! `quorate cluster recover`: one manager of a cluster that has lost its quorum for good becomes a cluster of its own.
+//! `quorate cluster recover`: turns one manager of a cluster that has permanently lost its quorum into a new cluster.
 //!
-//! It works on the data directory of a manager that is stopped. Two clusters must not command the same runners, so it refuses
-//! while anything listens where another manager was, and waits until all leases that those can have given have ended. That the
-//! others never come back it can't know: whoever runs it says so.
+//! Recovery works on the data directory of a stopped manager. Two clusters must not control the same runners, so it fails while
+//! any process listens at another manager's address, and waits until all leases that those managers may have granted have
+//! expired. It cannot verify that the other managers will never return: the operator confirms that.
 
 use std::{io, path::Path, time::Duration};
 

@@ -1,4 +1,4 @@
-//! `quorate agent logs`.
+//! The `quorate agent logs` command, which prints or follows the output of an agent's replicas.
 
 mod lines;
 mod printer;
@@ -25,7 +25,7 @@ use crate::{
 /// Replicas that are followed at a time.
 const FOLLOWED: usize = 32;
 
-/// Which output.
+/// The arguments of `quorate agent logs`.
 #[derive(Debug, Default, Args)]
 pub struct LogsArgs {
     /// Agent name or ID

@@ -1,4 +1,4 @@
-//! Tests of the log store as a whole. What they share stands here.
+//! Tests of the log store as a whole. This file holds their shared fixtures.
 
 mod damage;
 mod failures;

@@ -76,30 +76,30 @@ pub struct Levels {
     pub memory: Option<Level>,
 }
 
-/// Looks at the machine. It may block for a moment.
+/// A callback that reads the machine's free disk space and memory. It may block briefly.
 pub type ResourceProbe = Arc<dyn Fn() -> Levels + Send + Sync>;
 
-/// What a manager has room for; the text says what it has left.
+/// A manager's disk and memory pressure. The text describes how much is left.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::consensus) enum ResourcePressure {
     #[default]
     Ample,
-    /// For nothing that adds.
+    /// There is no capacity for requests that add data.
     Low(String),
-    /// For nothing.
+    /// There is no capacity for any log entry.
     None(String),
 }
 
-/// What a manager keeps on its disk, in bytes.
+/// A manager's disk usage, in bytes.
 #[derive(Debug, Clone, Copy, Default)]
 struct DiskUsage {
-    /// What the next snapshot takes, about.
+    /// The estimated size of the next snapshot.
     next: u64,
-    /// The snapshots that are there.
+    /// The size of the existing snapshot files.
     snapshots: u64,
-    /// What of that is a snapshot that is being written or received.
+    /// The part of `snapshots` that belongs to a snapshot still being written or received.
     begun: u64,
-    /// What the log's files have free inside.
+    /// The free space inside the log's files.
     inside: u64,
 }
 
@@ -215,16 +215,16 @@ impl Admission {
     }
 }
 
-/// What one manager knows of everybody's room.
+/// One manager's view of the resource pressure of all managers.
 #[derive(Debug, Default)]
 pub(in crate::consensus) struct PressureTable {
     own: ArcSwap<ResourcePressure>,
-    /// What others said last, while this manager leads.
+    /// The latest reports of the other managers, while this manager is the leader.
     others: Mutex<BTreeMap<ManagerId, ResourcePressure>>,
     admission: ArcSwap<Admission>,
     /// The size of this manager's disk, once it is known.
     disk: AtomicU64,
-    /// Whether the next snapshot is known not to fit on it.
+    /// Whether the next snapshot is known not to fit on the disk.
     no_snapshot: AtomicBool,
 }
 
