@@ -177,7 +177,7 @@ fn a_cluster_serves_goes_on_and_ends_whole() {
 
     let (code, words) = refused(&place, &[]);
     assert!(
-        code == Some(1) && words.contains("another `quorate dev` runs on"),
+        code == Some(1) && words.contains("another `quorate dev` is using"),
         "{words}"
     );
 
@@ -196,7 +196,7 @@ fn a_cluster_serves_goes_on_and_ends_whole() {
 
     let (code, words) = refused(&place, &["--managers", "1"]);
     assert!(
-        code == Some(2) && words.contains("was made with --managers 3"),
+        code == Some(2) && words.contains("was created with --managers 3"),
         "{words}"
     );
 
@@ -260,9 +260,9 @@ fn a_manager_that_served_is_soon_started_again() {
         });
     }
     let said = fs::read_to_string(said).unwrap();
-    assert_eq!(said.matches("it starts again in").count(), 5, "{said}");
+    assert_eq!(said.matches("restarting in").count(), 5, "{said}");
     // It may have been killed before anybody saw that it served, but not each time.
-    assert!(!said.contains("it starts again in 3.2s"), "{said}");
+    assert!(!said.contains("restarting in 3.2s"), "{said}");
 }
 
 /// Whoever collects JSON lost the one line that said why a manager did not start.
@@ -270,7 +270,10 @@ fn a_manager_that_served_is_soon_started_again() {
 fn a_start_that_fails_says_so_in_the_format_of_the_log() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let listen = format!("api.listen={}", taken.local_addr().unwrap());
-    for (wrong, words) in [(listen.as_str(), "can't listen"), ("nam=x", "is not a known key")] {
+    for (wrong, words) in [
+        (listen.as_str(), "cannot listen"),
+        ("nam=x", "is not a known key"),
+    ] {
         let mut manager = Command::new(QUORATE);
         manager.args(["manager", "--set", "logs.format=json", "--set", wrong]);
         let said = String::from_utf8(manager.output().unwrap().stderr).unwrap();
@@ -288,10 +291,7 @@ fn a_taken_port_is_named() {
     let port = ports.first;
     let _taken = TcpListener::bind(("127.0.0.1", port + 11)).unwrap();
     let (code, words) = refused(dir.path(), &["--port", &port.to_string()]);
-    let named = format!(
-        "port {}, for the other managers of manager 2, is taken",
-        port + 11
-    );
+    let named = format!("port {} (peer port of manager 2) is in use", port + 11);
     assert!(code == Some(1) && words.contains(&named), "{words}");
     // The directory is not bound to ports that it never had.
     assert!(!dir.path().join("dev.toml").exists());
@@ -377,7 +377,10 @@ fn the_readme_leads_to_an_agent_in_a_container_of_ones_own() {
     }
     assert_eq!(greetings.next(), None);
     let said = fs::read_to_string(said).unwrap();
-    assert!(said.contains("to give it a container: `docker run"), "{said}");
+    assert!(
+        said.contains("to add a container to the cluster: `docker run"),
+        "{said}"
+    );
 }
 
 /// What a demonstration said, and its process id.
@@ -402,7 +405,7 @@ fn demo(args: &[&str]) -> (String, u32) {
 fn the_demonstration_works_with_processes() {
     let (words, _) = demo(&["--no-docker"]);
     assert!(
-        words.contains("No Docker Engine is used") && words.contains("All steps were seen"),
+        words.contains("Not using Docker") && words.contains("All steps succeeded"),
         "{words}"
     );
 }
@@ -416,7 +419,7 @@ fn the_demonstration_works_with_containers_and_leaves_none() {
     }
     let (words, pid) = demo(&[]);
     assert!(
-        words.contains("(docker kill)") && words.contains("All steps were seen"),
+        words.contains("(docker kill)") && words.contains("All steps succeeded"),
         "{words}"
     );
     let containers = format!("label=quorate.demo={pid}");

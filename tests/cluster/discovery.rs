@@ -206,7 +206,7 @@ async fn a_scan_finds_who_is_there_and_lets_nobody_in_who_should_not_be() {
         "{:?}",
         view.findings[1]
     );
-    assert!(view.findings[1].advice.contains("close it"));
+    assert!(view.findings[1].advice.contains("close the port"));
     cluster
         .eventually("who proved the token has joined", async || {
             named(&shows, "proved", ContainerState::Ready).await.is_some()
@@ -226,7 +226,7 @@ async fn a_scan_finds_who_is_there_and_lets_nobody_in_who_should_not_be() {
         fingerprint: "0".repeat(64),
     };
     let refused = asked.approve_container(name, &wrong, Condition::Any).await;
-    assert!(refused.unwrap_err().to_string().contains("another key"));
+    assert!(refused.unwrap_err().to_string().contains("a different key"));
     // Without a key nobody is approved, and there is no terminal to ask at.
     let unsaid = quorate(&cluster, leader, &["container", "approve", name]);
     assert_eq!(unsaid.status.code(), Some(2), "{unsaid:?}");
@@ -390,7 +390,10 @@ async fn a_flooded_port_is_told_of_once_and_serves_again() {
             .await
             .expect("one is held open");
     }
-    let turned = runner.log().matches("turned a connection").count();
+    let turned = runner
+        .log()
+        .matches("too many connections to the probe port")
+        .count();
     assert_eq!(turned, 1, "{}", runner.log());
     assert!(runner.log().lines().count() < 20, "{}", runner.log());
     let client = cluster.patient_client(0);

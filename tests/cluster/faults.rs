@@ -159,7 +159,7 @@ async fn a_stopping_leader_hands_over() {
         cluster.log(leader)
     );
     assert!(
-        cluster.log(leader).contains("leadership is handed over"),
+        cluster.log(leader).contains("leadership was transferred"),
         "{}",
         cluster.log(leader)
     );
@@ -210,5 +210,5 @@ async fn strangers_that_only_connect_take_no_file_that_a_manager_needs() {
         .await;
     assert_eq!(cluster.ended(0), None, "{}", cluster.log(0));
     let log = cluster.log(0);
-    assert!(log.contains("fewer connections are let in"), "{log}");
+    assert!(log.contains("accepting fewer connections"), "{log}");
 }

@@ -111,7 +111,8 @@ async fn nobody_is_misjudged_and_no_agent_restarted_when_the_leader_of_two_hundr
         let judged: Vec<_> = log
             .lines()
             .filter(|line| {
-                line.contains("a container is judged") || line.contains("a verdict was not confirmed")
+                line.contains("proposed a liveness change for a container")
+                    || line.contains("a liveness change was not confirmed")
             })
             .collect();
         assert!(judged.is_empty(), "manager {at}: {judged:?}");
@@ -208,8 +209,8 @@ async fn a_crowd_a_flood_and_too_much_at_once_disturb_nobody_else() {
     }
     let log = cluster.log(0);
     for line in [
-        "ended a connection to the session port",
-        "refused on the session port",
+        "closed a connection to the session port",
+        "rejected a client on the session port",
     ] {
         // All come from one address, and the test takes less than a minute or little more.
         assert!(log.matches(line).count() <= 2, "{line}: {log}");

@@ -184,7 +184,7 @@ async fn topics_in_jetstream_keep_our_promises() {
 
     // All else is served while NATS is down.
     let mut reader = Reader::of(&cluster, "all", "ticks.>").await;
-    refused(&cluster, "topic:ticks.eur", "no_quorum", "no connection").await;
+    refused(&cluster, "topic:ticks.eur", "no_quorum", "cannot connect to NATS").await;
     send(&cluster, vec![message("inbox:all", "plain")]).await;
     assert_eq!(ids(&reader.until(&cluster, "plain").await), ["plain"]);
 

@@ -130,7 +130,9 @@ async fn a_write_without_a_key_is_made_once(bug: &str) -> Result<(), String> {
     for _ in 0..8 {
         let (status, body) = write_through_a_leader_that_dies(bug).await;
         match status {
-            504 if body.contains("\"unknown\"") && body.contains("lost on the way") => return Ok(()),
+            504 if body.contains("\"unknown\"") && body.contains("lost contact with the leader") => {
+                return Ok(());
+            }
             // Another proposal came to the failpoint first, or nobody led in time. That shows nothing.
             201 | 503 | 504 => eprintln!("the leader did not die with this write: {status} {body}"),
             _ => return Err(format!("{status}: {body}")),

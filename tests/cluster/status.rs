@@ -25,7 +25,7 @@ async fn every_manager_tells_how_the_others_are_now() {
     cluster.kill(victim);
     let dead = client.cluster_status().await.unwrap().managers.remove(victim);
     assert!(!dead.answered && dead.disk.is_none(), "{dead:?}");
-    let what_to_do = format!("manager {} can't be reached at {}: start it", dead.id, dead.peer);
+    let what_to_do = format!("manager {} cannot be reached at {}: start it", dead.id, dead.peer);
     cluster
         .eventually("health names it", async || {
             let health = client.cluster_health().await.unwrap();

@@ -203,7 +203,7 @@ async fn a_cluster_is_upgraded_back_and_forward_and_finalized_while_it_works() {
             load.more(&cluster, 30).await;
             register(&cluster, &format!("box-{round}-{at}")).await;
             if (round, at) == (0, 0) {
-                not_finalized(&cluster, "manager 2, 3 does not yet").await;
+                not_finalized(&cluster, "manager 2, 3 does not: upgrade").await;
             }
         }
         assert_eq!(running(&cluster).await, before);

@@ -277,7 +277,7 @@ fn an_upgrade_that_could_lose_writes_is_refused_and_leaves_nothing() {
         "--data-dir late-runner --to new",
         "not a manager's data directory",
     );
-    refused(&format!("{ALL} --to late-runner"), "exists already");
+    refused(&format!("{ALL} --to late-runner"), "already exists");
     refused(
         &format!("{ALL} --to manager-1/new"),
         "inside an old data directory",

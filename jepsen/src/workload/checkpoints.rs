@@ -85,7 +85,7 @@ async fn bytes_of(
             let number = number.filter(|number| content(*number)[..] == bytes[..]);
             Ok(number.map_or(json!(DAMAGED), |number| json!(number)))
         }
-        Err(ClientError::Answer(why)) if why.contains("damaged") => Ok(json!(DAMAGED)),
+        Err(ClientError::Answer(why)) if why.contains("corrupt") => Ok(json!(DAMAGED)),
         Err(error) if is_missing(&error) => {
             // One manager may just not reach those that have it. Each knows its own disk.
             for other in all {

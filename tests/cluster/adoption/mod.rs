@@ -169,10 +169,10 @@ async fn where_it_can_not_be_done_the_record_says_why() {
     let wrong = yard.run(&["--env", "QUORATE_CAPACITY_CPU_MILLIS=0"], &image, &SLEEP);
     yard.watch().await;
     for (name, why) in [
-        (&read_only, "its root is read-only"),
+        (&read_only, "root file system is read-only"),
         (&in_memory, "in /m: "),
-        (&shared, "in /v: another container has this volume too"),
-        (&another, "its image is for arm64"),
+        (&shared, "in /v: the volume is shared with another container"),
+        (&another, "the container's image is for arm64"),
         (&wrong, "capacity.cpu_millis"),
     ] {
         let view = yard
@@ -228,7 +228,7 @@ async fn a_container_with_a_runner_of_its_own_is_left_alone() {
     let told = yard
         .until(&lost, "told apart", |view| view.adoption.is_some())
         .await;
-    assert!(told.reason.contains("a runner of its own"), "{told:?}");
+    assert!(told.reason.contains("has its own runner"), "{told:?}");
     assert!(!told.adopted);
     for name in [&lost, &well] {
         assert!(!brought(name), "none was brought in");
@@ -252,7 +252,7 @@ async fn a_new_leader_starts_no_second_runner_and_a_removed_container_is_adopted
     // The next leader misses the runner, and looks for it in the container.
     yard.until(&name, "looked at", |view| {
         let told = view.adoption.as_deref().unwrap_or_default();
-        told.contains("runs and has no session")
+        told.contains("is running but has no session")
     })
     .await;
     assert_eq!(only_runner(&name), runner);

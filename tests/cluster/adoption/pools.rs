@@ -87,7 +87,7 @@ async fn a_pool_grows_for_agents_and_shrinks_to_nothing_while_leaders_die() {
     for _ in 0..2 {
         deploy(&yard, 4 * size).await;
         let growing = until(&yard, "it grows", |pool| pool.size > 0).await;
-        assert!(growing.reason.contains("fit nowhere"), "{growing:?}");
+        assert!(growing.reason.contains("more cannot be placed"), "{growing:?}");
         lose_leader(&mut yard).await;
         all_run(&yard).await;
         has(&yard, size).await;

@@ -94,7 +94,7 @@ def accepts(release: Release, process: str, key: str, value: str) -> bool:
     file = release.scratch / "example.toml"
     file.write_text(f"[[{table}]]\n{field} = {value}" if table else f"{key} = {value}")
     _, said = release.run(process, "--config", str(file), "--print-config")
-    return not re.search(r"not a known key|is wrong: (?!missing field)", said)
+    return not re.search(r"not a known key|is (?:wrong|invalid): (?!missing field)", said)
 
 
 def configuration(release: Release) -> Entries:

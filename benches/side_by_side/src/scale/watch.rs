@@ -20,8 +20,11 @@ use crate::{
 /// Containers of one page of a list: the most that managers give.
 const PAGE: usize = 1000;
 
-/// What a manager logs of each verdict on a container.
-const JUDGED: &str = "a container is judged";
+/// What a manager logs of each verdict on a container: in this version, and in earlier releases.
+const JUDGED: [&str; 2] = [
+    "proposed a liveness change for a container",
+    "a container is judged",
+];
 
 /// A manager's counters at a moment.
 #[derive(Debug, Clone, Copy)]
@@ -109,7 +112,8 @@ fn figure(metrics: &str, name: &str) -> f64 {
 /// How many verdicts on containers a manager has logged.
 pub fn verdicts(cluster: &Cluster<Quorate>, member: usize) -> usize {
     let log = fs::read_to_string(cluster.process(member).log()).unwrap_or_default();
-    log.lines().filter(|line| line.contains(JUDGED)).count()
+    let is_verdict = |line: &&str| JUDGED.iter().any(|text| line.contains(text));
+    log.lines().filter(is_verdict).count()
 }
 
 /// The containers that were chosen, as one manager sees them, without asking any other.
