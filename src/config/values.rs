@@ -193,7 +193,7 @@ impl<'de> Deserialize<'de> for Size {
     }
 }
 
-/// A text that is never shown: `Debug` and `Serialize` hide it, and its memory is zeroed when it goes.
+/// A secret string. It is redacted by `Debug` and `Serialize`, and its memory is zeroed on drop.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct SecretString(String);

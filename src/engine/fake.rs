@@ -1,4 +1,4 @@
-//! An engine for tests, which answers as it is told to and notes what it was asked.
+//! A fake Docker Engine for tests, which returns scripted responses and records the requests.
 
 use std::sync::{Arc, Mutex};
 
@@ -24,6 +24,7 @@ const OTHERWISE: [Answer; 4] = [
     ("", 404, r#"{"message":"there is no such thing"}"#),
 ];
 
+/// An HTTP server on a loopback port that imitates a Docker Engine.
 pub(crate) struct FakeEngine {
     pub(crate) url: String,
     asked: Arc<Mutex<Vec<String>>>,

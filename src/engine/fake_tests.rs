@@ -1,4 +1,4 @@
-//! Engines that say what the real one here can't be made to say.
+//! Tests against a fake engine, for responses that a real engine cannot be made to send.
 
 use std::{io, sync::Arc, time::Duration};
 

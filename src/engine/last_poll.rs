@@ -1,9 +1,9 @@
-//! Whether the last look at an engine came to its end.
+//! Detects that a manager crashed while polling an engine, to prevent a crash loop.
 //!
-//! Whatever an engine sends is read within bounds. Should it bring a manager down all the same, that manager must not ask
-//! again as soon as it is back, and be down for ever: a file is there while an engine is looked at, and whoever finds one
-//! that an earlier process left waits, longer each time. It is not synced: a machine that falls takes no engine for the
-//! cause.
+//! An engine's responses are read within limits. If one still crashes a manager, the restarted manager must not poll again
+//! immediately, or it would stay down forever. A marker file therefore exists while a poll is in progress, and a manager that
+//! finds the marker of an earlier process waits, longer each time. The file is not synced, so that a crash of the machine is not
+//! blamed on an engine.
 
 use std::{fs, path::PathBuf, time::Duration};
 
@@ -24,11 +24,11 @@ pub(super) struct Note {
     pub process: u64,
 }
 
-/// The looks at one engine.
+/// The record of interrupted polls of one engine.
 #[derive(Debug)]
 pub(super) struct PollHistory {
     note: Option<Note>,
-    /// How many processes one after the other have ended so.
+    /// The number of consecutive manager processes that exited during a poll.
     ended: u32,
 }
 
@@ -81,7 +81,7 @@ impl Note {
     }
 }
 
-/// A look that is under way: its file, and what it has written there.
+/// A poll in progress: the path and content of its marker file.
 #[derive(Debug)]
 pub(super) struct PollInProgress(Option<(PathBuf, String)>);
 

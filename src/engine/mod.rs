@@ -47,42 +47,41 @@ pub use self::{
 };
 use crate::model::ObservedContainer;
 
-/// What the watcher of one engine has to tell.
+/// An update from the watcher of one engine.
 #[derive(Debug, Clone)]
 pub enum EngineEvent {
-    /// It was not known which engine this is, and it has said so. All that follows is told by the engine with
-    /// this id.
+    /// The engine's id was unknown, and the engine has now reported it. All later events come from the engine with this id.
     Met {
         /// The engine's own id.
         own_id: String,
     },
-    /// All labelled containers the engine has.
+    /// A list of all labelled containers on the engine.
     Listed {
-        /// Before the engine was asked: the list shows this moment or a later one.
+        /// The time just before the request. The list reflects this time or a later one.
         asked_at: Instant,
-        /// How long the engine took to answer nothing at all, before that.
+        /// The round-trip time of an empty request that preceded the list.
         round_trip: Duration,
-        /// The containers, without those of `untold`.
+        /// The containers, except those in `untold`.
         found: Vec<ObservedContainer>,
-        /// The engine's ids of containers of which the list says nothing, in particular not that they are gone:
-        /// something happened to them since, or they are in a state that is not known here.
+        /// The ids of containers about which the list proves nothing, in particular not that they are gone: they have
+        /// changed since the request, or their state is not recognized.
         untold: BTreeSet<String>,
     },
-    /// The engine was asked about one labelled container.
+    /// The result of inspecting one labelled container.
     Told {
-        /// Before it was asked: the answer shows this moment or a later one.
+        /// The time just before the request. The response reflects this time or a later one.
         asked_at: Instant,
-        /// The container then.
+        /// The container's state at that time.
         found: ObservedContainer,
     },
-    /// A labelled container was removed, and never runs again.
+    /// A labelled container was removed, and can never run again.
     Removed {
-        /// As it was.
+        /// The container's last state.
         found: ObservedContainer,
     },
-    /// The engine does not answer, or nothing that makes sense. Its containers are unknown.
+    /// The engine does not respond, or its responses are invalid. The state of its containers is unknown.
     Unreachable {
-        /// Why, for a person to act on.
+        /// The reason, as a message that the user can act on.
         reason: String,
     },
 }

@@ -1,7 +1,7 @@
-//! From an engine's words to ours.
+//! Converts an engine's container descriptions and events to Quorate's types.
 //!
-//! Only words that are known to end a process are read as its end; of a container in a state that is not known here
-//! nothing is told.
+//! Only states that are known to mean that the process has exited are treated as an exit. Nothing is reported about a container
+//! in an unrecognized state.
 
 use std::collections::BTreeMap;
 

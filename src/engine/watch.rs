@@ -55,7 +55,7 @@ const INSPECTIONS: usize = 16;
 /// A list waits so long, again and again, for what was told before to be taken.
 const BEHIND: Duration = Duration::from_millis(100);
 
-/// Nobody listens any more.
+/// The receiver of the engine's events was dropped.
 struct ReceiverClosed;
 
 /// Watches one engine and tells `on`, until nobody listens there. It is asked about each container that `asks` names.

@@ -233,13 +233,13 @@ impl Prober {
     }
 }
 
-/// Why there is no talk.
+/// The reason why a handshake could not be started.
 enum HandshakeError {
-    /// No connection was made.
+    /// The connection attempt failed.
     Absent(ProbeError),
-    /// This machine could not try.
+    /// A local error prevented the connection attempt.
     Unasked(io::Error),
-    /// One was, and came to nothing.
+    /// The connection was established, but the handshake failed.
     Other(ProbeError),
 }
 

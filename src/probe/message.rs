@@ -15,38 +15,38 @@ use crate::{
 /// Random bytes of one side, so that no proof is ever good twice.
 pub type Nonce = [u8; 32];
 
-/// The manager's first word.
+/// The first message of the handshake, sent by the manager.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct ProbeHello {
     pub protocol: Versions,
     pub nonce: Nonce,
 }
 
-/// The runner's.
+/// The runner's response to a [`ProbeHello`].
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub enum ProbeReply {
-    /// Other versions are spoken here.
+    /// The two sides have no protocol version in common. The runner supports these versions.
     Versions(Versions),
-    /// Who listens.
+    /// The runner's identity.
     Runner {
-        /// The version that both sides speak from here on.
+        /// The negotiated protocol version.
         version: u16,
-        /// What it calls itself.
+        /// The name that the runner claims.
         name: Name,
-        /// The public half of the join token it holds.
+        /// The public id of the runner's join token, if it has one.
         token: Option<u64>,
         nonce: Nonce,
     },
 }
 
-/// What the manager says then.
+/// A message that the manager sends after the [`ProbeReply`].
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub enum ProbeFollowUp {
-    /// Its proof that it knows the token.
+    /// The manager's proof that it knows the runner's join token.
     Prove([u8; 32]),
-    /// Where to join, and with what.
+    /// An invitation to join the cluster.
     Invite {
-        /// Session addresses.
+        /// The managers' session addresses.
         managers: Vec<String>,
         /// A join token for a runner that has none.
         token: Option<String>,

@@ -3,8 +3,8 @@
 //! ```text
 //!  manager (connects)                                      runner (listens until it has joined)
 //!     ── TLS 1.3; the runner presents its own key, and neither side trusts the other ──
-//!     Ask { versions, nonce }                       ──>
-//!                                                   <──    Tell { name, token's id or none, nonce }
+//!     ProbeHello { versions, nonce }                ──>
+//!                                                   <──    ProbeReply { name, token's id or none, nonce }
 //!     Prove { HMAC(K, "manager", transcript) }      ──>    verifies it
 //!                   verifies it                     <──    Proved { HMAC(K, "runner", transcript, theirs) }
 //!     Invite { managers' addresses }                ──>

@@ -11,18 +11,18 @@ const KEY: &[u8] = b"quorate probe, key 1";
 const MANAGER: &[u8] = b"quorate probe, manager";
 const RUNNER: &[u8] = b"quorate probe, runner";
 
-/// What both sides saw of one talk.
+/// The values of one handshake that both sides include in their proofs.
 #[derive(Debug, Clone, Copy)]
 pub struct Transcript<'a> {
-    /// The version that both sides speak.
+    /// The negotiated protocol version.
     pub version: u16,
     /// The secret of the TLS connection.
     pub binding: &'a [u8; 32],
     /// SHA-256 of the runner's certificate.
     pub key: &'a str,
-    /// What the runner calls itself.
+    /// The name that the runner claims.
     pub name: &'a str,
-    /// The public half of the token.
+    /// The public id of the join token.
     pub token: u64,
     pub manager: &'a Nonce,
     pub runner: &'a Nonce,

@@ -4,7 +4,7 @@
 //!   manager <── session ──> Runner ── list ──> Supervisor ── order ──> one task per placement
 //!                 │  ^                                                             │   │
 //!                 v  └──────────────── latest reports <────────────────────────────┘   v
-//!               lease ──────────── may exclusive agents act? ───────> supervisor process, program
+//!               lease ──────────── may exclusive agents act? ───────> shim process, program
 //! ```
 //!
 //! - The runner connects to any manager, and moves to the next one when a session fails. Agents are not affected.

@@ -1,7 +1,7 @@
 //! What can go wrong with certificates, keys and their files.
 
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 /// Why a certificate, key or bundle could not be made, read or used.
 #[derive(Debug, thiserror::Error)]
@@ -32,8 +32,9 @@ pub enum SecurityError {
     /// A PEM text holds no usable certificate or key.
     #[error("{what} is not usable: {reason}")]
     Pem { what: &'static str, reason: String },
-    /// The CA refuses to sign.
-    #[error("cannot sign: {0}")]
+    /// An operation with a key was rejected: signing a certificate, encrypting or decrypting a secret, or using a key or
+    /// certificate that is missing or does not match. The text is the complete message.
+    #[error("{0}")]
     Refused(String),
     /// Making a key or certificate failed.
     #[error("cannot create {what}")]
@@ -60,6 +61,11 @@ impl SecurityError {
             what,
             reason: reason.to_string(),
         }
+    }
+
+    /// The rejection of a request to sign a certificate.
+    pub(super) fn cannot_sign(reason: impl fmt::Display) -> Self {
+        SecurityError::Refused(format!("cannot sign: {reason}"))
     }
 
     pub(super) fn make(what: &'static str) -> impl FnOnce(rcgen::Error) -> Self {

@@ -125,7 +125,7 @@ fn values_that_do_not_fit_together_are_refused() {
         (&["managers=0.0.0.0:1"], "`managers` has 0.0.0.0:1"),
         (
             &["join_token=a", "join_token_file=b"],
-            "`join_token_file` excludes `join_token`",
+            "`join_token_file` conflicts with `join_token`",
         ),
         (&["capacity.cpu_millis=0"], "`capacity.cpu_millis` must be"),
         (&["capacity.memory=0"], "`capacity.memory` must be"),

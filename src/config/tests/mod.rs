@@ -1,4 +1,4 @@
-//! Layers, files, texts and messages.
+//! Tests of configuration layers, files, value parsing and error messages.
 
 mod fit;
 

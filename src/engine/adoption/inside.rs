@@ -50,7 +50,7 @@ pub(in crate::engine) enum InsideError {
     Failed(String),
 }
 
-/// A running container of an engine.
+/// A running container, and the connection to its engine.
 #[derive(Clone)]
 pub(in crate::engine) struct RunningContainer {
     pub connection: Connection,

@@ -1,5 +1,5 @@
-//! Places for the calls that people wait for. An engine has few of them, so that one that hangs, or answers at great length,
-//! takes none from the others.
+//! Concurrency limits for engine calls that users wait for. Each engine gets only a few slots, so an engine that hangs or sends
+//! very long responses cannot starve the others.
 
 use std::{
     collections::BTreeMap,

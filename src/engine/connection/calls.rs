@@ -1,7 +1,7 @@
-//! Calls to one engine, each with its time limit.
+//! Calls to one engine, each with a timeout.
 //!
-//! Which engine that is its own id says, not its address: that may come to belong to another one, and a Unix socket
-//! of the same name leads elsewhere on each machine. No other engine is asked for anything but who it is.
+//! An engine is identified by its id, not by its address: an address can be reassigned, and the same Unix socket path leads to
+//! a different engine on each machine. An engine with another id is asked only for its identity.
 
 use std::{
     future::Future,

@@ -1,8 +1,8 @@
-//! Why an engine could not be asked, in words of our own.
+//! The errors of engine calls, with fixed messages.
 //!
-//! What answers under an engine's address may be anything: whoever may look at engines would read there what some service
-//! inside says to this manager, and which files its machine has. So there is a closed list of reasons. What the other side
-//! said, and the system's own errors, go into this manager's log alone, plain and cut.
+//! Anything may respond at an engine's address. Passing its text on would let users who can view engines read what an internal
+//! service sends to this manager, and learn which files exist on its machine. The messages therefore come from a closed list. The
+//! other side's text and operating system errors go only to this manager's log, sanitized and truncated.
 
 use std::{error::Error, io};
 
@@ -47,7 +47,7 @@ pub(in crate::engine) enum NotSent {
     Broken(#[source] Box<dyn Error + Send + Sync>),
 }
 
-/// An engine sends more than is read.
+/// An engine's response exceeds a limit on its size, items, chunks or rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(in crate::engine) enum ResponseTooLarge {
     #[error("the engine's response exceeds the limit of {} KiB; retrying later", .0 >> 10)]

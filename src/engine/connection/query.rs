@@ -1,8 +1,8 @@
-//! Questions to an engine whose answers are read by types of our own: see [`answers`](super::responses).
+//! Engine requests whose responses are decoded into Quorate's own types (see [`responses`](super::responses)).
 //!
-//! Each answer has a bound on its bytes, and a list one on its elements besides. What is no list is read whole, which is
-//! why it may take little. Whoever keeps something of a list's elements has to bound that: a label takes some dozen times
-//! the bytes that it is sent with.
+//! Every response is limited in bytes, and a list is also limited in elements. Any other response is read whole, so its limit is
+//! small. A caller that retains data from a list's elements must limit that data too: a label takes dozens of times more bytes
+//! in memory than on the wire.
 
 use bollard::{BollardRequest, body_full, errors::Error};
 use bytes::Bytes;

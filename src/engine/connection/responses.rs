@@ -1,11 +1,11 @@
-//! What of an engine's answers is read: the few fields that are needed, with the engine's words as they come.
+//! The types of engine responses, with only the fields that Quorate needs, and with states left as strings.
 //!
-//! Bollard's own types have every field, and know each state, type and mode by name. Engines get new ones, and others
-//! that speak Docker's API have words of their own: one that is unknown would make the whole answer unreadable, and
-//! with it the engine. Here an unknown word says nothing about the one container it stands for, and that is all.
+//! Bollard's types have every field, and enumerate every state, type and mode. Engines add new values, and other implementations
+//! of the Docker API have their own. With those types, one unknown value would make the whole response unreadable, and with it
+//! the engine. Here an unknown value only means that nothing is known about that one container.
 //!
-//! An empty object is two bytes, and a container with all its fields some hundreds: how many elements a list or a map in
-//! an answer may have is bounded while it is read.
+//! An empty object takes two bytes on the wire, but a decoded container takes hundreds, so the number of elements in a list or
+//! map is limited during decoding.
 
 use std::{collections::BTreeMap, fmt, marker::PhantomData, path::Path};
 

@@ -1,5 +1,5 @@
-//! Answers that are read piece by piece: the elements of a list, the lines of a stream. Only one piece is in memory at a
-//! time, beside what the connection has just brought, and what is made of a piece is bounded by the piece.
+//! Reads responses incrementally, one list element or one line at a time. Only one piece is in memory at a time, in addition to
+//! the latest chunk from the connection, and the size of a piece limits the size of the value that is decoded from it.
 
 use std::{future::poll_fn, pin::Pin};
 

@@ -68,7 +68,7 @@ const HEARD: RateLimit = RateLimit {
 const REQUEST: u64 = 4 << 10;
 const READ: u64 = 256;
 
-/// What came from one engine, over all connections.
+/// The rate limit on the bytes received from one engine, shared by all its connections.
 #[derive(Debug, Clone)]
 pub(in crate::engine) struct ReceivedBytes(Arc<Mutex<TokenBucket>>);
 
@@ -88,7 +88,7 @@ impl ReceivedBytes {
     }
 }
 
-/// Where requests go, and what may come back.
+/// The route to an engine, and the rate limit on its responses.
 #[derive(Clone)]
 pub(in crate::engine) struct Destination {
     route: Route,

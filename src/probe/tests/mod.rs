@@ -1,4 +1,4 @@
-//! Both sides over real sockets, and those who do not keep to it.
+//! Tests both sides of the handshake over real sockets, including peers that violate the protocol.
 
 mod odd;
 

@@ -1,11 +1,11 @@
-//! What the other managers show: whether the one that this runner listens to still is one of them.
+//! Checks with the other managers that the runner's current manager still belongs to the cluster.
 //!
-//! A manager that was removed keeps the connections that runners have to it, and the key of the CA that they trust. It
-//! could have them run whatever it likes, for ever. But the others have another CA by then, which the one before has signed,
-//! and each handshake shows it. So a runner looks at another manager now and then, and leaves its own one when more of them
-//! have another CA. For the same reason it takes no other CA on the word of a single one.
+//! A removed manager keeps its connections to runners, and the key of the CA that they trust, so it could make them run anything
+//! indefinitely. By then the other managers have a new CA, signed by the previous one, and present it in every handshake. A runner
+//! therefore checks another manager periodically, and leaves its own when more managers share a different CA. For the same reason it
+//! never accepts a new CA from a single manager alone.
 //!
-//! A look is a handshake, and nothing is said after it. Two managers do not outvote each other: then nothing is done.
+//! A check is a TLS handshake with no further traffic. With two managers neither can outvote the other, so nothing is done.
 
 use std::{collections::BTreeMap, ops::Range, pin::pin, sync::Arc, time::Duration};
 
@@ -32,16 +32,16 @@ const AGAIN: Duration = Duration::from_secs(5);
 /// A manager, by its key, and the CA that it has.
 type Shown = (KeyFingerprint, Fingerprint);
 
-/// The managers that a runner looks at.
+/// The managers and TLS settings for checking the trusted CA.
 #[derive(Clone)]
 pub(in crate::runner) struct CaCrossCheck {
-    /// Where the one is that it listens to.
+    /// The address of the runner's current manager.
     pub own: String,
-    /// Where all are that it knew of before that one told it of others.
+    /// The addresses of all managers that the runner knew before the current manager sent its list.
     pub all: Vec<String>,
-    /// Trusts one CA, and all that this one has signed.
+    /// Trusts one CA, and every certificate that this CA has signed.
     pub tls: Arc<ClientConfig>,
-    /// That CA.
+    /// The fingerprint of that CA.
     pub trusted: Fingerprint,
 }
 

@@ -20,11 +20,11 @@ use crate::{
 
 const FILE: &str = "identity.json";
 
-/// When in its life a certificate is renewed: a random point between these shares (DESIGN section 12),
+/// When in its life a certificate is renewed: a random point between these shares,
 /// so that runners that joined together do not renew together.
 const RENEW: std::ops::Range<f64> = 0.5..0.8;
 
-/// The file's content. All of it is as secret as the key.
+/// The content of the identity file. The whole file is as secret as the key.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct IdentityFile {

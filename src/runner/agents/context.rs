@@ -30,12 +30,12 @@ use crate::{
     },
 };
 
-/// What the container has for agents. It lasts as long as the runner.
+/// The services that all placements of a runner share. They live as long as the runner.
 pub(in crate::runner) struct RunnerServices {
     pub dirs: Dirs,
     pub spawner: Spawner,
     pub separation: Isolator,
-    /// Where agents' own users are registered.
+    /// The database in which agents' own users are registered.
     pub users: Option<UserDb>,
     pub groups: Groups,
     pub inherited: Inherited,
@@ -44,9 +44,9 @@ pub(in crate::runner) struct RunnerServices {
     pub uplink: Uplink,
     pub hub: HubLink,
     pub proxy: Proxy,
-    /// Bytes of output that were dropped, and that no manager was told of yet.
+    /// The number of dropped output bytes that have not been reported to a manager yet.
     pub dropped: AtomicU64,
-    /// How the agents run that have a process now, for commands that are to run beside them.
+    /// The launch settings of the agents that have a process, for commands that run alongside them.
     launches: Mutex<BTreeMap<PlacementId, Arc<Launch>>>,
 }
 
@@ -83,7 +83,7 @@ impl RunnerServices {
         }))
     }
 
-    /// Ends what an earlier start of this runner left, but for the keepers that were taken up. A keeper may have been killed
+    /// Ends what an earlier start of this runner left, but for the shims that were taken up. A shim may have been killed
     /// with its runner, and a copy that nobody supervises must not act beside the new one.
     pub(in crate::runner) async fn sweep(self: Arc<Self>, container: ContainerId, spared: Vec<i32>) {
         let sweep = move || {

@@ -70,7 +70,7 @@ impl Dirs {
             .into_iter()
             .filter(|id| !dirs.home(*id).exists());
         left.for_each(|id| dirs.archive.keep(dirs.log(id)));
-        // Keepers may have been killed with the last runner, and no manager may ever say what is to become of these.
+        // Shims may have been killed with the last runner, and no manager may ever say what is to become of these.
         let unkept = placements_in(&dirs.memory)
             .into_iter()
             .filter(|id| !ShimExit::has_keeper(&dirs.home(*id)));

@@ -27,15 +27,15 @@ use crate::{
 /// Between two checks of an agent that has just started.
 const EAGER: Duration = Duration::from_millis(500);
 
-/// What an agent has told its local API.
+/// The status that an agent has reported through its local API.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::runner) struct AgentReports {
     pub ready: bool,
     pub heartbeats: u64,
     pub checkpoints: u64,
-    /// How often it has settled messages.
+    /// The number of times that the agent has settled messages.
     pub settled: u64,
-    /// Whether it has asked to be told of the cutover.
+    /// Whether the agent has asked to be notified of the cutover.
     pub stands_by: bool,
     pub busy_until: Option<Instant>,
 }

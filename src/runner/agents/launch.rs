@@ -127,7 +127,7 @@ impl Actor {
         }
     }
 
-    /// How the last process ended, by its keeper's word, or else by the keeper's own status.
+    /// How the last process ended, by its shim's word, or else by the shim's own status.
     pub(super) async fn how_it_ended(&self, keeper: Option<ExitStatus>) -> ProcessEnd {
         let dirs = &self.context.facilities.dirs;
         let (home, log) = (dirs.home(self.id), dirs.log(self.id));

@@ -1,4 +1,4 @@
-//! One process of a placement, from its start or its taking up to its end.
+//! The life cycle of one process of a placement, from its start or reattachment to its exit.
 
 use std::{future::pending, os::unix::process::ExitStatusExt, pin::pin, process::ExitStatus, time::Duration};
 
@@ -72,16 +72,17 @@ impl Origin {
     }
 }
 
-/// What a process is told by its local API.
+/// The notifications that a process receives through its local API.
 struct AgentNotices {
-    /// Zero while it stands by.
+    /// Zero while the process is on standby.
     epoch: watch::Sender<Revision>,
     wanted: watch::Sender<Option<CheckpointReason>>,
 }
 
+/// Follows one process of a placement until it exits.
 pub(in crate::runner) struct Lifecycle<'a> {
     pub actor: &'a Actor,
-    /// The order that it began under, or that of the cutover if it has stood by.
+    /// The desired state with which the process started, or that of the cutover if it was on standby.
     pub order: &'a mut DesiredPlacement,
     pub setup: Setup,
     pub process: Process,
@@ -225,7 +226,7 @@ impl Lifecycle<'_> {
                 return pending().await;
             };
             if unguarded.is_some() {
-                // Until then its keeper holds it to the lease of the earlier start.
+                // Until then its shim holds it to the lease of the earlier start.
                 lease.begun().await;
             }
             let _post = unguarded.map(|keeper| lease.fence().guard(keeper));

@@ -93,10 +93,10 @@ pub(in crate::runner) fn listen(
     ))
 }
 
-/// Why a checkpoint is asked for.
+/// The reason why an agent is asked to save a checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::runner) enum CheckpointReason {
-    /// It is time for the next one.
+    /// The next periodic checkpoint is due.
     Periodic,
     /// The process is being stopped.
     Last,

@@ -1,22 +1,22 @@
-//! One placement in its container: a task that makes its process be what the order says.
+//! The task of one placement, which drives the agent's process to the desired state.
 //!
 //! ```text
-//!            ┌──────────────────────────── pause (back-off) ◄──────┐
-//!            v                                                     │ ended by itself, to be restarted
+//!            ┌──────────────────────────── pause (backoff) ◄───────┐
+//!            v                                                     │ exited on its own, to be restarted
 //!  order: run ──> wait for the lease ──> start ──> running ────────┤
 //!            ^    (exclusive only)                    │            └─> stopped | failed: waits for orders
-//!            └──── lease ends: stop signal, SIGKILL ◄─┤
+//!            └─ lease expires: stop signal, SIGKILL ◄─┤
 //!  order: stop, other epoch or process, no more orders:  stop signal, grace, SIGKILL
 //! ```
 //!
-//! Orders are levels, not events: only the latest counts, and an order that comes while a process is
-//! being stopped is looked at once it is gone, and a placement waits for an earlier one of its replica. So two
-//! epochs of a replica run side by side only where a migration lets them.
+//! An order is a [`DesiredPlacement`]. Orders are level-triggered: only the latest one counts. An order that arrives while a
+//! process is being stopped is handled after the process has exited, and a placement waits for any earlier placement of its
+//! replica. Two epochs of a replica therefore run concurrently only if a migration allows it.
 //!
-//! The target of a migration has no epoch yet. It fetches what it needs, and reports that it runs once it could take over. A
-//! standby process is started then already, and goes on under the epoch of the cutover.
+//! The target of a migration has no epoch yet. It fetches what it needs, and reports that it is running once it is ready to take
+//! over. A standby process is already started at that point, and continues under the epoch of the cutover.
 //!
-//! After three crashes in five minutes it gives up, and the managers try the replica elsewhere.
+//! After three crashes in five minutes the task gives up, and the managers reschedule the replica elsewhere.
 
 use std::{sync::Arc, time::Duration};
 
@@ -44,7 +44,7 @@ use crate::{
     },
 };
 
-/// The pauses between starts, and how long a process must have run for them to begin anew. From DESIGN section 8.
+/// The pauses between starts, and how long a process must have run for them to begin anew.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 const HEALTHY: Duration = Duration::from_secs(60);
 
@@ -55,25 +55,25 @@ const WORKED: Duration = Duration::from_secs(1);
 const CRASHES: usize = 3;
 const CRASHES_WITHIN: Duration = Duration::from_secs(5 * 60);
 
-/// Between two looks for the end of a keeper that can't be reached.
+/// Between two looks for the end of a shim that can't be reached.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// What shall be.
+/// The desired state of a placement's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::runner) enum TargetState {
-    /// The process runs.
+    /// Running.
     Run,
-    /// It runs, and waits for the cutover.
+    /// Running on standby, waiting for the cutover.
     StandBy,
-    /// It does not yet, and all is ready for it.
+    /// Not started yet, but fully prepared.
     Prepare,
-    /// It does not, and that is reported.
+    /// Stopped, and reported as stopped.
     Stop,
-    /// It does not, and nothing of the placement is kept here.
+    /// Stopped, with all local data of the placement removed.
     Leave,
 }
 
-/// The latest order for a placement.
+/// The latest desired state of a placement, with its spec and inputs.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::runner) struct DesiredPlacement {
     pub epoch: Revision,
@@ -81,7 +81,7 @@ pub(in crate::runner) struct DesiredPlacement {
     pub want: TargetState,
     pub spec: Arc<AgentSpec>,
     pub inputs: Inputs,
-    /// The latest checkpoint that managers have told of.
+    /// The latest checkpoint that the managers have announced.
     pub checkpoint: Option<Checkpoint>,
 }
 

@@ -76,10 +76,10 @@ impl Record {
     }
 }
 
-/// A process of an earlier start of this runner.
+/// An agent process that a previous runner process started.
 pub(in crate::runner) struct PreviousProcess {
     pub record: Record,
-    /// If it still runs.
+    /// The process, if it is still running.
     pub process: Option<Process>,
 }
 

@@ -88,7 +88,7 @@ impl Supervisor {
         self.context.container
     }
 
-    /// The keepers that were taken up and have no order yet.
+    /// The shims that were taken up and have no order yet.
     pub(in crate::runner) fn taken_up(&self) -> Vec<i32> {
         self.left
             .values()

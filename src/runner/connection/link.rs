@@ -117,9 +117,8 @@ pub(in crate::runner) async fn dial(
         })
 }
 
-/// What this runner asks to have signed. It is the same request until there is an answer: managers answer an
-/// enrolment that is asked again as they did the first time, so an answer that is lost costs no second use of a
-/// token, which may have no second one.
+/// The runner's pending certificate signing request. It is reused until a response arrives. Managers respond to a repeated
+/// enrolment as they did the first time, so a lost response does not consume another use of a token, which may be single-use.
 #[derive(Default)]
 pub(in crate::runner) struct SigningRequest(Option<([u8; 32], KeyRequest)>);
 

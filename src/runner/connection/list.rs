@@ -21,7 +21,7 @@ const MAX: usize = 100_000;
 /// A placement that shall be here, with what it is to run and where it begins.
 pub(in crate::runner) type Listed = (Assignment, Arc<AgentSpec>, Inputs, Option<Checkpoint>);
 
-/// What has arrived in one session.
+/// The specs, inputs, checkpoints and parts of a placement list that have been received in one session.
 #[derive(Debug, Default)]
 pub(in crate::runner) struct IncomingList {
     specs: BTreeMap<(AgentId, Generation), Arc<AgentSpec>>,

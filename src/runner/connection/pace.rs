@@ -9,7 +9,7 @@ use rand::seq::SliceRandom;
 
 use crate::backoff::Backoff;
 
-/// Between heartbeats, ±10 % (DESIGN section 7).
+/// Between heartbeats, ±10 %.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Between samples of what is in use in the container.

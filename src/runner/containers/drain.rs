@@ -1,4 +1,4 @@
-//! The end of a runner that has its container drained first.
+//! Drains the container before the runner shuts down.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::{
     task::spawn_boxed,
 };
 
-/// When the runner asks for a drain, and when it stops what is left.
+/// Signals when the runner requests a drain, and when it stops the remaining agents.
 pub(in crate::runner) struct ShutdownDrain {
-    /// From here on each session asks for it.
+    /// Cancelled when the drain starts. From then on, every session requests the drain.
     pub drains: CancellationToken,
-    /// No placement is left, or the time is over.
+    /// Cancelled when no placement is left, or when the drain times out.
     pub stops: CancellationToken,
     _waiting: Option<AbortOnDropHandle<()>>,
 }

@@ -1,4 +1,4 @@
-//! What this container is and can host, as far as it can tell from inside.
+//! Detects the container's identity and capacity from inside the container.
 
 use std::{
     fs,

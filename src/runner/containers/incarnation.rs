@@ -1,12 +1,12 @@
-//! Which start of this runner this is: the lock that it holds on its directory, and the number that managers gave it.
+//! Identifies this runner process by the lock on its data directory and by the incarnation number that the managers assign.
 //!
 //! ```text
-//!  take the lock ─> draw a claim, keep it ─> hello ─> welcome, with a number ─> keep that ─> heartbeats, agents
+//!  take the lock ─> generate and store a claim ─> hello ─> welcome, with a number ─> store it ─> heartbeats, agents
 //! ```
 //!
-//! A copy of the directory has all of it but the lock. Managers admit a start that names the latest number, and the
-//! copy never has that again once another start was admitted. One that ends before it has kept its number leaves its
-//! claim, by which managers know that the next one follows it.
+//! A copy of the directory has everything except the lock. Managers admit a process that presents the latest number, which a
+//! copy can never have once another process has been admitted. A process that exits before it has stored its number leaves its
+//! claim behind, by which the managers recognize the next process as its successor.
 
 use std::{
     fs::{self, File},
@@ -32,13 +32,13 @@ const FILE: &str = "start.json";
 /// Another one after each start of the machine.
 const MACHINE: &str = "/proc/sys/kernel/random/boot_id";
 
-/// The file's content.
+/// The content of the incarnation file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct IncarnationFile {
-    /// The latest number of a start in this directory.
+    /// The latest incarnation number of a runner process in this directory.
     number: Revision,
-    /// What starts show until one has its number; zero when it has.
+    /// The claim that runner processes present until one has stored its number; zero afterwards.
     claim: u64,
 }
 
@@ -75,7 +75,7 @@ pub(in crate::runner) fn number_of(lock: &File) -> u64 {
     hash.first_chunk().map_or(0, |first| u64::from_be_bytes(*first))
 }
 
-/// What this start shows to managers.
+/// The incarnation claim that this runner process presents to the managers, and the file that stores it.
 #[derive(Debug)]
 pub(in crate::runner) struct Incarnation {
     file: PathBuf,

@@ -1,7 +1,7 @@
-//! Looking at the container, again and again, beside the sessions.
+//! Inspects the container periodically, in a task that is independent of sessions.
 //!
-//! What is found is a level: sessions tell the latest, and only when it differs from what was told. A
-//! look reads files and asks programs that may hang, so it never stands in the way of a heartbeat.
+//! The result is level-triggered: a session reports only the latest result, and only if it differs from the last one reported.
+//! An inspection reads files and runs programs that may hang, so it is kept off the path of heartbeats.
 
 use std::{fs, path::Path, path::PathBuf, sync::Arc, time::Duration};
 
@@ -18,26 +18,26 @@ use crate::{
     task::spawn_boxed,
 };
 
-/// The latest assessment; none before the first look.
+/// The latest host information; `None` before the first inspection.
 pub(in crate::runner) type LatestHostInfo = watch::Receiver<Option<Arc<HostInfo>>>;
 
-/// How one runner looks.
+/// The settings for a runner's inspections of its container.
 #[derive(Debug)]
 pub(in crate::runner) struct InspectionSettings {
-    /// The file system's root; another one in tests.
+    /// The root of the file system; tests use another directory.
     pub root: PathBuf,
     /// The runner's data directory.
     pub dir: PathBuf,
     pub spawner: Spawner,
     pub separation: Isolator,
     pub boot: u64,
-    /// What the configuration declares.
+    /// The capabilities that the configuration declares.
     pub declared: Vec<String>,
-    /// Between looks.
+    /// The interval between inspections.
     pub every: Duration,
 }
 
-/// The task that looks; it ends with this.
+/// The inspection task. It is aborted when this value is dropped.
 #[derive(Debug)]
 pub(in crate::runner) struct InspectionTask {
     pub found: LatestHostInfo,

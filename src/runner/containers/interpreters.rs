@@ -1,6 +1,6 @@
 //! The interpreters on `PATH`, and what they say their versions are.
 //!
-//! Each is a program of somebody else's, so it runs under a keeper like an agent, for a short time, with
+//! Each is a program of somebody else's, so it runs under a shim like an agent, for a short time, with
 //! an empty environment, and of what it says only a short word that looks like a version is taken. One
 //! whose file is the same as before is not asked again. What agents may not run is not there for them.
 
@@ -51,7 +51,7 @@ const HEAD: u64 = 1024;
 /// The longest version, in bytes.
 const VERSION: usize = 64;
 
-/// What tells a file from another one of the same name.
+/// The metadata that distinguishes a file from another file with the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct FileIdentity {
     path: PathBuf,

@@ -1,5 +1,5 @@
-//! Why an adopted runner ended, left in its data directory: nobody sees what a process writes that an
-//! engine was asked to start inside a container.
+//! Records in the data directory why an adopted runner exited, because the output of a process that an engine starts inside a
+//! container is not visible to anyone.
 
 use std::{
     error::Error,
@@ -15,7 +15,7 @@ use crate::{
 /// `engine::adopt` reads it.
 const FILE: &str = "last-words";
 
-/// Where to leave them.
+/// The path of the file that records why the runner exited, if there is one.
 pub(in crate::runner) struct TerminationLog(Option<PathBuf>);
 
 impl TerminationLog {

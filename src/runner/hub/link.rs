@@ -1,4 +1,4 @@
-//! The one stream that carries the hub calls of all agents of this runner. It is opened when it is needed, and again when it has broken.
+//! The single stream that carries the hub calls of all agents of this runner. It is opened on demand, and reopened after a failure.
 
 use std::{
     collections::BTreeMap,

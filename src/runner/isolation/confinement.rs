@@ -1,6 +1,6 @@
 //! What a process gives up before it becomes an agent's program.
 //!
-//! It is decided by the runner ([`super::level`]), stands on the command line of the keeper, and is done in the
+//! It is decided by the runner ([`super::level`]), stands on the command line of the shim, and is done in the
 //! second step of [`crate::runner::process::exec`], by the process that it binds. What can't be given up as decided keeps the program
 //! from starting: a container's record must not say more than is so.
 

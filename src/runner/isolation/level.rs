@@ -1,9 +1,9 @@
-//! How far this runner keeps agents apart from itself and from each other, and who they are.
+//! Determines how far this runner isolates agents from itself and from each other, and which user each agent runs as.
 //!
-//! Where the runner is root, each placement has a user of its own, if its spec names none. That user owns the directory in
-//! which its agent works, and this is the only place where it stands who has which one: a runner that comes back reads it
-//! there. The directories above it are the runner's; others may pass through them and see nothing. What can't be had is
-//! said in the container's record.
+//! If the runner is root, each placement gets its own user, unless its spec names one. That user owns the agent's working
+//! directory. This ownership is the only record of the assignment, and a restarted runner reads it from there. The parent
+//! directories belong to the runner; other users can traverse them but not list them. Isolation features that are unavailable
+//! are reported in the container's record.
 
 use std::{
     collections::BTreeSet,
@@ -57,10 +57,10 @@ pub(in crate::runner) struct Workplace {
     pub own_user: Option<u32>,
 }
 
-/// Cheap to clone.
+/// Assigns users to agents and decides their confinement. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(in crate::runner) struct Isolator {
-    /// What the container's record says of it.
+    /// The isolation in effect, as reported in the container's record.
     pub told: model::Isolation,
     users: Option<Users>,
 }

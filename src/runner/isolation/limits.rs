@@ -3,7 +3,7 @@
 //! Where the runner has control groups in which it may make others, each agent gets its own, and the kernel holds all its
 //! processes to the limits together. Version 2 of control groups has one for all limits, and version 1 has one for each.
 //!
-//! Elsewhere the keeper polls memory ([`super::memory_watch`]), `RLIMIT_NPROC` limits the processes of an agent that has a user
+//! Elsewhere the shim polls memory ([`super::memory_watch`]), `RLIMIT_NPROC` limits the processes of an agent that has a user
 //! of its own, and nothing limits CPU.
 
 use std::{

@@ -1,6 +1,6 @@
-//! Enforces a memory limit without a control group, by polling `/proc` from a thread of the keeper.
+//! Enforces a memory limit without a control group, by polling `/proc` from a thread of the shim.
 //!
-//! It counts the resident anonymous and shared memory of all the keeper's descendants, and pages that they share only once.
+//! It counts the resident anonymous and shared memory of all the shim's descendants, and pages that they share only once.
 //! Untouched address space and mapped files are not counted. Above the limit it kills the largest process, as the kernel
 //! does. A program can exceed the limit between two polls.
 
@@ -45,7 +45,7 @@ pub(in crate::runner) struct MemoryWatch {
 impl MemoryWatch {
     /// Watches the descendants of this process until it exits. Blocks all signals in the calling thread.
     pub(in crate::runner) fn start(self) -> io::Result<()> {
-        // The new thread inherits the mask, and so does not take the keeper's signals.
+        // The new thread inherits the mask, and so does not take the shim's signals.
         SigSet::all().thread_block()?;
         thread::Builder::new().spawn(move || self.run()).map(drop)
     }
@@ -96,7 +96,7 @@ impl MemoryWatch {
     }
 
     fn kill(&self, pid: i32) {
-        // Count first, because the keeper exits with its program. A failure only makes the reason less precise.
+        // Count first, because the shim exits with its program. A failure only makes the reason less precise.
         let counter = File::options().create(true).append(true).open(&self.counter);
         let _ = counter.and_then(|file| file.set_len(self.kills() + 1));
         // It may have exited already.

@@ -1,8 +1,8 @@
-//! The clock of leases. It goes on while the machine is suspended.
+//! The clock for leases, which keeps running while the machine is suspended.
 //!
-//! `std`'s and tokio's clocks stand still then: after the machine has woken up, an exclusive agent would act for what was
-//! left of its lease, while others took it for over long ago. Nothing in a machine shows that it was *paused* from
-//! outside, as virtual machines are; `docs/exclusive-agents.md` says what helps there.
+//! The clocks of `std` and tokio stop during a suspend. With them, an exclusive agent would resume and use the rest of a lease
+//! that the managers consider long expired. A machine cannot detect that it was *paused* from outside, as a virtual machine can
+//! be; `docs/exclusive-agents.md` describes what to do about that.
 
 use std::{
     io,
@@ -19,7 +19,7 @@ use nix::{
     time::{ClockId, clock_gettime},
 };
 
-/// A moment, as the time since the machine started. The default is the start, which has passed.
+/// An instant, measured as the time since the machine booted. The default is the boot itself, which is always in the past.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::runner) struct BootInstant(pub Duration);
 

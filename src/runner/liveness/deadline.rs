@@ -1,8 +1,8 @@
-//! Until when exclusive agents may act, where their keepers can read it.
+//! Until when exclusive agents may act, where their shims can read it.
 //!
 //! A runner may stand still, stopped or starved, while its agents go on. So the end of the lease is in
-//! memory that it shares with the keepers ([`crate::runner::process::shim`]), and each of them holds its agent to it by
-//! itself. A keeper looks when the end it knows of has come: renewals wake nobody.
+//! memory that it shares with the shims ([`crate::runner::process::shim`]), and each of them holds its agent to it by
+//! itself. A shim looks when the end it knows of has come: renewals wake nobody.
 //!
 //! Both sides go by one clock ([`BootInstant`]), which goes on while the machine is suspended.
 
@@ -10,7 +10,7 @@ use std::{fs::File, io, os::unix::fs::FileExt, path::Path, time::Duration};
 
 use super::boot_instant::BootInstant;
 
-/// How often a keeper reads anew what it met half written. Two reads are one too many already.
+/// How often a shim reads anew what it met half written. Two reads are one too many already.
 const READS: u32 = 1_000;
 
 /// The offset of the notice period, in milliseconds. Runners of release `ccbb41c` write none.
@@ -39,11 +39,11 @@ impl Deadline {
     pub(in crate::runner) fn set(&self, BootInstant(at): BootInstant) {
         if let Err(error) = self.write(u64::try_from(at.as_nanos()).unwrap_or(u64::MAX)) {
             // Then the last end that was written holds, which is earlier.
-            tracing::warn!(%error, "cannot pass the lease expiry time to the agents' supervisor processes");
+            tracing::warn!(%error, "cannot pass the lease expiry time to the agents' shim processes");
         }
     }
 
-    /// Sets how long before the end agents get their stop signal. Call it after [`Self::set`], so that no keeper applies a
+    /// Sets how long before the end agents get their stop signal. Call it after [`Self::set`], so that no shim applies a
     /// longer notice to the previous end.
     pub(super) fn set_notice(&self, notice: Duration) {
         let millis = u32::try_from(notice.as_millis()).unwrap_or(u32::MAX);
@@ -57,7 +57,7 @@ impl Deadline {
     }
 }
 
-/// The keeper's side.
+/// The shim's side.
 #[derive(Debug)]
 pub(in crate::runner) struct LeaseEnd(File);
 

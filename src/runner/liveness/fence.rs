@@ -4,7 +4,7 @@
 //! lease has ended; nor does any of them know that the machine was suspended. This thread waits for nothing but the end
 //! of the lease, by the clock that does ([`super::boot_instant`]), and touches no file.
 //! Agents' tasks notice the same end on their own and wait for the processes to be gone. And where this
-//! whole process stands still, each agent's keeper holds it to the same end ([`super::deadline`]).
+//! whole process stands still, each agent's shim holds it to the same end ([`super::deadline`]).
 
 use std::{
     collections::BTreeSet,
@@ -32,7 +32,7 @@ pub(in crate::runner) struct Fence(Arc<Handle>);
 #[derive(Debug)]
 struct Handle {
     shared: Arc<Shared>,
-    /// The same end, for the keepers.
+    /// The same end, for the shims.
     deadline: Deadline,
     path: PathBuf,
 }
@@ -48,7 +48,7 @@ struct Shared {
 struct State {
     /// Until when exclusive agents may act.
     until: BootInstant,
-    /// The keepers of those that run.
+    /// The shims of those that run.
     keepers: BTreeSet<i32>,
     closed: bool,
 }
@@ -68,7 +68,7 @@ impl Shared {
     /// Wakes the thread then, or at once.
     fn wake_at(&self, at: Option<BootInstant>) {
         if let Err(error) = self.alarm.set(at.unwrap_or_default()) {
-            // The keepers know the end of the lease too.
+            // The shims know the end of the lease too.
             tracing::warn!(%error, "cannot set the timer for the lease expiry");
         }
     }
@@ -99,7 +99,7 @@ impl Drop for Handle {
 }
 
 impl Fence {
-    /// Starts the thread. Keepers read the end of the lease in the file at `path`. What an earlier start has written there
+    /// Starts the thread. Shims read the end of the lease in the file at `path`. What an earlier start has written there
     /// holds until this one has a lease of its own: for its agents, and for the checks and commands that run beside them.
     ///
     /// # Errors
@@ -135,12 +135,12 @@ impl Fence {
         self.0.deadline.set_notice(notice);
     }
 
-    /// Where a keeper reads the end of the lease.
+    /// Where a shim reads the end of the lease.
     pub(in crate::runner) fn path(&self) -> &Path {
         &self.0.path
     }
 
-    /// Ends this keeper's agent with the lease, or at once if there is none, until the post is dropped.
+    /// Ends this shim's agent with the lease, or at once if there is none, until the guard is dropped.
     pub(in crate::runner) fn guard(&self, keeper: i32) -> FenceGuard {
         self.0.shared.change(|state| {
             state.keepers.insert(keeper);
@@ -152,7 +152,7 @@ impl Fence {
     }
 }
 
-/// One agent under guard.
+/// One agent's registration with the lease watchdog. It lasts until the guard is dropped.
 #[derive(Debug)]
 pub(in crate::runner) struct FenceGuard {
     shared: Arc<Shared>,

@@ -1,7 +1,7 @@
 //! The right of exclusive agents to act: the runner's half of "at most one".
 //!
 //! A lease ends `fence_after` after the *sending* of the last heartbeat that was acknowledged, by
-//! the clock that goes on while the machine is suspended ([`BootInstant`]). Managers replace an exclusive agent only later than that (DESIGN section 7),
+//! the clock that goes on while the machine is suspended ([`BootInstant`]). Managers replace an exclusive agent only later than that,
 //! so whoever stops at the end never overlaps with the replacement.
 //!
 //! A lease that has ended is not revived by a late acknowledgement: meanwhile the agents may have
@@ -20,17 +20,18 @@ fn notice(lease: Duration) -> Duration {
     (lease / 8).min(lease.saturating_sub(2 * HEARTBEAT))
 }
 
+/// The current state of the lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-struct LeaseTimeouts {
-    /// The end, once a heartbeat was acknowledged.
+struct LeaseState {
+    /// The expiry time, once a heartbeat has been acknowledged.
     until: Option<BootInstant>,
-    /// Whether the list of agents is not older than the lease.
+    /// Whether the list of agents is at least as recent as the lease.
     fresh: bool,
     /// See [`notice`].
     notice: Duration,
 }
 
-impl LeaseTimeouts {
+impl LeaseState {
     fn live(self, now: BootInstant) -> bool {
         self.fresh && self.until.is_some_and(|until| now < until)
     }
@@ -57,7 +58,7 @@ impl LeaseTimeouts {
 /// The lease as the session sees it. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(in crate::runner) struct Lease {
-    terms: watch::Sender<LeaseTimeouts>,
+    terms: watch::Sender<LeaseState>,
     fence: Fence,
 }
 
@@ -69,7 +70,7 @@ impl Lease {
     /// None yet; `fence` ends its agents when it ends.
     pub(in crate::runner) fn new(fence: Fence) -> Self {
         Self {
-            terms: watch::Sender::new(LeaseTimeouts::default()),
+            terms: watch::Sender::new(LeaseState::default()),
             fence,
         }
     }
@@ -84,7 +85,7 @@ impl Lease {
         &self.fence
     }
 
-    fn change(&self, change: impl FnOnce(&mut LeaseTimeouts)) {
+    fn change(&self, change: impl FnOnce(&mut LeaseState)) {
         self.terms.send_modify(|terms| {
             change(terms);
             if let Some(until) = terms.until.filter(|_| terms.fresh) {
@@ -179,14 +180,14 @@ mod tests {
     #[test]
     fn it_begins_with_a_list_and_an_acknowledgement() {
         let now = BootInstant::now();
-        let mut terms = LeaseTimeouts::default();
+        let mut terms = LeaseState::default();
         terms.open(now);
         terms.fresh = true;
         assert!(!terms.live(now), "nobody has counted this runner yet");
         terms.renew(now + FENCE, now).unwrap();
         assert!(terms.live(now));
 
-        let mut terms = LeaseTimeouts::default();
+        let mut terms = LeaseState::default();
         terms.open(now);
         terms.renew(now + FENCE, now).unwrap();
         assert!(!terms.live(now), "what shall run is not known yet");
@@ -215,10 +216,10 @@ mod tests {
     #[test]
     fn a_late_acknowledgement_revives_nothing() {
         let now = BootInstant::now();
-        let mut terms = LeaseTimeouts {
+        let mut terms = LeaseState {
             until: Some(now + FENCE),
             fresh: true,
-            ..LeaseTimeouts::default()
+            ..LeaseState::default()
         };
         let (late, until) = (now + FENCE, now + second(15));
         assert_eq!(terms.renew(until, late), Err(Lapsed));
@@ -234,7 +235,7 @@ mod tests {
     #[test]
     fn a_list_of_an_earlier_session_begins_none() {
         let now = BootInstant::now();
-        let mut terms = LeaseTimeouts::default();
+        let mut terms = LeaseState::default();
         terms.open(now);
         terms.fresh = true;
         terms.open(now);
@@ -245,10 +246,10 @@ mod tests {
     #[test]
     fn a_change_of_session_in_time_keeps_it() {
         let now = BootInstant::now();
-        let mut terms = LeaseTimeouts {
+        let mut terms = LeaseState {
             until: Some(now + FENCE),
             fresh: true,
-            ..LeaseTimeouts::default()
+            ..LeaseState::default()
         };
         terms.open(now + second(7));
         assert!(terms.live(now + second(7)));

@@ -1,9 +1,9 @@
 //! What an agent's process begins as: `quorate runner-exec PARENT [OPTION…] -- PROGRAM ARGS…`.
 //!
-//! Two steps of the same binary. The first stays, as the agent's keeper ([`super::shim`]). It
-//! starts the second, `runner-exec --program KEEPER [OPTION…] -- …`, which gives up what an agent must not have
-//! ([`crate::runner::isolation::confinement`]), ties its own life to the keeper's and then becomes the program. The kernel keeps the
-//! tie over `exec` (unless the program is set-uid), so no program outlives its keeper: an unsupervised copy would be
+//! Two steps of the same binary. The first stays, as the agent's shim ([`super::shim`]). It
+//! starts the second, `runner-exec --program SHIM_PID [OPTION…] -- …`, which gives up what an agent must not have
+//! ([`crate::runner::isolation::confinement`]), ties its own life to the shim's and then becomes the program. The kernel keeps the
+//! tie over `exec` (unless the program is set-uid), so no program outlives its shim: an unsupervised copy would be
 //! one nobody can stop.
 //!
 //! Neither step can be looked into by others of its user: what it has, an agent must not get.
@@ -59,7 +59,7 @@ pub(in crate::runner) struct Options {
     pub limit: Limit,
     /// The file with the end of the lease ([`crate::runner::liveness::deadline`]).
     pub lease: Option<PathBuf>,
-    /// The directory of the log. A keeper that has one has a tether, too, and outlives its runner.
+    /// The directory of the log. A shim that has one also has a shim link, and outlives its runner.
     pub log: Option<PathBuf>,
     pub output: OutputPolicy,
     /// Standard input is a terminal that is to be the program's.
@@ -202,14 +202,14 @@ fn become_program(
     confinement.give_up(&options.groups).map_err(free)?;
     let failed = |errno| (CANNOT_RUN, format!("cannot set the parent-death signal: {errno}"));
     set_pdeathsig(Signal::SIGKILL).map_err(failed)?;
-    // The keeper may have died before the line above; then no signal ever comes.
+    // The shim may have died before the line above; then no signal ever comes.
     if getppid() != keeper {
         return Err((
             RUNNER_GONE,
-            "the supervisor process exited before the agent started".into(),
+            "the shim process exited before the agent started".into(),
         ));
     }
-    // The keeper blocks all signals, and what it starts inherits that.
+    // The shim blocks all signals, and what it starts inherits that.
     SigSet::empty().thread_set_mask().map_err(failed)?;
     confinement.filter().map_err(free)?;
     let error = Command::new(program)

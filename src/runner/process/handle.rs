@@ -1,8 +1,8 @@
-//! Processes of agents: each with a keeper ([`super::shim`]), the first of its process group.
+//! Starts and controls agents' processes. Each runs under a shim ([`super::shim`]), which is the first process of its group.
 //!
-//! They are started by one thread that lives as long as the runner, because the kernel's parent-death
-//! signal follows the *thread* that forked, and a thread of the runtime's pool may end. The same thread
-//! reaps orphans, so that it never takes a child it has just started for one, and needs no lock.
+//! One thread that lives as long as the runner starts all processes, because the kernel's parent-death signal is tied to the
+//! *thread* that forked, and a thread of the runtime's pool may exit. The same thread reaps orphans, so it needs no lock and
+//! never mistakes a child that it has just started for an orphan.
 
 use std::{
     collections::HashSet,
@@ -50,7 +50,7 @@ use crate::{
     task::spawn_boxed,
 };
 
-/// How long a keeper may take to end what it was told to kill; then it is killed too, and the runner
+/// How long a shim may take to end what it was told to kill; then it is killed too, and the runner
 /// looks for what is left.
 const KEEPER: Duration = Duration::from_secs(2);
 
@@ -80,14 +80,14 @@ impl std::fmt::Debug for Launch {
     }
 }
 
-/// What a keeper's standard input, output and error are.
+/// What a shim's standard input, output and error are.
 #[derive(Debug)]
 pub(in crate::runner) enum Wiring {
     /// Pipes to the runner.
     Pipes,
     /// The far end of a terminal.
     Terminal(OwnedFd),
-    /// A tether, and the directory where it writes the program's log.
+    /// A shim link, and the directory where it writes the program's log.
     Tether(NewTether, PathBuf),
 }
 
@@ -136,7 +136,7 @@ impl Spawner {
         let mut process = wait.await.map_err(|_| gone())??;
         process.jobs = Some(self.jobs.clone());
         if let Some(tether) = &mut process.tether {
-            // From its answer on the keeper hands signals on. One that gives none has ended, which `wait` tells.
+            // From its answer on the shim hands signals on. One that gives none has ended, which `wait` tells.
             let _ = timeout(KEEPER, tether.read_i32()).await;
         }
         Ok(process)
@@ -258,7 +258,7 @@ fn start(shim: &Path, mut launch: Launch, wiring: Wiring) -> io::Result<Process>
     })
 }
 
-/// Kills the program with its group, and has its keeper kill what has left the group.
+/// Kills the program with its group, and has its shim kill what has left the group.
 pub(in crate::runner) fn kill_all(keeper: i32) {
     let keeper = Pid::from_raw(keeper);
     complain(keeper, Signal::SIGKILL, killpg(keeper, Signal::SIGKILL));
@@ -272,13 +272,13 @@ fn complain(pid: Pid, signal: Signal, sent: nix::Result<()>) {
     }
 }
 
-/// An agent's keeper, and with it the program and all that it started. Dropped, they are killed.
+/// An agent's shim, and with it the program and all that it started. Dropped, they are killed.
 #[derive(Debug)]
 pub(in crate::runner) struct Process {
     /// None where an earlier start of the runner has started it.
     child: Option<Child>,
     tether: Option<UnixStream>,
-    /// The directory with the sockets of an agent's keeper.
+    /// The directory with the sockets of an agent's shim.
     sockets: Option<PathBuf>,
     pid: i32,
     mark: Mark,
@@ -288,12 +288,12 @@ pub(in crate::runner) struct Process {
 }
 
 impl Process {
-    /// The keeper's id, which is the program's process group too.
+    /// The shim's id, which is the program's process group too.
     pub(in crate::runner) fn pid(&self) -> i32 {
         self.pid
     }
 
-    /// Takes up the keeper that listens in this directory, if there is one.
+    /// Takes up the shim that listens in this directory, if there is one.
     pub(in crate::runner) async fn take_up(memory: &Path, mark: Mark) -> Option<Self> {
         let (tether, pid) = shim_link::reach(memory).await?;
         Some(Self {
@@ -313,7 +313,7 @@ impl Process {
         Some((child.stdin.take()?, child.stdout.take()?, child.stderr.take()?))
     }
 
-    /// Whether its process id still is the keeper's.
+    /// Whether its process id still is the shim's.
     pub(in crate::runner) fn lives(&self) -> bool {
         let open = |tether: &UnixStream| {
             recv(tether.as_raw_fd(), &mut [0], MsgFlags::MSG_PEEK) == Err(Errno::EAGAIN)
@@ -329,7 +329,7 @@ impl Process {
         self.signal_keeper(os_signal(signal));
     }
 
-    /// Sends the keeper a request. Returns false if it takes none, for example because it is from an older release.
+    /// Sends the shim a request. Returns false if it takes none, for example because it is from an older release.
     pub(in crate::runner) fn request(&self, request: Request) -> bool {
         self.sockets.as_ref().is_some_and(|dir| request.send(dir))
     }
@@ -341,7 +341,7 @@ impl Process {
         }
     }
 
-    /// Waits for the keeper's end. Of one that was taken up the system tells no status: it counts as killed.
+    /// Waits for the shim's end. Of one that was taken up the system tells no status: it counts as killed.
     async fn keeper_ended(&mut self) -> io::Result<ExitStatus> {
         if let Some(child) = &mut self.child {
             return child.wait().await;
@@ -363,7 +363,7 @@ impl Process {
     pub(in crate::runner) async fn wait(&mut self) -> io::Result<ExitStatus> {
         let status = self.keeper_ended().await;
         self.post = None;
-        // A keeper that ended by itself left nothing; one that was killed may have. Beside an agent commands may run, too.
+        // A shim that ended by itself left nothing; one that was killed may have. Beside an agent commands may run, too.
         if self.tether.is_none() && status.as_ref().is_ok_and(|status| status.code().is_some()) {
             return status;
         }
@@ -385,7 +385,7 @@ impl Process {
     /// As [`wait`](Self::wait).
     pub(in crate::runner) async fn kill(&mut self) -> io::Result<ExitStatus> {
         if self.lives() {
-            // Sent first, so that the keeper can log the cause.
+            // Sent first, so that the shim can log the cause.
             self.request(Request::Kill);
             kill_all(self.pid);
         }

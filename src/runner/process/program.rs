@@ -25,7 +25,7 @@ use crate::{
 pub(in crate::runner) const DEFAULT_PATH: &str =
     "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Who a process is.
+/// The container, placement, replica and epoch of an agent's process.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::runner) struct AgentIdentity {
     pub container: ContainerId,

@@ -1,11 +1,11 @@
-//! What ties a keeper to whichever runner is there, so that an agent outlives one runner and not the lack of any.
+//! Links a shim to the current runner process, so that an agent survives a runner restart but does not keep running without one.
 //!
-//! - The keeper's standard output is a **listening socket**. A runner holds a connection to it and is told the keeper's
-//!   process id on it. Each side learns of the other's death by the end of that connection, so no process id is ever
-//!   trusted that may have been given anew.
-//! - Its standard error is the **ending**, a locked file. The lock lasts exactly as long as the keeper, and no second
-//!   process of the placement starts while it does, not even from another container on the same volume. In the end the file
-//!   says how the program ended: a runner that was away does no finished work again.
+//! - The shim's standard output is a **listening socket**. A runner holds a connection to it, on which it receives the shim's
+//!   process id. Each side detects the other's exit when that connection closes, so neither relies on a process id that may
+//!   have been reused.
+//! - The shim's standard error is the **exit file**, which is locked for exactly as long as the shim lives. No second process of
+//!   the placement starts while it is locked, not even from another container on the same volume. The shim finally writes the
+//!   program's exit status to it, so a runner that was down does not repeat finished work.
 
 use std::{
     fs::{self, File},
@@ -37,24 +37,24 @@ const ENDING: &str = "ending";
 /// How long an agent goes on without any runner. An exclusive one ends with its lease if that is sooner.
 const ORPHANED: Duration = Duration::from_secs(15);
 
-/// For a keeper of an earlier start to answer. One that does not is ended with the other leftovers.
+/// For a shim of an earlier start to answer. One that does not is ended with the other leftovers.
 const ANSWER: Duration = Duration::from_secs(2);
 
-/// How a keeper ended.
+/// The outcome that a shim records when it exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::runner) enum ShimExit {
-    /// The program ended.
+    /// The program exited with this status.
     Status(ExitStatus),
-    /// The keeper ended it: its lease was over, no runner came, or the runner asked.
+    /// The shim stopped the program because the lease expired, no runner connected, or the runner requested it.
     Abandoned,
-    /// The keeper could not start it, for this reason.
+    /// The shim could not start the program, for this reason.
     Failed(String),
 }
 
 impl ShimExit {
-    /// Leaves it for the runner. This is the keeper's side.
+    /// Leaves it for the runner. This is the shim's side.
     pub(in crate::runner) fn leave(&self) {
-        // Without it a runner takes the keeper for killed.
+        // Without it a runner takes the shim for killed.
         let _ = match self {
             Self::Status(status) => writeln!(io::stderr(), "{}", status.into_raw()),
             Self::Abandoned => writeln!(io::stderr(), "abandoned"),
@@ -62,7 +62,7 @@ impl ShimExit {
         };
     }
 
-    /// What the last keeper of a placement has left; nothing if it was killed. Blocks.
+    /// What the last shim of a placement has left; nothing if it was killed. Blocks.
     pub(in crate::runner) fn read(home: &Path) -> Option<Self> {
         match fs::read_to_string(home.join(ENDING)).ok()?.trim() {
             "" => None,
@@ -74,7 +74,7 @@ impl ShimExit {
         }
     }
 
-    /// Whether a keeper of the placement lives, wherever that is. Blocks.
+    /// Whether a shim of the placement lives, wherever that is. Blocks.
     pub(in crate::runner) fn has_keeper(home: &Path) -> bool {
         let locked = |file: File| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
         File::open(home.join(ENDING)).is_ok_and(locked)
@@ -86,7 +86,7 @@ impl ShimExit {
     }
 }
 
-/// What a new keeper is given, and the runner's end of it.
+/// What a new shim is given, and the runner's end of it.
 #[derive(Debug)]
 pub(in crate::runner) struct NewTether {
     pub listener: UnixListener,
@@ -98,7 +98,7 @@ pub(in crate::runner) struct NewTether {
 }
 
 impl NewTether {
-    /// For a placement without a keeper. Blocks.
+    /// For a placement without a shim. Blocks.
     ///
     /// # Errors
     /// When the files can't be made.
@@ -120,19 +120,19 @@ impl NewTether {
     }
 }
 
-/// Connects to the keeper that an earlier start of this runner has left, and gives its process id.
+/// Connects to the shim that an earlier start of this runner has left, and gives its process id.
 pub(super) async fn reach(memory: &Path) -> Option<(tokio::net::UnixStream, i32)> {
     let mut stream = tokio::net::UnixStream::connect(memory.join(SOCKET)).await.ok()?;
     let pid = timeout(ANSWER, stream.read_i32()).await.ok()?.ok()?;
     (pid > 1).then_some((stream, pid))
 }
 
-/// The keeper's side.
+/// The shim's side of the link to its runner.
 #[derive(Debug)]
 pub(in crate::runner) struct ShimLink {
     listener: UnixListener,
     runner: Option<UnixStream>,
-    /// When the last runner went.
+    /// The time at which the last runner disconnected.
     alone_since: BootInstant,
 }
 

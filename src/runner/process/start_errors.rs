@@ -1,7 +1,7 @@
-//! Why a program that is there does not start, in words that a person can act on.
+//! Explains why an existing program fails to start, in a message that the user can act on.
 //!
-//! The system says `No such file or directory` of a script whose interpreter is missing, and of a program that was built
-//! for another C library than the container has. What is missing stands at the beginning of the file.
+//! The kernel reports `No such file or directory` for a script whose interpreter is missing, and for a program that was built
+//! for another C library than the container's. The name of the missing file is found at the start of the program.
 
 use std::{fs::File, io, io::Read, path::Path};
 

@@ -1,7 +1,7 @@
-//! The second connection to the session's manager: opened when it asks, for bytes that must not hold up a heartbeat.
+//! The second connection to the session's manager, opened at the manager's request for data that must not delay heartbeats.
 //!
-//! The manager opens streams into the container, and the runner some for its own calls. The connection ends with the session, when the manager ends it, or when
-//! nothing was opened for long.
+//! The manager opens streams into the container, and the runner opens streams for its own calls. The connection closes with the
+//! session, when the manager closes it, or when no stream has been opened for a long time.
 
 use std::{sync::Arc, time::Duration};
 
@@ -58,7 +58,7 @@ const ANSWER_BYTES: usize = 4 << 10;
 const LOOKS: u32 = 5;
 const LOOK: Duration = Duration::from_millis(100);
 
-/// What the second connection is opened with.
+/// The parameters for opening the stream connection.
 pub(in crate::runner) struct StreamInvitation {
     pub address: String,
     pub tls: Arc<ClientConfig>,

@@ -1,7 +1,7 @@
-//! A command that an operator runs over a stream: `quorate agent exec` and `quorate container exec`.
+//! Runs an operator's command over a stream, for `quorate agent exec` and `quorate container exec`.
 //!
-//! It has a keeper, so nothing that it starts is left. It is killed when its stream ends, and with the agent beside which
-//! it runs.
+//! The command runs under a shim, so it leaves no processes behind. It is killed when its stream closes, or when the agent that
+//! it runs alongside stops.
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
@@ -147,7 +147,7 @@ impl Running {
         } = self;
         let ((from, mut to), (signal, mut signals)) = (split(stream), mpsc::channel(1));
         let mut fed = pin!(input.feed(from, signal));
-        // Its keeper holds its output open until nothing of it is left.
+        // Its shim holds its output open until nothing of it is left.
         let mut drained = pin!(async {
             while let Some(frame) = timeout(ALIVE, output.next())
                 .await

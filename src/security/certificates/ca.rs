@@ -241,14 +241,14 @@ impl Ca {
     ) -> Result<String, SecurityError> {
         let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         if id.is_empty() || id.len() > 64 || !id.bytes().all(plain) {
-            return Err(SecurityError::Refused("invalid container id".into()));
+            return Err(SecurityError::cannot_sign("invalid container id"));
         }
         let request = CertificateSigningRequestParams::from_pem(csr_pem).map_err(|error| {
-            SecurityError::Refused(format!("the certificate request is not usable: {error}"))
+            SecurityError::cannot_sign(format!("the certificate request is not usable: {error}"))
         })?;
         if PublicKeyData::algorithm(&request.public_key) != &PKCS_ECDSA_P256_SHA256 {
-            return Err(SecurityError::Refused(
-                "the certificate request is not for a P-256 key".into(),
+            return Err(SecurityError::cannot_sign(
+                "the certificate request is not for a P-256 key",
             ));
         }
         let mut params = blank(&lifetime(now, RUNNER_LIFETIME));
@@ -338,7 +338,7 @@ pub(super) fn manager_names(hosts: &[String]) -> Vec<String> {
 }
 
 fn alt_name(host: &str) -> Result<SanType, SecurityError> {
-    let refused = || SecurityError::Refused(format!("`{host}` is neither an IP address nor a DNS name"));
+    let refused = || SecurityError::cannot_sign(format!("`{host}` is neither an IP address nor a DNS name"));
     match rustls::pki_types::ServerName::try_from(host).map_err(|_| refused())? {
         rustls::pki_types::ServerName::IpAddress(address) => Ok(SanType::IpAddress(IpAddr::from(address))),
         _ => Ok(SanType::DnsName(host.try_into().map_err(|_| refused())?)),

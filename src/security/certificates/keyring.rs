@@ -36,12 +36,12 @@ const EARLIER: usize = 12;
 /// A CA with its keys, what shows it to those who trust an earlier one, and the [`FirstCa`]: certificates and keys, PEM.
 type Entry = String;
 
-/// As it is kept.
+/// The stored form of the keyring.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct StoredKeyring {
-    /// The last one signs.
+    /// The trusted CAs. The last one signs.
     cas: Vec<Entry>,
-    /// Not named by the state yet.
+    /// The CAs that are not in the replicated state yet.
     coming: Vec<Entry>,
 }
 

@@ -45,8 +45,9 @@ pub struct PeerIdentity {
 /// # Errors
 /// `Refused` when that is no request, or not signed by its own key.
 pub fn requested_key(csr_pem: &str) -> Result<KeyFingerprint, SecurityError> {
-    let request = CertificateSigningRequestParams::from_pem(csr_pem)
-        .map_err(|error| SecurityError::Refused(format!("the certificate request is not usable: {error}")))?;
+    let request = CertificateSigningRequestParams::from_pem(csr_pem).map_err(|error| {
+        SecurityError::cannot_sign(format!("the certificate request is not usable: {error}"))
+    })?;
     Ok(print_of(&request.public_key.subject_public_key_info()))
 }
 

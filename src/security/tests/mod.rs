@@ -1,4 +1,4 @@
-//! Real handshakes for every kind of connection, and for everyone who must not get in.
+//! Tests real TLS handshakes for every kind of connection, and for every client that must be rejected.
 
 mod papers;
 mod replaced;

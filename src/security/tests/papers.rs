@@ -28,6 +28,50 @@ fn a_request_decides_nothing_but_the_key() {
 }
 
 #[test]
+fn only_signing_errors_start_with_cannot_sign() {
+    fn message<T>(result: Result<T, SecurityError>) -> String {
+        match result.err() {
+            Some(error @ SecurityError::Refused(_)) => error.to_string(),
+            other => panic!("expected `Refused`, got {other:?}"),
+        }
+    }
+    let (ours, theirs) = (ca(), ca());
+    assert_eq!(
+        message(ours.sign_runner("", "C 1")),
+        "cannot sign: invalid container id"
+    );
+    assert_eq!(
+        message(ours.issue_manager(1, &["not a host".into()])),
+        "cannot sign: `not a host` is neither an IP address nor a DNS name"
+    );
+    for text in [
+        message(ours.sign_runner("rubbish", "c-1")),
+        message(requested_key("rubbish")),
+    ] {
+        assert!(
+            text.starts_with("cannot sign: the certificate request is not usable: "),
+            "{text}"
+        );
+    }
+
+    let keyring = Keyring::of(&ours).unwrap();
+    assert_eq!(
+        message(keyring.follow(&[theirs.fingerprint()])),
+        "this manager has not received the cluster's CA keys yet"
+    );
+    let name = "one".parse().unwrap();
+    let sealed = keyring.seal(&name, b"hunter2").unwrap();
+    assert_eq!(
+        message(keyring.unseal(&"two".parse().unwrap(), &sealed)),
+        "secret `two` cannot be read: it is damaged"
+    );
+    assert_eq!(
+        message(Keyring::of(&theirs).unwrap().unseal(&name, &sealed)),
+        "secret `one` cannot be read: this manager has not received its key yet"
+    );
+}
+
+#[test]
 fn bad_requests_are_refused() {
     let ca = ca();
     let good = KeyRequest::generate().unwrap().csr_pem;

@@ -1,11 +1,10 @@
-//! Whom a manager lets in, by certificate.
+//! Verifies the certificates of managers and runners against their pinned public keys.
 //!
-//! Managers and runners are known by their public keys, which the replicated state holds; a certificate only introduces
-//! them. So whoever has got hold of a CA's key can't pose as another, a manager that was removed is refused whatever it
-//! shows, and managers that were all off for a year meet again: which CA has signed a manager's certificate, and when it
-//! ends, matters only until its key is known. A runner's certificate has to last, too: it ends soon, so that a key that
-//! was stolen is worth nothing for long. With one that has ended the runner gets as far as to ask for another one;
-//! `session` sees to that.
+//! Managers and runners are identified by their public keys, which are in the replicated state; a certificate only introduces a
+//! key. A stolen CA key therefore cannot be used to impersonate them, a removed manager is rejected whatever it presents, and
+//! managers that were all down for a year can reconnect: the issuer and expiry of a manager's certificate matter only until its
+//! key is pinned. A runner's certificate must also be unexpired. Its lifetime is short, so that a stolen key soon becomes useless.
+//! A runner with an expired certificate can only request a new one, which `session` enforces.
 
 use std::fmt;
 use std::sync::Arc;
@@ -69,8 +68,8 @@ impl Managers {
     }
 }
 
-/// Takes who has no certificate, and whoever has one of a trusted CA; of a runner that is known its own key alone, also with
-/// a certificate that has ended.
+/// Accepts clients without a certificate, and clients with a certificate from a trusted CA. A known runner is accepted only with
+/// its pinned key, even if its certificate has expired.
 #[derive(Debug)]
 pub(in crate::security) struct OptionalClientVerifier {
     pub credentials: Arc<Credentials>,

@@ -2,9 +2,9 @@
 //!
 //! | connection | server | client |
 //! |---|---|---|
-//! | manager to manager | [`Credentials::peer_server`]: a manager with its own key or nobody | [`Credentials::peer_client`] |
-//! | runner to manager | [`Credentials::session_server`]: a certificate or none | [`session_client`], [`pinned_client`] to join |
-//! | anyone to the API | [`Credentials::api_server`]: tokens, not certificates | the CA certificate is all it takes |
+//! | manager to manager | [`Credentials::peer_server`]: only managers with their pinned keys | [`Credentials::peer_client`] |
+//! | runner to manager | [`Credentials::session_server`]: the client certificate is optional | [`session_client`], [`pinned_client`] to join |
+//! | anyone to the API | [`Credentials::api_server`]: tokens, not certificates | needs only the CA certificate |
 
 pub(super) mod engine;
 pub(super) mod key_pinning;
@@ -219,7 +219,7 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// A server whose CA certificate is not here. TLS still proves that it has the key of what it shows.
+/// Verifies a server whose CA certificate is not available locally. TLS still proves that the server has its certificate's key.
 #[derive(Debug)]
 pub(super) struct UnknownCaVerifier {
     pub takes: Takes,

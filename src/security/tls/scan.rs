@@ -1,9 +1,8 @@
-//! TLS between a scan and a runner that has not joined yet: neither knows the other.
+//! TLS between a scanning manager and a runner that has not joined yet, where neither side knows the other.
 //!
-//! The runner shows a certificate that it made itself and keeps; the other side looks at nothing but its
-//! [`Fingerprint`]. Such a connection keeps others from reading along and tells who dialled again that it is
-//! the same key. Who is at its end is for those who speak over it to find out: [`channel_binding`] ties
-//! their proof to this one connection, so that nobody in the middle can pass it on.
+//! The runner presents a stored, self-signed certificate, and the manager checks only its [`Fingerprint`]. The connection prevents
+//! eavesdropping, and lets a manager that reconnects recognize the same key. Authentication is left to the protocol on top:
+//! [`channel_binding`] binds its proofs to this connection, so that a man in the middle cannot relay them.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! Certificates for runners, and what the log has to know of them: for which key they are, and of which CA.
+//! Renews runners' certificates, and records the key and CA of each in the Raft log.
 //!
-//! A runner's key is in the log before it gets a certificate. So a certificate that the log does not explain is forged.
+//! A runner's key is in the log before the runner gets a certificate, so a certificate that does not match the log is forged.
 
 use std::time::{Duration, SystemTime};
 
@@ -21,13 +21,13 @@ use crate::{
 /// Between certificates of one session at least.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// The certificates that a session's runner asks for.
+/// The state of certificate renewal in one session.
 #[derive(Default)]
 pub(in crate::session) struct CertificateRenewal {
     asked: Option<Instant>,
-    /// The CA of the last one, until the runner says that it keeps it.
+    /// The CA of the last certificate issued, until the runner confirms that it has stored the certificate.
     given: Option<Fingerprint>,
-    /// The CA of the last one that it keeps, until the log has it.
+    /// The CA of the last certificate that the runner stored, until it is recorded in the log.
     kept: Option<Fingerprint>,
 }
 

@@ -1,18 +1,18 @@
-//! What one runner may cause at this manager, over all its sessions.
+//! Per-runner rate limits on this manager, shared by all sessions of the runner.
 //!
-//! | what | a second | saved up | why an honest runner stays below |
+//! | resource | per second | burst | why a well-behaved runner stays below the limit |
 //! |---|---|---|---|
-//! | bytes that are read | 4 MiB | 64 MiB | 20,000 agents that all crash and start again tell of it in 15 MB, and do so 6 times in the first minute |
-//! | bytes that are proposed | 512 KiB | 8 MiB | the same agents' latest states take 2 MB, and what waits is replaced by what is newer |
-//! | connections | 1 | 30 | it tries each manager once, and then pauses for up to 5 s; one more for streams is asked for |
-//! | refusals of the hub that are audited | 1 | 30 | the others are refused all the same |
+//! | bytes read | 4 MiB | 64 MiB | if 20,000 agents all crash and restart, the reports take 15 MB, and are sent 6 times in the first minute |
+//! | bytes proposed | 512 KiB | 8 MiB | the latest states of these agents take 2 MB, and a newer report replaces a queued one |
+//! | connections | 1 | 30 | a runner tries each manager once, then pauses for up to 5 s; it opens one more connection for streams on request |
+//! | audited hub denials | 1 | 30 | further requests are still denied, but not audited |
 //!
-//! Each frame counts as [`FRAME`] bytes more than it has, and each entry of the log as [`ENTRY`] more: small ones cost time,
-//! too, and an event each, of which so many are kept.
+//! Each frame is charged [`FRAME`] extra bytes, and each log entry [`ENTRY`] extra bytes, because small ones also cost time,
+//! and each causes an event, of which only a limited number is retained.
 //!
-//! Who is above what it may say is not read any faster: the network holds it back. Who stays there for
-//! [`OVERDRAWN`] is cut off, and kept out for [`KEPT_OUT`]. What is proposed waits, and nothing is lost by it. Samples,
-//! assessments and certificates have paces of their own beside that.
+//! The manager reads no faster than the limit, so the network applies backpressure to the runner. A runner that stays over
+//! the limit for [`OVERDRAWN`] is disconnected, and rejected for [`KEPT_OUT`]. Proposals over the limit are delayed, not
+//! dropped. Samples, host information and certificate requests also have their own rate limits.
 
 use std::{
     collections::HashMap,
@@ -81,14 +81,14 @@ struct Spent {
     kept_out_until: Option<Instant>,
 }
 
-/// The budgets of one runner.
+/// The rate and concurrency limits of one runner.
 #[derive(Debug)]
 pub(in crate::session) struct RunnerLimits {
     spent: Mutex<Spent>,
     greetings: Semaphore,
-    /// Places for its streams to the hub. It has one, and the one before may still be ending.
+    /// Permits for the runner's streams to the hub. It needs one, but the previous stream may still be closing.
     pub hub_streams: Semaphore,
-    /// Places for the calls of its agents through the proxy.
+    /// Permits for its agents' calls through the proxy.
     pub proxy_calls: ProxyPermits,
 }
 
@@ -208,7 +208,7 @@ impl RunnerLimits {
     }
 }
 
-/// The budgets of all runners that came lately.
+/// The limits of all runners that connected recently.
 #[derive(Debug, Default)]
 pub(in crate::session) struct RunnerLimitsTable(Mutex<Remembered>);
 

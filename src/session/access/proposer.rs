@@ -1,4 +1,4 @@
-//! On whose behalf a session proposes: its runner's, within what that one may cause.
+//! Proposes commands on behalf of a session's runner, within that runner's rate limits.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -19,14 +19,14 @@ use crate::{
 /// Between attempts to propose.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// One start of a container's runner, as an author of proposals.
+/// Proposes commands on behalf of one runner process of a container.
 #[derive(Clone)]
 pub(in crate::session) struct RunnerProposer {
     consensus: Consensus,
     pub container: ContainerId,
     pub boot: u64,
     by: Principal,
-    /// What the runner may cause.
+    /// The runner's rate limits.
     pub allowance: Arc<RunnerLimits>,
 }
 

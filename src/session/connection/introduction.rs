@@ -12,7 +12,7 @@ use crate::{
     wire::{self, WireError},
 };
 
-/// The first frame, or why it is refused at once.
+/// The first frame of a connection, or the reason to reject it immediately.
 pub(in crate::session) type FirstFrame = Result<FromRunner, Refusal>;
 
 /// The first frame, unless it offers other versions alone: of that only the beginning can be counted on,
@@ -58,11 +58,11 @@ fn no_common_version(theirs: Versions, mismatch: Mismatch) -> Refusal {
     ))
 }
 
-/// What a runner's connection is for.
+/// The purpose of a runner's connection.
 pub(in crate::session) enum ConnectionPurpose {
     Session(ContainerId, Box<(u16, Hello)>),
     Streams(streams::Claim),
-    /// It asks for another certificate, with this request.
+    /// The runner requests a new certificate, with this signing request.
     Again(ContainerId, String),
 }
 

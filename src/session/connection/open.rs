@@ -34,20 +34,20 @@ use crate::{
 /// For all of it. A runner waits a little longer.
 const OPENING: Duration = Duration::from_secs(5);
 
-/// Under what a session was opened.
+/// The parameters with which a session was opened.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::session) struct SessionParams {
-    /// The revision of its `Connect`.
+    /// The revision of the session's `Connect` command.
     pub opened: Revision,
-    /// The number of the runner's start.
+    /// The incarnation number of the runner process.
     pub start: Revision,
-    /// The end of the runner's certificate.
+    /// The expiry time of the runner's certificate.
     pub not_after: SystemTime,
-    /// Its key.
+    /// The certificate's public key.
     pub key: KeyFingerprint,
-    /// The CA that it is of.
+    /// The CA that signed the certificate.
     pub ca: Option<Fingerprint>,
-    /// The version of the session's frames.
+    /// The negotiated session protocol version.
     pub version: u16,
 }
 

@@ -1,7 +1,7 @@
-//! Spreads sessions over the managers again, after one has returned or joined.
+//! Rebalances sessions across the managers after a manager has returned or joined.
 //!
-//! A manager that holds clearly more than its share tells some runners of the one that holds the fewest. That one has just said
-//! that it serves, and a runner goes only if it reaches it. Sessions with streams are left alone.
+//! A manager that has clearly more than its share of sessions redirects some runners to the manager with the fewest. The target
+//! has just confirmed that it is serving, and a runner moves only if it can reach the target. Sessions with streams are not moved.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,7 +25,7 @@ const FEW: usize = 4;
 /// For a linearizable read.
 const ANSWER: Duration = Duration::from_secs(3);
 
-/// Asks how many sessions a manager holds. Only one that could open another one answers.
+/// Requests a manager's number of sessions. Only a manager that can accept another session responds.
 #[derive(Debug, Serialize, Deserialize)]
 struct SessionCountRequest;
 

@@ -1,13 +1,12 @@
-//! The sessions of this manager, and one look at the state for all of them.
+//! The open sessions of this manager, and one shared check of the state for changes that affect them.
 //!
-//! Cost: while nothing about containers and placements changes, a look is three pointer comparisons,
-//! whatever the number of sessions. Otherwise it finds each session's container and placed agents
-//! in the state: two searches in a tree, two pointer comparisons (1.3 µs unoptimised, measured with
-//! 5,000 sessions). It then rests nine times as long as it took, so that looks take a tenth of one
-//! core at most. Only sessions that see a difference are woken and read their agents.
+//! While containers and placements are unchanged, a check costs three pointer comparisons, regardless of the number of
+//! sessions. Otherwise it looks up each session's container and placed agents in the state: two tree searches and two pointer
+//! comparisons (1.3 µs unoptimised, measured with 5,000 sessions). It then sleeps nine times as long as it ran, so checks use
+//! at most a tenth of one core. Only the sessions that are affected by a change are woken to read their agents.
 //!
-//! Many of them are woken at a pace. Thousands at once would stand between raft and its heartbeats. And a session that has to
-//! wait sends one list for all that has happened meanwhile, which its runner answers with one batch of reports.
+//! Wake-ups are paced, because thousands at once would delay Raft's heartbeats. A session that has to wait also sends a
+//! single list for all changes in the meantime, to which its runner responds with one batch of reports.
 
 use std::{
     sync::{
@@ -203,7 +202,7 @@ impl Handle {
     }
 }
 
-/// All sessions, by container.
+/// This manager's open sessions, by container.
 pub struct SessionRegistry {
     sessions: Mutex<OrdMap<ContainerId, Arc<Handle>>>,
     gauge: metrics::Gauge,

@@ -1,7 +1,7 @@
-//! What a session's runner finds in its container, as it waits for the log: the latest, proposed not too often and
-//! only when it says something new.
+//! Queues the host information that a runner reports about its container. Only the latest report is proposed, at a limited
+//! rate, and only if it has changed.
 //!
-//! A runner's word is bounded before it is proposed, and a bound that it broke is told once a session.
+//! Reported values are capped before they are proposed. An exceeded limit is logged once per session.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::{
 /// Between proposals of one session at least, whatever its runner sends. A runner looks once a minute.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// The latest assessment that waits for the log.
+/// The latest host information that has not been proposed yet.
 #[derive(Default)]
 pub(in crate::session) struct PendingHostInfo {
     latest: Option<HostInfo>,

@@ -1,8 +1,8 @@
-//! Where runners are: what they say of it is looked up in the very container, through its engine.
+//! Verifies which container a runner is in, by checking the runner's proof inside that container through its engine.
 //!
-//! When a runner joins this is waited for a moment, so that it gets the record that its engine made, and so that a token that
-//! was brought into one container is good in no other. What has not come of it by then is looked for during the session,
-//! as long as it takes: the engine may not have told of the container yet, or be out of reach.
+//! A join request waits briefly for the result, so that the runner gets the record that was created from its engine's report, and
+//! so that a token that was copied into one container is valid in no other. If there is no result by then, verification continues
+//! during the session for as long as it takes: the engine may not have reported the container yet, or may be unreachable.
 
 use std::{sync::Arc, time::Duration};
 

@@ -51,7 +51,7 @@ const DISK_UNIT: u64 = 1 << 20;
 /// The unit in which rates are kept, in bytes a second.
 const RATE_UNIT: u64 = 16;
 
-/// A sample as it is kept. Figures beyond a field's end are kept as its end.
+/// The compact, stored form of a sample. Values that are too large for a field saturate at its maximum.
 #[derive(Debug, Clone, Copy)]
 struct PackedSample {
     /// Seconds since the Unix epoch.

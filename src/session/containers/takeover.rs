@@ -1,19 +1,19 @@
-//! Another start that wants the place of a session's runner.
+//! Handles a second runner process that claims a container with an open session.
 //!
-//! That one is asked whether it lives: by an echo that is sent after the other start has come. If it answers, its key
-//! exists twice, and the log is told so. If it does not, it is found silent like any other runner, and followed once
-//! it is proven unable to act.
+//! After the new process connects, the manager sends an echo request to the current runner. A reply means that two runners
+//! share one key, which is recorded in the Raft log. Without a reply, normal failure detection applies, and the new process
+//! takes over once the old one is fenced.
 
 use std::time::Duration;
 
 use crate::{model::PendingIncarnation, session::connection::outbox::Waiting};
 
-/// What is asked on behalf of another start.
+/// Checks whether the current runner is alive when another runner process claims its container.
 #[derive(Debug, Default)]
 pub(in crate::session) struct TakeoverCheck {
-    /// The other start, and the number of the echo that will answer.
+    /// The boot id of the other process, and the number of the echo request that was sent because of it.
     asked: Option<(u64, u64)>,
-    /// The start that the runner has answered to.
+    /// The boot id of the other process, once the current runner has replied to that echo request.
     answered: Option<u64>,
 }
 

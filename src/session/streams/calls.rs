@@ -25,7 +25,7 @@ use crate::{
 /// For a runner to send the next part of a checkpoint.
 const SILENT: Duration = Duration::from_secs(10);
 
-/// A call ends with this answer; `Ok` where all has been said.
+/// The result of a call: `Ok` if the response has been sent, or else the response that is still to be sent.
 type CallResult = Result<(), CallResponse>;
 
 fn failed(error: impl std::error::Error + 'static) -> CallResponse {

@@ -125,7 +125,7 @@ async fn a_name_in_use_may_become_free_later() {
     let runner = bench.runner("box-1").await;
     let _session = bench.session(&runner, 5).await;
     let token = bench.token(JoinRole::Runner, None, None).await.to_string();
-    assert_refused(bench.enroll("box-1", &token).await, true, "not proven stopped");
+    assert_refused(bench.enroll("box-1", &token).await, true, "may still be running");
     bench.stop().await;
 }
 

@@ -1,4 +1,4 @@
-//! A real manager of its own cluster, with real connections and certificates.
+//! Tests of sessions against a real single-manager cluster, with real connections and certificates.
 
 mod admission;
 mod floods;

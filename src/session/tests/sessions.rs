@@ -386,12 +386,12 @@ async fn a_copy_of_a_runner_is_refused_once_the_runner_has_answered() {
     let mut copy = bench.about(&runner, 6);
     copy.start.lock = 2;
     let (reason, retry) = bench.introduce(&runner, copy.clone()).await.refused().await;
-    assert!(reason.contains("not proven stopped") && retry, "{reason}");
+    assert!(reason.contains("may still be running") && retry, "{reason}");
     first.answer().await;
     let known = |state: &State| state.container(runner.id).is_some_and(|c| c.cloned.is_some());
     bench.until("the key exists twice", known).await;
     let (reason, retry) = bench.introduce(&runner, copy).await.refused().await;
-    assert!(reason.contains("exists twice") && !retry, "{reason}");
+    assert!(reason.contains("duplicate runner key") && !retry, "{reason}");
     first.send(FromRunner::Heartbeat { seq: 1, applied: 0 }).await;
     assert_eq!(first.read().await, FromManager::HeartbeatAck { seq: 1 });
     bench.stop().await;
@@ -415,7 +415,7 @@ async fn a_runner_whose_place_a_copy_has_is_refused_for_good() {
     bench.introduce(&runner, copy).await.welcome().await;
     for _ in 0..2 {
         let (reason, retry) = bench.introduce(&runner, late.clone()).await.refused().await;
-        assert!(reason.contains("exists twice") && !retry, "{reason}");
+        assert!(reason.contains("duplicate runner key") && !retry, "{reason}");
         late.start.session += 1;
     }
     assert_eq!(bench.container(runner.id).boot, 6);

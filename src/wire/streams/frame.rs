@@ -93,16 +93,16 @@ pub(super) enum FrameKind {
     Close,
 }
 
-/// Why a stream was cut.
+/// The reason why a stream was reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ResetReason {
-    /// Its user dropped it before the end.
+    /// The stream was dropped before it was closed.
     Dropped,
-    /// Nothing moved for too long.
+    /// The stream was idle for too long.
     Idle,
-    /// There was no room for it.
+    /// The receiver had too many open streams.
     Full,
-    /// Its header was not understood.
+    /// The receiver could not decode the stream's header.
     Header,
 }
 

@@ -1,6 +1,6 @@
 //! Copies what a program prints into its log, at a bounded pace.
 //!
-//! It has a thread of its own in the keeper: a disk that hangs must not keep a keeper from ending its agent in time.
+//! It has a thread of its own in the shim: a disk that hangs must not keep a shim from ending its agent in time.
 
 use std::{
     fs::File,

@@ -1,4 +1,4 @@
-//! How much output was dropped. A keeper counts it in a file beside the log, and its runner reads it there.
+//! How much output was dropped. A shim counts it in a file beside the log, and its runner reads it there.
 //!
 //! It is a figure for the metrics: what is dropped while there is no runner, or while the disk is full, is not in it.
 

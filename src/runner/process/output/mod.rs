@@ -1,4 +1,4 @@
-//! Agent logs: written by the agent's supervisor process, read by the runner, and retained for a while after the placement ends.
+//! Agent logs: written by the agent's shim process, read by the runner, and retained for a while after the placement ends.
 //!
 //! A placement's log consists of two files, `output.log` and the older `output.log.1`. Each line has the form
 //!

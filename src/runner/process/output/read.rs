@@ -1,4 +1,4 @@
-//! Reads a placement's log while its keeper writes and rotates it. Everything here blocks.
+//! Reads a placement's log while its shim writes and rotates it. Everything here blocks.
 
 use std::{
     collections::VecDeque,
@@ -118,7 +118,7 @@ impl LogReader {
                     return line;
                 }
             } else if read == room {
-                // No keeper wrote this.
+                // No shim wrote this.
                 self.begun.clear();
             } else if self.files.len() > 1 {
                 self.files.pop_front();

@@ -10,7 +10,7 @@ use std::{
 use super::{CURRENT, ROTATED, SOURCES, dropped, read::last_lines};
 use crate::model::{OutputSource, Timestamp};
 
-/// A log that one keeper appends to. Blocks.
+/// A log that one shim appends to. Blocks.
 #[derive(Debug)]
 pub(super) struct LogWriter {
     dir: PathBuf,

@@ -1,7 +1,7 @@
-//! Requests from a runner to an agent's keeper: JSON datagrams on a Unix socket, which is the keeper's standard input.
+//! Requests from a runner to an agent's shim: JSON datagrams on a Unix socket, which is the shim's standard input.
 //!
-//! Keepers outlive an upgrade of their runner, so either side may be older. Keepers of release `ccbb41c` have no such socket,
-//! and the runner falls back to signals. A keeper ignores requests that it does not know.
+//! Shims outlive an upgrade of their runner, so either side may be older. Shims of release `ccbb41c` have no such socket,
+//! and the runner falls back to signals. A shim ignores requests that it does not know.
 
 use std::{
     fs::{self, Permissions},
@@ -21,7 +21,7 @@ use crate::model::ProcessSignal;
 const SOCKET: &str = "ctl.sock";
 const MAX_REQUEST_BYTES: usize = 512;
 
-/// The keeper checks its deadlines again after this many requests.
+/// The shim checks its deadlines again after this many requests.
 const BATCH: usize = 64;
 
 /// How a program is stopped.
@@ -35,7 +35,7 @@ pub(in crate::runner) struct StopPolicy {
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(in crate::runner) enum Request {
-    /// Sets the policy for stops that the keeper starts itself.
+    /// Sets the policy for stops that the shim starts itself.
     Configure(StopPolicy),
     /// Stops the program. A repeat sends no second signal and does not extend the grace period.
     Stop(StopPolicy),
@@ -46,7 +46,7 @@ pub(in crate::runner) enum Request {
 }
 
 impl Request {
-    /// Sends the request without blocking. Returns whether the keeper's socket in `dir` accepted it.
+    /// Sends the request without blocking. Returns whether the shim's socket in `dir` accepted it.
     pub fn send(self, dir: &Path) -> bool {
         let sent = UnixDatagram::unbound().and_then(|socket| {
             socket.set_nonblocking(true)?;
@@ -56,7 +56,7 @@ impl Request {
     }
 }
 
-/// Creates the socket for a new keeper. Requests are queued until the keeper has started.
+/// Creates the socket for a new shim. Requests are queued until the shim has started.
 pub(in crate::runner) fn bind(dir: &Path) -> io::Result<UnixDatagram> {
     let path = dir.join(SOCKET);
     // If an old socket cannot be removed, `bind` fails.
@@ -67,7 +67,7 @@ pub(in crate::runner) fn bind(dir: &Path) -> io::Result<UnixDatagram> {
     Ok(socket)
 }
 
-/// The keeper's end.
+/// The shim's end.
 pub(super) struct Control(UnixDatagram);
 
 impl Control {

@@ -1,21 +1,21 @@
-//! The supervisor process of one agent: a small process between the runner and the agent's program.
+//! The shim of one agent: a small process between the runner and the agent's program.
 //!
 //! ```text
-//!   runner ──> supervisor (not a group leader) ──> program ──> its descendants
+//!   runner ──> shim (not a group leader) ──> program ──> its descendants
 //!                │  subreaper: orphaned descendants become its children
 //!                └─ exits with the program's status once it has no children left
 //! ```
 //!
-//! - The kernel reparents every orphaned descendant to the supervisor. Having no children therefore proves that
+//! - The kernel reparents every orphaned descendant to the shim. Having no children therefore proves that
 //!   no process of the agent is left, in any process group or session.
 //! - It stops these processes in order when the program exits or the runner requests it. [`END_ALL`] kills them immediately.
-//! - An agent's supervisor writes the agent's log. If its runner dies, it waits a limited time for the next runner.
-//!   The supervisor of any other command, such as a health check, exits with its runner.
-//! - An exclusive agent's supervisor reads the lease expiry time and kills all of the agent's processes at that
+//! - An agent's shim writes the agent's log. If its runner dies, it waits a limited time for the next runner.
+//!   The shim of any other command, such as a health check, exits with its runner.
+//! - An exclusive agent's shim reads the lease expiry time and kills all of the agent's processes at that
 //!   time, so a stalled runner cannot delay fencing.
-//! - The runner creates a process group with the supervisor's id. It contains the program and the descendants that stay
-//!   in it, but not the supervisor, so the runner can kill the group directly and the supervisor survives to clean up.
-//! - If the supervisor is killed, the program is killed too, and the runner searches for the remaining processes.
+//! - The runner creates a process group with the shim's id. It contains the program and the descendants that stay
+//!   in it, but not the shim, so the runner can kill the group directly and the shim survives to clean up.
+//! - If the shim is killed, the program is killed too, and the runner searches for the remaining processes.
 //!
 //! All signals are blocked and read one at a time: there are no signal handlers and no async runtime.
 
@@ -85,7 +85,7 @@ pub(in crate::runner) fn run(
     signals.thread_block().map_err(failed)?;
     let queue = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC).map_err(failed)?;
     set_child_subreaper(true).map_err(failed)?;
-    // It only wakes the keeper, which then looks at who its parent is.
+    // It only wakes the shim, which then looks at who its parent is.
     set_pdeathsig(Signal::SIGCHLD).map_err(failed)?;
     let broken = |error: io::Error| (CANNOT_RUN, format!("cannot supervise an agent: {error}"));
     let tether = options
@@ -116,7 +116,7 @@ pub(in crate::runner) fn run(
     }
     let (head, capture) = spawn(options, program, args)
         .map_err(|error| (CANNOT_RUN, format!("cannot run {}: {error}", program.display())))?;
-    // Only now: a group without a member is gone. Where it fails, the group's end is the keeper's too.
+    // Only now: a group without a member is gone. Where it fails, the group's end is the shim's too.
     let apart = getpgid(Some(runner))
         .and_then(|group| setpgid(getpid(), group))
         .is_ok();
@@ -172,17 +172,18 @@ fn spawn(
     Ok((Pid::from_raw(command.spawn()?.id().cast_signed()), capture))
 }
 
+/// The state of a shim process.
 struct Shim {
     runner: Pid,
     /// The program.
     head: Pid,
     ended: Option<ExitStatus>,
-    /// Whether the keeper has left the program's group.
+    /// Whether the shim has left the program's process group.
     apart: bool,
-    /// Of an exclusive agent.
+    /// The lease expiry time, if the agent is exclusive.
     lease: Option<LeaseEnd>,
     alarm: Alarm,
-    /// Of an agent.
+    /// The link to the runner, if the program is an agent.
     tether: Option<ShimLink>,
     control: Option<Control>,
     capture: Option<Capture>,
@@ -225,7 +226,7 @@ impl Shim {
         let Some(Ok(signal)) = status.signal().map(Signal::try_from) else {
             exit(exit_code(status).into())
         };
-        // The program's own memory is worth a dump, the keeper's is not.
+        // The program's own memory is worth a dump, the shim's is not.
         let _ = setrlimit(Resource::RLIMIT_CORE, 0, 0);
         let mut this_one = SigSet::empty();
         this_one.add(signal);

@@ -56,7 +56,7 @@ pub(in crate::runner) fn os_signal(signal: ProcessSignal) -> Signal {
     }
 }
 
-/// Signals the program's process group, which has the keeper's id.
+/// Signals the program's process group, which has the shim's id.
 pub(super) fn to_group(signal: Signal) {
     let _ = killpg(getpid(), signal);
 }

@@ -1,4 +1,4 @@
-//! The keeper's event loop.
+//! The shim's event loop.
 //!
 //! ```text
 //!   Running ── stop request, or a deadline is near: stop signal ──> Stopping ── grace is over ──> SIGKILL
@@ -48,14 +48,14 @@ const ORPHAN_NOTICE: Duration = Duration::from_secs(1);
 const STARTUP: Duration = Duration::from_secs(10);
 const HANDLER_POLL: Duration = Duration::from_millis(100);
 
-/// Why the keeper stops or kills the program.
+/// Why the shim stops or kills the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
     Runner,
     Lease,
     NoRunner,
     Timeout,
-    /// The keeper cannot wait for events, and so cannot enforce deadlines.
+    /// The shim cannot wait for events, and so cannot enforce deadlines.
     Failure,
 }
 
@@ -244,7 +244,7 @@ impl Shim {
                 return Err(Cause::Runner);
             }
             Ok(Signal::SIGCHLD) | Err(_) => {}
-            // A terminal's signals are for the runner. The keeper gets its own if it could not leave the group.
+            // A terminal's signals are for the runner. The shim gets its own if it could not leave the group.
             Ok(_) if [0, std::process::id()].contains(&info.ssi_pid) => {}
             Ok(signal) => self.signal_group(signal),
         }
@@ -293,7 +293,7 @@ impl Shim {
         let kill = killed.map(|cause| match cause {
             Cause::Lease => "because its lease expired",
             Cause::NoRunner => "because it had no runner",
-            Cause::Failure => "because its supervisor process failed",
+            Cause::Failure => "because its shim process failed",
             Cause::Runner if stopped.is_none() => "at its runner's request",
             Cause::Runner | Cause::Timeout => "at the end of the stop grace period",
         });

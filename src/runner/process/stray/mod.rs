@@ -6,11 +6,11 @@
 //! nothing more that can be killed.
 //!
 //! In most containers even root cannot read the environment of other users' processes. No process can read that of a
-//! supervisor process, which therefore carries the same markers on its command line.
+//! shim process, which therefore carries the same markers on its command line.
 //!
-//! A sweep misses a process that cleared its environment *and* lost its supervisor to SIGKILL, unless the agent has its own
-//! user. Where environments are unreadable, it misses any process that lost its supervisor and runs as a user named in the
-//! spec. It may also miss the child of an unsupervised process that forks and exits during a pass.
+//! A sweep misses a process that cleared its environment *and* lost its shim to SIGKILL, unless the agent has its own
+//! user. Where environments are unreadable, it misses any process that lost its shim and runs as a user named in the
+//! spec. It may also miss the child of a process without a shim that forks and exits during a pass.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,9 +45,9 @@ const PREFIX: &str = "QUORATE_";
 pub(in crate::runner) struct Mark {
     /// What stands in their environments.
     entries: Vec<String>,
-    /// Users that only they are, but for processes of other runners on this machine, which have keepers of their own.
+    /// Users that only they are, but for processes of other runners on this machine, which have shims of their own.
     users: Vec<u32>,
-    /// Keepers that are left alone, with all below them.
+    /// Shims that are left alone, with all below them.
     spared: Vec<i32>,
 }
 
@@ -83,7 +83,7 @@ impl Mark {
         mark
     }
 
-    /// Without these keepers and their agents.
+    /// Without these shims and their agents.
     pub(in crate::runner) fn sparing(self, spared: Vec<i32>) -> Self {
         Self { spared, ..self }
     }
@@ -105,11 +105,11 @@ impl Mark {
     }
 }
 
-/// What one look at all processes has found.
+/// The result of one scan of all processes.
 #[derive(Debug)]
 struct ProcessScan {
     parents: BTreeMap<i32, i32>,
-    /// The processes that carry each entry that was asked for. An agent may have any number of others.
+    /// The processes that have each requested environment entry. Other entries, of which an agent may have any number, are ignored.
     by_entry: BTreeMap<String, BTreeSet<i32>>,
     by_user: BTreeMap<u32, BTreeSet<i32>>,
 }
@@ -158,7 +158,7 @@ impl ProcessScan {
     fn marked(&self, proc: &Path, mark: &Mark) -> BTreeSet<i32> {
         let carriers = self.carriers(mark);
         let of_users = mark.users.iter().filter_map(|user| self.by_user.get(user));
-        // No agent can pass for another runner's keeper, as that is another user's.
+        // No agent can pass for another runner's shim, as that is another user's.
         let keeps_for_another = |pid: i32| {
             let process = proc.join(pid.to_string());
             let is_of_users = || user(&process).is_some_and(|user| mark.users.contains(&user));
@@ -170,8 +170,8 @@ impl ProcessScan {
     }
 }
 
-/// Takes one census at a time, for all who wait for one. Otherwise thousands of agents that end together would each read
-/// all processes.
+/// Runs one scan at a time, and shares its result among all waiting callers. Otherwise thousands of agents that exit together
+/// would each scan all processes.
 #[derive(Debug, Default)]
 struct ProcessScanner {
     next: Mutex<NextCensus>,
@@ -289,7 +289,7 @@ pub(super) fn kill_descendants(proc: &Path) {
 /// Visits each descendant of a process as soon as its children are known, so that no growing tree holds up the visits. One may
 /// be missed while others begin or end, so the caller looks again.
 ///
-/// All keepers of a container ask at the same moment when its lease ends. They follow the kernel's lists of children, because
+/// All shims of a container ask at the same moment when its lease ends. They follow the kernel's lists of children, because
 /// a look at all processes by each of them would stall the machine. Only a kernel without `CONFIG_PROC_CHILDREN` needs that.
 pub(in crate::runner) fn visit_descendants(proc: &Path, root: i32, mut visit: impl FnMut(i32)) {
     if proc.join(format!("{root}/task/{root}/children")).exists() {

@@ -28,7 +28,7 @@ fn descent_goes_over_generations_and_ends_in_rings() {
     assert!(!descends(&parents, 6, &[3]) && !descends(&parents, 8, &[3]));
 }
 
-/// Each of 600 keepers once read the state of all processes, and nothing else on the machine had its turn for seconds.
+/// Each of 600 shims once read the state of all processes, and nothing else on the machine had its turn for seconds.
 #[test]
 fn descendants_are_found_without_a_look_at_all_processes_where_the_kernel_lists_children() {
     let proc = tempfile::tempdir().unwrap();
@@ -103,7 +103,7 @@ fn whose_environment_says_nothing_is_known_by_its_user_or_its_command_line() {
     let other = "quorate\0runner-exec\0QUORATE_CONTAINER=c-2\0";
     process((5, 1), "", other, 0);
     process((7, 5), "", "sh\0", 61_200);
-    // An agent that lost its keeper, and says that it has another one.
+    // An agent that lost its shim, and says that it has another one.
     process((6, 1), "QUORATE_CONTAINER=c-2\0", other, 61_200);
     process((8, 6), "", "sh\0", 61_200);
 

@@ -1,4 +1,4 @@
-//! Streams over pipes in memory.
+//! Tests of multiplexed streams over in-memory pipes.
 
 mod bounds;
 mod cancelled;

@@ -214,7 +214,7 @@ async fn the_last_words_of_the_other_side_stay_on_one_line() {
     far.write_all(&encoded(&frames)).await.unwrap();
     far.shutdown().await.unwrap();
     let reason = within(mux.closed()).await;
-    assert_eq!(&*reason, "the other side closed it: ab[2Jc");
+    assert_eq!(&*reason, "the other side closed the connection: ab[2Jc");
 }
 
 #[tokio::test]
