@@ -182,6 +182,7 @@ impl Gaps {
 
     fn words(&self) -> String {
         let looked = match &self.why {
+            Some(why) if self.unlooked == 1 => format!("could not probe 1 address ({why})"),
             Some(why) => format!("could not probe {} addresses ({why})", self.unlooked),
             None => "probed all addresses".to_owned(),
         };
@@ -195,6 +196,18 @@ impl Gaps {
         };
         format!("{looked}{dropped}{kept}")
     }
+}
+
+/// The reason that a finished scan shows: its coverage, then its results.
+fn summary(gaps: &Gaps, count: &ScanCount) -> String {
+    let counted = |n: u32, one: &str, many: &str| format!("{n} {}", if n == 1 { one } else { many });
+    format!(
+        "{}: {} join token, {} approval, {}",
+        gaps.words(),
+        counted(count.proven, "runner proved its", "runners proved their"),
+        counted(count.candidates, "awaits", "await"),
+        counted(count.findings, "finding", "findings"),
+    )
 }
 
 impl<'a, R: StateHandle> Run<'a, R> {
@@ -240,16 +253,7 @@ impl<'a, R: StateHandle> Run<'a, R> {
     }
 
     async fn end(self) {
-        let ScanCount {
-            done,
-            proven,
-            candidates,
-            findings,
-        } = self.count;
-        let looked = self.gaps.words();
-        let words = format!(
-            "{looked}: {proven} runners proved their join token, {candidates} await approval, {findings} findings"
-        );
+        let (done, words) = (self.count.done, summary(&self.gaps, &self.count));
         tracing::info!(scan = %self.scan.id, done, "scan finished: {words}");
         let end = DiscoveryCommand::End {
             id: self.scan.id,

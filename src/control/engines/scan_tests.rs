@@ -215,6 +215,33 @@ async fn a_scan_that_drops_what_it_met_is_not_complete() {
     assert!(!run.gaps.none());
 }
 
+#[test]
+fn the_summary_uses_the_singular_for_a_count_of_one() {
+    let mut gaps = Gaps::default();
+    for (n, start, end) in [
+        (
+            1,
+            "could not probe 1 address (no route)",
+            ": 1 runner proved its join token, 1 awaits approval, 1 finding",
+        ),
+        (
+            2,
+            "could not probe 2 addresses (no route)",
+            ": 2 runners proved their join token, 2 await approval, 2 findings",
+        ),
+    ] {
+        gaps.unlooked("no route".to_owned());
+        let count = ScanCount {
+            done: 9,
+            proven: n,
+            candidates: n,
+            findings: n,
+        };
+        let text = summary(&gaps, &count);
+        assert!(text.starts_with(start) && text.ends_with(end), "{text}");
+    }
+}
+
 /// Fails inside the first visit.
 #[derive(Clone)]
 struct Stumbling {
@@ -261,7 +288,7 @@ async fn a_visit_that_panics_is_one_odd_place() {
     let mut task = JoinSet::new();
     task.spawn(run(stumbling, scanning, TERM));
     let (complete, words) = ended(&alone, 1).await;
-    assert!(!complete && words.contains("not probe 1 addresses"), "{words}");
+    assert!(!complete && words.contains("not probe 1 address ("), "{words}");
     let state = alone.state();
     assert_eq!(state.scan(ScanId(1)).unwrap().count.done, 4);
     let odd: Vec<_> = state.findings().map(|found| found.kind).collect();

@@ -1,4 +1,4 @@
-//! How long runners may be silent, and what the cluster does then.
+//! The heartbeat timeouts of failure detection, and the threshold of the circuit breaker.
 
 use std::time::Duration;
 
@@ -6,35 +6,37 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{Revision, encoding::named::named};
 
-/// The silences that mean something. All but `self_stop` are measured on the leader's monotonic clock.
+/// How long a runner may miss heartbeats before each consequence. All but `self_stop` are measured on the leader's
+/// monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct LivenessTimeouts {
-    /// From here on a container gets no new placement.
+    /// After this time, the container gets no new placements.
     pub suspect: Duration,
-    /// From here on it is lost: `at_least_once` agents are replaced.
+    /// After this time, the container is lost, and its `at_least_once` agents are replaced.
     pub lost: Duration,
-    /// The lease: so long after the sending of the last heartbeat that was counted, its runner stops its exclusive
-    /// agents by its own clock.
+    /// The lease. The runner stops its exclusive agents this long after it sent the last heartbeat that the leader
+    /// counted, by its own clock.
     pub self_stop: Duration,
-    /// From here on its runner has stopped them for certain, so that they are replaced.
+    /// After this time, the runner is certain to have stopped its exclusive agents, so they are replaced.
     pub fence: Duration,
-    /// From when on a silence is one of many, and makes nobody lost.
+    /// The threshold of the circuit breaker.
     pub mass: BreakerThreshold,
 }
 
 named!(LivenessTimeouts, omit & []);
 
-/// From when on a silence is one of many.
+/// How many containers must become unresponsive together to open the circuit breaker. While it is open, missed heartbeats
+/// mark no container as lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct BreakerThreshold {
-    /// The share of the fleet, in percent.
+    /// The share of all containers, in percent.
     pub share: u32,
-    /// At least so many, whatever the share.
+    /// The minimum number of containers, regardless of the share.
     pub least: u32,
-    /// Those who fell silent within this time of each other did so together. As long as this the
-    /// breaker stays open after the others have come back.
+    /// Containers count together if they become unresponsive within this time of each other. The breaker also stays open
+    /// this long after they have recovered.
     pub within: Duration,
 }
 
@@ -84,7 +86,6 @@ impl LivenessTimeouts {
         // A fifth of room for clocks that run at different speeds and for the stopping itself.
         let least = self_stop.saturating_mul(5) / 4;
         let two = Duration::from_secs(2);
-        let longest = fence.max(mass.within) <= LONGEST;
         let rules = [
             (
                 suspect >= two,
@@ -114,9 +115,9 @@ impl LivenessTimeouts {
                 format!("must not be less than `liveness.lost`, which is {lost:?}"),
             ),
             (
-                longest,
+                fence <= LONGEST,
                 "liveness.fence",
-                "must be at most 24h, and so must `liveness.breaker_within`".to_owned(),
+                "must be at most 24h".to_owned(),
             ),
             (
                 (1..=100).contains(&mass.share),
@@ -134,6 +135,7 @@ impl LivenessTimeouts {
                 "must be at least 2s, because simultaneous failures are detected up to one heartbeat interval apart"
                     .to_owned(),
             ),
+            (mass.within <= LONGEST, "liveness.breaker_within", "must be at most 24h".to_owned()),
         ];
         let broken = rules.into_iter().filter(|(holds, ..)| !holds);
         broken.map(|(_, key, reason)| (key, reason)).collect()
@@ -165,6 +167,33 @@ impl Liveness {
         LivenessTimeouts {
             fence: self.windows.fence.max(self.earlier_fence.unwrap_or_default()),
             ..self.windows
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_over_24_hours_is_reported_under_its_own_key() {
+        let over = LONGEST + Duration::from_secs(1);
+        for (fence, within, expected) in [
+            (LONGEST, LONGEST, vec![]),
+            (over, LONGEST, vec!["liveness.fence"]),
+            (LONGEST, over, vec!["liveness.breaker_within"]),
+            (over, over, vec!["liveness.fence", "liveness.breaker_within"]),
+        ] {
+            let timeouts = LivenessTimeouts {
+                fence,
+                mass: BreakerThreshold {
+                    within,
+                    ..BreakerThreshold::default()
+                },
+                ..LivenessTimeouts::default()
+            };
+            let keys: Vec<_> = timeouts.problems().into_iter().map(|(key, _)| key).collect();
+            assert_eq!(keys, expected);
         }
     }
 }

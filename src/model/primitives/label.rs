@@ -23,8 +23,8 @@ pub const OWN_PREFIX: &str = "quorate.";
 /// Why labels or a selector are refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LabelError {
-    /// More labels than an object may carry.
-    #[error("too many labels: {0}, at most {MAX_LABELS}")]
+    /// An object has too many labels, or a selector has too many terms. The limit is the same for both.
+    #[error("too many labels or selector terms: {0}, at most {MAX_LABELS}")]
     TooMany(usize),
     /// More bytes than the labels of an object may take together.
     #[error("the labels are too large: {0} bytes in total, at most {MAX_BYTES}")]

@@ -56,6 +56,15 @@ fn a_selector_keeps_its_text_and_is_bounded() {
     assert_eq!(many.parse::<Selector>(), Err(LabelError::TooMany(257)));
 }
 
+#[test]
+fn the_error_for_too_many_terms_mentions_selector_terms() {
+    let error = ["a"; MAX_LABELS + 1].join(",").parse::<Selector>().unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "too many labels or selector terms: 257, at most 256"
+    );
+}
+
 fn numbered(count: usize, value: &str) -> BTreeMap<String, String> {
     let pair = |n| (format!("a{n:03}"), value.to_owned());
     (0..count).map(pair).collect()

@@ -77,8 +77,8 @@ fn plain(text: &str) -> impl Iterator<Item = char> {
     text.chars().map(|c| if acts(c) { ' ' } else { c })
 }
 
-/// What a program of somebody else said, to be kept: one plain line of at most so many characters. Whatever a runner, an
-/// engine or an agent says goes through this before it becomes a reason, a part of an error or anything else.
+/// Reduces untrusted text to one plain line of at most `most` characters. All text from a runner, an engine or an agent
+/// passes through this function before it is stored or used in a reason or an error.
 pub fn sanitize(text: &str, most: usize) -> String {
     plain(text.trim()).take(most).collect()
 }
@@ -91,9 +91,11 @@ pub const LAST_WORDS: &str = "; its last words: ";
 /// The quotation has no end marker, so everything after it is dropped, except for known advice at the end. Events are built
 /// with this, so a change needs a new cluster version.
 pub fn without_output(reason: &str) -> String {
-    const ADVICE: [&str; 5] = [
+    const ADVICE: [&str; 6] = [
         "its user cannot write to ",
         "starts again in ",
+        "it will be rescheduled in ",
+        // The wording of cluster version 1, which stored reasons may still have.
         "it is placed anew in ",
         "it was moved 5 times",
         "`quorate agent ",
@@ -216,6 +218,16 @@ mod tests {
         assert_eq!(plain(evil).collect::<String>(), "evil [31mred 2J fake-row ");
         for fine in ["", "Grüße, 世界 👋🏽 ❤\u{fe0f}", "نمی\u{200c}خواهم", r"C:\new"] {
             assert!(is_plain(fine) && escaped(fine) == fine, "{fine}");
+        }
+    }
+
+    #[test]
+    fn hiding_output_retains_the_rescheduling_delay_in_both_wordings() {
+        for advice in ["it will be rescheduled in 4 s", "it is placed anew in 4 s"] {
+            assert_eq!(
+                without_output(&format!("crashed{LAST_WORDS}top; secret; {advice}")),
+                format!("crashed{LAST_WORDS}(hidden); {advice}")
+            );
         }
     }
 

@@ -108,7 +108,7 @@ impl State {
 
     /// Takes in that a process has ended and that its runner does not start it again.
     fn note_end(&mut self, known: &Arc<Placement>, mut seen: Placement, exit_code: Option<u8>) {
-        let now = self.now;
+        let (now, reasons) = (self.now, self.reasons());
         self.change_replica(known.replica, |replica| {
             if seen.state != AgentState::CrashLoop {
                 (replica.ended, replica.exit_code) = (Some(seen.state), exit_code);
@@ -125,7 +125,7 @@ impl State {
             let pause = LONGEST_PAUSE.min(FIRST_PAUSE * (1 << replica.moves));
             (replica.moves, replica.move_at) = (replica.moves + 1, now.after(pause));
             seen.state = AgentState::Failed;
-            seen.reason += &format!("; it is placed anew in {} s", pause.as_secs());
+            seen.reason += &reasons.rescheduling_suffix(pause.as_secs());
         });
         self.replace_placement(known, seen);
     }

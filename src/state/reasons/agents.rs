@@ -14,6 +14,9 @@ reasons! {
     rescheduled_after_crashes()
         "rescheduling after repeated crashes",
         v1 "it is moved, as it kept crashing";
+    rescheduling_suffix(seconds)
+        "; it will be rescheduled in {seconds} s",
+        v1 "; it is placed anew in {seconds} s";
     container_unavailable(name, reason)
         "container `{name}` is unavailable: {reason}",
         v1 "its container `{name}` is gone: {reason}";

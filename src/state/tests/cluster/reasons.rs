@@ -46,6 +46,25 @@ fn a_replica_and_its_events_use_the_wording_of_the_cluster_version() {
 }
 
 #[test]
+fn the_rescheduling_delay_uses_the_wording_of_the_cluster_version() {
+    for (version, expected) in [
+        (1, "crashed; it is placed anew in 4 s"),
+        (2, "crashed; it will be rescheduled in 4 s"),
+    ] {
+        let mut bench = StateFixture::new().at_version(version);
+        bench.ready(1);
+        bench.deploy(1, |_| {}).unwrap();
+        assert!(bench.place(1, 1));
+        let report = PlacementReport {
+            reason: "crashed".into(),
+            ..bench.seen(1, AgentState::CrashLoop)
+        };
+        bench.say(1, 1, report).unwrap();
+        assert_eq!(bench.agent(1).reason, expected);
+    }
+}
+
+#[test]
 fn a_migration_and_its_placement_use_the_wording_of_the_cluster_version() {
     let released = [
         "for an operator",
