@@ -404,7 +404,7 @@ async fn what_the_log_does_not_take_is_not_copied_in_again_at_once() {
     let state = bench.alone.state();
     let told = state.find_container("a").unwrap().adoption.clone().unwrap();
     assert!(
-        !told.adopted && told.reason.contains("exists already"),
+        !told.adopted && told.reason.contains("already exists"),
         "{told:?}"
     );
     std::fs::remove_file(&file).unwrap();

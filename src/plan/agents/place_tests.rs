@@ -345,7 +345,7 @@ fn all_that_keep_one_waiting_are_counted_in_the_order_of_the_filters() {
     assert_eq!(
         &*place(&bench.state, 9).waiting[0].reason,
         "6 containers: 1 is not ready, 1 is cordoned, 1 is unhealthy, 1 does not match `gpu`, \
-         2 have no room (needs 100m CPU and 0 MiB, at most 20m CPU and 1024 MiB free)"
+         2 have insufficient capacity (needs 100m CPU and 0 MiB, at most 20m CPU and 1024 MiB free)"
     );
     // Each says of itself what it was counted for.
     let agent = bench.state.agent(AgentId(1)).unwrap();

@@ -317,7 +317,10 @@ fn a_rollback_never_returns_to_a_spec_that_failed() {
 fn an_update_that_cannot_start_stops_nothing_and_is_reverted() {
     for (change, why) in [
         (json!({"constraints": "zone=nowhere"}), "zone=nowhere"),
-        (json!({"resources": {"memory_bytes": 1_u64 << 40}}), "no room"),
+        (
+            json!({"resources": {"memory_bytes": 1_u64 << 40}}),
+            "insufficient capacity",
+        ),
         (json!({"secrets": [{"name": "absent"}]}), "does not exist"),
     ] {
         let [mut old, mut world] =
