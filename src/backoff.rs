@@ -1,12 +1,12 @@
-//! Pauses between attempts, which grow from failure to failure.
+//! Exponential backoff with jitter.
 //!
-//! The first pause is at most `first`, and the bound doubles up to `most`. [`Backoff::pause`] draws the pause evenly
-//! from zero to the bound, so that many who failed together do not come back together. [`Backoff::whole`] is for
-//! whoever is alone, and for a person who is told how long it takes.
+//! The maximum delay starts at `first` and doubles with each failure, up to `most`. [`Backoff::pause`] picks a delay uniformly
+//! between zero and that maximum, so that clients that failed together do not retry together. [`Backoff::next_max_delay`] has
+//! no jitter: use it for a single client, or when the delay is shown to a user.
 
 use std::time::Duration;
 
-/// How often something failed, and the pause that follows.
+/// Counts failures and computes the delay before the next attempt.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     first: Duration,
@@ -15,7 +15,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Nothing has failed yet.
+    /// Creates a backoff with no failures.
     pub const fn new(first: Duration, most: Duration) -> Self {
         Self {
             first,
@@ -24,19 +24,19 @@ impl Backoff {
         }
     }
 
-    /// Notes a failure and draws the pause that follows it.
+    /// Records a failure and returns a random delay, up to the current maximum.
     pub fn pause(&mut self) -> Duration {
         self.next_max_delay().mul_f64(rand::random::<f64>())
     }
 
-    /// Notes a failure and gives the bound of the pause that follows it.
+    /// Records a failure and returns the maximum delay before the next attempt.
     pub fn next_max_delay(&mut self) -> Duration {
         let doubled = self.first.saturating_mul(2u32.saturating_pow(self.failures));
         self.failures = self.failures.saturating_add(1);
         doubled.min(self.most)
     }
 
-    /// Begins again with short pauses.
+    /// Resets the maximum delay to `first`.
     pub fn reset(&mut self) {
         self.failures = 0;
     }

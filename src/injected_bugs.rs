@@ -1,12 +1,12 @@
-//! Bugs on purpose: each takes one guarantee away, so that a test can show that it would notice.
+//! Deliberate bugs, each of which breaks one guarantee to prove that a test detects it.
 //!
-//! `planted!(Name)` is the literal `false` and `planted!(Name => code)` is nothing without the cargo feature
-//! `planted`. With it, the environment chooses one bug for the process: `QUORATE_PLANTED=skip-fsync`.
-//! [`BUGS`] lists them all; [`Planted::workload`] and [`Planted::faults`] say what should bring a bug to light in
-//! a run of the fault-injection harness. `.ci/planted` runs the quick catchers.
+//! Without the Cargo feature `planted`, `planted!(Name)` is the literal `false` and `planted!(Name => code)` expands to nothing.
+//! With the feature, an environment variable selects one bug for the process: `QUORATE_PLANTED=skip-fsync`. [`BUGS`] lists all
+//! bugs. [`Planted::workload`] and [`Planted::faults`] specify the run of the fault-injection harness that should expose each
+//! one, and `.ci/planted` runs the fast tests that detect them.
 //!
-//! With the same feature a process can also play the version of Quorate that comes after this one, which is no bug:
-//! [`PLAYS`] chooses it. `tests/cluster/upgrade.rs` upgrades a cluster that way. `plays_next!()` is `false` without the feature.
+//! The same feature lets a process simulate the next version of Quorate, which is not a bug. [`PLAYS`] selects this mode, and
+//! `tests/cluster/upgrade.rs` uses it to upgrade a cluster. Without the feature, `plays_next!()` is `false`.
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!("the feature `planted` breaks what Quorate promises: build it with debug assertions");

@@ -1,29 +1,29 @@
-//! What somebody else may cause: so much a second, of which some may be saved up.
+//! Token-bucket rate limits, for work that other parties can cause.
 //!
-//! Whoever keeps to the pace never notices it, nor who is quiet and then has much to say at once.
+//! A caller that stays within the rate is never delayed. A caller that was idle may send a burst, up to the bucket's size.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// So much a second, and what may be saved up of it.
+/// A rate per second and a burst size.
 #[derive(Debug, Clone, Copy)]
 pub struct RateLimit {
-    /// What comes each second.
+    /// The number of tokens added per second.
     pub per_second: u64,
-    /// What is there after a while in which nothing was spent.
+    /// The burst size: the number of tokens in a full bucket.
     pub saved: u64,
 }
 
 impl RateLimit {
-    /// The time in which so much comes.
+    /// Returns the time needed to refill `amount` tokens.
     pub fn time(self, amount: u64) -> Duration {
         let nanos = u128::from(amount) * 1_000_000_000 / u128::from(self.per_second);
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 }
 
-/// What is left, as the time at which nothing of it will be spent any more.
+/// A token bucket. Its level is stored as the time at which it will be full again.
 #[derive(Debug, Clone, Copy)]
 pub struct TokenBucket {
     pace: RateLimit,
@@ -31,24 +31,24 @@ pub struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// Nothing is spent yet.
+    /// Creates a full bucket.
     pub fn full(pace: RateLimit) -> Self {
         let whole_at = Instant::now();
         Self { pace, whole_at }
     }
 
-    /// How long it takes until nothing is spent any more.
+    /// Returns the time until the bucket is full again.
     pub fn spent(&self) -> Duration {
         self.whole_at.saturating_duration_since(Instant::now())
     }
 
-    /// Spends so much, and gives how long it takes until there is something left.
+    /// Takes `amount` tokens, going into debt if necessary. Returns the time until the debt is repaid.
     pub fn spend(&mut self, amount: u64) -> Duration {
         self.whole_at = self.whole_at.max(Instant::now()) + self.pace.time(amount);
         self.spent().saturating_sub(self.pace.time(self.pace.saved))
     }
 
-    /// Spends so much if it is there now, and says whether it was.
+    /// Takes `amount` tokens if they are available now. Returns whether they were taken.
     pub fn try_spend(&mut self, amount: u64) -> bool {
         let mut after = *self;
         let is_there = after.spend(amount).is_zero();

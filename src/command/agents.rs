@@ -1,4 +1,4 @@
-//! Commands about agents and their placements.
+//! Commands that change agents and their placements.
 
 use std::sync::Arc;
 

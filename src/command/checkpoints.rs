@@ -1,4 +1,4 @@
-//! Commands about checkpoints. Their bytes are on a quorum of managers before they are proposed.
+//! Commands that change checkpoints. A checkpoint's data is on a quorum of managers before its command is proposed.
 
 use serde::{Deserialize, Serialize};
 

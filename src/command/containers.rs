@@ -1,4 +1,4 @@
-//! Commands about containers.
+//! Commands that change containers and the state of their runners.
 
 use std::time::Duration;
 
@@ -220,13 +220,13 @@ pub enum ContainerCommand {
     },
 }
 
-/// What came of looking for a runner in a container.
+/// The result of asking an engine whether a runner is in the container that it claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LocateResult {
-    /// It is there.
+    /// The runner is in that container.
     There,
-    /// The engine has answered, and it was not found there, because of this.
+    /// The engine responded and the runner was not found there, for this reason.
     Missing(String),
-    /// Nobody knows, because of this.
+    /// The check was inconclusive, for this reason.
     Unknown(String),
 }

@@ -46,14 +46,14 @@ pub enum HubCommand {
     PurgeMailbox(Address),
 }
 
-/// One call in a batch.
+/// One hub operation in a batched log entry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum HubOp {
-    /// Sends durable messages in their order, up to the first one that is refused.
+    /// Sends durable messages in order, and stops at the first one that is rejected.
     Send {
         /// The messages.
         posts: Vec<OutgoingMessage>,
-        /// Managers keep their blobs until a `Collect` has passed this revision, which then refuses them.
+        /// Managers retain the messages' blobs until a `Collect` passes this revision. After that, the messages are rejected.
         stored: Revision,
     },
     /// Takes messages.
@@ -62,29 +62,29 @@ pub enum HubOp {
     Settle(Vec<u64>, Disposition),
     /// Changes the subscriptions of an agent.
     Subscribe {
-        /// What it subscribes to.
+        /// The patterns to subscribe to.
         add: Vec<TopicPattern>,
-        /// What it does not subscribe to any more.
+        /// The patterns to unsubscribe from.
         remove: Vec<TopicPattern>,
     },
-    /// Gives mailboxes a position in a stream of JetStream, unless they have one.
+    /// Gives mailboxes a position in a JetStream stream, unless they already have one.
     OpenPositions {
         /// The stream's name.
         stream: SmolStr,
         /// The mailboxes.
         mailboxes: Vec<MailboxId>,
-        /// The first sequence that may be for them.
+        /// The first sequence number that may be addressed to these mailboxes.
         next: u64,
     },
-    /// Takes messages that a manager has found in a stream, and makes dead letters of those that are over.
+    /// Takes messages that a manager has read from a stream, and turns the undeliverable ones into dead letters.
     TakeFromNats(NatsReading),
-    /// Takes back messages that a manager has left out of an answer because it could not read a payload.
+    /// Takes back messages that a manager omitted from a response because it could not read a payload.
     Withdraw {
-        /// The cursor of that answer.
+        /// The cursor of that response.
         cursor: u64,
         /// Messages whose payload no manager has. They become dead letters.
         lost: Vec<u64>,
-        /// Messages that are retried after a delay, in the order of the answer.
+        /// Messages that are retried after a delay, in the order of the response.
         deferred: Vec<u64>,
     },
 }
@@ -100,20 +100,20 @@ impl HubOp {
     }
 }
 
-/// What came of an errand. It is `None` where the entry had done as much work as one may: nothing was changed. For the same reason
-/// fewer messages may be accepted than were sent, without a refusal.
+/// The result of a [`HubOp`]. `None` means that the log entry had reached its work limit, and nothing was changed. The same
+/// limit can cause fewer messages to be accepted than were sent, without an error.
 pub type HubOpResult = Option<Result<HubResponse, HubError>>;
 
-/// What a runner is refused for.
+/// The audited reason why a runner's call was denied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DenialReason {
-    /// It spoke for a placement of another container.
+    /// The call named a placement in another container.
     ForgedSender,
-    /// It spoke under an epoch that is over.
+    /// The call used a stale epoch.
     StaleEpoch,
-    /// The local API of its agent was called with another token.
+    /// An agent's local API was called with the wrong token.
     ForeignToken,
-    /// Its agent's policy does not allow the target.
+    /// The agent's policy does not allow the target.
     OutsidePolicy,
 }
 

@@ -1,4 +1,4 @@
-//! Commands that move replicas on purpose: migrations, drains, rebalances.
+//! Commands for planned moves of replicas: migrations, drains and rebalances.
 
 use std::time::Duration;
 

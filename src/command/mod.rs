@@ -67,14 +67,14 @@ impl std::fmt::Display for Proposal {
     }
 }
 
-/// An idempotency key with the scope and content it was used for.
+/// An idempotency key, with its token and a hash of its request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyKey {
-    /// Keys of different principals never meet.
+    /// The token that the key is scoped to. Keys of different tokens never collide.
     pub principal: TokenId,
     /// The `Idempotency-Key` header, at most 128 bytes.
     pub key: String,
-    /// The first 8 bytes of a hash over what was asked: the same key with other content is refused.
+    /// The first 8 bytes of a hash of the request. Reusing the key for a different request is rejected.
     pub fingerprint: u64,
 }
 

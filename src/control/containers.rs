@@ -1,4 +1,4 @@
-//! Forgets containers that were stopped in order and have not come back for long.
+//! The control loop that removes the records of containers that shut down cleanly and have stayed stopped for a long time.
 
 use std::{
     sync::Arc,

@@ -26,6 +26,7 @@ pub(super) fn scanning() -> Scanning {
     )
 }
 
+/// A [`StateHandle`] that applies each proposal immediately, without Raft.
 #[derive(Clone)]
 pub(super) struct SingleNode {
     inner: Arc<Inner>,

@@ -1,4 +1,4 @@
-//! Has log time pass when something is due in the hub: a deadline, a delay or a time to live. The state does the rest.
+//! The control loop that advances log time when a message's deadline, delay or TTL is due. Apply does the rest.
 
 use std::time::Duration;
 

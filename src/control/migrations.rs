@@ -1,4 +1,4 @@
-//! Begins the migrations that nobody asks for one by one, and has log time pass where a deadline is due. The state takes all steps.
+//! The control loop that starts automatic migrations, and advances log time when a deadline is due. Apply performs every step.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a control loop needs of the replicated state.
+//! The interface between the control loops and the replicated state.
 
 use std::{future::Future, sync::Arc, time::SystemTime};
 
@@ -11,28 +11,28 @@ use crate::{
     state::State,
 };
 
-/// Proposes, and shows the state as it is here. [`Consensus`] in life, one process in tests.
+/// Reads the local state and proposes commands. Implemented by [`Consensus`], and by a single-node fixture in tests.
 pub trait StateHandle: Clone + Send + Sync + 'static {
-    /// Proposes a command for a loop and waits for its answer.
+    /// Proposes a command on behalf of a controller and waits for the reply.
     fn propose(
         &self,
         by: ControllerKind,
         command: Command,
     ) -> impl Future<Output = Result<Reply, ProposeError>> + Send;
 
-    /// The state as it is here, perhaps without the latest writes of configs.
+    /// Returns this manager's copy of the state, which may lack the latest config writes.
     fn state(&self) -> Arc<State>;
 
-    /// Wakes after a change of one of these tables; not of configs.
+    /// Signals each change to one of these tables. Config changes are not signalled.
     fn watch(&self, tables: Tables) -> watch::Receiver<Revision>;
 
-    /// Wakes when this manager starts or stops leading.
+    /// Signals when this manager gains or loses leadership.
     fn watch_leadership(&self) -> watch::Receiver<Option<Leadership>>;
 
-    /// Where runners reach the managers.
+    /// Returns the addresses at which runners reach the managers.
     fn session_addresses(&self) -> Vec<String>;
 
-    /// Whether a quorum confirms the leader now.
+    /// Whether a quorum currently confirms the leader.
     fn has_quorum(&self) -> impl Future<Output = bool> + Send {
         async { true }
     }

@@ -1,4 +1,4 @@
-//! Migrations, which move a replica on purpose, and what causes many of them: drains and rebalances.
+//! Migrations, which are planned moves of a replica, and the drains and rebalances that start many of them.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -65,7 +65,7 @@ pub enum MigrationStep {
 }
 
 impl MigrationStep {
-    /// Whether nothing follows it.
+    /// Whether this is a final step.
     pub fn is_terminal(self) -> bool {
         matches!(self, Self::Done | Self::Undone | Self::Failed)
     }

@@ -151,7 +151,7 @@ impl ObjectKind {
         Self::Message,
     ];
 
-    /// The word for one of them.
+    /// The singular display name of this kind.
     pub const fn as_str(self) -> &'static str {
         self.words().0
     }

@@ -34,10 +34,10 @@ pub struct Demand {
     pub reason: String,
 }
 
-/// What a container has to host with, and what its runner finds.
+/// The capacity and host information that a new container of a pool is expected to have.
 type ContainerTemplate = (Resources, Option<Arc<HostInfo>>);
 
-/// A state with all that is supposed so far.
+/// A state that includes all changes simulated so far.
 struct SimulatedState {
     state: Arc<State>,
     planner: Planner,

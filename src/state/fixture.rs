@@ -1,4 +1,4 @@
-//! States for tests, made by commands as in life.
+//! A test fixture that builds states by applying commands, as a real cluster does.
 
 use super::State;
 use crate::{
@@ -19,12 +19,12 @@ pub(crate) const TERM: u64 = 5;
 /// The join token that [`StateFixture::new`] makes.
 pub(crate) const TOKEN: JoinTokenId = JoinTokenId(1);
 
-/// A state and short ways to change it; checked after each entry.
+/// A state with shortcuts for applying commands. The invariants are checked after each entry.
 #[derive(Default)]
 pub(crate) struct StateFixture {
     pub state: State,
     pub revision: Revision,
-    /// For measurements: a check walks over the whole state.
+    /// Skips the invariant check, which traverses the whole state. For measurements.
     pub unchecked: bool,
     /// How many terms have followed [`TERM`].
     pub elections: u64,

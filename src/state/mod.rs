@@ -287,7 +287,7 @@ impl State {
         }
     }
 
-    /// Applies a command as if it were the next entry: for dry runs and plans, on a copy of the state.
+    /// Applies a command as if it were the next log entry. Call it on a copy of the state, for dry runs and plans.
     ///
     /// # Errors
     /// The rejection that the command would get.

@@ -45,24 +45,24 @@ impl Principal {
     }
 }
 
-/// What the leader does by itself.
+/// The controller on the leader that proposed a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ControllerKind {
     /// Places replicas.
     Schedule,
-    /// Judges containers by their heartbeats.
+    /// Detects failed containers from missed heartbeats.
     Liveness,
-    /// Opens and closes the breaker.
+    /// Opens and closes the circuit breaker.
     Breaker,
     /// Watches engines.
     Discover,
-    /// Brings runners into containers.
+    /// Installs runners in containers.
     Adopt,
     /// Scans networks.
     Scan,
-    /// Forgets containers that were stopped long ago.
+    /// Removes the records of containers that stopped long ago.
     Forget,
-    /// Replaces the cluster's CA.
+    /// Rotates the cluster's CA.
     Authority,
     /// Replaces replicas that are outdated or crash.
     Rollout,
@@ -70,7 +70,7 @@ pub enum ControllerKind {
     Migrate,
     /// Grows and shrinks pools.
     Pool,
-    /// Ends the deadlines, delays and times to live of messages.
+    /// Expires the deadlines, delays and TTLs of messages.
     Expire,
 }
 

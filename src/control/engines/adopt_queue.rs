@@ -27,7 +27,7 @@ pub(super) const JOINING: Duration = Duration::from_secs(10);
 /// How long a container must have had a runner until its failures are forgotten.
 const SETTLED: Duration = Duration::from_secs(60);
 
-/// What was tried in one container.
+/// The adoption attempts for one container, and their backoff.
 #[derive(Debug)]
 pub(in crate::control) struct AttemptHistory {
     engine: EngineId,

@@ -160,15 +160,15 @@ impl Revisions {
     }
 }
 
-/// Writes one engine's news down.
+/// Records one engine's events in the replicated state.
 struct EngineEventRecorder<R> {
     replica: R,
     engine: EngineId,
     trips: RoundTripRecorder,
-    /// What was written for it.
+    /// Limits the rate of proposals for this engine.
     proposed: TokenBucket,
     revisions: Revisions,
-    /// Containers that seem to have ended and have a runner by the state, and when to ask the engine about them.
+    /// Containers that appear to have exited but still have a runner in the state, and when to query the engine about each.
     doubts: BTreeMap<String, Instant>,
     ask: mpsc::Sender<String>,
     sightings: Arc<Sightings>,

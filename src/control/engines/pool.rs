@@ -51,7 +51,7 @@ struct TrackedContainer {
     failure: Option<String>,
 }
 
-/// What is remembered of one pool.
+/// The controller's in-memory progress for one pool.
 #[derive(Debug)]
 struct PoolProgress {
     members: BTreeMap<u64, TrackedContainer>,

@@ -1,4 +1,4 @@
-//! How fast engines answer the leader, which watches them.
+//! The round-trip times from the leader to the engines that it watches.
 
 use std::{
     collections::BTreeMap,
@@ -32,7 +32,7 @@ impl EngineTrips {
     }
 }
 
-/// Notes one engine's round trips for as long as it is watched.
+/// Records one engine's round-trip times while the engine is watched.
 #[derive(Debug)]
 pub(in crate::control) struct RoundTripRecorder {
     pub trips: std::sync::Arc<EngineTrips>,

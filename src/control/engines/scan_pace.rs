@@ -7,10 +7,10 @@ use tokio::time::Instant;
 /// What was not used is kept for this long, so that a scan that was held up does not go off like a gun.
 const KEPT: Duration = Duration::from_millis(100);
 
-/// Gives out leave to look.
+/// Limits the rate of a scan's probes.
 #[derive(Debug)]
 pub(in crate::control) struct ScanLimiter {
-    /// Between two.
+    /// The interval between two probes.
     each: Duration,
     next: Instant,
 }

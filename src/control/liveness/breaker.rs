@@ -1,5 +1,5 @@
 //! Opens the breaker when too many containers fall silent together, and closes it when few enough have
-//! been silent for long enough. Part of the liveness loop: what counts is in `plan::tally`.
+//! been silent for long enough. Part of the liveness loop: what counts is in `plan::liveness::breaker`.
 //!
 //! The time for which few enough have been silent is the leader's own; a new leader, or one that slept,
 //! begins to count it again.

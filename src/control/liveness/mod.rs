@@ -1,16 +1,17 @@
-//! Judges containers by the heartbeats of their runners.
+//! The control loop that detects failed containers from the heartbeats of their runners.
 //!
-//! Heartbeats never enter the log. Each manager sends the leader a digest of them, the leader counts
-//! it in a [`LivenessTable`] on its own monotonic clock, and this loop proposes what follows: a
-//! container that turns suspect, lost, fenced, or ready again. When too many fall silent together
-//! (`breaker`) it proposes that instead, and until they are back or an operator lifts the breaker none is
-//! lost by silence: neither proposed here nor taken by apply.
+//! Heartbeats never enter the log. Each manager sends them to the leader in a [`HeartbeatBatch`], and the leader records them
+//! in a [`LivenessTable`], using its own monotonic clock. This loop proposes the resulting transitions: suspect, lost, fenced
+//! or ready again. If too many containers become unresponsive together, it opens the circuit breaker instead (`breaker`).
+//! Until they recover or an operator lifts the breaker, missed heartbeats mark no container as lost: this loop does not
+//! propose that, and apply rejects it.
 //!
-//! Why a fenced container's agents have stopped: the runner counts from the sending of the last
-//! heartbeat that was acknowledged, the leader from its receipt, and the runner's limit is the
-//! shorter. Both limits are in the state ([`Liveness`](crate::model::Liveness)), and the leader gives the runner's with each
-//! acknowledgement. A verdict only counts in the term it was made in (`Judge` names it), and a new leader
-//! grants everything a fresh window, as does one that finds it was itself asleep.
+//! A fenced container's exclusive agents are guaranteed to have stopped. The runner measures from when it sent the last
+//! acknowledged heartbeat, the leader from when it received it, and the runner's timeout is the shorter one. Both timeouts are
+//! in the state ([`Liveness`](crate::model::Liveness)), and the leader sends the runner's with each acknowledgement.
+//!
+//! A transition is valid only in the term in which it was decided, which the `Judge` command carries. A new leader restarts
+//! all heartbeat timers, and so does a leader that detects that it was paused.
 
 mod breaker;
 #[cfg(test)]
@@ -57,15 +58,16 @@ const FORGET: Duration = Duration::from_secs(300);
 /// Between two looks for what is to be forgotten.
 const TIDY: Duration = Duration::from_secs(60);
 
-/// Which runners of one manager sent a heartbeat: each with its session's latest `seq`. As a question to the
-/// leader it is answered once the leader has counted it and a quorum has confirmed it after that: with the containers
-/// whose heartbeats are of another start than the one that the state holds, or of one that is fenced. They are neither
-/// counted nor acknowledged.
+/// One manager's batch of runner heartbeats, with the latest `seq` of each session.
+///
+/// The leader responds after it has recorded the batch and a quorum has then confirmed its leadership. The response lists the
+/// containers whose heartbeats came from a fenced runner process, or from one that is not current in the state. Those
+/// heartbeats are neither counted nor acknowledged.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct HeartbeatBatch {
-    /// Who sends it.
+    /// The manager that sends the batch.
     pub from: ManagerId,
-    /// Container, start of its runner, latest heartbeat.
+    /// The container, its runner's boot id, and the sequence number of the latest heartbeat.
     pub heartbeats: Vec<(ContainerId, u64, u64)>,
 }
 
@@ -74,12 +76,12 @@ impl PeerRequest for HeartbeatBatch {
     type Answer = HeartbeatBatchAck;
 }
 
-/// The leader's word on a digest that it has counted.
+/// The leader's acknowledgement of a [`HeartbeatBatch`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartbeatBatchAck {
-    /// So long after the sending of these heartbeats their runners' exclusive agents may act.
+    /// How long the runners' exclusive agents may act, measured from when these heartbeats were sent.
     pub lease: Duration,
-    /// The containers whose heartbeats did not count all the same.
+    /// The containers whose heartbeats were not counted.
     pub strangers: Vec<ContainerId>,
 }
 
@@ -107,11 +109,11 @@ struct Inner {
 #[derive(Debug)]
 struct LastHeartbeat {
     at: Instant,
-    /// When a manager last told of it, be it with nothing new: while one repeats a heartbeat, its number
-    /// must be known, or the repetition would pass for a sign of life.
+    /// When a manager last reported this runner, even without a new heartbeat. The entry must be retained while a manager
+    /// repeats a heartbeat, or the repetition would count as a new one.
     told: Instant,
-    /// The latest heartbeat that each manager told of. A manager repeats it in digest after digest;
-    /// only another number is a new sign of life. Numbers start again with each session.
+    /// The latest sequence number that each manager reported. A manager repeats it in successive batches, so only a different
+    /// number is a new heartbeat. Numbers restart with each session.
     seqs: Vec<(ManagerId, u64)>,
 }
 
@@ -178,12 +180,12 @@ struct Tracked {
     calm_until: Option<Instant>,
 }
 
-/// What one look found.
+/// The result of one liveness check of all containers.
 #[derive(Debug)]
 struct CheckResult {
-    /// The verdicts that are due.
+    /// The transitions that are due.
     verdicts: Vec<(Arc<Container>, LivenessTransition)>,
-    /// How many are silent.
+    /// The counts of unresponsive containers, for the circuit breaker.
     tally: Tally,
 }
 

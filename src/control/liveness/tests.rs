@@ -1,3 +1,5 @@
+//! Tests of the heartbeat table and the liveness loop.
+
 use super::{super::fixture::SingleNode, *};
 
 const ID: ContainerId = ContainerId(1);

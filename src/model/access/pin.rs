@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::encoding::named::named;
 
-/// SHA-256 of a public key, with its algorithm. A certificate comes and goes; by its key its holder stays the same.
+/// The SHA-256 of a public key and its algorithm. It identifies the key's holder across certificate renewals.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyFingerprint(pub [u8; 32]);
 

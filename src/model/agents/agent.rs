@@ -73,7 +73,7 @@ impl AgentState {
         Self::Unschedulable,
     ];
 
-    /// Whether the process ended for good: it is not started again in that placement.
+    /// Whether the state is final: the process is not restarted in the same placement.
     pub fn is_terminal(self) -> bool {
         matches!(self, Self::Stopped | Self::Failed | Self::CrashLoop)
     }

@@ -169,7 +169,7 @@ impl Placement {
         !self.is_terminal() && self.displaced.is_none()
     }
 
-    /// Whether its process ended for good: it is not started again in this placement.
+    /// Whether the placement's state is final: its process is not restarted in this placement.
     pub fn is_terminal(&self) -> bool {
         self.state.is_terminal()
     }

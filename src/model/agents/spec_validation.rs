@@ -1,4 +1,4 @@
-//! What a spec must keep to, beyond what its types say.
+//! Validates agent and pool specs against the rules that their types cannot express.
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 

@@ -85,23 +85,23 @@ pub enum RunnerCall {
     Proxy,
 }
 
-/// What a manager says on such a stream.
+/// A manager's response to a [`RunnerCall`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallResponse {
-    /// The bytes from this one on are to follow.
+    /// The checkpoint's data is to be transferred next, starting at an offset.
     Bytes {
-        /// How many are left out.
+        /// The number of bytes to skip.
         offset: u64,
     },
-    /// The checkpoint is on a quorum of disks, and in the log.
+    /// The checkpoint is on a quorum of disks and in the log.
     Saved(Checkpoint),
-    /// The replica's latest checkpoint is not the one that the call supposes, but this one.
+    /// The call expected a different latest checkpoint. This is the replica's actual one.
     Latest(Option<Checkpoint>),
-    /// The placement may not do that any more, for this reason.
+    /// The placement is no longer allowed to make the call, for this reason.
     Fenced(String),
-    /// The cluster keeps as much as it may.
+    /// The cluster's storage quota is exhausted.
     Quota(String),
-    /// It did not work this time, for this reason. A write may take effect all the same.
+    /// The attempt failed, for this reason. A write may still take effect.
     Failed(String),
 }
 

@@ -1,4 +1,4 @@
-//! What only the next version of Quorate knows, so that upgrades to it can be tested; see [`crate::planted`].
+//! What only the next version of Quorate knows, so that upgrades to it can be tested; see [`crate::injected_bugs`].
 //!
 //! A process that does not play the next version treats these as a program does that was built without them.
 

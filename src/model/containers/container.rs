@@ -383,50 +383,49 @@ impl Container {
     }
 }
 
-/// What an engine says of a container's process.
+/// The state of a container's process, as reported by its engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ObservedState {
-    /// It runs.
+    /// The process is running.
     Running,
-    /// It exists and can't act: paused.
+    /// The process exists but is paused, so it cannot act.
     Paused,
-    /// It has ended, as its engine answered when it was asked about this container, or is removed. Proof of death.
+    /// The engine was queried about this container and reported it as exited or removed. This proves that it is dead.
     Dead,
-    /// A list of its engine has it as ended, or does not have it. No proof: a list may be older than it looks,
-    /// incomplete, or another engine's.
+    /// The engine's container list shows it as exited, or omits it. This is not proof: a list may be stale, incomplete
+    /// or from another engine.
     NotRunning,
 }
 
-/// What an engine told about one labelled container.
+/// A labelled container, as reported by its engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct ObservedContainer {
-    /// The id a new record gets; fixed by the proposer.
+    /// The id to use if a new record is created; chosen by the proposer.
     pub id: ContainerId,
-    /// The engine's own id of the container.
+    /// The id that the engine assigned to the container.
     pub container: String,
-    /// The container's name on the engine, made to fit our rule for names.
+    /// The container's name on the engine, converted to a valid [`Name`].
     pub name: Name,
-    /// The image it was started from.
+    /// The image that the container was started from.
     pub image: String,
     /// The container's labels.
     #[serde(default)]
     pub labels: Labels,
-    /// How many more it has, which are outside the rule for labels or over their bound.
+    /// How many labels were omitted because they are invalid or exceed the limits.
     #[serde(default)]
     pub labels_left_out: u32,
-    /// The networks it is connected to; `None` when this news says nothing of them.
+    /// The container's networks; `None` if this report does not include them.
     pub networks: Option<Networks>,
-    /// What its health check says; `None` when this news says nothing of it.
+    /// The result of the engine's health check; `None` if this report does not include it.
     pub health: Option<HealthStatus>,
-    /// What the engine says of its process.
+    /// The state of the container's process.
     pub state: ObservedState,
-    /// Whether a process that does not run ended in order: by itself and without an error, or because
-    /// somebody asked it to.
+    /// Whether a process that is not running exited cleanly: either on its own without an error, or on request.
     #[serde(default)]
     pub in_order: bool,
-    /// The engine's own words, such as `exited (137)`.
+    /// The engine's status text, such as `exited (137)`.
     #[serde(default)]
     pub detail: String,
 }

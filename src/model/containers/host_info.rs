@@ -1,7 +1,7 @@
-//! What a runner finds when it looks at its container.
+//! The host information that a runner detects inside its container.
 //!
-//! It is a runner's word, and a runner may lie: [`HostInfo::bounded`] makes of any assessment one that
-//! can't fill the state, a log or a screen. Nothing here proves that a figure is true.
+//! The information is untrusted, because a runner may lie. [`HostInfo::bounded`] limits any report so that it cannot flood the
+//! state, a log or a terminal. Nothing here verifies that a value is true.
 
 use std::collections::BTreeMap;
 

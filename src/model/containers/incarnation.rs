@@ -1,57 +1,57 @@
-//! Starts of a runner, and how the cluster tells which one follows which.
+//! Runner incarnations, which let the cluster tell a restarted runner from a copy of one.
 //!
-//! A runner is whoever has its key, and the key is in a directory that can be copied: with a volume, by `docker
-//! commit`, in the image of a machine. So the cluster gives each start that it admits a number, which the runner keeps
-//! in its directory, and the next start has to name it. Of two directories that once were one, only one has the
-//! latest number from then on.
+//! An incarnation is one runner process. A runner is identified by its key, and the directory that holds the key can be
+//! copied: with a volume, by `docker commit`, or in a machine image. The cluster therefore numbers each incarnation that it
+//! admits. The runner stores the number in its directory, and the next incarnation must present it. After a copy, only one of
+//! the two directories goes on to hold the latest number.
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::{Container, Revision, encoding::named::named};
 
-/// What a start of a runner shows with each session that it asks for.
+/// The proof that a runner process succeeds the previous one. The runner presents it with each session request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct IncarnationClaim {
-    /// The latest number that its directory holds: its own once it has one, before that the one of the start that it
-    /// follows. Zero without any.
+    /// The latest incarnation number in the runner's directory: its own once it has been admitted, otherwise its
+    /// predecessor's. Zero if there is none.
     #[serde(default)]
     pub after: Revision,
-    /// Drawn by lot and kept in the directory before it is shown, and shown by each start until one has its number.
-    /// So who follows a start that was admitted and ended before it knew is known all the same.
+    /// A random value, persisted before it is first presented and reused by each process until one has stored its number.
+    /// It identifies the successor of a process that was admitted but exited before it learned its number.
     #[serde(default)]
     pub claim: u64,
-    /// Which lock it holds on its directory; zero where that can't be told. Of two starts on one machine with one
-    /// lock the first has ended.
+    /// Identifies the lock that the process holds on its directory; zero if unknown. If two processes on one machine present
+    /// the same lock, the first has exited.
     #[serde(default)]
     pub lock: u64,
-    /// Counts the sessions that this start has asked for, from 1.
+    /// The number of sessions that this process has requested, starting at 1.
     #[serde(default)]
     pub session: u64,
 }
 
 named!(IncarnationClaim, omit & ["after", "claim", "lock", "session"]);
 
-/// The starts of a container's runner, as the cluster knows them. They outlive the runner's life.
+/// The cluster's record of the last admitted runner process of a container. The record outlives the process.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct IncarnationRecord {
-    /// The last one that was admitted, by its random number; zero before the first.
+    /// The boot id of the last admitted process; zero before the first.
     #[serde(default)]
     pub last: u64,
-    /// Its number: the revision at which it was admitted.
+    /// The incarnation number of that process: the revision at which it was admitted.
     #[serde(default)]
     pub number: Revision,
-    /// What it showed for its latest session.
+    /// The claim that the process presented for its latest session.
     #[serde(default)]
     pub shown: IncarnationClaim,
-    /// The revision at which it was proven unable to act; zero while it is not. What was asked for before tells
-    /// nothing of now.
+    /// The revision at which the process was proven unable to act; zero until then. Session requests from before this
+    /// revision are stale.
     #[serde(default)]
     pub ended: Revision,
-    /// Who wants to follow it while it may still act.
+    /// A process that is waiting to take over while the admitted one may still be running.
     pub rival: Option<PendingIncarnation>,
-    /// The last one that was refused because the key exists twice, by its random number.
+    /// The boot id of the last process that was rejected for a duplicate key.
     #[serde(default)]
     pub refused: u64,
 }
@@ -61,13 +61,13 @@ named!(
     omit & ["last", "number", "shown", "ended", "rival", "refused"]
 );
 
-/// A start that has to wait until the one before it is proven stopped.
+/// A runner process that must wait until its predecessor is proven to have stopped.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct PendingIncarnation {
-    /// Its random number.
+    /// The boot id of the process.
     pub boot: u64,
-    /// Where it calls from.
+    /// The host that the process connects from.
     #[serde(default)]
     pub from: String,
 }

@@ -1,4 +1,4 @@
-//! How far agents are kept apart from their runner and from each other.
+//! The features that isolate agents from their runner and from each other.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

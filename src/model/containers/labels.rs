@@ -1,7 +1,7 @@
-//! What is said of a container's labels, and by whom.
+//! A container's labels, stored by source.
 //!
-//! A record keeps the labels of each source by themselves, so that a source replaces its own and no others, and
-//! nobody's word outlives him. What counts, and is shown and selected by, is told by [`ContainerLabels::word`] alone.
+//! Each source replaces only its own labels, and they are removed together with the source. [`ContainerLabels::word`] alone
+//! decides the effective value of a label, which is the one that is displayed and that selectors match.
 
 use std::collections::BTreeSet;
 

@@ -179,7 +179,7 @@ pub enum ScanState {
 }
 
 impl ScanState {
-    /// Whether nothing more will come of it.
+    /// Whether the scan has reached a final state.
     pub fn is_terminal(self) -> bool {
         !matches!(self, Self::Waiting | Self::Running)
     }
@@ -233,17 +233,17 @@ pub struct Scan {
 
 named!(Scan, omit & ["scheduled", "reason", "seen", "ended_at"]);
 
-/// A runner without a token that a scan met.
+/// A runner without a join token, discovered by a scan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct DiscoveredRunner {
-    /// The id a new record gets; fixed by the proposer.
+    /// The id to use if a new record is created; chosen by the proposer.
     pub id: ContainerId,
-    /// What it calls itself.
+    /// The name that the runner reports.
     pub name: Name,
-    /// Where it listens.
+    /// The address that the runner listens on.
     pub address: SocketAddr,
-    /// SHA-256 of the certificate it showed, 64 hexadecimal digits.
+    /// The SHA-256 of the certificate that the runner presented, as 64 hexadecimal digits.
     pub fingerprint: String,
 }
 

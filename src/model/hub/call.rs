@@ -18,53 +18,53 @@ pub const MAX_HUB_FRAME_BYTES: usize = MAX_PAYLOAD_BYTES + (4 << 20);
 /// The longest that one call waits at a manager. Who wants to wait for longer calls again.
 pub const MAX_HUB_WAIT: Duration = Duration::from_secs(60);
 
-/// One process of a placement, as its runner stamps it on each call.
+/// Identifies one process of a placement. The runner adds it to each call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessIdentity {
-    /// Its placement.
+    /// The placement that the process belongs to.
     pub placement: PlacementId,
-    /// The epoch that it acts under.
+    /// The epoch that the process acts under.
     pub epoch: Revision,
-    /// When it was started, by its runner's clock. A later process of the placement has a greater one.
+    /// The start time, by the runner's clock. A later process of the placement has a greater value.
     pub started: u64,
 }
 
-/// Who calls the hub. Nothing in it is the caller's own word.
+/// The authenticated caller of the hub. No field is supplied by the caller itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HubCaller {
     /// A process of an agent.
     Replica {
-        /// What its runner says of it.
+        /// The process, as identified by its runner.
         stamp: ProcessIdentity,
-        /// The container of that runner, by its certificate.
+        /// The runner's container, from its certificate.
         container: ContainerId,
-        /// The start of that runner, by its session.
+        /// The runner's boot id, from its session.
         boot: u64,
     },
-    /// Whoever holds an API token.
+    /// A client with an API token.
     Operator {
         /// The token.
         token: TokenId,
-        /// The inbox that it reads, and that its receipts go to.
+        /// The inbox that the client reads, and that its receipts go to.
         inbox: Option<Name>,
     },
 }
 
-/// What a receiver says of messages that it got.
+/// How a receiver settles the messages that were delivered to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Disposition {
-    /// It is done with them.
+    /// The messages were processed.
     Ack,
-    /// Their attempt has failed. They are handed out again after a delay, and nothing overtakes them meanwhile.
+    /// The attempt failed. The messages are redelivered after a delay, and no message overtakes them in the meantime.
     Nack {
-        /// The delay.
+        /// The delay before redelivery.
         delay_seconds: u32,
-        /// Whether no attempt will help, so that they are dead letters at once.
+        /// Whether the failure is permanent, so that the messages become dead letters immediately.
         dead: bool,
-        /// Why, for whoever looks at the dead letter.
+        /// The reason, which a dead letter shows.
         reason: SmolStr,
     },
-    /// It still works on them, and needs the time of their mailbox once more.
+    /// The messages are still being processed. Restarts their mailbox's acknowledgement timeout for them.
     Extend,
 }
 
@@ -235,36 +235,36 @@ impl Delivery {
     }
 }
 
-/// What came of sending some messages.
+/// The result of sending a batch of messages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SendResult {
-    /// The first ones, which were accepted.
+    /// The acknowledgements of the accepted prefix of the batch.
     pub accepted: Vec<SendAck>,
-    /// Why the next one was not. Those behind it were not tried.
+    /// The error of the first rejected message. Later messages were not attempted.
     pub refusal: Option<HubError>,
 }
 
-/// What came of a [`Fetch`].
+/// The result of a [`Fetch`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchResult {
-    /// The messages, in the order in which they are to be handled.
+    /// The messages, in processing order.
     pub deliveries: Vec<Delivery>,
-    /// For [`Fetch::after`], where durable messages are among them.
+    /// The value for the next [`Fetch::after`], if any of the messages is durable.
     pub cursor: Option<u64>,
-    /// The numbers among the acknowledged ones that the caller does not hold.
+    /// The acknowledged message numbers that the caller does not hold.
     pub unknown: Vec<u64>,
 }
 
-/// What the hub answers. Variants are only added.
+/// The hub's response to a call. Variants may only be appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HubResponse {
-    /// To [`HubCall::Send`].
+    /// The response to [`HubCall::Send`].
     Sent(SendResult),
-    /// To [`HubCall::Request`]: the reply, or none in that time.
+    /// The response to [`HubCall::Request`]: the reply, or `None` if none arrived in time.
     Replied(Option<Delivery>),
-    /// To [`HubCall::Receive`] and [`HubCall::Settle`].
+    /// The response to [`HubCall::Receive`] and [`HubCall::Settle`].
     Fetched(FetchResult),
-    /// To [`HubCall::Subscribe`]: all subscriptions of the agent.
+    /// The response to [`HubCall::Subscribe`]: all subscriptions of the agent.
     Subscribed(Vec<TopicPattern>),
 }
 

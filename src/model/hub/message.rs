@@ -99,48 +99,48 @@ pub enum PayloadForm {
     Json,
 }
 
-/// What a sender says of a message.
+/// The part of a message that its sender supplies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct OutgoingMessage {
-    /// A second message of the same sender with this id is a repeat, and is not delivered.
+    /// The deduplication id. A second message from the same sender with this id is not delivered.
     pub id: SmolStr,
-    /// Where it goes.
+    /// The destination.
     pub to: Address,
-    /// What it is for.
+    /// The kind of message, such as a request or a reply.
     #[serde(default, skip_serializing_if = "is_default")]
     pub kind: MessageKind,
-    /// Whether it goes straight through the sessions, at most once.
+    /// Whether the message bypasses the log and goes directly through the sessions, to be delivered at most once.
     #[serde(default, skip_serializing_if = "is_default")]
     pub transient: bool,
-    /// What the payload is.
+    /// The format of the payload.
     #[serde(default, skip_serializing_if = "is_default")]
     pub form: PayloadForm,
-    /// The payload. It is empty where `blob` has it.
+    /// The payload. Empty if it is stored in `blob`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub payload: Bytes,
-    /// The payload, where it is too large for the log. Only a manager sets it.
+    /// The payload, if it is too large for the log. Only a manager sets this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blob: Option<Blob>,
-    /// What the sender tells beside the payload.
+    /// Metadata from the sender.
     #[serde(default, skip_serializing_if = "is_default")]
     pub headers: BTreeMap<SmolStr, String>,
-    /// The trace that it belongs to, as W3C Trace Context writes it.
+    /// The trace that the message belongs to, in the W3C Trace Context format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traceparent: Option<SmolStr>,
-    /// Which messages go first.
+    /// Messages of a higher priority are delivered first.
     #[serde(default, skip_serializing_if = "is_default")]
     pub priority: MessagePriority,
-    /// Messages with different keys need not stay in order.
+    /// The sender's ordering key. Messages with different keys may be delivered out of order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<SmolStr>,
-    /// Seconds that it may wait once it is due.
+    /// How long the message may wait after it becomes due, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_seconds: Option<u32>,
-    /// Seconds until it is due.
+    /// The delay until the message becomes due, in seconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub delay_seconds: u32,
-    /// Whether the sender is told what becomes of it.
+    /// Whether the sender gets receipts for the message.
     #[serde(default, skip_serializing_if = "is_default")]
     pub receipts: bool,
 }
@@ -215,7 +215,7 @@ impl OutgoingMessage {
     }
 }
 
-/// The letters of a mailbox that stay in order: those of one sender with the same priority and the same key.
+/// Identifies the messages of a mailbox that are delivered in order: those with the same sender, priority and key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct OrderingKey(pub u64);
 

@@ -1,10 +1,10 @@
 //! The data model of the hub, Quorate's message broker.
 //!
-//! A sender **posts** a message to an **address**. The hub accepts the message, numbers it, and adds an entry for it (a
+//! A sender sends an [`OutgoingMessage`] to an **address**. The hub accepts the message, numbers it, and adds an entry for it (a
 //! **letter**) to each **mailbox** that the address resolves to. An agent has one mailbox shared by its replicas, and one for
 //! each replica. An **inbox** is the mailbox of an operator's program. A receiver **takes** messages and then **settles** them,
-//! with an ack or a nack. A message that cannot be delivered becomes a **dead letter**. Messages that must be delivered in order
-//! form a **series**.
+//! with an ack or a nack. A message that cannot be delivered becomes a **dead letter**. Messages with the same [`OrderingKey`]
+//! (a **series**) are delivered in order.
 
 mod address;
 mod call;

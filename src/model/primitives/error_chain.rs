@@ -1,9 +1,9 @@
-//! An error as it is told: in one line, with its causes.
+//! Formats an error and its sources on one line.
 
 use std::error::Error;
 
-/// The words of an error and of each of its causes. A cause whose words were said already is left out, as other
-/// people's errors often repeat theirs.
+/// Joins the messages of an error and all its sources. A source is skipped if its message has already appeared, because
+/// third-party errors often repeat their source.
 pub fn error_chain(error: &dyn Error) -> String {
     let mut words = error.to_string();
     let mut source = error.source();

@@ -1,20 +1,20 @@
-//! What a write demands of its object.
+//! Preconditions for conditional writes.
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::Revision;
 
-/// What must hold of the object for the write to take effect.
+/// A condition that an object must meet for a write to take effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Precondition {
-    /// Nothing.
+    /// The write is unconditional.
     #[default]
     Any,
-    /// It exists (`If-Match: *`).
+    /// The object exists (`If-Match: *`).
     Exists,
-    /// It is at one of these versions (`If-Match: "7", "9"`).
+    /// The object is at one of these versions (`If-Match: "7", "9"`).
     Version(Vec<Revision>),
-    /// It does not exist (`If-None-Match: *`).
+    /// The object does not exist (`If-None-Match: *`).
     Absent,
 }
 

@@ -1,4 +1,4 @@
-//! The known word that an unknown one was probably meant to be.
+//! Suggests the closest known word for a misspelled one.
 
 /// The word nearest to `word`, if any is near enough to be a slip.
 pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {

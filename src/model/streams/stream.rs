@@ -40,13 +40,13 @@ pub struct StreamHeader {
 /// The first frame on a stream, from the side that accepted it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamResponse {
-    /// What follows is the service's.
+    /// The stream is open. All further data belongs to the service.
     Open,
-    /// The manager that was asked does not hold the container's session.
+    /// The manager that received the request does not hold the container's session.
     NoSession,
-    /// The stream leads nowhere.
+    /// The stream was rejected.
     Refused {
-        /// Why, for a person to act on.
+        /// The reason, as a message for the user.
         reason: String,
     },
 }

@@ -27,11 +27,11 @@ pub(super) fn is_particular(agent: &Agent) -> bool {
         || agent.replicas.iter().any(|replica| replica.moves > 0)
 }
 
-/// How good a container is that fits. The fields count in their order, and the smaller one is chosen.
+/// The rank of a container that passed the filters. Fields are compared in order, and the lowest rank is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::plan) struct CandidateRank {
     crashed_here: bool,
-    /// The agent's own replicas in its domain, and in itself.
+    /// The number of the agent's own replicas in the container's topology domain, and in the container itself.
     crowd: [usize; 2],
     friends: Reverse<usize>,
     score: Score,

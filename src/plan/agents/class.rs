@@ -23,7 +23,7 @@ pub(in crate::plan) struct Key<'a> {
     strategy: Strategy,
 }
 
-/// The same, to be kept from plan to plan.
+/// An owned [`Key`], which can be retained between plans.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::plan) struct OwnedKey {
     resources: Resources,

@@ -1,9 +1,9 @@
-//! Why an agent waits: what the filters said of all containers, in one sentence.
+//! Summarizes the filter results of all containers in one sentence that explains why a replica is pending.
 
 use super::fleet::Fleet;
 use crate::state::fit::{self, FilterFailure, Needs};
 
-/// How many containers each filter refused.
+/// The number of containers that each filter rejected.
 #[derive(Debug, Clone, Default)]
 pub(in crate::plan) struct FilterSummary<'a>(Vec<(FilterFailure<'a>, usize)>);
 

@@ -59,7 +59,7 @@ impl<'a> Host<'a> {
     }
 }
 
-/// A host's place in the fleet.
+/// The index of a host in a [`Fleet`].
 pub(in crate::plan) type HostIndex = u32;
 
 /// All containers of a state.
@@ -73,16 +73,16 @@ pub(in crate::plan) struct Fleet<'a> {
     turn: u64,
 }
 
-/// Which hosts became better for a strategy, or have room again.
+/// The hosts whose score for a strategy improved, or that gained free capacity. Each such change is a *rise*.
 struct ImprovedHosts {
     strategy: Strategy,
-    /// In order, with the number of the rise.
+    /// All rises in order, each with its host and that host's rise count.
     log: Vec<(HostIndex, u32)>,
-    /// How often each host rose.
+    /// The number of rises of each host.
     counts: Vec<u32>,
 }
 
-/// A strategy whose rises a fleet notes.
+/// A handle to a strategy for which a [`Fleet`] tracks [`ImprovedHosts`].
 #[derive(Debug, Clone, Copy)]
 pub(in crate::plan) struct TrackedStrategy(usize);
 

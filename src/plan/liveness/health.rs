@@ -30,14 +30,14 @@ pub fn verdict(silence: Duration, windows: &LivenessTimeouts) -> Health {
     }
 }
 
-/// A change of a container's state that its silence or its return calls for.
+/// A change of a container's state that missed or resumed heartbeats require.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LivenessTransition {
     /// `Ready`, `Suspect` or `Lost`.
     pub state: ContainerState,
     /// Whether exclusive agents may be replaced.
     pub fenced: bool,
-    /// Why, for a person to read.
+    /// The reason that users see.
     pub reason: String,
 }
 

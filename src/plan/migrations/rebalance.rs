@@ -13,7 +13,7 @@ use crate::{
     state::{State, fit},
 };
 
-/// How long a replica stays after a migration (DESIGN section 8).
+/// How long a rebalance leaves a replica in place after a migration, so that it is not moved back and forth.
 const STAYS: Duration = Duration::from_secs(600);
 
 /// Containers that are weighed in one plan, about.

@@ -1,4 +1,4 @@
-//! Drains, budgets, rebalances and pools: through the plans and apply.
+//! Tests of drains, disruption budgets, rebalances and pools, through both the planners and apply.
 
 use std::{sync::Arc, time::Duration};
 

@@ -46,55 +46,55 @@ pub struct Offer<'a> {
     pub free: Resources,
 }
 
-/// The filter that says no, with what it looked at.
+/// The scheduling filter that rejected a container, with the values that it checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(tag = "verdict", rename_all = "snake_case")]
 pub enum FilterFailure<'a> {
-    /// It is not ready.
+    /// The container is not ready.
     NotReady {
-        /// Where it stands.
+        /// The container's state.
         state: ContainerState,
-        /// Why.
+        /// The reason for that state.
         reason: &'a str,
     },
-    /// An operator wants no new agents in it.
+    /// An operator has cordoned the container, so it accepts no new agents.
     Cordoned {
-        /// Why.
+        /// The operator's reason.
         reason: &'a str,
     },
-    /// It is being emptied, or was.
+    /// The container is being drained, or has been drained.
     Drained,
-    /// Its engine's health check fails.
+    /// The engine's health check of the container fails.
     Unhealthy,
-    /// Its labels, or what its runner found, are not what the agent asks for.
+    /// The container's labels or host information do not match the agent's constraints.
     Mismatch {
         /// The agent's constraints.
         constraints: &'a Constraints,
-        /// The first of their terms that does not hold.
+        /// The first term that does not match.
         term: &'a str,
     },
-    /// It has not enough left.
+    /// The container has insufficient free capacity.
     NoRoom {
-        /// What the agent asks for.
+        /// The resources that the agent requests.
         needs: Resources,
-        /// What is left.
+        /// The container's free resources.
         free: Resources,
     },
-    /// A replica that the agent keeps away from is close to it.
+    /// An anti-affinity rule forbids the container, because a replica is in the same topology domain.
     AntiAffinity {
-        /// Whose replica.
+        /// The agent of that replica.
         agent: &'a Name,
-        /// What they would share.
+        /// The topology key: `container`, `engine` or the key of a label.
         by: &'a str,
     },
-    /// Another agent in it listens on a port that this one needs.
+    /// Another agent in the container listens on a port that this agent needs.
     PortTaken {
         /// The port.
         port: u16,
     },
 }
 
-/// An agent that asks for a container in one state.
+/// Runs the scheduling filters for one agent against one state.
 #[derive(Debug)]
 pub struct FeasibilityChecker<'a> {
     state: &'a State,

@@ -1,4 +1,4 @@
-//! Placements: bind, dismiss, end; and the indexes over them.
+//! Placements: bind, stop, end; and the indexes over them.
 //!
 //! A replica's epoch lives in its agent and outlives placements, so that it only grows. Each change of a
 //! placement gives its agent a new version: who watches agents, or holds one to a version, misses none.
@@ -135,7 +135,7 @@ impl State {
         agent.is_some_and(|agent| agent.desired == Desired::Running) && !placement.leaving
     }
 
-    /// Has a placement stopped. Its replica is placed anew afterwards if it is still wanted.
+    /// Requests that a placement stop. Its replica is then rescheduled if it should still run.
     pub(in crate::state) fn stop_placement(&mut self, known: &Arc<Placement>, reason: &str) {
         if known.is_terminal() || planted!(ReplacedBeforeStopped) {
             self.end_placement(known, None);

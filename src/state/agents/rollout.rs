@@ -23,7 +23,7 @@ use crate::{
 /// What a roll-out does next.
 enum Step {
     Replace(Vec<Arc<Placement>>),
-    /// The leader begins their migrations: see `give_way.rs`.
+    /// The leader begins their migrations: see `state/migrations/eviction.rs`.
     HandOver(Vec<Arc<Placement>>),
     /// Records why the next replica is left running, or that the obstacle is gone.
     NoteObstacle(Option<String>),

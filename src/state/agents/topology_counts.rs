@@ -1,4 +1,4 @@
-//! Where the replicas of an agent are, counted by container, engine or label: what affinities and spreading go by.
+//! Counts an agent's replicas by container, engine or label, for affinity and spread rules.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use crate::{
     state::State,
 };
 
-/// How many replicas of one agent each domain has.
+/// The number of one agent's replicas in each topology domain.
 #[derive(Debug)]
 pub struct TopologyCounts<'a> {
-    /// Whose replicas.
+    /// The agent whose replicas are counted.
     pub agent: &'a Name,
-    /// What makes a domain.
+    /// The topology key: `container`, `engine` or the key of a label.
     pub by: &'a str,
     counts: BTreeMap<Domain<'a>, usize>,
 }

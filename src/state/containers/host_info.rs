@@ -1,4 +1,4 @@
-//! What runners find in their containers.
+//! Stores the host information that runners report.
 
 use std::sync::Arc;
 

@@ -1,16 +1,16 @@
-//! Which start of a container's runner is admitted.
+//! Decides which runner process of a container is admitted.
 //!
 //! ```text
-//!  asked before what is known now                    refused: asked again, it is of now
-//!  another session of the last start                 admitted
-//!  names another start than the last one             refused for good: the key exists twice
-//!  follows the last one, which can't act any more    admitted, with a number of its own
-//!  follows the last one, which may still act         waits until that one is proven stopped, or answers
+//!  the request predates the current record                rejected; a new request is up to date
+//!  a new session of the last admitted process             admitted
+//!  the predecessor is not the last admitted process       rejected permanently: duplicate key
+//!  succeeds the last process, which can no longer act     admitted, with a new incarnation number
+//!  succeeds the last process, which may still act         waits until that one is proven stopped, or responds
 //! ```
 //!
-//! A start that answers while another one waits for its place shows that the key exists twice: the other one is then
-//! refused for good. So of two runners with one key the one that acts goes on, and whoever has once been followed by
-//! another never comes back.
+//! If the admitted process responds while another one waits to take over, the key is duplicated, and the waiting process is
+//! rejected permanently. Of two runners with the same key, the active one therefore continues, and a process that has been
+//! superseded is never admitted again.
 
 use std::{cmp::Ordering, sync::Arc};
 
@@ -20,7 +20,7 @@ use crate::{
     state::{Decision, State, cluster::quota::bounded},
 };
 
-/// A start that asks for a session.
+/// A runner process's request for a session.
 pub(in crate::state) struct SessionRequest<'a> {
     pub boot: u64,
     pub start: &'a IncarnationClaim,

@@ -1,4 +1,4 @@
-//! Containers as they are found by what is in their records, and counted.
+//! Secondary indexes and counts of containers, derived from their records.
 
 use crate::{
     model::{Container, DrainState},

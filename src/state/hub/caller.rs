@@ -1,4 +1,4 @@
-//! Who a caller is, and which mailboxes an address stands for.
+//! Resolves hub callers to their identity and policy, and addresses to mailboxes.
 
 use std::sync::Arc;
 
@@ -47,18 +47,18 @@ impl Holder {
     }
 }
 
-/// A caller that the state has recognised.
+/// A hub caller, resolved to its policy and mailboxes.
 #[derive(Debug, Clone)]
 pub struct ResolvedCaller {
-    /// Who it is.
+    /// The caller's identity.
     pub sender: Sender,
-    /// That in words, as its messages show it.
+    /// The identity as text, as shown in the caller's messages.
     pub from: SmolStr,
-    /// The latest spec of its agent, which has its policy. No policy binds an operator.
+    /// The latest spec of the caller's agent, which contains its policy. Operators have no policy.
     pub spec: Option<Arc<AgentSpec>>,
-    /// The mailboxes that it reads. The first one is its own, and gets its receipts.
+    /// The mailboxes that the caller reads. The first one is its own, and gets its receipts.
     pub mailboxes: Vec<MailboxId>,
-    /// Whether it gets more messages. One that is being stopped or moved only settles those that it has.
+    /// Whether the caller gets new messages. A replica that is being stopped or moved only settles those that it holds.
     pub receives: bool,
     pub(super) holder: Holder,
 }
@@ -92,8 +92,8 @@ fn listens(agent: &Agent) -> bool {
 }
 
 impl State {
-    /// Who a caller is. A process must be the active one of its replica, in the container and under the start of the runner that
-    /// speaks for it.
+    /// Resolves a caller to its policy and mailboxes. A process must be the active one of its replica, and the call must come
+    /// from the current runner process of its container.
     ///
     /// # Errors
     /// `Fenced`; for an operator `Forbidden` and `NotFound`.

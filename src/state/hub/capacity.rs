@@ -1,7 +1,7 @@
-//! Admission control: whether a mailbox and the hub have room for a message.
+//! Admission control: checks that a mailbox and the hub have capacity for a message.
 //!
-//! The last quarter of the hub is a reserve for mailboxes that hold little. A mailbox may use only a fraction of what is still
-//! free there, so any number of mailboxes that nobody reads leave room for one that is read.
+//! The last quarter of the hub is reserved for nearly empty mailboxes. A mailbox may use only a fraction of the reserve that is
+//! still free, so any number of unread mailboxes leave capacity for one that is read.
 
 use std::ops::{Add, Sub};
 

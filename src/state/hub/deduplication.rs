@@ -1,4 +1,4 @@
-//! The ids of the messages that each sender has sent lately, so that a repeat gets the first answer.
+//! Stores each sender's recent message ids, so that a duplicate gets the same response as the original.
 
 use std::{sync::Arc, time::Duration};
 

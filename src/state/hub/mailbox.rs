@@ -26,7 +26,7 @@ pub(super) enum Stage {
     Taken,
 }
 
-/// A message in one mailbox.
+/// A message and its delivery state in one mailbox.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct MailboxEntry {
     pub message: Arc<Message>,
@@ -34,9 +34,9 @@ pub(super) struct MailboxEntry {
     pub expires: Timestamp,
     pub deliveries: u32,
     pub attempts: u32,
-    /// The ordinal of the replica that got it last; zero in an inbox.
+    /// The ordinal of the replica that last received the message; zero in an inbox.
     pub taker: u32,
-    /// How its last attempt has failed.
+    /// The reason why the last attempt failed.
     pub failure: SmolStr,
 }
 
@@ -50,7 +50,7 @@ impl MailboxEntry {
     }
 }
 
-/// What has become of a letter.
+/// A change to a mailbox entry, which the mailbox's counters record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EntryEvent {
     Accepted,

@@ -19,12 +19,12 @@ use crate::{
 /// What one answer hands out at most, but for its first letter, in bytes.
 const ANSWER_BYTES: u64 = 1 << 20;
 
-/// An answer that is being filled.
+/// Collects the deliveries of one fetch.
 struct FetchBuilder {
     holder: Holder,
     cursor: u64,
     now: Timestamp,
-    /// How many letters it still takes.
+    /// How many more messages the response can take.
     room: u32,
     bytes: u64,
     deliveries: Vec<Delivery>,

@@ -1,6 +1,6 @@
 //! The breaker: while it is open, silence makes no container lost.
 //!
-//! The leader's clock says when it opens and when it closes by itself (see `plan::breaker`), an operator
+//! The leader's clock says when it opens and when it closes by itself (see `plan::liveness::breaker`), an operator
 //! lifts it. It is in the state so that every manager shows it, a new leader keeps it, and a verdict that
 //! was on its way when it opened is refused wherever the log is applied.
 //!

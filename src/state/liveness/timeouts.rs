@@ -1,4 +1,4 @@
-//! How long runners may be silent: the windows are one for all managers, and change in the order of the log.
+//! Applies changes to the heartbeat timeouts. All managers share the same timeouts, which change in log order.
 
 use crate::{
     command::{Outcome, Precondition, Rejection},

@@ -1,7 +1,7 @@
-//! Budgets: how many replicas of an agent may be interrupted on purpose.
+//! Disruption budgets, which limit how many replicas of an agent may be interrupted by planned operations.
 //!
-//! Nothing is counted up or down. Whoever is about to stop a replica counts those that are healthy, in apply. So the budget
-//! holds over drains, rebalances, roll-outs and preemptions together, however many of them there are at a time.
+//! There is no counter to maintain: apply counts the healthy replicas before it stops one. The budget therefore holds across any
+//! number of concurrent drains, rebalances, rollouts and preemptions.
 
 use std::time::Duration;
 

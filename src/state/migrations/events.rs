@@ -1,4 +1,4 @@
-//! The events of migrations, drains and pools.
+//! Records the events of migrations, drains and pools.
 
 use crate::{
     model::{Container, DrainState, EventType, Migration, MigrationCause, MigrationStep, Pool},

@@ -1,7 +1,7 @@
-//! Placements that have to give way, to a newer spec or to a more important replica, and that are moved for it.
+//! Evicts placements for a newer spec or for a replica of higher priority.
 //!
-//! Most are just stopped: a cold migration would be no faster. But a running replica of an agent that can stand by is left running.
-//! The leader then begins a migration for it, or has it stopped after all where no container has room for its successor.
+//! Most placements are simply stopped, because a cold migration would be no faster. A running replica of an agent that supports
+//! standby keeps running. The leader then starts a migration for it, or stops it if no container has capacity for its replacement.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Answers by idempotency key, so that a retry has one effect and one answer.
+//! Stores replies by idempotency key, so that a retried request takes effect once and gets the same reply.
 //!
-//! Kept for 24 h of log time or the last million, replicated and in snapshots: a retry through
-//! another manager, after a failover or a restart, meets the same table.
+//! A reply is retained for 24 h of log time, up to the latest million. The table is replicated and included in snapshots, so
+//! a retry finds it through any manager, and after a failover or a restart.
 
 use std::{borrow::Borrow, cmp::Ordering, sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ const KEEP_FOR: Duration = Duration::from_secs(24 * 3600);
 /// Tests fill it up.
 pub(in crate::state) const KEEP_AT_MOST: usize = if cfg!(test) { 1_000 } else { 1_000_000 };
 
-/// An answer with the request it belongs to.
+/// A stored reply, with the key of its request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct CachedReply {
     key: IdempotencyKey,
@@ -86,8 +86,8 @@ impl Ord for ByKey {
     }
 }
 
-/// The table: each answer once, oldest first, and found by its key. Only the order of age goes into
-/// snapshots; it is the order of the log, so equal tables give equal bytes.
+/// The stored replies, ordered by age and indexed by key. Snapshots contain only the list by age. That is the order of the
+/// log, so equal caches encode to equal bytes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Vec<Arc<CachedReply>>", into = "Vector<Arc<CachedReply>>")]
 pub(in crate::state) struct IdempotencyCache {

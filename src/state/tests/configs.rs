@@ -1,4 +1,4 @@
-//! Secrets, and what their changes do to agents.
+//! Tests of secrets, and of how changes to them affect agents.
 
 use serde_json::json;
 

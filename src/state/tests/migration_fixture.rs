@@ -1,4 +1,4 @@
-//! More short ways of the bench: what runners, a leader and operators say while replicas move.
+//! Extends the state fixture with the commands of runners, the leader and operators during migrations.
 
 use serde_json::{Value, json};
 

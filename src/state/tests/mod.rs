@@ -1,5 +1,4 @@
-//! The state by its commands: what each may and may not do, and that any sequence of them keeps
-//! the invariants.
+//! Tests of the state machine: what each command may and may not do, and that any sequence of commands preserves the invariants.
 
 mod access;
 mod agents;

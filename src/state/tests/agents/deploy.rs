@@ -1,3 +1,5 @@
+//! Tests of deploying, placing, stopping and deleting agents.
+
 use crate::{
     model::{Desired, DisconnectPolicy, Placement, PlacementRole},
     state::{MAX_SPEC_TOTAL_BYTES, tests::*},

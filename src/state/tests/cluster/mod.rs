@@ -1,4 +1,4 @@
-//! Tests of manager ids and the event log.
+//! Tests of manager ids, the event log and the wording of stored reasons.
 
 pub(super) mod events;
 mod managers;

@@ -1,4 +1,4 @@
-//! Starts of runners whose key was copied, died, or asked long ago.
+//! Tests of runner admission with copied keys, dead runners and stale session requests.
 
 use crate::state::tests::*;
 

@@ -1,3 +1,5 @@
+//! Tests of runner enrollment, sessions and container liveness.
+
 use crate::state::{MAX_CONTAINER_TOTAL_BYTES, MAX_JOINED, tests::*};
 
 #[test]

@@ -1,3 +1,5 @@
+//! Tests of engines and the containers that they report.
+
 use crate::{
     command::ClusterCommand,
     model::{HealthStatus, Networks},

@@ -1,4 +1,4 @@
-//! How messages end: replies, receipts, dead letters, and the blobs of their payloads.
+//! Tests of the end of a message's life: replies, receipts, dead letters and payload blobs.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! More short ways of the bench: what senders and receivers of messages say.
+//! Extends the state fixture with the calls of message senders and receivers.
 
 use serde_json::{Value, json};
 

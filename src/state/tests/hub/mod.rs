@@ -1,4 +1,4 @@
-//! How the hub hands messages out: their order, their attempts, and what becomes of them when a receiver moves or crashes.
+//! Tests of the hub. This file covers delivery: ordering, attempts, and receivers that move or crash.
 
 mod discard;
 mod endings;

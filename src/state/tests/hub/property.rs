@@ -1,4 +1,4 @@
-//! Any calls of the hub, among any changes of placements, agree with a simple model, and a snapshot is as good as the log.
+//! Property tests: arbitrary hub calls and placement changes agree with a simple model, and a snapshot is equivalent to the log.
 
 use std::{
     cell::RefCell,

@@ -1,4 +1,4 @@
-//! What the hub accepts: of whom, for whom, how often and how much.
+//! Tests of what the hub accepts: senders, recipients, duplicates and limits.
 
 use serde_json::json;
 

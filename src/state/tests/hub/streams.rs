@@ -1,4 +1,4 @@
-//! Positions in streams of JetStream: the rules of holders and attempts, for messages that the state does not have.
+//! Tests of JetStream positions: the rules for holders and attempts also apply to messages that are not in the state.
 
 use std::sync::Arc;
 

@@ -1,3 +1,5 @@
+//! Tests of changes to the heartbeat timeouts.
+
 use std::time::Duration;
 
 use crate::{

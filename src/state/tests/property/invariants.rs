@@ -1,4 +1,4 @@
-//! Any commands in any order keep the invariants, and a snapshot is as good as the log before it.
+//! Property tests: any sequence of commands preserves the invariants, and a snapshot is equivalent to the log that it replaces.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,4 +1,4 @@
-//! Any command about checkpoints, migrations and pools, from a small world, so that they meet.
+//! Generates checkpoint, migration and pool commands from a small set of ids, so that the commands interact.
 
 use std::{sync::Arc, time::Duration};
 

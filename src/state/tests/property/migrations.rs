@@ -1,4 +1,4 @@
-//! Any commands keep the invariants in a world so small that replicas move most of the time.
+//! Property tests: any commands preserve the invariants in a cluster so small that replicas are moving most of the time.
 
 use std::{cell::RefCell, collections::BTreeSet, time::Duration};
 
