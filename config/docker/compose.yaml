@@ -1,6 +1,6 @@
-# Three managers and two runners. First `make image`, then, in this directory, `docker compose up`.
+# Three managers and two runners. Run `make image`, then run `docker compose up` in this directory.
 #
-# The API is on ports 7400, 7410 and 7420 of this machine. Its certificates name 127.0.0.1, so:
+# The API is on ports 7400, 7410 and 7420 of this machine, and its certificates are valid for 127.0.0.1. To connect:
 #
 #   docker compose cp init:/bundle ./bundle
 #   quorate --endpoint 127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420 \
@@ -14,9 +14,9 @@ x-manager: &manager
       condition: service_completed_successfully
 
 x-peers: &peers
-  # A container's host name is its manager's address for all others.
+  # Other containers reach each manager at its container's host name.
   QUORATE_BOOTSTRAP_DIR: /bundle
-  # So that the runners join anew by themselves after some days in which all of this was off.
+  # The join token never expires, so the runners can rejoin automatically after the cluster was down for days.
   QUORATE_BOOTSTRAP_JOIN_TOKEN_LIFE: 0s
   QUORATE_BOOTSTRAP_PEERS: >-
     [{id=1, api="manager-1:7400", peer="manager-1:7401", session="manager-1:7402"},
@@ -26,18 +26,18 @@ x-peers: &peers
 x-runner: &runner
   image: quorate:latest
   restart: unless-stopped
-  # Agents get their grace, 8 s at most, before the runner says goodbye.
+  # The runner gives its agents a grace period of up to 8 s before it disconnects.
   stop_grace_period: 30s
   command: [runner, --managers, "manager-1:7402,manager-2:7402,manager-3:7402", --join-token-file, /join/join.token]
   depends_on:
     init:
       condition: service_completed_successfully
   labels:
-    # An engine that the managers watch tells them at once when this container dies.
+    # If the managers watch this engine, it notifies them immediately when the container exits.
     quorate.enable: "true"
 
 services:
-  # Makes the cluster's CA and first tokens, once. Runners get their join token and nothing else.
+  # Creates the cluster's CA and initial tokens on the first run. Runners can read only their join token.
   init:
     image: quorate:latest
     command: [cluster, init, --keep, --out, /bundle, --join-token-to, /join/join.token]

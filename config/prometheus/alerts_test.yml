@@ -2,7 +2,7 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
-  - name: a cluster that is well is quiet, also close to the bounds
+  - name: a healthy cluster fires no alert, even close to the thresholds
     interval: 1m
     input_series:
       - {series: 'up{job="quorate",instance="m1"}', values: 1+0x30}
@@ -91,7 +91,7 @@ tests:
           - {labels: '{alertname="QuorateHubFilling"}', value: 1}
           - {labels: '{alertname="QuorateRedisAway",instance="m1"}', value: 1}
 
-  - name: one manager that is cut off is no lost quorum, and all managers down are one
+  - name: the quorum alert fires when all managers are down, but not when one is partitioned
     interval: 1m
     input_series:
       - {series: 'up{job="quorate",instance="m1"}', values: 1+0x5 0+0x5}
@@ -105,5 +105,5 @@ tests:
         exp_alerts:
           - exp_labels: {job: quorate, severity: critical}
             exp_annotations:
-              summary: The cluster has no quorum and takes no writes.
-              description: Start the managers that are down. `quorate cluster health` names them.
+              summary: The cluster has no quorum and cannot accept writes.
+              description: Start the managers that are down. `quorate cluster health` lists them.

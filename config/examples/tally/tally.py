@@ -1,4 +1,4 @@
-"""An agent whose state is an SQLite file, which follows it from container to container. See docs/checkpoints.md."""
+"""An agent that stores its state in an SQLite file and keeps it across migrations. See docs/checkpoints.md."""
 
 import http.client
 import os
@@ -14,7 +14,7 @@ DATABASE, COPY = Path("tally.db"), Path("tally-copy.db")
 
 
 def call(method, path, body=None):
-    """Calls the local API until there is an answer that lasts. Gives its status and its body."""
+    """Calls the local API, retrying until the response is final. Returns its status and body."""
     headers = {"Authorization": "Bearer " + os.environ["QUORATE_API_TOKEN"]}
     while True:
         try:
@@ -26,12 +26,12 @@ def call(method, path, body=None):
                 if answer.status != 304 and answer.status < 500:
                     return answer.status, answer.read().decode()
         except (OSError, http.client.HTTPException):
-            pass  # The runner is being restarted.
+            pass  # The runner is restarting.
         time.sleep(0.1)
 
 
 def resume():
-    """Opens a copy of the latest checkpoint. What an earlier process has left here does not count."""
+    """Opens a copy of the latest checkpoint. Files left by an earlier process are discarded."""
     for stale in (DATABASE, COPY):
         stale.unlink(missing_ok=True)
         Path(f"{stale}-journal").unlink(missing_ok=True)
@@ -47,7 +47,7 @@ def rows(database):
 
 
 def save(database):
-    """Sends a consistent copy. It counts as saved only once that is acknowledged."""
+    """Uploads a consistent copy of the database. It is saved only once the upload is acknowledged."""
     with closing(sqlite3.connect(COPY)) as copy:
         database.backup(copy)
     status, answer = call("PUT", "/v1/checkpoint", COPY.read_bytes())
@@ -55,11 +55,11 @@ def save(database):
 
 
 def main():
-    # A signal that is blocked waits until the loop takes it, so none comes in the middle of a write.
+    # A blocked signal stays pending until the loop handles it, so it cannot interrupt a write.
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
     if not os.access(".", os.W_OK):
-        os.chdir(Path.home())  # The container's own working directory may be closed to agents.
-    status, answer = call("GET", "/v1/active")  # A process that stands by waits here for the cutover.
+        os.chdir(Path.home())  # The container's working directory may not be writable by agents.
+    status, answer = call("GET", "/v1/active")  # A standby process waits here for the cutover.
     if status != 200:
         raise SystemExit(answer)
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
