@@ -1,4 +1,6 @@
-//! The documentation holds together: every link from one page to another, and to a heading in it, leads somewhere.
+//! Checks the documentation: every link to a page or a heading resolves, and the generated pages are up to date.
+
+mod reference;
 
 use std::{
     fs,
