@@ -31,8 +31,8 @@ pub enum ClusterCommand {
         /// The data directory the id belongs to, for ever.
         incarnation: u64,
     },
-    /// Ends a manager's id: nothing may join under it any more. What it knew is replaced: join tokens end, and another CA
-    /// is to take over.
+    /// Retires a manager's id, so that no manager can join with it again. The secrets that the manager knew are replaced: join
+    /// tokens are revoked, except those of adoptions in progress, and a CA rotation starts.
     RetireManager(ManagerId),
     /// Adds an API token.
     CreateToken(Token),

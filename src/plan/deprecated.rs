@@ -3,11 +3,11 @@
 use crate::model;
 
 /// The former path of [`model::BreakerThreshold`].
-#[deprecated(note = "use `model::Mass`")]
+#[deprecated(note = "use `model::BreakerThreshold`")]
 pub type Mass = model::BreakerThreshold;
 
 /// The former path of [`model::LivenessTimeouts`].
-#[deprecated(note = "use `model::Windows`")]
+#[deprecated(note = "use `model::LivenessTimeouts`")]
 pub type Windows = model::LivenessTimeouts;
 
 /// The former name of [`LivenessTransition`](super::LivenessTransition).

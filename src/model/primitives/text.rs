@@ -91,11 +91,9 @@ pub const LAST_WORDS: &str = "; its last words: ";
 /// The quotation has no end marker, so everything after it is dropped, except for known advice at the end. Events are built
 /// with this, so a change needs a new cluster version.
 pub fn without_output(reason: &str) -> String {
-    const ADVICE: [&str; 6] = [
+    const ADVICE: [&str; 5] = [
         "its user cannot write to ",
         "starts again in ",
-        "it will be rescheduled in ",
-        // The wording of cluster version 1, which stored reasons may still have.
         "it is placed anew in ",
         "it was moved 5 times",
         "`quorate agent ",
@@ -223,7 +221,10 @@ mod tests {
 
     #[test]
     fn hiding_output_retains_the_rescheduling_delay_in_both_wordings() {
-        for advice in ["it will be rescheduled in 4 s", "it is placed anew in 4 s"] {
+        for advice in [
+            "starts again in a new placement after 4 s",
+            "it is placed anew in 4 s",
+        ] {
             assert_eq!(
                 without_output(&format!("crashed{LAST_WORDS}top; secret; {advice}")),
                 format!("crashed{LAST_WORDS}(hidden); {advice}")

@@ -15,7 +15,8 @@ reasons! {
         "rescheduling after repeated crashes",
         v1 "it is moved, as it kept crashing";
     rescheduling_suffix(seconds)
-        "; it will be rescheduled in {seconds} s",
+        // `without_output` recognizes this clause by its first words.
+        "; starts again in a new placement after {seconds} s",
         v1 "; it is placed anew in {seconds} s";
     container_unavailable(name, reason)
         "container `{name}` is unavailable: {reason}",
@@ -55,7 +56,7 @@ reasons! {
         "the replica will restart in `{from}` once its process there has stopped: {failure}",
         v1 "it starts in `{from}` again once it has stopped there: {failure}";
     migration_failed(to, failure)
-        "moved to `{to}`, but then failed: {failure}",
+        "moved to `{to}`, and then failed: {failure}",
         v1 "moved to `{to}`, and then: {failure}";
     replica_unwanted()
         "the replica has exited or is no longer meant to run",

@@ -104,7 +104,11 @@ async fn bad_specs(stage: &Stage) {
 async fn exits_at_once(stage: &Stage) {
     stage.deploy("brief", "false", json!({"restart": "always"})).await;
     stage
-        .reaches("brief", AgentState::Failed, "status 1; it is placed anew")
+        .reaches(
+            "brief",
+            AgentState::Failed,
+            "status 1; starts again in a new placement",
+        )
         .await;
     stage.ok("agent rm brief --wait").await;
 }

@@ -78,7 +78,7 @@ async fn a_drain_fails_if_a_moved_replica_does_not_start() {
     stage.running("web").await;
     stage.add("b", "-e BROKEN=1").await;
     stage
-        .fails("container drain a", 1, "web/1 was moved to `b`, but then failed")
+        .fails("container drain a", 1, "web/1 was moved to `b`, and then failed")
         .await;
 }
 

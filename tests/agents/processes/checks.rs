@@ -139,7 +139,7 @@ async fn what_keeps_crashing_in_one_container_is_moved_to_another() {
         .reaches(
             "picky",
             AgentState::Failed,
-            "No such file or directory; it is placed anew",
+            "No such file or directory; starts again in a new placement",
         )
         .await;
     stage

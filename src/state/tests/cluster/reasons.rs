@@ -49,7 +49,7 @@ fn a_replica_and_its_events_use_the_wording_of_the_cluster_version() {
 fn the_rescheduling_delay_uses_the_wording_of_the_cluster_version() {
     for (version, expected) in [
         (1, "crashed; it is placed anew in 4 s"),
-        (2, "crashed; it will be rescheduled in 4 s"),
+        (2, "crashed; starts again in a new placement after 4 s"),
     ] {
         let mut bench = StateFixture::new().at_version(version);
         bench.ready(1);
