@@ -136,7 +136,7 @@ async fn cluster(dir: &Arc<DataDir>, args: &DevArgs, shutdown: &CancellationToke
         // They only end before they are told to if they are not started again.
         Some(_) = managers.join_next() => {
             let logs = dir.root().display();
-            Err(io::Error::other(format!("a manager exited before the cluster was ready; see its log in {logs}")))
+            Err(io::Error::other(format!("a manager exited during startup; see its log in {logs}")))
         }
         () = shutdown.cancelled() => Ok(()),
     };

@@ -44,7 +44,7 @@ pub(super) async fn wait(dir: &DataDir) -> io::Result<()> {
             sleep(LOOK).await;
         }
     }
-    say!("all managers are ready after {:.1?}", begin.elapsed());
+    say!("all managers are up after {:.1?}", begin.elapsed());
     Ok(())
 }
 

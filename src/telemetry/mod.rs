@@ -41,6 +41,18 @@ macro_rules! names {
         #[cfg(test)]
         const NAMES: &[&str] = &[$($name),*];
 
+        const RECORDED: &[process::Metric] = &[$(($name, stringify!($kind), $description)),*];
+
+        /// Returns the name, type and description of every metric that a manager exports.
+        pub fn all_metrics() -> Vec<process::Metric> {
+            use self::process::{CPU, MAX_FDS, OPEN_FDS, RESIDENT, START, THREADS, VIRTUAL};
+            let containers = [CONTAINER_CPU, CONTAINER_MEMORY, CONTAINERS_UNSHOWN];
+            let mut all = RECORDED.to_vec();
+            all.extend(containers.map(|(name, description)| (name, "gauge", description)));
+            all.extend([CPU, RESIDENT, VIRTUAL, OPEN_FDS, MAX_FDS, THREADS, START]);
+            all
+        }
+
         fn describe_all() {
             $(names!(@describe $kind, $constant, $unit, $description);)*
         }
