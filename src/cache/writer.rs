@@ -47,7 +47,7 @@ script!(MEMBERS_OF, "lua/members.lua");
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WriteError {
     /// Another writer began, or all is gone.
-    #[error("the cached data is gone, or another writer has taken over")]
+    #[error("the cached data is gone from Redis, or another writer has taken over")]
     Lost,
     /// Something newer is there: its stamp.
     #[error("Redis already holds newer data, at revision {0}")]

@@ -20,7 +20,7 @@ use crate::{
 /// The subcommands of `quorate cluster liveness`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum LivenessCommand {
-    /// Change liveness timeouts for all managers and runners at once; omitted settings are not changed
+    /// Change the timeouts for missed heartbeats, for all managers and runners at once; omitted settings are not changed
     Set(Set),
 }
 
@@ -31,24 +31,26 @@ pub struct Set {
     /// Time without heartbeats after which a container gets no new agents
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     suspect: Option<u64>,
-    /// Time without heartbeats after which a container's `at_least_once` agents are rescheduled
+    /// Time without heartbeats after which a container's `at_least_once` agents (two copies may overlap) are rescheduled
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     lost: Option<u64>,
-    /// Time without an acknowledged heartbeat after which a runner stops its own `exclusive` agents, measured on its
-    /// own clock
+    /// Time without an acknowledged heartbeat after which a runner stops its own `exclusive` agents (two copies must
+    /// never overlap), measured on its own clock
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     self_stop: Option<u64>,
-    /// Time without heartbeats after which a container's `exclusive` agents are rescheduled; at least 1.25 times
-    /// --self-stop
+    /// Time without heartbeats after which a container's `exclusive` agents (two copies must never overlap) are rescheduled;
+    /// at least 1.25 times --self-stop
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     fence: Option<u64>,
-    /// Open the circuit breaker when this percentage of containers becomes unresponsive together
+    /// Open the circuit breaker (suspend failure detection) when this percentage of containers becomes unresponsive together
     #[arg(long, value_name = "PERCENT")]
     breaker_share: Option<u32>,
-    /// Minimum number of unresponsive containers that opens the circuit breaker, regardless of the percentage
+    /// Minimum number of unresponsive containers that opens the circuit breaker (suspends failure detection),
+    /// regardless of the percentage
     #[arg(long, value_name = "COUNT")]
     breaker_least: Option<u32>,
-    /// Count containers toward the circuit breaker threshold if they become unresponsive within TIME of each other
+    /// Count containers toward the threshold of the circuit breaker, which suspends failure detection, if they
+    /// become unresponsive within TIME of each other
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     breaker_within: Option<u64>,
 }

@@ -1,7 +1,7 @@
 //! The client commands of the CLI: `quorate <noun> <verb>` mirrors the HTTP API.
 //!
 //! Commands reach the cluster only through [`client`](crate::client). The exception is `cluster init`, which
-//! uses `security` to create a bootstrap bundle before a cluster exists. The long-running processes
+//! uses `security` to create a bootstrap bundle (CA and initial tokens) before a cluster exists. The long-running processes
 //! (`manager`, `runner`, `dev`) are not defined here; `main` adds them alongside these commands.
 
 mod access;
@@ -98,16 +98,16 @@ pub enum CliCommand {
     /// Scan networks for unregistered containers, and list those awaiting approval
     #[command(subcommand)]
     Discovery(engines::discovery::DiscoveryCommand),
-    /// Manage agents: deploy, run, update, scale and read logs
+    /// Manage agents (long-running programs and jobs): deploy, run, update, scale and read logs
     #[command(subcommand, visible_alias = "agents")]
     Agent(agents::AgentCommand),
     /// List, show and cancel migrations (moves of replicas between containers)
     #[command(subcommand, visible_alias = "migrations")]
     Migration(migrations::migration::MigrationCommand),
-    /// Manage pools, which create containers from an image when agents need capacity
+    /// Manage container pools, which create containers from an image when agents need capacity
     #[command(subcommand, visible_alias = "pools")]
     Pool(engines::pool::PoolCommand),
-    /// Send and receive messages, and manage mailboxes and dead letters
+    /// Use the message broker: send and receive messages, and manage mailboxes and dead letters (undeliverable messages)
     #[command(subcommand)]
     Hub(hub::HubCommand),
     /// Create or update agents and configs from files
@@ -117,12 +117,13 @@ pub enum CliCommand {
     /// Manage secrets: values that are given only to the agents that reference them
     #[command(subcommand, visible_alias = "secrets")]
     Secret(configs::secret::SecretCommand),
-    /// Print the reference for the local API that agents call
+    /// Print the reference for the local API that agents call on their container's runner
     AgentApi,
     /// Manage the Docker Engines whose containers the cluster watches
     #[command(subcommand, visible_alias = "engines")]
     Engine(engines::engine::EngineCommand),
-    /// Show or follow events of containers, agents, engines, pools, mailboxes and the circuit breaker
+    /// Show or follow events of containers, agents, Docker Engines, container pools, mailboxes and the circuit breaker that
+    /// suspends failure detection
     #[command(visible_alias = "event")]
     Events(cluster::events::EventsArgs),
     /// Manage API tokens

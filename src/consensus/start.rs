@@ -123,7 +123,7 @@ pub enum StartError {
     #[error("cannot use the Raft log")]
     Log(#[from] OpenError),
     /// The snapshots.
-    #[error("cannot use the snapshots")]
+    #[error("cannot use the snapshots of the Raft state")]
     Snapshots(#[from] SnapshotError),
     /// What the latest snapshot holds.
     #[error("cannot load the latest snapshot")]

@@ -51,7 +51,7 @@ pub struct DevArgs {
     /// Number of managers, from 1 to 9 [default: 3, or the number that the data directory was created with]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
     managers: Option<u16>,
-    /// Number of runners, from 0 to 64
+    /// Number of runners (the processes that start and stop agents), from 0 to 64
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(0..=64))]
     runners: u16,
     /// Data directory; starting again with the same directory resumes the same cluster
@@ -67,13 +67,14 @@ pub struct DevArgs {
     /// Serve the API over plain HTTP instead of TLS
     #[arg(long)]
     plain: bool,
-    /// Of the Docker containers labelled `quorate.enable=true`, adopt only those that match this selector, such as `team=a`
+    /// Of the Docker containers labelled `quorate.enable=true`, adopt (install a runner in) only those that match this
+    /// selector, such as `team=a`
     #[arg(long, value_name = "SELECTOR")]
     adopt: Option<Selector>,
     /// Do not install runners in Docker containers, and listen on loopback only
     #[arg(long, conflicts_with = "adopt")]
     no_adopt: bool,
-    /// Create a pool named `dev` on the local Docker Engine, with an image built from this binary
+    /// Create a container pool named `dev` on the local Docker Engine, with an image built from this binary
     #[arg(long, conflicts_with_all = ["adopt", "no_adopt"])]
     pool: bool,
     /// Exit when the parent process, which must have this PID, exits

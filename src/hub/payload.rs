@@ -35,7 +35,7 @@ pub(super) const LOAD_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
     /// Every manager has answered that it has no intact copy.
-    #[error("the payload is lost: no manager has an intact copy")]
+    #[error("the payload is lost: no manager has an intact copy of this message's data")]
     Lost,
     /// A later attempt may succeed.
     #[error(transparent)]

@@ -58,19 +58,20 @@ impl Settings {
 pub struct ManagerArgs {
     #[command(flatten)]
     pub(super) settings: Settings,
-    /// Address to listen on for API clients
+    /// Address to listen on for API clients; port 7400 by default
     #[arg(long, value_name = "HOST:PORT")]
     api_listen: Option<String>,
-    /// Address to listen on for other managers
+    /// Address to listen on for other managers; port 7401 by default
     #[arg(long, value_name = "HOST:PORT")]
     peers_listen: Option<String>,
-    /// Address to listen on for runners (the session address)
+    /// Address to listen on for runners and joining managers (the session address); port 7402 by default
     #[arg(long, value_name = "HOST:PORT")]
     sessions_listen: Option<String>,
-    /// Bootstrap a new cluster from this bundle, created by `quorate cluster init`
+    /// Bootstrap a new cluster from this bundle (CA and initial tokens), created by `quorate cluster init`
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     bundle: Option<OsString>,
-    /// Join an existing cluster through a manager's session address; several comma-separated addresses are tried in turn
+    /// Join an existing cluster through a manager's session address (its --sessions-listen port, 7402 by default);
+    /// several comma-separated addresses are tried in turn
     #[arg(long, value_name = "HOST:PORT")]
     join: Option<String>,
 }
@@ -98,7 +99,7 @@ impl ManagerArgs {
 pub struct RunnerArgs {
     #[command(flatten)]
     pub(super) settings: Settings,
-    /// Comma-separated session addresses of the managers (their --sessions-listen ports)
+    /// Comma-separated session addresses of the managers (their --sessions-listen ports, 7402 by default)
     #[arg(long, value_name = "HOST:PORT", alias = "join")]
     managers: Option<String>,
 }

@@ -62,7 +62,7 @@ pub(super) enum SessionError {
     Date(#[source] io::Error),
     #[error("the manager did not {what} within {after:?}")]
     Silent { what: &'static str, after: Duration },
-    #[error("the connection failed")]
+    #[error("the connection to the manager failed")]
     Wire(#[from] WireError),
     #[error("the manager closed the connection")]
     Closed,

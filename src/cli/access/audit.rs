@@ -13,7 +13,7 @@ use crate::{
 /// The arguments of `quorate cluster audit`.
 #[derive(Debug, Args)]
 pub struct AuditArgs {
-    /// Number of most recent entries to show
+    /// Number of most recent audit log entries to show
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000))]
     newest: u16,
     /// Show only changes made with this API token (name or id), or denied calls from the runner of this container

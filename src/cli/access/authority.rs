@@ -16,7 +16,7 @@ use crate::{
 /// The subcommands of `quorate cluster ca`.
 #[derive(Debug, Subcommand)]
 pub enum CaCommand {
-    /// Replace the CA with a new one, without dropping connections
+    /// Replace the cluster's certificate authority (CA) with a new one, without dropping connections
     Rotate,
     /// Write the CA certificate to a file, for clients to verify the managers with
     Save {

@@ -25,7 +25,7 @@ use crate::{
 /// The subcommands of `quorate cluster join-token`.
 #[derive(Debug, Subcommand)]
 pub enum JoinTokenCommand {
-    /// Create a join token and print it; it cannot be shown again
+    /// Create and print a token with which a runner or manager joins the cluster; it cannot be shown again
     Create {
         /// Kind of process that may join with the token
         #[arg(long, value_enum, default_value_t)]

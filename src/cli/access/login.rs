@@ -22,7 +22,7 @@ use crate::{
 /// The arguments of `quorate login`.
 #[derive(Debug, Args)]
 pub struct LoginArgs {
-    /// Name to save the context under [default: the name of the context in use, or `default`]
+    /// Name of the context (saved login) to write [default: the name of the context in use, or `default`]
     #[arg(long)]
     name: Option<Name>,
     /// Fingerprint of the cluster's CA certificate, as an alternative to --ca; `quorate cluster init` prints it, and
@@ -37,12 +37,12 @@ pub enum ContextCommand {
     /// List contexts: the clusters that you have logged in to
     #[command(visible_alias = "list")]
     Ls,
-    /// Set the current context, which commands use by default
+    /// Set the current context (saved login), which commands use by default
     Use {
         /// Context name
         name: Name,
     },
-    /// Delete a context and the local copy of its token; the token stays valid
+    /// Delete a context (saved login) and the local copy of its token; the token stays valid
     #[command(visible_aliases = ["remove", "delete"])]
     Rm {
         /// Context name
@@ -50,7 +50,7 @@ pub enum ContextCommand {
         #[command(flatten)]
         sure: ConfirmArgs,
     },
-    /// Show a context, without its token
+    /// Show a context (saved login), without its token
     #[command(visible_aliases = ["get", "inspect", "describe"])]
     Show {
         /// Context name [default: the current context]

@@ -51,7 +51,7 @@ pub enum TokenCommand {
 pub enum TokenRole {
     /// Full access, including managers and tokens
     Admin,
-    /// Manage containers, agents, configs and engines
+    /// Manage containers, agents, configs and Docker Engines
     Operator,
     /// Read-only access, except to data that may be secret
     Viewer,

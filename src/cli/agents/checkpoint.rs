@@ -23,7 +23,7 @@ use crate::{
 /// The subcommands of `quorate agent checkpoint`.
 #[derive(Debug, Subcommand)]
 pub enum CheckpointCommand {
-    /// List the checkpoints of an agent's replicas, oldest first
+    /// List the checkpoints (saved state) of an agent's replicas, oldest first
     #[command(visible_alias = "list")]
     Ls {
         /// Agent name or ID
@@ -31,7 +31,7 @@ pub enum CheckpointCommand {
         #[command(flatten)]
         listing: Listing,
     },
-    /// Download a checkpoint to standard output or to a file
+    /// Download a checkpoint (a replica's saved state) to standard output or to a file
     Get {
         /// Agent name or ID
         name: String,
@@ -45,7 +45,7 @@ pub enum CheckpointCommand {
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// Upload the checkpoint that a replica will start from; pause or stop the agent first
+    /// Upload the checkpoint (saved state) that a replica will start from; pause or stop the agent first
     Put {
         /// Agent name or ID
         name: String,
@@ -58,7 +58,7 @@ pub enum CheckpointCommand {
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
     },
-    /// Delete a checkpoint; to delete a replica's latest one, pause or stop the agent first
+    /// Delete a checkpoint (saved state); to delete a replica's latest one, pause or stop the agent first
     #[command(visible_aliases = ["remove", "delete"])]
     Rm {
         /// Agent name or ID

@@ -72,7 +72,7 @@ pub enum AgentCommand {
     Get(Names),
     /// Explain, for each container, why it runs an agent, could run it, or cannot
     Explain(AgentArgs),
-    /// List an agent's generations and the fields that each one changed
+    /// List an agent's generations (versions of its spec) and the fields that each one changed
     History(AgentArgs),
     /// Show an agent's output
     Logs(logs::LogsArgs),
@@ -94,7 +94,7 @@ pub enum AgentCommand {
         #[arg(allow_negative_numbers = true)]
         replicas: u32,
     },
-    /// Move a replica and its checkpoint to another container
+    /// Move a replica and its checkpoint (saved state) to another container
     Migrate(Migrate),
     /// Manage checkpoints, the saved state of an agent's replicas
     #[command(subcommand, visible_alias = "checkpoints")]
@@ -103,7 +103,7 @@ pub enum AgentCommand {
     Rollback {
         #[command(flatten)]
         change: Change,
-        /// Generation whose spec to restore [default: the last working generation that ran something different]
+        /// Generation (spec version) to restore [default: the last working generation that ran something different]
         #[arg(long, value_name = "GENERATION")]
         to: Option<Generation>,
     },

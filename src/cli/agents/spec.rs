@@ -75,7 +75,7 @@ pub struct SpecArgs {
     /// the spec's `affinity` or else to its own replicas (affinity), or fewest replicas of this agent (spread)
     #[arg(long, value_parser = STRATEGIES)]
     strategy: Option<String>,
-    /// Spread replicas evenly across `container`, `engine`, or the values of a label key such as `zone`
+    /// Spread replicas evenly across `container`, `engine` (Docker Engine), or the values of a label key such as `zone`
     #[arg(long, value_name = "KEY")]
     spread: Option<String>,
     /// When to restart the process after it exits: always (the default), unless it exited with 0 (on-failure), or never.
@@ -88,17 +88,20 @@ pub struct SpecArgs {
     /// Time between the stop signal and SIGKILL, such as 30s
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     stop_grace: Option<u64>,
-    /// Subscribe to topics, such as `market.*` (repeatable; replaces the current list)
+    /// Subscribe to message topics, such as `market.*`; `*` matches one dot-separated segment, and a trailing `>` matches the
+    /// rest (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
     subscribe: Vec<String>,
-    /// Allow sending to addresses outside the agent's prefix (its name up to the first `-` or `.`), such as `billing-*` or
-    /// `topic:orders.>` (repeatable; replaces the current list)
+    /// Allow sending messages to addresses outside the agent's prefix (its name up to the first `-` or `.`), such as
+    /// `billing-*` or `topic:orders.>`, where `>` matches the rest of a topic (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
     allow_send: Vec<String>,
-    /// Allow proxy calls to agents outside the agent's name prefix (repeatable; replaces the current list)
+    /// Allow calls through Quorate's proxy to agents outside the agent's prefix, which is its name up to the first `-` or `.`
+    /// (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
     allow_call: Vec<String>,
-    /// Allow subscribing at run time to topics outside the agent's name prefix (repeatable; replaces the current list)
+    /// Allow subscribing at run time to message topics outside the agent's prefix, which is its name up to the first `-`
+    /// or `.` (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
     allow_read: Vec<String>,
     /// Set any other spec field to a YAML value, such as `health={kind: tcp, port: 80}`; null removes a field, as in

@@ -46,7 +46,7 @@ complete -c quorate -n __fish_quorate_has_names -l secret -l config -x -a '$__fi
 /// The arguments of `quorate completion`.
 #[derive(Debug, Args)]
 pub struct CompletionArgs {
-    /// Shell to generate the script for
+    /// Shell to generate the completion script for
     shell: Shell,
     /// Read a partial command line from standard input, and print the object names that complete it
     #[arg(long, hide = true)]

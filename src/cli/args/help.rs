@@ -68,7 +68,7 @@ fn examples_below(command: Command, above: &str, lines: &[&str]) -> Command {
 /// `quorate man`.
 #[derive(Debug, Args)]
 pub struct Manual {
-    /// Output directory; created if it does not exist
+    /// Output directory for the man pages; created if it does not exist
     #[arg(value_name = "DIR")]
     to: PathBuf,
 }

@@ -35,12 +35,12 @@ pub enum ClusterCommand {
     Status,
     /// Run the cluster health checks; exits with 1 if any check fails
     Health,
-    /// List managers
+    /// List managers, the servers of the control plane
     #[command(visible_alias = "members")]
     Managers(Listing),
-    /// Show managers, engines, containers and agents as a tree, with measured round-trip times
+    /// Show managers, Docker Engines, containers and agents as a tree, with measured round-trip times
     Topology,
-    /// Transfer leadership to another manager
+    /// Transfer Raft leadership to another manager
     Transfer {
         /// Id of the new leader [default: the most up-to-date manager]
         #[arg(long)]
@@ -64,7 +64,8 @@ pub enum ClusterCommand {
     /// Save, inspect and restore cluster backups
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
-    /// Move replicas from busy containers to less loaded ones, and show the imbalance score before and after
+    /// Move replicas from busy containers to less loaded ones, and show the imbalance score (the standard deviation of
+    /// container load) before and after
     Rebalance(drain::Rebalance),
     /// Show the circuit breaker. It opens when too many containers miss heartbeats at once; while it is open, missed
     /// heartbeats do not mark a container as lost
@@ -102,7 +103,7 @@ pub enum BreakerVerb {
     /// Confirm that the unresponsive containers are down. Normal failure detection resumes for them, and their agents
     /// are rescheduled
     Lift {
-        /// Fail unless the circuit breaker is at this version
+        /// Fail unless the circuit breaker, which suspends failure detection, is at this version
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
         #[command(flatten)]
@@ -122,8 +123,8 @@ pub struct Recover {
     /// Do not restart `at_least_once` agents that have a mailbox; they keep their newer state, and may receive messages again
     #[arg(long)]
     pub keep_running: bool,
-    /// Minimum time to wait for leases to expire, such as `2m`; needed if this manager may have missed an increase of
-    /// the fence timeout
+    /// Minimum time to wait for runners' leases (their right to run `exclusive` agents) to expire, such as `2m`; needed if
+    /// this manager may have missed an increase of the fence timeout (`cluster liveness set --fence`)
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     wait: Option<u64>,
     /// Whether to ask first.
@@ -141,7 +142,7 @@ impl Recover {
 /// The data directories to convert.
 #[derive(Debug, Args)]
 pub struct UpgradeData {
-    /// Old data directory, or a copy of it; repeat for each manager
+    /// Old data directory to convert, or a copy of it; repeat for each manager
     #[arg(long, value_name = "DIR", required = true)]
     pub data_dir: Vec<PathBuf>,
     /// Output directory, which must not exist yet; each new data directory is written to DIR/manager-ID
@@ -155,10 +156,10 @@ pub struct UpgradeData {
 /// The bundle to make.
 #[derive(Debug, Args)]
 pub struct Init {
-    /// Output directory; must not already contain a bundle, unless --keep is set
+    /// Output directory for the bootstrap bundle (CA and initial tokens); must not already contain one, unless --keep is set
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Reuse an existing bundle instead of failing
+    /// Reuse an existing bootstrap bundle in --out instead of failing
     #[arg(long)]
     keep: bool,
     /// Also write the runner join token to this file (`-` for standard output), for machines that must not have the

@@ -23,7 +23,7 @@ pub struct EventsArgs {
     /// Number of most recent events to show; --after shows all later events instead
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u16).range(0..=1000), conflicts_with = "after")]
     newest: u16,
-    /// Show only events after this event id or revision
+    /// Show only events after this event id or revision (Raft log index), such as `17.2` or `17`
     #[arg(long, value_name = "ID")]
     after: Option<EventId>,
     /// Show only events for this kind of object

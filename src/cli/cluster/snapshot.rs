@@ -42,7 +42,7 @@ pub struct Save {
     /// File that contains the passphrase to encrypt with, or `-` for standard input
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Encrypt to this age public key, `age1…` (repeatable)
+    /// Encrypt the backup to this public key of the `age` encryption tool, `age1…` (repeatable)
     #[arg(long, value_name = "KEY")]
     recipient: Vec<String>,
 }
@@ -85,8 +85,8 @@ pub struct Restore {
     /// Do not restart `at_least_once` agents that have a mailbox; they keep their newer state, and may receive messages again
     #[arg(long)]
     pub keep_running: bool,
-    /// Minimum time to wait for leases to expire, such as `2m`; needed if the fence timeout was increased after the
-    /// backup was saved
+    /// Minimum time to wait for runners' leases (their right to run `exclusive` agents) to expire, such as `2m`; needed if
+    /// the fence timeout (`cluster liveness set --fence`) was increased after the backup was saved
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     wait: Option<u64>,
     /// Whether to ask first.

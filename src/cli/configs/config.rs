@@ -27,7 +27,7 @@ use crate::{
 /// The subcommands of `quorate config`.
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Create or update a config
+    /// Create or update a config, a named value that agents read
     Put(Put),
     /// Print a config's value byte for byte; on a terminal, control characters are escaped
     #[command(visible_aliases = ["inspect", "describe", "show"])]

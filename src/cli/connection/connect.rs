@@ -33,8 +33,8 @@ const TOKEN: &str = "admin.token";
 #[derive(Clone, Default, Args)]
 #[command(next_help_heading = "Cluster")]
 pub struct Connect {
-    /// Manager API address, `https://host:port`; repeatable or comma-separated, and unreachable managers are skipped
-    /// [env: QUORATE_ENDPOINT]
+    /// Manager API address, `https://host:port` (usually port 7400); repeatable or comma-separated, and unreachable managers
+    /// are skipped [env: QUORATE_ENDPOINT]
     #[arg(long, global = true, value_delimiter = ',', value_name = "URL")]
     endpoint: Vec<String>,
     /// API token; prefer --token-file, because other users of this machine can see arguments [env: QUORATE_TOKEN]

@@ -40,7 +40,7 @@ pub enum ContainerCommand {
     Stats {
         /// Container name or id
         name: String,
-        /// Time range to summarize, up to 1h
+        /// Period of recent resource usage to summarize, up to 1h
         #[arg(long, value_name = "TIME", default_value = "10m", value_parser = lifetime)]
         last: u64,
     },
@@ -50,7 +50,7 @@ pub enum ContainerCommand {
     Echo {
         /// Container name or id
         name: String,
-        /// Amount of data to send, such as `64MiB`; at most 1 GiB
+        /// Amount of test data to send to the container and back, such as `64MiB`; at most 1 GiB
         #[arg(long, value_name = "SIZE", default_value = "1MiB", value_parser = size)]
         bytes: u64,
     },
@@ -62,7 +62,8 @@ pub enum ContainerCommand {
         #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
         label: Vec<(String, String)>,
     },
-    /// Approve a candidate that a scan found. Verify its key fingerprint, because a candidate chooses its own name
+    /// Approve a candidate, an untrusted container that a network scan found. Verify its key fingerprint, because
+    /// a candidate chooses its own name
     Approve {
         /// Container name or id
         name: String,

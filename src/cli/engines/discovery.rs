@@ -25,11 +25,11 @@ const LOOK: Duration = Duration::from_millis(500);
 /// The subcommands of `quorate discovery`.
 #[derive(Debug, Subcommand)]
 pub enum DiscoveryCommand {
-    /// Scan networks for runners, and wait for the scan to finish
+    /// Scan networks for containers whose runners have not joined yet, and wait for the scan to finish
     Scan(Scan),
-    /// Show queued, running and recently finished scans, and their findings
+    /// Show queued, running and recently finished network scans, and their findings
     Status,
-    /// Cancel a scan immediately; its results so far are retained
+    /// Cancel a network scan immediately; its results so far are retained
     Cancel {
         /// Scan id, `s-…`
         id: ScanId,
@@ -44,7 +44,8 @@ pub struct Scan {
     /// Networks to scan, such as 10.1.0.0/24 or fd00::/120; at most 65536 addresses in total
     #[arg(required = true, value_name = "CIDR")]
     cidrs: Vec<Cidr>,
-    /// Port to probe on each address; repeatable or comma-separated [default: 7997,2375]
+    /// Port to probe on each address; repeatable or comma-separated. Runners that wait to join use 7997, and Docker Engines
+    /// without TLS use 2375 [default: 7997,2375]
     #[arg(long = "port", value_name = "PORT", value_delimiter = ',')]
     ports: Vec<u16>,
     /// Print the scan id and exit without waiting

@@ -26,23 +26,23 @@ pub enum EngineCommand {
     /// Watch a Docker Engine, and discover its containers that have the label `quorate.enable=true` (requires the
     /// admin role)
     Add {
-        /// Name for the engine
+        /// Name for the Docker Engine
         name: Name,
         /// Address at which the managers reach the engine: `unix:///path/to/docker.sock` (on the machine of the manager
         /// that receives this request), `tls://host:port` or `tcp://host:port`. For TLS, every manager needs ca.pem,
         /// cert.pem and key.pem in a subdirectory of its `engines.certificates` directory, named after the engine
         url: EngineUrl,
     },
-    /// List engines
+    /// List the Docker Engines that the cluster watches
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Show engines
+    /// Show Docker Engines that the cluster watches
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get(Names),
-    /// Manage an engine's networks, and connect or disconnect containers
+    /// Manage a Docker Engine's networks, and connect or disconnect containers
     #[command(subcommand, visible_alias = "networks")]
     Network(network::NetworkCommand),
-    /// Stop watching engines; their containers stay registered (requires the admin role)
+    /// Stop watching Docker Engines; their containers stay registered (requires the admin role)
     #[command(visible_aliases = ["remove", "delete"])]
     Rm(Removal),
 }

@@ -1,4 +1,5 @@
-//! `quorate engine`, `quorate discovery` and `quorate pool`: the commands that find or create containers.
+//! `quorate engine`, `quorate discovery` and `quorate pool`: the commands that find containers on Docker Engines and by
+//! network scans, or create them in container pools.
 
 pub(super) mod discovery;
 pub(super) mod engine;

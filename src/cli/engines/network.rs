@@ -23,17 +23,17 @@ use crate::{
 /// The subcommands of `quorate engine network`.
 #[derive(Debug, Subcommand)]
 pub enum NetworkCommand {
-    /// List an engine's networks and their connected containers
+    /// List a Docker Engine's networks and their connected containers
     #[command(visible_alias = "list")]
     Ls {
-        /// Engine name or id
+        /// Docker Engine name or id
         engine: String,
         #[command(flatten)]
         listing: Listing,
     },
-    /// Create a network
+    /// Create a network on a Docker Engine
     Create {
-        /// Engine name or id
+        /// Docker Engine name or id
         engine: String,
         /// Network name
         network: NetworkName,
@@ -47,19 +47,19 @@ pub enum NetworkCommand {
         #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
         label: Vec<(String, String)>,
     },
-    /// Remove a network that no running container is connected to
+    /// Remove a Docker network that no running container is connected to
     #[command(visible_aliases = ["remove", "delete"])]
     Rm {
-        /// Engine name or id
+        /// Docker Engine name or id
         engine: String,
         /// Network name or Docker network id
         network: NetworkName,
         #[command(flatten)]
         sure: ConfirmArgs,
     },
-    /// Connect a container to a network, where other containers can reach it by name
+    /// Connect a container to a Docker network, where other containers can reach it by name
     Connect {
-        /// Engine name or id
+        /// Docker Engine name or id
         engine: String,
         /// Network name or Docker network id
         network: NetworkName,
@@ -69,9 +69,9 @@ pub enum NetworkCommand {
         #[arg(long, value_name = "NAME")]
         alias: Vec<String>,
     },
-    /// Disconnect a container from a network; its runner is cut off if it has no other route to the managers
+    /// Disconnect a container from a Docker network; its runner is cut off if it has no other route to the managers
     Disconnect {
-        /// Engine name or id
+        /// Docker Engine name or id
         engine: String,
         /// Network name or Docker network id
         network: NetworkName,

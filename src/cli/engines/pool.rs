@@ -21,18 +21,18 @@ use crate::{
 /// The subcommands of `quorate pool`.
 #[derive(Debug, Subcommand)]
 pub enum PoolCommand {
-    /// Create a pool, which adds containers when agents fit nowhere else and removes idle ones
+    /// Create a container pool, which adds containers when agents fit nowhere else and removes idle ones
     #[command(mut_arg("engine", |arg| arg.required(true)), mut_arg("image", |arg| arg.required(true)), mut_arg("max", |arg| arg.required(true)))]
     Create(Box<Fields>),
-    /// Update the given fields of a pool; its existing containers are not changed
+    /// Update the given fields of a container pool; its existing containers are not changed
     Update(Box<Fields>),
-    /// List pools
+    /// List container pools
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Show pools
+    /// Show container pools
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get(Names),
-    /// Delete pools, after draining and removing their containers
+    /// Delete container pools, after draining and removing their containers
     #[command(visible_aliases = ["remove", "delete"])]
     Rm(Removal),
 }
@@ -42,16 +42,16 @@ pub enum PoolCommand {
 pub struct Fields {
     /// Pool name
     name: Name,
-    /// Engine to create containers on (repeatable)
+    /// Docker Engine to create containers on (repeatable)
     #[arg(long)]
     engine: Vec<Name>,
     /// Container image; a tag is resolved once, and its digest is used from then on
     #[arg(long)]
     image: Option<String>,
-    /// Minimum number of containers, even if they are idle [default: 0]
+    /// Minimum number of containers in the pool, even if they are idle [default: 0]
     #[arg(long, value_name = "COUNT")]
     min: Option<u32>,
-    /// Maximum number of containers
+    /// Maximum number of containers in the pool
     #[arg(long, value_name = "COUNT")]
     max: Option<u32>,
     /// Label for the containers, as `key=value` (repeatable)

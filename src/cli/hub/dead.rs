@@ -33,7 +33,7 @@ const GLIMPSE: usize = 40;
 /// The subcommands of `quorate hub dead-letters`.
 #[derive(Debug, Subcommand)]
 pub enum DeadLetterCommand {
-    /// List dead letters, oldest first
+    /// List dead letters (undeliverable messages), oldest first
     #[command(visible_alias = "list")]
     Ls {
         /// Show only the dead letters of this agent or inbox
@@ -41,15 +41,15 @@ pub enum DeadLetterCommand {
         #[command(flatten)]
         listing: Listing,
     },
-    /// Show a dead letter and its payload
+    /// Show a dead letter (undeliverable message) and its payload
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get {
         /// Dead letter number, as shown by `quorate hub dead-letters ls`
         number: u64,
     },
-    /// Return dead letters to their mailboxes for redelivery
+    /// Return dead letters (undeliverable messages) to their mailboxes for redelivery
     Resend(DeadLetterArgs),
-    /// Delete dead letters permanently
+    /// Delete dead letters (undeliverable messages) permanently
     #[command(visible_aliases = ["rm", "remove", "delete"])]
     Purge {
         #[command(flatten)]

@@ -1,4 +1,5 @@
-//! The `quorate hub` commands, which send and read messages and manage mailboxes, inboxes and dead letters.
+//! The `quorate hub` commands for the message broker. They send and read messages, and manage mailboxes (agents' queues),
+//! inboxes (other programs' queues) and dead letters (undeliverable messages).
 
 mod dead;
 mod send;
@@ -32,11 +33,11 @@ use crate::{
 pub enum HubCommand {
     /// Send a message to an agent, a replica, a topic, a container, an inbox or all agents
     Send(Box<send::Send>),
-    /// Send a request and print the reply
+    /// Send a request message and print the reply
     Request(Box<send::Request>),
     /// Print messages as they are sent to matching topics, or read them from an inbox
     Subscribe(subscribe::SubscribeArgs),
-    /// List mailboxes and their message counts, or purge a mailbox
+    /// List mailboxes (the message queues of agents and inboxes) and their message counts, or purge a mailbox
     #[command(
         visible_alias = "mailboxes",
         args_conflicts_with_subcommands = true,
@@ -53,12 +54,12 @@ pub enum HubCommand {
     /// Manage dead letters, the messages that could not be delivered
     #[command(subcommand, visible_alias = "dead-letter")]
     DeadLetters(dead::DeadLetterCommand),
-    /// Manage inboxes, the mailboxes for programs other than agents
+    /// Manage inboxes, the message queues for programs other than agents
     #[command(subcommand, visible_alias = "inboxes")]
     Inbox(InboxVerb),
     /// List topic subscriptions and their subscribers
     Topics(Listing),
-    /// Show the hub's message counts and storage use
+    /// Show the message broker's message counts and storage use
     Stats,
 }
 
@@ -78,9 +79,9 @@ pub enum MailboxVerb {
 /// What can be done with inboxes.
 #[derive(Debug, Subcommand)]
 pub enum InboxVerb {
-    /// Create an inbox, or change the given settings of an existing one
+    /// Create an inbox (a message queue for a program that is not an agent), or change the given settings of an existing one
     Put(InboxFields),
-    /// Delete an inbox; its pending messages become dead letters
+    /// Delete an inbox; its pending messages become dead letters (undeliverable messages)
     #[command(visible_aliases = ["remove", "delete"])]
     Rm {
         /// Inbox name
@@ -95,10 +96,11 @@ pub enum InboxVerb {
 pub struct InboxFields {
     /// Inbox name
     name: Name,
-    /// Subscribe to topics, such as `shop.>` (repeatable; replaces the current list)
+    /// Subscribe to message topics, such as `shop.>`; `*` matches one dot-separated segment, and a trailing `>` matches the
+    /// rest (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
     subscribe: Vec<TopicPattern>,
-    /// Remove all subscriptions of the inbox
+    /// Remove all topic subscriptions of the inbox
     #[arg(long, conflicts_with = "subscribe")]
     unsubscribe: bool,
     /// Time that a reader has to acknowledge a message before it is redelivered [default: 30s]

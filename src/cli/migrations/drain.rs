@@ -29,7 +29,7 @@ pub struct DrainTargets {
     /// Container name or id
     #[arg(conflicts_with_all = ["engine", "selector"])]
     name: Option<String>,
-    /// Select all containers of this engine
+    /// Select all containers of this Docker Engine
     #[arg(long)]
     engine: Option<Name>,
     /// Select all containers with these labels, such as `zone=a`
@@ -267,7 +267,7 @@ pub(in crate::cli) async fn undrain(
 /// `quorate cluster rebalance`.
 #[derive(Debug, Args)]
 pub struct Rebalance {
-    /// Show the planned moves and the resulting score without changing anything
+    /// Show the planned moves and the resulting load imbalance score without changing anything
     #[arg(long)]
     dry_run: bool,
     /// Maximum number of replicas to move

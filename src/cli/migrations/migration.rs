@@ -25,16 +25,16 @@ pub(in crate::cli) const LOOK: Duration = Duration::from_millis(100);
 /// The subcommands of `quorate migration`.
 #[derive(Debug, Subcommand)]
 pub enum MigrationCommand {
-    /// List migrations, newest first
+    /// List migrations (moves of replicas between containers), newest first
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Show a migration
+    /// Show a migration, the move of a replica to another container
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get {
         /// Migration id
         id: String,
     },
-    /// Cancel a migration before its cutover; the replica stays in its original container
+    /// Cancel a migration before its cutover (the switch to the new container); the replica stays in its original container
     Cancel {
         /// Migration id
         id: String,

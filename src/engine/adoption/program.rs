@@ -20,10 +20,12 @@ const PT_INTERP: u32 = 3;
 #[derive(Debug, thiserror::Error)]
 pub enum ProgramError {
     /// It can't be read.
-    #[error("the binary cannot be read")]
+    #[error("the binary cannot be read (the quorate executable to install in containers)")]
     Unreadable(#[from] io::Error),
     /// It is no program, or not of a kind that is known here.
-    #[error("the file is not a 64-bit Linux executable")]
+    #[error(
+        "the file is not a 64-bit Linux executable, so it cannot be installed in containers as the runner"
+    )]
     Unknown,
     /// It would need libraries that a container need not have.
     #[error(

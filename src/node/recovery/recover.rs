@@ -29,7 +29,7 @@ pub enum RecoveryError {
     #[error(transparent)]
     OldFormat(IdentityError),
     /// The stores can't be opened.
-    #[error("cannot recover from this directory now")]
+    #[error("cannot recover the cluster from this data directory now")]
     Stores(#[from] StartError),
     /// They can't be read or written.
     #[error("cannot use the Raft log or the snapshots")]

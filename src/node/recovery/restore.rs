@@ -57,7 +57,7 @@ pub enum RestoreError {
     #[error(transparent)]
     Lives(#[from] RecoveryError),
     /// The directory.
-    #[error("cannot write the data directory: empty it and try again")]
+    #[error("cannot write the data directory of the restored manager: empty it and try again")]
     Written(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 

@@ -29,10 +29,10 @@ pub enum UpgradeError {
     #[error("{} is inside an old data directory; set --to to a directory outside it", .0.display())]
     Inside(PathBuf),
     /// The old directories are unreadable or incomplete.
-    #[error("cannot convert the old data")]
+    #[error("cannot convert the old data directories of the managers")]
     Read(#[source] io::Error),
     /// The new directories could not be written, or did not read back as written.
-    #[error("cannot write the new data directories")]
+    #[error("cannot write the new data directories for `quorate cluster upgrade-data`")]
     Write(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 

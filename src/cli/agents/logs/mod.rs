@@ -42,7 +42,7 @@ pub struct LogsArgs {
     /// Show only the last LINES lines of each replica
     #[arg(long, value_name = "LINES")]
     tail: Option<u64>,
-    /// Show the output of the previous placement, from before the last update or migration
+    /// Show the output of the replica's previous placement (assignment to a container), from before the last update or migration
     #[arg(short, long)]
     previous: bool,
     /// Prefix each line with the time it was written
