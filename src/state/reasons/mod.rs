@@ -1,12 +1,14 @@
-//! The wording of stored reasons that differs between cluster versions.
+//! The wording of stored reasons (texts that explain a status or an event) that differs between cluster versions.
 //!
-//! Apply stores reasons in objects and events, so their text is part of the replicated state. During a rolling upgrade, old and
+//! The state machine stores reasons in objects and events, so their text is replicated state. During a rolling upgrade, old and
 //! new managers apply the same log and must store the same bytes. Each reworded reason is therefore a row in a table, with
 //! its current text and the text of cluster version 1. Never edit a version 1 text.
 //!
-//! Finalizing does not rewrite stored reasons: code that compares one with a new text must expect either wording.
+//! Finalizing an upgrade does not rewrite stored reasons: code that compares one with a new text must expect either wording.
 //!
-//! Reasons that are the same in all versions stay where they are used. So do rejections, which change no object.
+//! Reasons that are the same in all versions stay where they are used. So do rejections. The idempotency cache stores
+//! their text, so during an upgrade a replayed error may be worded differently by each manager. Its code is the same, and no decision
+//! depends on the text: the cache is limited by age and count, not by size.
 
 use super::State;
 
