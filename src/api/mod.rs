@@ -1,7 +1,7 @@
 //! The HTTP API (`/api/v1`), which every manager serves.
 //!
-//! A write becomes a command, and its response is built from that command's reply. A read is served from a state that meets
-//! the requested consistency. Every handler authorizes its caller (`App::admit`) before it reads the body.
+//! A write becomes a command in the Raft log, and its response is built from that command's reply. A read is served from a state
+//! that meets the requested consistency. Every handler authorizes its caller (`App::admit`) before it reads the body.
 //!
 //! A request passes through TLS and the connection limits, routing, authorization and parsing, and then a write or a read. It
 //! ends in a response or a `Problem`. TLS and the HTTP server itself belong to `http`.

@@ -1,19 +1,20 @@
 //! An optional Redis cache of the cluster state.
 //!
-//! The leader writes a projection of the state to Redis, so that other programs can read it without calling a manager. Any
-//! manager serves `?consistency=cached` reads from it. Redis is only a copy, and no decision is based on it. If Redis is down,
-//! slow, flushed or corrupt, all other responses are unaffected.
+//! The leader writes a projection (a partial copy) of the state to Redis, so that other programs can read it without calling a
+//! manager. Any manager serves `?consistency=cached` reads from it. Redis is only a copy, and no decision is based on it.
+//! If Redis is down, slow, flushed or corrupt, all other responses are unaffected.
 //!
 //! # Key layout
 //!
 //! Each key starts with `<prefix>:<cluster id>:`, by default `quorate:<cluster id>:`. `GET /api/v1/cluster/status` returns
-//! the id. The key names are stable.
+//! the id. The key names are stable. A revision is a Raft log index, an engine is a Docker Engine,
+//! and the hub is the message broker.
 //!
 //! | key | type | content |
 //! |---|---|---|
 //! | `meta` | hash | the watermark: `revision`, up to which all changes are written; `time`, when that was last confirmed, in ms since the Unix epoch by Redis's clock (refreshed every second); `cluster`; `manager`, which wrote it; and the fields that guard writes: `writer`, `floor`, `count:<kind>` |
 //! | `container:<id>`, `agent:<id>`, `engine:<id>` | hash | `json`: the object exactly as `GET /api/v1/…` returns it; `revision` of the state that it was written from; `member`, its entry in the sorted set; `stamp`, the revision in 20 digits |
-//! | `placement:<agent id>` | hash | the same fields for an agent's placement; absent if the agent is not placed |
+//! | `placement:<agent id>` | hash | the same fields for an agent's placement (its assignment to a container); absent if the agent is not placed |
 //! | `containers`, `engines` | sorted set | all scores 0; members `<id as 16 hex digits> <id>`, so `ZRANGEBYLEX` returns them in the API's order |
 //! | `agents`, `placements` | sorted set | the same, with members `<name> <agent id>` |
 //! | `health` | hash | `json`: the cluster's health as the leader sees it; `revision` |

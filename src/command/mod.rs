@@ -1,8 +1,8 @@
 //! The commands that change the replicated state, with their outcomes and rejections.
 //!
 //! A [`Proposal`] is the content of a log entry. The proposer fixes everything nondeterministic in it (ids, time, random
-//! secrets), so that apply is a pure function of the state and the entry. A [`Rejection`] is an ordinary result: apply
-//! decides it in log order, and it is the same on every manager.
+//! secrets), so that applying it is a pure function of the state and the entry. A [`Rejection`] is an ordinary result: the state
+//! machine decides it in log order, and it is the same on every manager.
 
 mod access;
 mod agents;

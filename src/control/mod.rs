@@ -1,7 +1,8 @@
 //! The control loops, which run only on the leader.
 //!
 //! They schedule, replace and migrate agents, detect failed containers, remove the records of stopped containers, watch
-//! engines, adopt the containers found there, scale pools and scan networks.
+//! Docker Engines, adopt the containers found there (start a runner in them), scale pools (containers that Quorate creates on
+//! demand) and scan networks for runners that have not joined.
 //!
 //! Each loop starts when this manager becomes the leader and stops when it loses leadership. A loop takes no input: it reads the
 //! state, decides and proposes commands, then waits for a signal or its next period, whichever comes first. It can be stopped

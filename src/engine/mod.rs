@@ -1,4 +1,4 @@
-//! The Docker Engine client, which watches containers and creates the containers of pools.
+//! The Docker Engine client, which watches containers and creates the containers of pools (sets that Quorate grows on demand).
 //!
 //! This is the only module that uses bollard.
 //!

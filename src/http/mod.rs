@@ -6,8 +6,8 @@
 //! pagination), paths and preconditions, and to apply rate limits and quotas. They report errors as a [`Problem`]. A reverse
 //! proxy forwards requests to other servers.
 //!
-//! Resources, commands and authorization belong to `api` and the other servers. The only exception is the hub's message
-//! endpoints, which are defined here because two servers expose them and must behave identically.
+//! Resources, commands and authorization belong to `api` and the other servers. The only exception is the message endpoints
+//! of the hub (the message broker), which are defined here because two servers expose them and must behave identically.
 
 pub mod messages;
 mod problem;

@@ -1,7 +1,10 @@
-//! A manager's message hub, which serves operators and the agents whose sessions this manager holds.
+//! A manager's part of the hub (the message broker). It serves operators, and the agents whose runners are connected to it.
+//!
+//! Durable messages go through the Raft log into mailboxes (the recipients' queues). Transient messages bypass the log: managers
+//! relay them in memory. A session is a runner's connection to a manager.
 //!
 //! ```text
-//!  call ──durable────> batch ──one entry──> state ──changed mailboxes──> waiters ──> receive: takes by another entry
+//!  call ──durable────> batch ──log entry──> state ──changed mailboxes──> waiters ──> receive: a second log entry takes messages
 //!    └────transient──> relay ──> the manager with the receiver's session ──> its queue ──┘
 //!                        └─────> managers with watchers
 //! ```

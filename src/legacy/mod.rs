@@ -3,7 +3,7 @@
 //! This is the only module that knows that format, and it never writes to such a directory.
 //!
 //! The directories of all managers are read together, because one manager's directory does not show whether the end of its
-//! log was acknowledged, or whether it missed entries. Within a quorum, the log that would win an election contains every
+//! Raft log was acknowledged, or whether it missed entries. Within a quorum, the log that would win an election contains every
 //! acknowledged write, so that log becomes the state of all managers.
 
 mod apply;

@@ -2,8 +2,8 @@
 //!
 //! This module only connects the parts and contains no policy. [`run`] binds the three ports first, so that a port conflict
 //! fails before any other work. It then loads the manager's identity and starts consensus, followed by all other parts: the
-//! peer port, control loops, sessions, the read cache and the API. On shutdown it transfers leadership first, so that the
-//! cluster does not have to wait for an election.
+//! port for other managers, control loops, runners' connections, the read cache and the API. On shutdown it transfers leadership
+//! first, so that the cluster does not have to wait for an election.
 
 mod access;
 mod base;

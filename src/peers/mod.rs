@@ -2,8 +2,8 @@
 //!
 //! Each connection has one purpose, its [`ConnectionKind`], so that a snapshot or a large batch never delays a heartbeat. A connection
 //! starts with a hello message that identifies the calling manager, its data directory, the target manager and the supported
-//! protocol versions. Both sides reject a manager whose incarnation differs from the one in the membership: its data was
-//! wiped, including its earlier votes and acknowledgements.
+//! protocol versions. Both sides reject a manager whose incarnation (the identity of its data directory) differs from the one in
+//! the membership: its data was wiped, including its earlier votes and acknowledgements.
 //!
 //! This module does not interpret the traffic. Other modules register their handlers with [`Peers`]:
 //!

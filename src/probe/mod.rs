@@ -1,4 +1,4 @@
-//! The handshake between a scanning manager and a runner that has not joined yet.
+//! The handshake between a manager that scans a network for runners and a runner that has not joined the cluster yet.
 //!
 //! ```text
 //!  manager (connects)                                      runner (listens until it has joined)
@@ -13,7 +13,7 @@
 //!
 //! `K` is derived from the hash of the join token's secret, which the runner computes and the managers store. The
 //! transcript contains both nonces, the version, the token's id, the runner's name and key, and a secret of the
-//! TLS connection ([`crate::security::channel_binding`]). A runner without a token is recorded as a candidate.
+//! TLS connection ([`crate::security::channel_binding`]). A runner without a token is recorded as a candidate (not trusted yet).
 //! Once an operator has approved its key, a manager connects again, verifies that key, and sends an invitation
 //! with a join token for this one runner.
 //!

@@ -1,15 +1,17 @@
 //! `quorate runner`: the small process inside a container that starts and stops its agents.
 //!
 //! ```text
-//!   manager <── session ──> Runner ── list ──> Supervisor ── order ──> one task per placement
+//!   manager <── session ──> Runner ── list ──> Supervisor ──run/stop─> one task per placement
 //!                 │  ^                                                             │   │
 //!                 v  └──────────────── latest reports <────────────────────────────┘   v
-//!               lease ──────────── may exclusive agents act? ───────> shim process, program
+//!               lease ──────────── may exclusive agents run? ───────> shim process, program
 //! ```
 //!
-//! - The runner connects to any manager, and moves to the next one when a session fails. Agents are not affected.
-//! - Exclusive agents run only under a lease, which acknowledged heartbeats renew.
-//! - The desired state arrives as a complete list, and the observed state is sent as each agent's latest report.
+//! - A placement is a replica that is assigned to this container. Its program runs under a shim (a small parent process).
+//! - The runner connects to any manager, and moves to the next one when that session (connection) fails. Agents are not affected.
+//! - Exclusive agents (those that must never run twice at once) run only under a lease: a time-limited permission that
+//!   acknowledged heartbeats renew.
+//! - The desired state arrives as a complete list of placements, and the observed state is sent as each agent's latest report.
 //!   Both are level-triggered, so a lost frame or session only causes a delay.
 //! - Stopping an agent stops all processes that it started. Agents outlive a runner that dies or is upgraded for as
 //!   long as their lease lasts, and the next runner process reattaches to them.

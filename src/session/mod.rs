@@ -1,4 +1,7 @@
-//! The manager side of runner sessions.
+//! The manager side of sessions. A session is a runner's connection to one manager.
+//!
+//! The manager sends the list of placements (the replicas that the container should run), and the runner sends status reports and
+//! heartbeats. A second connection carries streams, checkpoints (agents' saved state) and calls to the hub (the message broker).
 //!
 //! ```text
 //!  runner ──TLS──> accept ──no certificate──> admit: Enroll, JoinManager (one response, then close)
@@ -24,8 +27,8 @@
 //! - A client without a certificate gets one short frame, one response and a few seconds.
 //! - One runner's traffic does not affect others. Messages that are not about a placement in its container are dropped
 //!   before they are proposed, and all others are rate-limited.
-//! - A session holds at most one list, one batch of reports and an hour of samples in memory. A runner that does not
-//!   read what is sent to it is disconnected.
+//! - A session holds at most one list, one batch of reports and an hour of resource usage samples in memory. A runner that does
+//!   not read what is sent to it is disconnected.
 //!
 //! Failure detection (the leader's control loops) and scheduling are handled elsewhere.
 

@@ -1,8 +1,8 @@
 //! Length-delimited postcard frames over any byte stream.
 //!
 //! A frame is a big-endian `u32` length, followed by that many bytes of one postcard-encoded value. Connections between
-//! managers and runner sessions both use this framing. A submodule multiplexes many byte streams over one connection, and
-//! [`lasting`] sets the socket options for long-lived connections.
+//! managers and those from runners to managers both use this framing. A submodule multiplexes many byte streams over one
+//! connection, and [`lasting`] sets the socket options for long-lived connections.
 //!
 //! Guarantees:
 //!

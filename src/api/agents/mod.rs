@@ -1,4 +1,4 @@
-//! The `/api/v1/agents` endpoints: list, inspect, deploy, update and delete agents.
+//! The `/api/v1/agents` endpoints: list, inspect, deploy, update and delete agents (the workloads that Quorate runs).
 
 pub(super) mod read;
 mod reasons;

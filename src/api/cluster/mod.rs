@@ -1,4 +1,4 @@
-//! The endpoints for the cluster itself: status, health, membership, topology, backups, events, probes and metrics.
+//! The endpoints for the cluster itself: status, health, membership, topology, backups, events, health probes and metrics.
 
 pub(super) mod backup;
 pub(super) mod events;

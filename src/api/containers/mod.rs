@@ -1,4 +1,5 @@
-//! The `/api/v1/containers` endpoints: the container registry, resource usage and approval of discovered containers.
+//! The `/api/v1/containers` endpoints: registered containers, their resource usage, and approval of containers that
+//! Quorate has discovered but does not trust yet.
 
 pub(super) mod approve;
 pub(super) mod registry;

@@ -1,4 +1,5 @@
-//! The endpoints for Docker Engines, their networks, network scans and container pools.
+//! The endpoints for Docker Engines, their networks, network scans (searches for runners that have not joined the cluster)
+//! and pools (containers that Quorate creates on demand).
 
 pub(super) mod discovery;
 pub(super) mod networks;

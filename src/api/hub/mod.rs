@@ -1,4 +1,5 @@
-//! The `/api/v1/hub` endpoints: send and receive messages, watch topics, and inspect mailboxes and dead letters.
+//! The `/api/v1/hub` endpoints of the hub (the message broker): send and receive messages, watch topics, and inspect mailboxes
+//! (the recipients' queues) and dead letters (undeliverable messages).
 
 pub(super) mod dead_letters;
 pub(super) mod messages;

@@ -1,4 +1,4 @@
-//! The endpoints that move replicas between containers: migrate, drain and rebalance.
+//! The endpoints that move agents' replicas between containers: migrate a replica, drain a container, or rebalance the load.
 
 pub(super) mod drains;
 pub(super) mod migrate;

@@ -1,4 +1,4 @@
-//! Request and response types for containers and engines, resource usage and latency tests.
+//! Request and response types for containers and Docker Engines, resource usage and latency tests.
 
 pub(super) mod echo;
 pub(super) mod registry;

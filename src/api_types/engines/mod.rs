@@ -1,4 +1,5 @@
-//! Request and response types for network scans, engine networks and pools.
+//! Request and response types for network scans (searches for runners that have not joined the cluster), Docker networks and
+//! pools (containers that Quorate creates on demand).
 
 pub(super) mod discovery;
 pub(super) mod network;

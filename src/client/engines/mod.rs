@@ -1,4 +1,4 @@
-//! Client methods for Docker Engines, their networks and network scans.
+//! Client methods for Docker Engines, their networks and network scans (searches for runners that have not joined the cluster).
 
 mod discovery;
 mod networks;

@@ -1,4 +1,5 @@
-//! Commands for Docker Engines, network scans and container pools.
+//! Commands for Docker Engines, network scans (searches for runners that have not joined the cluster) and pools (containers that
+//! Quorate creates on demand).
 
 pub(super) mod discovery;
 pub(super) mod engine;

@@ -1,4 +1,4 @@
-//! The control loops that place pending replicas and advance rollouts.
+//! The control loops that assign agents' pending replicas to containers, and advance rollouts (gradual updates to a new spec).
 
 pub(super) mod rollout;
 pub(super) mod schedule;

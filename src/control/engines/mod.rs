@@ -1,4 +1,5 @@
-//! The control loops that find or create containers: engine watches, adoption, network scans and pools.
+//! The control loops that find or create containers. They watch the containers of Docker Engines, adopt running containers (start
+//! a runner in them), scan networks for runners that have not joined, and scale pools (containers that Quorate creates on demand).
 
 // What the simulation does without.
 #[cfg(feature = "program")]

@@ -3,14 +3,15 @@
 //! Heartbeats never enter the log. Each manager sends them to the leader in a [`HeartbeatBatch`], and the leader records them
 //! in a [`LivenessTable`], using its own monotonic clock. This loop proposes the resulting transitions: suspect, lost, fenced
 //! or ready again. If too many containers become unresponsive together, it opens the circuit breaker instead (`breaker`).
-//! Until they recover or an operator lifts the breaker, missed heartbeats mark no container as lost: this loop does not
-//! propose that, and apply rejects it.
+//! Until these containers recover or an operator lifts the breaker, missed heartbeats mark no container as lost: this loop does not
+//! propose that, and the state machine rejects it.
 //!
-//! A fenced container's exclusive agents are guaranteed to have stopped. The runner measures from when it sent the last
+//! A container is suspect after missed heartbeats, and lost after a longer silence. It is fenced once its exclusive agents (those
+//! that must never run twice at once) are guaranteed to have stopped. The runner measures its timeout from when it sent the last
 //! acknowledged heartbeat, the leader from when it received it, and the runner's timeout is the shorter one. Both timeouts are
 //! in the state ([`Liveness`](crate::model::Liveness)), and the leader sends the runner's with each acknowledgement.
 //!
-//! A transition is valid only in the term in which it was decided, which the `Judge` command carries. A new leader restarts
+//! A transition is valid only in the Raft term in which it was decided, which the `Judge` command carries. A new leader restarts
 //! all heartbeat timers, and so does a leader that detects that it was paused.
 
 mod breaker;

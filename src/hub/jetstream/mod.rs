@@ -1,18 +1,19 @@
-//! Hub topics that are stored in a NATS JetStream stream. `docs/jetstream.md` describes them for users.
+//! Topics of the hub (the message broker) that are stored in a NATS JetStream stream. `docs/jetstream.md` describes them for users.
 //!
 //! ```text
-//!  send ──checked on a linearizable read──> signed, with its recipients ──> stream
-//!  receive ──reads the stream from the mailbox's position──> one entry with sequences ──> state
+//!  send:    a manager checks the message on a linearizable read, signs it with its recipients, and appends it to the stream
+//!  receive: a manager reads the stream from the position of the mailbox (the recipient's queue), and records the sequence
+//!           numbers of the messages in the replicated state, with one Raft log entry
 //! ```
 //!
 //! Guarantees:
 //!
 //! - Nothing is sent to a stream until its configuration has been checked. Everything else keeps working while NATS is down.
 //! - A message is delivered only if a manager of this cluster signed it, and only to the mailboxes that this manager listed.
-//! - A payload enters the Raft log only as a dead letter.
+//! - A payload enters the Raft log only as a dead letter (an undeliverable message).
 //! - Quorate creates no NATS consumers. A consumer would deliver later messages while earlier ones are lost with a failed manager,
-//!   and it knows nothing of epochs. Positions, holders and attempts are in the replicated state instead, so acknowledging a
-//!   message does not need NATS.
+//!   and it knows nothing of epochs (the fencing tokens of replicas). Stream positions, the receiver that holds each message and
+//!   delivery attempts are in the replicated state instead, so acknowledging a message does not need NATS.
 
 mod check;
 mod connection;

@@ -1,4 +1,5 @@
-//! Agents: their specs, replicas, placements, health checks and rollouts.
+//! Agents (the workloads that Quorate runs): their specs, replicas, placements (assignments of replicas to containers), health
+//! checks and rollouts.
 
 pub(super) mod agent;
 pub(super) mod constraints;

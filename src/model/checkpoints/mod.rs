@@ -1,4 +1,5 @@
-//! Checkpoints, which are the saved state of replicas, and the blobs that store checkpoints and large messages.
+//! Checkpoints, which are the saved state of agents' replicas, and the blobs (files outside the Raft log) that
+//! store checkpoints and large messages.
 
 pub(super) mod blob;
 pub(super) mod blob_owner;

@@ -1,4 +1,5 @@
-//! Containers and their runners: labels, capacity, host facts, resource usage and the session protocol.
+//! Containers and their runners: labels, capacity, host information, resource usage, and the protocol of sessions (runners'
+//! connections to managers).
 
 pub(super) mod capacity;
 pub(super) mod container;

@@ -1,4 +1,5 @@
-//! Serialization support: the binary format with field names, OpenAPI schemas for string types, and unknown JSON fields.
+//! Serialization support: a binary format that stores each field with its name so that types can gain fields, OpenAPI schemas for
+//! types that serialize as strings, and the handling of JSON fields that a reader does not know.
 
 #[cfg(test)]
 pub(crate) mod golden;

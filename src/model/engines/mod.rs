@@ -1,4 +1,5 @@
-//! Docker Engines and the ways to get containers: network scans, adoption and pools.
+//! Docker Engines and the ways to get containers: network scans (searches for runners that have not joined the cluster), adoption
+//! (starting a runner in a running container) and pools (containers that Quorate creates on demand).
 
 pub(super) mod adoption;
 pub(super) mod cidr;

@@ -1,4 +1,5 @@
-//! Failure detection for containers: the heartbeat timeouts and the circuit breaker.
+//! Failure detection for containers: the heartbeat timeouts and the circuit breaker, which suspends failure detection while too
+//! many containers miss heartbeats at once.
 
 pub(super) mod breaker;
 pub(super) mod timeouts;

@@ -1,4 +1,4 @@
-//! Small value types that all subjects use: ids, names, labels, selectors, timestamps and sanitized text.
+//! Small value types that the whole data model uses: ids, names, labels, selectors, timestamps and sanitized text.
 
 pub(super) mod error_chain;
 pub(super) mod id;

@@ -1,4 +1,5 @@
-//! The scheduler: chooses a container for each pending replica, preempts replicas of lower priority, and explains its decisions.
+//! The scheduler: chooses a container for each pending replica of an agent, preempts replicas of lower priority, and explains
+//! its decisions.
 
 pub(super) mod choice;
 mod class;

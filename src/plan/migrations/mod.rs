@@ -1,4 +1,4 @@
-//! Chooses which replicas to move next, and where to, for drains, rollouts, preemptions and rebalances.
+//! Chooses which replicas of agents to move next, and to which containers, for drains, rollouts, preemptions and rebalances.
 
 pub(super) mod drain;
 pub(super) mod rebalance;

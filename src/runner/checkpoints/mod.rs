@@ -1,4 +1,4 @@
-//! Uploads the checkpoints that agents save, and downloads the latest one before an agent starts.
+//! Uploads agents' checkpoints (their saved state) to a manager, and downloads the latest one before an agent starts.
 
 pub(super) mod checkpoint;
 mod transfer;

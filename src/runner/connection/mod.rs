@@ -1,4 +1,5 @@
-//! The runner's session with a manager: connecting, reconnecting, receiving the desired placements and reporting their status.
+//! The runner's session (its connection to a manager): connecting, reconnecting, receiving the desired placements (the replicas
+//! that this container should run) and reporting their status.
 
 pub(super) mod link;
 pub(super) mod list;

@@ -1,7 +1,8 @@
-//! The hub endpoints of an agent process's local API, under `/v1/hub/`. They are documented in `docs/hub.md`.
+//! The endpoints of the hub (the message broker) in the runner's local API for agents, under `/v1/hub/`. See `docs/hub.md`.
 //!
-//! The runner adds the placement and epoch to each call, retries the call while it switches managers, and tracks which
-//! messages have reached the process. An agent therefore sees the loss of a manager only as a delay.
+//! The runner adds the caller's placement (its assignment to this container) and epoch (that assignment's fencing token) to each
+//! call, retries the call while it switches managers, and tracks which messages have reached the agent's process.
+//! An agent therefore sees the loss of a manager only as a delay.
 
 mod credit;
 pub(super) mod link;

@@ -1,4 +1,6 @@
-//! Leases: stops exclusive agents when the managers no longer acknowledge the runner's heartbeats, so that two copies never run at once.
+//! The runner's lease: a time-limited permission to run exclusive agents (those that must never run twice at once).
+//!
+//! Each heartbeat that the managers acknowledge renews the lease. When it expires, these agents are stopped.
 
 pub(super) mod boot_instant;
 pub(super) mod deadline;

@@ -1,4 +1,5 @@
-//! The operating system processes of agents: starting them under a shim, capturing their output and cleaning up stray children.
+//! The operating system processes of agents: starting them under a shim (a small parent process), capturing their output and
+//! killing leftover child processes.
 
 pub mod exec;
 pub(super) mod handle;

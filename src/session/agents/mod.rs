@@ -1,4 +1,4 @@
-//! Sends each runner its desired placements, and queues the status reports that it returns.
+//! Sends each runner its desired placements (the replicas that its container should run), and queues the runner's status reports.
 
 pub(super) mod desired;
 pub(super) mod list;

@@ -1,4 +1,5 @@
-//! Handles what runners report about their containers: host facts, location on an engine, resource usage and competing runner processes.
+//! Handles what runners report about their containers: host information, resource usage, and which Docker container they are in.
+//! Also handles a second runner process that claims the same container.
 
 pub(super) mod host_info;
 pub(super) mod location;

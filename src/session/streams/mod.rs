@@ -1,8 +1,8 @@
-//! Opens byte streams into containers from any manager.
+//! Opens byte streams into containers from any manager, including one that does not hold the runner's session (its main connection).
 //!
 //! ```text
 //!  open ──local session──> the runner's second connection, requested on demand
-//!    └──remote session──> the manager that holds the session ──> the same there, relaying between both streams
+//!    └──remote session──> the manager that holds the session ──> that manager opens the stream and relays it
 //! ```
 //!
 //! Guarantees:

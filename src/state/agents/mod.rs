@@ -1,5 +1,5 @@
-//! Applies commands to agents: deployment, updates, rollouts, rollbacks, placements, and the filters that decide whether a
-//! container can run a replica.
+//! Applies commands to agents: deployment, updates, rollouts, rollbacks, placements (assignments of replicas to containers), and
+//! the filters that decide whether a container can run a replica.
 
 mod agent;
 pub mod fit;

@@ -1,4 +1,5 @@
-//! Records checkpoints, the blobs that they reference, and blobs of which no manager has an intact copy.
+//! Records checkpoints (the saved state of agents' replicas), the blobs (files outside the Raft log) that they reference, and
+//! blobs of which no manager has an intact copy.
 
 mod checkpoint;
 mod lost_blobs;

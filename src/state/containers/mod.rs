@@ -1,4 +1,4 @@
-//! Applies commands to containers: registration, runner sessions, names, labels and cordons.
+//! Applies commands to containers: registration, sessions (runners' connections to managers), names, labels and cordons.
 
 pub(super) mod container;
 mod cordon;

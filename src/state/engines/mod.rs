@@ -1,4 +1,5 @@
-//! Applies commands to Docker Engines, the containers that they report, adoptions, network scans and pools.
+//! Applies commands to Docker Engines, the containers that they report, adoptions (starting a runner in a running container),
+//! network scans (searches for runners that have not joined) and pools (containers that Quorate creates on demand).
 
 pub(super) mod adopt;
 pub(super) mod discovery;

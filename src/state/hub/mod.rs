@@ -1,4 +1,5 @@
-//! The hub's replicated state: mailboxes, dead letters, and the ids of sent messages.
+//! The replicated state of the hub (the message broker): mailboxes (the recipients' queues), dead letters (undeliverable messages),
+//! and the ids of sent messages.
 //!
 //! ```text
 //!  send ──> delayed ──> queued ──take──> taken ──ack──> gone
@@ -10,14 +11,15 @@
 //!
 //! Guarantees:
 //!
-//! - Each delivery is a log entry. Every manager therefore knows which receiver holds a message, and that the next delivery
-//!   is a duplicate.
+//! - Each delivery is a Raft log entry. Every manager therefore knows which receiver holds a message, and that any further delivery
+//!   of it is a duplicate.
 //! - Messages with the same ordering key are held by one receiver at a time, which gets no more of them until it has
 //!   acknowledged or returned those it holds.
-//! - A message leaves its mailbox only by an acknowledgement, by a purge or as a dead letter, and the counters add up.
+//! - A message leaves its mailbox only by an acknowledgement, by a purge or as a dead letter. The hub's counters account for every
+//!   message that entered a mailbox: it is either still there or counted as having left.
 //! - A log entry does a limited amount of [`Work`]. The remainder is requested again.
 //!
-//! Transient messages and waiting for new messages are handled elsewhere.
+//! The top-level `hub` module handles transient messages (which bypass the log) and receivers that wait for new messages.
 
 mod caller;
 mod capacity;

@@ -1,4 +1,5 @@
-//! Applies changes to failure detection: the heartbeat timeouts and the circuit breaker.
+//! Applies changes to failure detection: the heartbeat timeouts and the circuit breaker, which suspends failure detection while
+//! too many containers miss heartbeats at once.
 
 mod breaker;
 mod timeouts;

@@ -1,4 +1,5 @@
-//! Applies planned moves of replicas between containers: migrations, drains and evictions, within each agent's disruption budget.
+//! Applies planned moves of replicas between containers: migrations, drains and evictions, within each agent's disruption budget
+//! (the limit on how many of its replicas may be interrupted at once).
 
 pub(super) mod disruption_budget;
 mod drain;

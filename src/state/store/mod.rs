@@ -1,4 +1,4 @@
-//! The storage mechanics of the state, for all subjects: snapshots, derived indexes, change tracking and idempotency keys.
+//! Storage mechanics for the whole replicated state: snapshots, derived indexes, change tracking and idempotency keys.
 
 pub(super) mod changes;
 pub(super) mod idempotency;

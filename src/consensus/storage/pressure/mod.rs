@@ -3,8 +3,8 @@
 //! A log whose disk fills up during a write may be damaged, and a manager that was killed for lack of memory is killed
 //! again at each start. So each manager monitors the free space on its log's disk and its free memory, and reports to the leader.
 //!
-//! - When no quorum has enough capacity, the leader rejects requests that add data. Deletions, runners and control loops
-//!   continue: they need little, and they are how capacity is freed.
+//! - When no quorum has enough capacity, the leader rejects requests that add data. Deletions, and writes by runners and control
+//!   loops, continue: they need little space, and they are how capacity is freed.
 //! - A leader that is low on capacity transfers leadership to a manager that is not.
 //! - A manager whose disk is almost full accepts no entries. It remains a member, and catches up once space is freed.
 

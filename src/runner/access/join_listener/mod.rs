@@ -1,8 +1,8 @@
-//! The port on which a runner that has not joined waits to be discovered by a scan (see [`probe`](crate::probe)).
+//! The port on which a runner that has not joined the cluster waits for a manager's network scan (see [`probe`](crate::probe)).
 //!
 //! The runner listens only while it has no usable certificate. Connections are limited in total and per source
-//! ([`ConnectionLimits`]), and each one is limited in bytes and time. The runner follows an invitation only after
-//! it has reached a manager of the cluster that the invitation's token is for.
+//! ([`ConnectionLimits`]), and each one is limited in bytes and time. The runner follows an invitation (a manager's
+//! request to join) only after it has reached a manager of the cluster that the invitation's token is for.
 
 mod proving;
 

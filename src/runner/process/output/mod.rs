@@ -1,4 +1,5 @@
-//! Agent logs: written by the agent's shim process, read by the runner, and retained for a while after the placement ends.
+//! Agent logs: written by the agent's shim (its parent process), read by the runner, and retained for a while after the placement
+//! (the replica's assignment to this container) ends.
 //!
 //! A placement's log consists of two files, `output.log` and the older `output.log.1`. Each line has the form
 //!

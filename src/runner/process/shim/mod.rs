@@ -8,11 +8,12 @@
 //!
 //! - The kernel reparents every orphaned descendant to the shim. Having no children therefore proves that
 //!   no process of the agent is left, in any process group or session.
-//! - It stops these processes in order when the program exits or the runner requests it. [`END_ALL`] kills them immediately.
+//! - The shim stops these processes gracefully (SIGTERM, then SIGKILL) when the program exits or the runner requests it.
+//!   The signal [`END_ALL`] kills them immediately.
 //! - An agent's shim writes the agent's log. If its runner dies, it waits a limited time for the next runner.
 //!   The shim of any other command, such as a health check, exits with its runner.
-//! - An exclusive agent's shim reads the lease expiry time and kills all of the agent's processes at that
-//!   time, so a stalled runner cannot delay fencing.
+//! - An exclusive agent must never run twice at once, so it runs under a lease (a time-limited permission). Its shim reads the
+//!   expiry time and kills all of the agent's processes at that time, so a stalled runner cannot keep them alive.
 //! - The runner creates a process group with the shim's id. It contains the program and the descendants that stay
 //!   in it, but not the shim, so the runner can kill the group directly and the shim survives to clean up.
 //! - If the shim is killed, the program is killed too, and the runner searches for the remaining processes.

@@ -6,7 +6,7 @@
 //! nothing more that can be killed.
 //!
 //! In most containers even root cannot read the environment of other users' processes. No process can read that of a
-//! shim process, which therefore carries the same markers on its command line.
+//! shim (the parent process of an agent's program), which therefore carries the same markers on its command line.
 //!
 //! A sweep misses a process that cleared its environment *and* lost its shim to SIGKILL, unless the agent has its own
 //! user. Where environments are unreadable, it misses any process that lost its shim and runs as a user named in the

@@ -1,7 +1,8 @@
 //! The runner's side of the proxy: it connects incoming streams to servers in its container, and forwards its agents' calls.
 //!
-//! It connects only to loopback or to a placement's own socket. A placement is reachable only while its process is active
-//! in the epoch that the manager specifies, and an exclusive placement only while the runner holds a lease.
+//! It connects only to loopback or to the socket of a placement (a replica assigned to this container). A placement is reachable
+//! only while its process is active in the epoch (fencing token) that the manager specifies. If its agent is exclusive (must never
+//! run twice at once), the runner must also hold a lease: a time-limited permission that acknowledged heartbeats renew.
 
 mod owner;
 
