@@ -115,7 +115,7 @@ pub fn while_doing(what: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io
 }
 
 /// The former name of [`error_chain`].
-#[deprecated(note = "use `model::with_causes`")]
+#[deprecated(note = "use `model::error_chain`")]
 pub fn chain(error: &dyn Error) -> String {
     error_chain(error)
 }

@@ -78,7 +78,7 @@ async fn labels_count_as_the_engine_tells_them_at_the_attempt() {
     assert!(matches!(standing, Standing::Unmeant), "{standing:?}");
     // This one is meant: the binary is what is missing.
     let error = prepare_with(&engine, "team=b").await.unwrap_err().to_string();
-    assert!(error.contains("the binary cannot be read"), "{error}");
+    assert!(error.contains("the runner binary cannot be read"), "{error}");
 }
 
 #[tokio::test]
@@ -95,7 +95,7 @@ async fn a_volume_that_another_container_has_gets_no_key() {
         let engine = FakeEngine::new(&[inspected, NO_RUNNER, (LIST, 200, having)]).await;
         let error = prepare_with(&engine, "").await.unwrap_err().to_string();
         let why = if alone {
-            "in /v: the binary cannot be read"
+            "in /v: the runner binary cannot be read"
         } else {
             "in /v: the volume is shared with another container"
         };

@@ -44,7 +44,7 @@ pub(in crate::engine) enum InsideError {
     Call(#[from] CallError),
     #[error("timed out after {0:?}")]
     TooLong(Duration),
-    #[error("the binary cannot be read (the quorate executable to install as the runner): {0}")]
+    #[error("the runner binary cannot be read: {0}")]
     Binary(#[from] io::Error),
     #[error("{0}")]
     Failed(String),

@@ -20,7 +20,7 @@ const PT_INTERP: u32 = 3;
 #[derive(Debug, thiserror::Error)]
 pub enum ProgramError {
     /// It can't be read.
-    #[error("the binary cannot be read (the quorate executable to install in containers)")]
+    #[error("the runner binary cannot be read")]
     Unreadable(#[from] io::Error),
     /// It is no program, or not of a kind that is known here.
     #[error(
