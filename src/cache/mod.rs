@@ -12,15 +12,15 @@
 //!
 //! | key | type | content |
 //! |---|---|---|
-//! | `meta` | hash | the watermark: `revision`, up to which all changes are written; `time`, when that was last confirmed, in ms since the Unix epoch by Redis's clock (refreshed every second); `cluster`; `manager`, which wrote it; and the fields that guard writes: `writer`, `floor`, `count:<kind>` |
+//! | `meta` | hash | the watermark: `revision`, up to which all changes are written; `time`, when that was last confirmed, in ms since the Unix epoch by Redis's clock (refreshed every second); `cluster`; `manager`, which wrote it; and the fields that guard writes: `writer`, the id of the only writer that may write; `floor`, the revision of the latest write, below which writes are rejected; `count:<kind>`, the expected size of that kind's sorted set (such as `count:agent`), to detect changes by other clients |
 //! | `container:<id>`, `agent:<id>`, `engine:<id>` | hash | `json`: the object exactly as `GET /api/v1/…` returns it; `revision` of the state that it was written from; `member`, its entry in the sorted set; `stamp`, the revision in 20 digits |
 //! | `placement:<agent id>` | hash | the same fields for an agent's placement (its assignment to a container); absent if the agent is not placed |
 //! | `containers`, `engines` | sorted set | all scores 0; members `<id as 16 hex digits> <id>`, so `ZRANGEBYLEX` returns them in the API's order |
 //! | `agents`, `placements` | sorted set | the same, with members `<name> <agent id>` |
 //! | `health` | hash | `json`: the cluster's health as the leader sees it; `revision` |
-//! | `topology` | hash | `json`: the cluster's registered topology, without round-trip times; `revision` |
+//! | `topology` | hash | `json`: the managers, engines, networks, containers and agents and their connections, as recorded in the cluster state (no live round-trip times); `revision` |
 //! | `hub` | hash | `json`: the response of `GET /api/v1/hub/stats`; `revision`, which also applies to `mailboxes` |
-//! | `mailboxes` | hash | one field per address, with the mailbox as `GET /api/v1/hub/mailboxes` returns it; a new version is built in `mailboxes-next` |
+//! | `mailboxes` | hash | one field per mailbox: its name is the mailbox's hub address (such as `inbox:ops`), and its value is the mailbox as `GET /api/v1/hub/mailboxes` returns it; a new version is built in `mailboxes-next` |
 //! | `changes` | channel | one message per change: `{"kind":"agent","id":"a-…","revision":7,"removed":false}`; the kind `all`, without an id, means that a writer has started and everything must be read again |
 //!
 //! A reader gets a key's `json` field (`HGET quorate:<id>:agent:a-… json`) or iterates over a sorted set. The data is incomplete

@@ -120,10 +120,10 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The log.
-    #[error("cannot use the Raft log")]
+    #[error("cannot open the Raft log in this manager's data directory")]
     Log(#[from] OpenError),
     /// The snapshots.
-    #[error("cannot use the snapshots of the Raft state")]
+    #[error("cannot open the Raft snapshot files in this manager's data directory")]
     Snapshots(#[from] SnapshotError),
     /// What the latest snapshot holds.
     #[error("cannot load the latest snapshot")]

@@ -54,7 +54,7 @@ const LEFTOVERS: Duration = Duration::from_secs(15);
 /// Why the directory can't be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DataDirError {
-    #[error("cannot use {path}", path = .path.display())]
+    #[error("cannot read or write {path}", path = .path.display())]
     File {
         path: PathBuf,
         #[source]

@@ -57,7 +57,7 @@ const DRAIN: Duration = Duration::from_secs(3);
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// Who it is could not be found out.
-    #[error("cannot use this manager's identity")]
+    #[error("cannot load or create this manager's identity (its id, key and certificate)")]
     Identity(#[from] IdentityError),
     /// A port is not to be had.
     #[error("cannot listen on {address} for {what}: set `{key}` to a free address")]
@@ -90,7 +90,7 @@ pub enum NodeError {
     #[error("cannot start the replicated log")]
     Consensus(#[from] StartError),
     /// Redis.
-    #[error("cannot use the read cache as configured")]
+    #[error("cannot set up the read cache from the `redis` settings")]
     Cache(#[from] cache::SettingsError),
     /// What is to be brought into containers.
     #[error(
@@ -115,7 +115,7 @@ pub enum NodeError {
         source: io::Error,
     },
     /// The files of blobs.
-    #[error("cannot use the checkpoint directory")]
+    #[error("cannot open the checkpoint directory")]
     Blobs(#[source] io::Error),
     /// The session server.
     #[error("cannot start the session server")]

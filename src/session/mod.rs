@@ -9,22 +9,25 @@
 //!                    └──a runner's certificate──> open: Connect, Report, Welcome
 //!                                                   │
 //!       log <── reports, one proposal at a time ── serve ──> list, when placements changed
-//!    leader <── one batch per manager ───────── heartbeats     ^ woken by one check of the
-//!       └────── counted ──> HeartbeatAck                      │ state for all sessions
+//!    leader <── one batch per manager ───────── heartbeats     ^ one task watches the state and
+//!       └───── recorded ──> HeartbeatAck                      │ wakes the affected sessions
 //!
-//!  runner ──TLS──> accept ──a ticket issued to its session──> streams: flow-controlled bytes; calls: checkpoints, the hub
+//!  runner ──TLS──> accept ──a ticket──> streams: flow-controlled bytes; calls: checkpoints, the hub
 //! ```
+//!
+//! A ticket is a short-lived, single-use credential for the second connection. The runner receives it over its session.
 //!
 //! Guarantees:
 //!
 //! - This module makes no decisions. A runner's messages become commands, and what it receives is read from the
 //!   current state: a placement list that is superseded before sending starts is never sent.
-//! - A heartbeat is acknowledged only after the leader has counted it and a quorum has confirmed the leader, and only
-//!   if it comes from the runner process that is recorded in the leader's state.
+//! - A heartbeat is acknowledged only after the leader has recorded it for failure detection and a quorum has confirmed
+//!   the leader, and only if it comes from the runner process that is recorded in the leader's state.
 //! - A session's first placement list comes from a state in which the session is open.
 //! - A container has one session with one manager. A later session, with any manager, closes the earlier one.
 //!   `state` decides which runner process may open a session.
-//! - A client without a certificate gets one short frame, one response and a few seconds.
+//! - A client without a certificate may send one request of at most 64 KiB, within 5 seconds of connecting. It receives one
+//!   response, and then the connection is closed.
 //! - One runner's traffic does not affect others. Messages that are not about a placement in its container are dropped
 //!   before they are proposed, and all others are rate-limited.
 //! - A session holds at most one list, one batch of reports and an hour of resource usage samples in memory. A runner that does

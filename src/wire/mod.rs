@@ -51,10 +51,10 @@ pub enum WireError {
     #[error("a frame has {0} trailing bytes")]
     Trailing(usize),
     /// A value has no postcard form. Nothing was sent.
-    #[error("cannot encode a value")]
+    #[error("cannot serialize an outgoing network message; nothing was sent")]
     Encode(#[source] postcard::Error),
     /// The stream failed, or ended inside a frame (`UnexpectedEof`).
-    #[error("the stream failed")]
+    #[error("the stream failed while sending or receiving a network message")]
     Io(#[source] std::io::Error),
 }
 

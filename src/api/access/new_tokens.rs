@@ -111,7 +111,9 @@ pub fn end_of(life_seconds: Option<u64>, now: Timestamp) -> Result<Option<Timest
         Some(seconds @ 1..=MAX_LIFE_SECONDS) => Ok(Some(now.after(Duration::from_secs(seconds)))),
         Some(seconds) => Err(Problem::new(
             Code::InvalidField,
-            format!("`expires_in_seconds` is {seconds}: use 1 to {MAX_LIFE_SECONDS}, or null for no expiry"),
+            format!(
+                "`expires_in_seconds` is {seconds}: use a value from 1 to {MAX_LIFE_SECONDS}, or null for no expiry"
+            ),
         )),
     }
 }

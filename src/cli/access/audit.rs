@@ -16,7 +16,8 @@ pub struct AuditArgs {
     /// Number of most recent audit log entries to show
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000))]
     newest: u16,
-    /// Show only changes made with this API token (name or id), or denied calls from the runner of this container
+    /// Filter by caller. Give an API token (name or id) to show only the changes made with it, or a container to show only
+    /// the denied calls from its runner
     #[arg(long = "by", value_name = "TOKEN")]
     by: Option<String>,
     /// Show only changes to the object with this name or id

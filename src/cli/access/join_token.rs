@@ -43,10 +43,10 @@ pub enum JoinTokenCommand {
         /// or used by an earlier runner
         #[arg(long, value_name = "PATTERN")]
         name: Option<NamePattern>,
-        /// CPU limit for agents in each container that joins, such as `500m` or `4cores`; 0 means no limit
+        /// Total CPU limit for all agents in each container that joins, such as `500m` or `4cores`; 0 means no limit
         #[arg(long, value_name = "CPU", default_value = "0", value_parser = cpu)]
         cpu: u64,
-        /// Memory limit for agents in each container that joins, such as `4GiB`; 0 means no limit
+        /// Total memory limit for all agents in each container that joins, such as `4GiB`; 0 means no limit
         #[arg(long, value_name = "SIZE", default_value = "0", value_parser = size)]
         memory: u64,
     },

@@ -121,7 +121,7 @@ fn variable(name: &str) -> Option<OsString> {
 fn path() -> Result<PathBuf, CliError> {
     contexts::path(&variable).ok_or_else(|| {
         CliError::usage(
-            "cannot determine where to store contexts",
+            "cannot determine where to store contexts (saved cluster logins)",
             "set HOME or XDG_CONFIG_HOME to the absolute path of a directory that you own",
         )
     })

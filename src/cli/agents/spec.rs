@@ -43,10 +43,12 @@ pub struct SpecArgs {
     /// Set an environment variable (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     env: Vec<(String, String)>,
-    /// Provide a secret as a file in $QUORATE_SECRETS, or in VARIABLE (repeatable; replaces the current list)
+    /// Provide a secret: `NAME` as a file in $QUORATE_SECRETS, or `NAME=VARIABLE` as an environment variable
+    /// (repeatable; replaces the current list)
     #[arg(long, value_name = "NAME[=VARIABLE]")]
     secret: Vec<String>,
-    /// Provide a config as a file in $QUORATE_CONFIGS, or in VARIABLE (repeatable; replaces the current list)
+    /// Provide a config: `NAME` as a file in $QUORATE_CONFIGS, or `NAME=VARIABLE` as an environment variable
+    /// (repeatable; replaces the current list)
     #[arg(long, value_name = "NAME[=VARIABLE]")]
     config: Vec<String>,
     /// Set a label on the agent (repeatable)

@@ -260,7 +260,9 @@ async fn looked_at(context: &Context, name: &str) -> Result<String, CliError> {
         return Ok(key);
     }
     Err(CliError::local(
-        format!("container {name} was not approved"),
+        format!(
+            "container {name} was not approved: you did not confirm that its runner's log shows the same key"
+        ),
         COMPARE,
     ))
 }

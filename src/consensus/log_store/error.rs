@@ -81,7 +81,7 @@ impl OpenError {
 #[derive(Debug, thiserror::Error)]
 pub enum Damage {
     /// The database below could not read its own file.
-    #[error("the database cannot be recovered: {0}")]
+    #[error("the Raft log's database cannot be recovered: {0}")]
     Database(String),
     /// A row fails its checksum or cannot be decoded.
     #[error(transparent)]
@@ -90,10 +90,12 @@ pub enum Damage {
     #[error("{0} is missing")]
     MissingFile(&'static str),
     /// The watermark file cannot be read.
-    #[error("the watermark file cannot be read: {0}")]
+    #[error(
+        "the watermark file, which records how much of the Raft log was synced to disk, cannot be read: {0}"
+    )]
     Watermark(String),
     /// Entries are missing inside the log.
-    #[error("entries {from} to {to} are missing")]
+    #[error("Raft log entries {from} to {to} are missing")]
     Gap {
         /// The first missing index.
         from: u64,
@@ -101,7 +103,7 @@ pub enum Damage {
         to: u64,
     },
     /// Two rows hold the same entry.
-    #[error("entry {0} is stored twice")]
+    #[error("Raft log entry {0} is stored twice")]
     Overlap(u64),
     /// An intact row is not the one that belongs here.
     #[error(
@@ -109,10 +111,12 @@ pub enum Damage {
     )]
     Stale(u64),
     /// A part of a large entry is missing.
-    #[error("a part of entry {0} is missing")]
+    #[error("a part of entry {0} is missing from the Raft log")]
     MissingPart(u64),
     /// The end of the log, which was durable, is gone.
-    #[error("the log ends at {found:?}, but was durable up to {durable}")]
+    #[error(
+        "the Raft log has lost entries: it ends at index {found:?}, but entries up to {durable} were synced to disk"
+    )]
     LostTail {
         /// The last index that is still there.
         found: Option<u64>,
@@ -120,7 +124,7 @@ pub enum Damage {
         durable: u64,
     },
     /// The entry at the watermark is another one than was made durable.
-    #[error("entry {0} differs from the entry that was synced to disk")]
+    #[error("Raft log entry {0} differs from the entry that was synced to disk")]
     ChangedEntry(u64),
     /// An older vote came back, so this node could vote twice in a term.
     #[error(
@@ -133,7 +137,9 @@ pub enum Damage {
         durable: u64,
     },
     /// Entries that were known to be committed are gone.
-    #[error("the log ends at {last:?}, but entries up to {committed} were committed")]
+    #[error(
+        "the Raft log has lost entries: it ends at index {last:?}, but entries up to {committed} were committed"
+    )]
     LostCommitted {
         /// The last index that is still there.
         last: Option<u64>,
@@ -146,10 +152,10 @@ pub enum Damage {
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// They are damaged or incomplete.
-    #[error("the log is damaged")]
+    #[error("the Raft log is damaged")]
     Damage(#[from] Damage),
     /// The disk failed to read or write.
-    #[error("the disk failed")]
+    #[error("the disk failed to read or write the Raft log")]
     Io(#[from] io::Error),
 }
 

@@ -47,7 +47,7 @@ pub enum SpecError {
     )]
     User(String),
     /// A number is outside its range.
-    #[error("`{field}` is {value}: use {} to {}", .range.start(), .range.end())]
+    #[error("`{field}` is {value}, which is out of range: use a value from {} to {}", .range.start(), .range.end())]
     Range {
         /// The field.
         field: &'static str,
@@ -281,7 +281,7 @@ mod tests {
     fn what_can_not_be_run_is_refused_by_its_name() {
         for (field, value, told) in [
             ("replicas", json!(0), "`replicas` is 0"),
-            ("replicas", json!(1_000_000_000), "use 1 to 1000"),
+            ("replicas", json!(1_000_000_000), "use a value from 1 to 1000"),
             ("resources", json!({"cpu_millis": 10u64.pow(18)}), "any machine"),
             ("ports", json!([0]), "`ports` is 0"),
             ("spread", json!("a b"), "key of a label"),

@@ -39,7 +39,7 @@ const FILE: &str = "identity.json";
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// A file.
-    #[error("cannot use {path}")]
+    #[error("cannot read or write {path}")]
     File {
         /// Which.
         path: PathBuf,
@@ -60,7 +60,7 @@ pub enum IdentityError {
     )]
     KeysGone(PathBuf),
     /// Keys, certificates, the bundle.
-    #[error("cannot use the cluster's keys")]
+    #[error("cannot load or store the cluster's keys and certificates")]
     Security(#[from] SecurityError),
     /// Joining.
     #[error("this manager could not join the cluster")]

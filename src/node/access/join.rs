@@ -54,7 +54,7 @@ pub enum JoinError {
         last: String,
     },
     /// Keys and certificates.
-    #[error("cannot use the cluster's keys")]
+    #[error("cannot set up the keys and certificates for joining the cluster")]
     Security(#[from] SecurityError),
 }
 

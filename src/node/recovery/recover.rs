@@ -32,14 +32,14 @@ pub enum RecoveryError {
     #[error("cannot recover the cluster from this data directory now")]
     Stores(#[from] StartError),
     /// They can't be read or written.
-    #[error("cannot use the Raft log or the snapshots")]
+    #[error("cannot read or write the Raft log or the snapshots")]
     Storage(#[from] io::Error),
     /// The manager is not in the cluster.
-    #[error("manager {0} is not a member of a cluster: use the directory of another manager")]
+    #[error("manager {0} is not a member of a cluster: recover from the data directory of another manager")]
     NoMember(ManagerId),
     /// The CA was replaced, and the manager had not got the new keys yet.
     #[error(
-        "manager {0} does not have the keys of the cluster's latest CA: use the directory of another manager"
+        "manager {0} does not have the keys of the cluster's latest CA: recover from the data directory of another manager"
     )]
     NoKeys(ManagerId),
     /// There is nobody to do without.

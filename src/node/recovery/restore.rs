@@ -32,7 +32,7 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The file.
-    #[error("cannot use the backup")]
+    #[error("cannot read or decrypt the backup")]
     Backup(#[from] BackupError),
     /// The state in it.
     #[error("cannot read the state in the backup")]

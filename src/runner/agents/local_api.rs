@@ -203,7 +203,7 @@ impl AgentApi {
             }
             return Err(Problem::new(
                 Code::Unauthenticated,
-                "send `Authorization: Bearer $QUORATE_API_TOKEN`",
+                "the agent's API token is missing or wrong: send `Authorization: Bearer $QUORATE_API_TOKEN`",
             ));
         }
         // A runner that has just taken the agent up gets its lease within a moment.
@@ -212,7 +212,7 @@ impl AgentApi {
         {
             return Err(Problem::new(
                 Code::NoSession,
-                "no manager has confirmed that this replica may act",
+                "no manager has confirmed that this replica may act as the active replica",
             ));
         }
         Ok(())

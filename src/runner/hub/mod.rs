@@ -103,9 +103,8 @@ impl AgentHub {
                 .because("this process is on standby: wait for `GET /v1/active` to return first"));
         }
         if self.lease.as_ref().is_some_and(|lease| !lease.live()) {
-            return Err(
-                HubErrorKind::Unavailable.because("no manager has confirmed that this replica may act")
-            );
+            return Err(HubErrorKind::Unavailable
+                .because("no manager has confirmed that this replica may act as the active replica"));
         }
         let (placement, started) = (self.placement, self.started);
         Ok(ProcessIdentity {

@@ -106,7 +106,7 @@ impl State {
         let known = self.known_container(*id)?;
         if *boot == 0 {
             return Err(Rejection::Refused(
-                "the boot id of a runner process cannot be zero".into(),
+                "the runner sent 0 as its boot id (the number that identifies each start of a runner); it must be nonzero".into(),
             ));
         }
         let asking = SessionRequest {

@@ -72,7 +72,7 @@ async fn bad_specs(stage: &Stage) {
     for (field, value, words) in [
         ("strategy", json!("least_loded"), "did you mean `least_loaded`?"),
         ("replicas", json!(-1), "replicas"),
-        ("replicas", json!(1_000_000_000), "use 1 to 1000"),
+        ("replicas", json!(1_000_000_000), "use a value from 1 to 1000"),
         ("resources", json!({"cpu_millis": -1}), "resources.cpu_millis"),
         (
             "resources",
