@@ -58,7 +58,9 @@ async fn an_agent_is_scaled_updated_rolled_back_paused_and_restarted() {
         scaled.replicas[0].reason, first.replicas[0].reason,
         "it is the same process"
     );
-    stage.fails("agent scale web 0", 2, "use a value from 1 to 1000").await;
+    stage
+        .fails("agent scale web 0", 2, "use a value from 1 to 1000")
+        .await;
     stage
         .fails("agent scale web 2 --if-version 1", 4, "precondition_failed")
         .await;
