@@ -1,6 +1,7 @@
 //! Names of earlier releases, kept so that programs which use them still compile.
 
 /// The former name of [`ResponseFrame`](super::ResponseFrame).
+#[cfg(feature = "fuzzing")]
 #[deprecated(note = "use `peers::ResponseFrame`")]
 pub use super::ResponseFrame as Answered;
 
@@ -13,6 +14,7 @@ pub type Answers<T> = super::PeerResponses<T>;
 pub use super::RequestError as AskError;
 
 /// The former name of [`RequestFrame`](super::RequestFrame).
+#[cfg(feature = "fuzzing")]
 #[deprecated(note = "use `peers::RequestFrame`")]
 pub type Asked = super::RequestFrame;
 
