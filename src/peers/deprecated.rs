@@ -7,7 +7,7 @@ pub use super::ResponseFrame as Answered;
 
 /// The former name of [`PeerResponses`](super::PeerResponses).
 #[deprecated(note = "use `peers::PeerResponses`")]
-pub type Answers<T> = super::PeerResponses<T>;
+pub use super::PeerResponses as Answers;
 
 /// The former name of [`RequestError`](super::RequestError).
 #[deprecated(note = "use `peers::RequestError`")]

@@ -345,11 +345,11 @@ impl State {
 
 /// The former name of [`FeasibilityChecker`].
 #[deprecated(note = "use `state::fit::FeasibilityChecker`")]
-pub type Applicant<'a> = FeasibilityChecker<'a>;
+pub use self::FeasibilityChecker as Applicant;
 
 /// The former name of [`TopologyCounts`].
 #[deprecated(note = "use `state::fit::TopologyCounts`")]
-pub type Company<'a> = TopologyCounts<'a>;
+pub use self::TopologyCounts as Company;
 
 /// The former name of [`FilterFailure`].
 #[deprecated(note = "use `state::fit::FilterFailure`")]

@@ -11,6 +11,29 @@ from typing import Any
 
 Item = dict[str, Any]
 
+# Renamed types that appear in public signatures and have no alias, by the private path of their definition in a release.
+# No program could name those of `cli`. The public path of `Digest` is among the exceptions of 0d13ebb.
+RENAMED = {
+    "quorate::cli::agent::Verb": "AgentCommand",
+    "quorate::cli::cluster::Verb": "ClusterCommand",
+    "quorate::cli::completion::Asked": "CompletionArgs",
+    "quorate::cli::config::Verb": "ConfigCommand",
+    "quorate::cli::confirm::Sure": "ConfirmArgs",
+    "quorate::cli::container::Verb": "ContainerCommand",
+    "quorate::cli::discovery::Verb": "DiscoveryCommand",
+    "quorate::cli::engine::Verb": "EngineCommand",
+    "quorate::cli::events::Asked": "EventsArgs",
+    "quorate::cli::hub::Verb": "HubCommand",
+    "quorate::cli::login::Asked": "LoginArgs",
+    "quorate::cli::login::Verb": "ContextCommand",
+    "quorate::cli::migration::Verb": "MigrationCommand",
+    "quorate::cli::pool::Verb": "PoolCommand",
+    "quorate::cli::secret::Verb": "SecretCommand",
+    "quorate::cli::token::Verb": "TokenCommand",
+    "quorate::cli::version::Asked": "VersionArgs",
+    "quorate::consensus::handle::Digest": "HeartbeatBatch",
+}
+
 
 def variant_of(value: Item) -> tuple[str, Any]:
     """Splits the JSON of a Rust enum into the variant's name and its content."""
@@ -23,7 +46,8 @@ class Crate:
     def __init__(self, rustdoc: Path) -> None:
         document = json.loads(rustdoc.read_text())
         self._index: dict[int, Item] = {item["id"]: item for item in document["index"].values()}
-        self._names = {int(key): summary["path"][-1] for key, summary in document["paths"].items()}
+        paths = {int(key): summary["path"] for key, summary in document["paths"].items()}
+        self._names = {key: RENAMED.get("::".join(path), path[-1]) for key, path in paths.items()}
         self.items = dict(self._exports(self._index[document["root"]], ""))
 
     def _exports(self, module: Item, prefix: str) -> Iterator[tuple[str, Item]]:
