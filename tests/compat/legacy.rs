@@ -10,8 +10,9 @@ use std::{
 
 use quorate::{
     client::{Client, Condition, Page},
+    command::{Command as LogCommand, HubCommand, IdempotencyKey, Principal, Proposal, Rejection},
     consensus::snapshot_store::SnapshotStore,
-    model::{AgentState, ContainerState},
+    model::{AgentState, ContainerState, Role},
     state::State,
 };
 use serde_json::{Value, json};
@@ -110,6 +111,7 @@ impl Old {
         assert!(state.revision() > self.expected["status"]["revision"].as_u64().unwrap());
         assert!(state.term() > self.expected["status"]["term"].as_u64().unwrap());
         assert_eq!(state.config("last").unwrap().value, "\"acknowledged\"");
+        assert_remembers_key(state, "key-late");
         assert_eq!(state.config("late-large").unwrap().value.len(), 250_002);
         let configs = state.configs(None);
         self.assert_list(
@@ -168,6 +170,26 @@ impl Old {
         );
         self.assert_list("/events", events);
     }
+}
+
+/// Checks that the old cluster's idempotency key still belongs to one admin token. Keys expire after a day, so this applies a
+/// proposal at the state's own time; a running cluster would use today's.
+fn assert_remembers_key(state: &State, key: &str) {
+    let owners = state.tokens().filter(|token| {
+        let proposal = Proposal {
+            at: state.now(),
+            by: Principal::Manager,
+            key: Some(IdempotencyKey {
+                principal: token.id,
+                key: key.to_owned(),
+                fingerprint: 0,
+            }),
+            command: LogCommand::Hub(HubCommand::Tick),
+        };
+        let reply = state.clone().apply(state.revision() + 1, state.term(), &proposal);
+        matches!(reply.result, Err(Rejection::KeyReused))
+    });
+    assert_eq!(owners.map(|token| token.role).collect::<Vec<_>>(), [Role::Admin]);
 }
 
 fn pick(object: &impl serde::Serialize, fields: &str) -> Value {
@@ -390,12 +412,6 @@ async fn the_converted_cluster_serves_old_tokens_and_runners() {
         .await
         .unwrap_err();
     assert!(format!("{revoked:?}").contains("401"), "{revoked:?}");
-    // The old cluster has answered this key for another request.
-    let reused = admin
-        .put_config("other", "text/plain", "x", Condition::Any, Some("key-late"))
-        .await
-        .unwrap_err();
-    assert!(reused.to_string().contains("idempotency key"), "{reused}");
 
     // The old runner needs no token. A new runner joins with the old join token.
     let old_files = contents(&old.path("late-runner/agents"));
