@@ -18,7 +18,7 @@ use std::{
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use super::{LINE_BYTES, write::LogWriter};
+use super::{ChangeMarker, LINE_BYTES, write::LogWriter};
 use crate::{
     model::{OutputLine, OutputPolicy, OutputSource},
     rate_limit::{RateLimit, TokenBucket},
@@ -62,13 +62,14 @@ impl Capture {
             draining: draining.clone(),
         };
         thread::Builder::new().spawn(move || {
+            let marker = ChangeMarker::of(&dir);
             let mut log = LogWriter::open(dir, FILE_BYTES);
             log.note(OutputLine::STARTED);
             let pipes = vec![
                 Pipe::new(out, OutputSource::Stdout),
                 Pipe::new(err, OutputSource::Stderr),
             ];
-            copy(&mut log, policy, pipes, &draining);
+            copy(&mut log, &marker, policy, pipes, &draining);
             done.send(log)
         })?;
         Ok(capture)
@@ -89,12 +90,21 @@ impl Capture {
     }
 }
 
-fn copy(log: &mut LogWriter, policy: OutputPolicy, mut pipes: Vec<Pipe>, draining: &AtomicBool) {
+fn copy(
+    log: &mut LogWriter,
+    marker: &ChangeMarker,
+    policy: OutputPolicy,
+    mut pipes: Vec<Pipe>,
+    draining: &AtomicBool,
+) {
     let (mut budget, mut buffer) = (TokenBucket::full(PACE), vec![0; LINE_BYTES]);
     // Bytes that are exempt from the rate limit. It is bounded, because a remaining process may keep writing.
     let mut exempt = DRAINED_FILE_BYTES - FILE_BYTES;
     while !pipes.is_empty() {
         let written = log.flush();
+        if written > 0 {
+            marker.set();
+        }
         if policy == OutputPolicy::Drop {
             budget.spend(written);
         } else if draining.load(Ordering::Relaxed) && exempt >= written {
@@ -123,6 +133,7 @@ fn copy(log: &mut LogWriter, policy: OutputPolicy, mut pipes: Vec<Pipe>, drainin
     }
     // A program that has closed its output may live on for long.
     log.flush();
+    marker.set();
 }
 
 /// Waits until a pipe has something, or what one holds back is due; tells of each whether it can be read.
@@ -169,6 +180,10 @@ impl Pipe {
     }
 
     fn take(&mut self, bytes: &[u8], log: &mut LogWriter) {
+        // `contains` is much faster than the split below, and a flood without line ends passes here in full.
+        if self.torn && !bytes.is_empty() && !bytes.contains(&b'\n') {
+            return self.drop_bytes(bytes);
+        }
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             if self.torn {
                 self.drop_bytes(piece);
