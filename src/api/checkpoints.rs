@@ -1,13 +1,12 @@
 //! `/api/v1/agents/{name}/checkpoints`: list, read, put, delete. Their bytes are the agent's own, so viewers see only the list.
 
-use std::{io::SeekFrom, sync::Arc};
+use std::sync::Arc;
 
 use axum::{
     extract::{Request, State},
     http::{StatusCode, header},
     response::Response,
 };
-use tokio::io::AsyncSeekExt;
 
 use super::{
     App, Routes,
@@ -20,14 +19,14 @@ use super::{
 };
 use crate::{
     api_types::{Changed, CheckpointView, ConfigBytes, List, Received},
-    blobs::{BlobError, Uploader},
+    blobs::Uploader,
     command::{CheckpointCommand, Command, Outcome, Precondition, Stored},
     http::{
         Code, Problem, body,
         params::{Paging, Params, refused},
         precondition::{self, etag},
     },
-    model::{Agent, AgentId, Blob, Name, ReplicaId, Revision, digest::Digest},
+    model::{Agent, AgentId, Blob, Checkpoint, Name, ReplicaId, Revision, digest::Digest},
     security::Action,
     state,
 };
@@ -79,15 +78,16 @@ fn version_in(call: &RequestContext) -> Result<Revision, Problem> {
     last.parse().map_err(wrong)
 }
 
-/// The replica that has a version, and the bytes. No two replicas have the same version.
-fn find(state: &state::State, agent: AgentId, version: Revision) -> Option<(ReplicaId, Blob)> {
+/// The replica that has a version, and the checkpoint. No two replicas have the same version.
+fn find(state: &state::State, agent: AgentId, version: Revision) -> Option<(ReplicaId, Checkpoint)> {
     let mut replicas = state.checkpoints_of(agent);
-    replicas.find_map(|(id, all)| Some((id, all.iter().find(|one| one.version == version)?.blob)))
+    replicas.find_map(|(id, all)| Some((id, *all.iter().find(|one| one.version == version)?)))
 }
 
 /// Download a checkpoint
 ///
-/// The manager fetches the data if it has no copy, and verifies it before sending.
+/// The manager fetches the data if it has no copy, and verifies it before sending. A state directory is returned as a tar
+/// archive.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/checkpoints/{version}", tag = "checkpoints",
     operation_id = "checkpoints.get",
     security(("token" = ["operator"])),
@@ -113,7 +113,8 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
             format!("agent `{name}` has no checkpoint {version}"),
         )
     };
-    let (_, blob) = found.ok_or_else(absent)?;
+    let (replica, checkpoint) = found.ok_or_else(absent)?;
+    let blob = checkpoint.blob;
     let left = blob.bytes.checked_sub(offset);
     let left = left.ok_or_else(|| {
         refused(format!(
@@ -121,11 +122,8 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
             blob.bytes
         ))
     })?;
-    let mut file = app.blobs().read(blob).await?;
-    file.seek(SeekFrom::Start(offset))
-        .await
-        .map_err(BlobError::from)?;
-    let mut response = body::of_file(file, left);
+    let parts = view.state.parts_of(replica, &checkpoint);
+    let mut response = body::of_stream(app.blobs().read_parts(parts, offset).await?, left);
     response.headers_mut().insert(header::ETAG, etag(version));
     view.stamp(&mut response);
     Ok(response)

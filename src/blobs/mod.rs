@@ -1,4 +1,4 @@
-//! Replicated storage for blobs: data that is too large for the Raft log, namely agents' saved state and large messages.
+//! Replicated storage for blobs: data that is too large for the Raft log, namely agents' code, their saved state and large messages.
 //!
 //! Every manager stores each blob as a file, named by its SHA-256.
 //!
@@ -21,6 +21,7 @@
 
 mod fetch;
 mod loss;
+mod parts;
 mod reconcile;
 mod removal;
 mod scrub;

@@ -33,6 +33,8 @@ pub enum Uploader {
     Manager(BlobId),
     /// The hub, with the payload of a message.
     Hub(BlobId),
+    /// A client, with a part of a bundle.
+    Bundle(BlobId),
 }
 
 /// What has come of a blob.
@@ -101,6 +103,13 @@ impl Upload {
     /// How many bytes are here.
     pub fn received(&self) -> u64 {
         self.turn.as_ref().map_or(0, |partial| partial.received)
+    }
+
+    /// Continues from the first byte again.
+    pub fn restart(&mut self) {
+        if let Some(partial) = self.turn.as_mut() {
+            partial.received = 0;
+        }
     }
 
     /// How many are still to come.

@@ -24,7 +24,7 @@ const FIRST_PART: usize = 1 << 10;
 const COPIED: Duration = Duration::from_secs(150);
 
 /// How often in a row a transfer may get no further.
-const STALLS: usize = 8;
+pub(super) const STALLS: usize = 8;
 
 /// The body of an answer, as it comes.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ fn blob_of(bytes: &[u8]) -> Blob {
 }
 
 /// How long a manager may take to have so many bytes copied.
-fn time_for(bytes: u64) -> Duration {
+pub(super) fn time_for(bytes: u64) -> Duration {
     Duration::from_secs(bytes >> 19).min(COPIED)
 }
 
@@ -76,28 +76,49 @@ impl Client {
         which: &CheckpointView,
         progress: impl Fn(u64),
     ) -> Result<Bytes, ClientError> {
-        let (mut bytes, mut stalls) = (Vec::new(), 0);
-        while (bytes.len() as u64) < which.bytes && stalls < STALLS {
+        let mut bytes = Vec::new();
+        let collect = |part: Bytes| {
+            bytes.extend_from_slice(&part);
+            progress(bytes.len() as u64);
+            Ok::<_, ClientError>(())
+        };
+        self.stream_checkpoint(agent, which, collect).await?;
+        Ok(bytes.into())
+    }
+
+    /// Passes the bytes of a checkpoint to `sink` as they arrive. They are verified only when this returns `Ok`.
+    ///
+    /// # Errors
+    /// [`ClientError`], or the error of `sink`.
+    pub async fn stream_checkpoint<E: From<ClientError>>(
+        &self,
+        agent: &str,
+        which: &CheckpointView,
+        mut sink: impl FnMut(Bytes) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (mut digest, mut stalls) = (Digest::default(), 0);
+        while digest.bytes() < which.bytes && stalls < STALLS {
             let request = Outgoing {
                 within: time_for(which.bytes),
                 ..Outgoing::read(format!("{}/{}", path(agent), which.version))
             };
-            let mut download = self.download(request.query("offset", Some(bytes.len()))).await?;
+            let mut download = self
+                .download(request.query("offset", Some(digest.bytes())))
+                .await?;
             stalls += 1;
             while let Ok(Some(part)) = download.next().await
-                && (bytes.len() + part.len()) as u64 <= which.bytes
+                && digest.bytes() + part.len() as u64 <= which.bytes
             {
-                bytes.extend_from_slice(&part);
-                progress(bytes.len() as u64);
+                digest.update(&part);
+                sink(part)?;
                 stalls = 0;
             }
         }
-        if blob_of(&bytes).id.to_string() != which.sha256 {
-            return Err(ClientError::Answer(
-                "the downloaded checkpoint is corrupt or incomplete".into(),
-            ));
+        if digest.finish().id.to_string() != which.sha256 {
+            let corrupt = "the downloaded checkpoint is corrupt or incomplete";
+            return Err(ClientError::Answer(corrupt.into()).into());
         }
-        Ok(bytes.into())
+        Ok(())
     }
 
     /// Gives a replica that has no placement another latest checkpoint. `progress` hears how many bytes a manager has.
@@ -165,7 +186,7 @@ impl Client {
         self.download(request).await
     }
 
-    async fn download(&self, request: Outgoing) -> Result<Download, ClientError> {
+    pub(super) async fn download(&self, request: Outgoing) -> Result<Download, ClientError> {
         let response = self.send(&request).await?;
         match response.status().is_success() {
             true => Ok(Download(response)),

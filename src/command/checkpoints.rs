@@ -38,6 +38,28 @@ pub enum CheckpointCommand {
         /// Lost blobs that have reappeared or are no longer needed.
         cleared: Vec<BlobId>,
     },
+    /// Retains chunks of a state directory until the replica's next `PutDirectory`.
+    StageChunks {
+        /// The replica.
+        replica: ReplicaId,
+        /// The process whose directory it is.
+        writer: Writer,
+        /// The chunks.
+        chunks: Vec<Stored>,
+    },
+    /// Makes the archive of a state directory the latest checkpoint of a replica.
+    PutDirectory {
+        /// The replica.
+        replica: ReplicaId,
+        /// The process whose directory it is.
+        writer: Writer,
+        /// The SHA-256 and size of the whole archive.
+        blob: Blob,
+        /// The archive's bytes, in order. Each chunk is staged, or is part of an earlier checkpoint of the replica.
+        chunks: Vec<Blob>,
+        /// What must hold of the latest checkpoint before.
+        condition: Precondition,
+    },
 }
 
 /// The process that writes a checkpoint.

@@ -199,7 +199,8 @@ fn placement(old: &old::Agent, id: PlacementId, now: Timestamp) -> Option<Placem
         reported: 0,
         running_since: (old.state == old::AgentState::Running).then_some(now),
         leaving: false,
-        displaced: None
+        displaced: None,
+        prefetch: None
     }))
 }
 

@@ -199,7 +199,7 @@ impl From<StoredAssessment> for Assessment {
             gpus: old.gpus,
             interpreters: old.interpreters,
             declared: old.declared,
-            separation: today::Isolation::default(),
+            ..today::HostInfo::default()
         };
         Self(assessment.bounded().0)
     }

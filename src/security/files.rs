@@ -40,7 +40,19 @@ pub enum Access {
 /// # Errors
 /// `Write`; `path` is then as it was.
 pub fn write(path: &Path, content: &[u8], access: Access) -> Result<(), SecurityError> {
-    replace(path, content, access).map_err(|source| SecurityError::Write {
+    write_with(path, access, |file| file.write_all(content))
+}
+
+/// As [`write()`], with the content written by `fill`.
+///
+/// # Errors
+/// `Write`.
+pub fn write_with(
+    path: &Path,
+    access: Access,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+) -> Result<(), SecurityError> {
+    replace(path, fill, access).map_err(|source| SecurityError::Write {
         path: path.to_owned(),
         source,
     })
@@ -165,7 +177,7 @@ fn parent(path: &Path) -> &Path {
     }
 }
 
-fn replace(path: &Path, content: &[u8], access: Access) -> io::Result<()> {
+fn replace(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>, access: Access) -> io::Result<()> {
     // Distinct also between threads, so that two writers never share a temporary file.
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let parent = parent(path);
@@ -183,7 +195,7 @@ fn replace(path: &Path, content: &[u8], access: Access) -> io::Result<()> {
             .mode(mode)
             .open(&temporary)?;
         file.set_permissions(Permissions::from_mode(mode))?;
-        file.write_all(content)?;
+        fill(&mut file)?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;
         File::open(parent)?.sync_all()

@@ -71,6 +71,7 @@ impl State {
         holds(
             self.checkpoints
                 .keys()
+                .chain(self.chunks.keys().map(|(replica, _)| replica))
                 .all(|id| self.agents.contains_key(&id.agent)),
             &|| "a checkpoint has outlived its agent".into(),
         )?;

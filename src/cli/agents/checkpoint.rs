@@ -1,6 +1,12 @@
 //! `quorate agent checkpoint`.
 
-use std::path::PathBuf;
+use std::{
+    env,
+    fs::{self, File},
+    io::{self, Read, Seek, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::PathBuf,
+};
 
 use clap::Subcommand;
 
@@ -15,9 +21,9 @@ use crate::{
         containers::container::condition,
         output::{Row, age, all_pages, bytes, destination::Destination, or_dash, print_raw, progress},
     },
-    client::{Page, types::CheckpointView},
-    model::{MAX_BLOB_BYTES, Revision},
-    security::files::Access,
+    client::{Client, Page, types::CheckpointView},
+    model::{MAX_BLOB_BYTES, Revision, error_chain},
+    security::files::{self, Access},
 };
 
 /// The subcommands of `quorate agent checkpoint`.
@@ -116,16 +122,24 @@ pub(super) async fn run(context: &Context, verb: CheckpointCommand) -> Result<()
             let which = all.items.iter().rfind(wanted);
             let which =
                 which.ok_or_else(|| CliError::missing(format!("agent {name} has no such checkpoint")))?;
-            let bar = progress::of_bytes(which.bytes);
-            let read = client
-                .read_checkpoint(&name, which, move |bytes| bar.set_position(bytes))
-                .await?;
-            let Some(out) = out else { return print_raw(&read) };
+            let downloaded = download(client, &name, which).await?;
+            let Some(out) = out else {
+                return print_file(downloaded);
+            };
             let destination = Destination::open(&out)?;
             if destination.is_stdout() {
-                return print_raw(&read);
+                return print_file(downloaded);
             }
-            destination.write(&out, &read, Access::Secret)?;
+            let copy = |file: &mut File| io::copy(&mut &downloaded, file).map(drop);
+            let written = match destination {
+                Destination::File(path) => {
+                    files::write_with(&path, Access::Secret, copy).map_err(|error| error_chain(&error))
+                }
+                Destination::Stream(mut stream) | Destination::Stdout(mut stream) => {
+                    copy(&mut stream).map_err(|error| format!("cannot write {}: {error}", out.display()))
+                }
+            };
+            written.map_err(|why| CliError::local(why, "check the path and its permissions"))?;
             output.print_result(
                 &format!("checkpoint {} saved to {}", which.version, out.display()),
                 which,
@@ -161,4 +175,43 @@ pub(super) async fn run(context: &Context, verb: CheckpointCommand) -> Result<()
             output.changed(&format!("checkpoint {version} deleted"), &changed)
         }
     }
+}
+
+fn temporary_file_failed(error: io::Error) -> CliError {
+    CliError::local(
+        format!(
+            "cannot use a temporary file in {}: {error}",
+            env::temp_dir().display()
+        ),
+        "free some space there, or set TMPDIR to another directory",
+    )
+}
+
+/// Downloads a checkpoint into a file without a name, so that nothing is written to the destination before it is verified.
+async fn download(client: &Client, agent: &str, which: &CheckpointView) -> Result<File, CliError> {
+    let path = env::temp_dir().join(format!("quorate-{:032x}", rand::random::<u128>()));
+    let created = File::options()
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&path);
+    let mut file = created.map_err(temporary_file_failed)?;
+    fs::remove_file(path).map_err(temporary_file_failed)?;
+    let bar = progress::of_bytes(which.bytes);
+    let write = |part: bytes::Bytes| {
+        bar.inc(part.len() as u64);
+        file.write_all(&part).map_err(temporary_file_failed)
+    };
+    client.stream_checkpoint(agent, which, write).await?;
+    file.rewind().map_err(temporary_file_failed)?;
+    Ok(file)
+}
+
+fn print_file(mut file: File) -> Result<(), CliError> {
+    let mut part = vec![0; 1 << 20];
+    while let read @ 1.. = file.read(&mut part).map_err(temporary_file_failed)? {
+        print_raw(&part[..read])?;
+    }
+    Ok(())
 }

@@ -99,6 +99,14 @@ async fn collect(mut chunks: BodyDataStream, limit: usize, room: &mut QuotaPermi
 
 /// An answer with the next `bytes` of a file, which are read as they are taken.
 pub fn of_file(file: File, bytes: u64) -> Response {
+    of_stream(ReaderStream::with_capacity(file.take(bytes), 64 << 10), bytes)
+}
+
+/// A binary response whose `bytes` come from a stream.
+pub fn of_stream(
+    stream: impl futures::Stream<Item = std::io::Result<Bytes>> + Send + 'static,
+    bytes: u64,
+) -> Response {
     let headers = [
         (
             header::CONTENT_TYPE,
@@ -106,11 +114,7 @@ pub fn of_file(file: File, bytes: u64) -> Response {
         ),
         (header::CONTENT_LENGTH, bytes.into()),
     ];
-    (
-        headers,
-        Body::from_stream(ReaderStream::with_capacity(file.take(bytes), 64 << 10)),
-    )
-        .into_response()
+    (headers, Body::from_stream(stream)).into_response()
 }
 
 /// Whether the body is said to be JSON.

@@ -5,7 +5,8 @@ use std::{fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    AgentId, AgentState, ContainerId, Revision, Timestamp, encoding::named::named, primitives::id::typed_id,
+    AgentId, AgentState, ContainerId, Prefetch, Revision, Timestamp, encoding::named::named,
+    primitives::id::typed_id,
 };
 
 typed_id!(
@@ -147,6 +148,9 @@ pub struct Placement {
     pub leaving: bool,
     /// The revision that gave its room to another replica. Placements from then on start once this one has ended.
     pub displaced: Option<Revision>,
+    /// The bundles that its runner was last asked to fetch for its successor.
+    #[serde(default)]
+    pub prefetch: Option<Arc<Prefetch>>,
 }
 
 named!(
@@ -159,7 +163,8 @@ named!(
         "reported",
         "running_since",
         "leaving",
-        "displaced"
+        "displaced",
+        "prefetch"
     ]
 );
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{AgentId, Name, Revision, hub::Address};
+use crate::model::{AgentId, BundleId, Name, Revision, hub::Address};
 
 /// An object whose data is stored in a blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +34,13 @@ pub enum BlobOwner {
         /// The dead letter's number.
         number: u64,
     },
+    /// A bundle.
+    Bundle {
+        /// The bundle's id.
+        id: BundleId,
+        /// The id and name of an agent that uses it.
+        agent: Option<(AgentId, Name)>,
+    },
 }
 
 impl fmt::Display for BlobOwner {
@@ -49,6 +56,11 @@ impl fmt::Display for BlobOwner {
             Self::DeadLetter { address, number } => {
                 write!(f, "the payload of dead letter {number} for {address}")
             }
+            Self::Bundle { id, agent: None } => write!(f, "bundle {}", id.short()),
+            Self::Bundle {
+                id,
+                agent: Some((_, name)),
+            } => write!(f, "bundle {} of {name}", id.short()),
         }
     }
 }

@@ -7,5 +7,6 @@ pub(super) mod host_info;
 pub(super) mod incarnation;
 pub(super) mod isolation;
 pub(super) mod labels;
+mod runner_version;
 pub(super) mod sample;
 pub mod session;

@@ -21,7 +21,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::transfer;
+use super::{snapshot::Snapshot, transfer};
 use crate::{
     backoff::Backoff,
     http::{Code, Problem},
@@ -74,6 +74,8 @@ pub(in crate::runner) struct CheckpointFile {
     known: Mutex<Known>,
     /// One transfer at a time. It holds the blob of which a part was fetched.
     turn: Turn<Option<Blob>>,
+    /// Why the last save of the state directory failed, as a clause of the replica's reason.
+    pub unsaved: watch::Sender<Option<String>>,
 }
 
 impl CheckpointFile {
@@ -88,6 +90,7 @@ impl CheckpointFile {
             orders,
             known: Mutex::default(),
             turn: Turn::default(),
+            unsaved: watch::Sender::default(),
         }
     }
 
@@ -109,6 +112,11 @@ impl CheckpointFile {
         }
         known.told = told;
         known
+    }
+
+    /// The replica's latest checkpoint, as far as this runner knows.
+    pub(super) fn latest(&self) -> Option<Checkpoint> {
+        self.known().latest
     }
 
     /// Lets this user read the file, now and whenever it is replaced.
@@ -215,6 +223,36 @@ impl CheckpointFile {
     ) -> Result<Checkpoint, Problem> {
         let _turn = self.turn.lock().await;
         let blob = self.spool(body).await?;
+        self.commit(epoch, condition, blob, None).await
+    }
+
+    /// Saves the archive of a state directory, unless the latest checkpoint is the same.
+    ///
+    /// # Errors
+    /// As [`Self::save`].
+    pub(super) async fn save_snapshot(
+        &self,
+        epoch: Revision,
+        snapshot: Snapshot,
+    ) -> Result<Checkpoint, Problem> {
+        let _turn = self.turn.lock().await;
+        if let Some(same) = self.latest().filter(|latest| latest.blob == snapshot.blob) {
+            return Ok(same);
+        }
+        let moved = tokio::fs::rename(&snapshot.path, self.path(SENT)).await;
+        moved.map_err(|error| Problem::new(Code::NoRoom, error.to_string()))?;
+        self.commit(epoch, &Precondition::Any, snapshot.blob, Some(&snapshot.chunks))
+            .await
+    }
+
+    /// Sends the spooled file to the managers, whole or as these chunks. The caller holds the turn.
+    async fn commit(
+        &self,
+        epoch: Revision,
+        condition: &Precondition,
+        blob: Blob,
+        chunks: Option<&[Blob]>,
+    ) -> Result<Checkpoint, Problem> {
         let (began, mut pauses, path) = (Instant::now(), PAUSES, self.path(SENT));
         let mut in_doubt = false;
         let saved = loop {
@@ -231,14 +269,27 @@ impl CheckpointFile {
                     "the latest checkpoint is not the expected one: fetch it with `GET /v1/checkpoint`";
                 return Err(Problem::new(Code::PreconditionFailed, detail).with("current_version", after));
             }
-            let placement = self.placement;
-            let call = RunnerCall::PutCheckpoint {
-                placement,
-                epoch,
-                blob,
-                after,
+            let (placement, uplink) = (self.placement, &self.facilities.uplink);
+            let (answer, may_be_saved) = match chunks {
+                None => {
+                    let call = RunnerCall::PutCheckpoint {
+                        placement,
+                        epoch,
+                        blob,
+                        after,
+                    };
+                    transfer::send(uplink, &call, &path).await
+                }
+                Some(chunks) => {
+                    let call = RunnerCall::PutDirectory {
+                        placement,
+                        epoch,
+                        blob,
+                        after,
+                    };
+                    transfer::send_chunks(uplink, &call, &path, chunks).await
+                }
             };
-            let (answer, may_be_saved) = transfer::send(&self.facilities.uplink, &call, &path).await;
             in_doubt |= may_be_saved;
             let why = match answer {
                 CallResponse::Saved(saved) => {
@@ -256,7 +307,7 @@ impl CheckpointFile {
                     "the latest checkpoint has changed".into()
                 }
                 CallResponse::Failed(why) => why,
-                CallResponse::Bytes { .. } => "unexpected response from the manager".into(),
+                _ => "unexpected response from the manager".into(),
             };
             if began.elapsed() >= SAVED_WITHIN {
                 return Err(outcome_unknown(&format!("{why}; send it again")));

@@ -1,4 +1,7 @@
 //! Uploads agents' checkpoints (their saved state) to a manager, and downloads the latest one before an agent starts.
 
 pub(super) mod checkpoint;
-mod transfer;
+pub(super) mod directory;
+mod freeze;
+mod snapshot;
+pub(super) mod transfer;

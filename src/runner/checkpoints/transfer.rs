@@ -13,13 +13,16 @@ use tokio::{
 };
 
 use crate::{
-    model::{CallResponse, Checkpoint, MAX_CALL_ANSWER_BYTES, PlacementId, RunnerCall, error_chain},
+    model::{
+        Blob, CallResponse, Checkpoint, MAX_CALL_ANSWER_BYTES, MAX_CHUNK_LIST_BYTES, PlacementId, RunnerCall,
+        error_chain,
+    },
     runner::streams::uplink::Uplink,
     wire::{self, streams::Stream},
 };
 
 /// For the next bytes to go or to come.
-const MOVED: Duration = Duration::from_secs(15);
+pub(in crate::runner) const MOVED: Duration = Duration::from_secs(15);
 
 /// For an answer. Before it the manager may have to copy the largest blob to another one, over a slow way.
 const ANSWER: Duration = Duration::from_secs(150);
@@ -28,7 +31,7 @@ fn failed(error: impl std::error::Error + 'static) -> CallResponse {
     CallResponse::Failed(error_chain(&error))
 }
 
-async fn hear(stream: &mut Stream) -> Result<CallResponse, CallResponse> {
+pub(in crate::runner) async fn hear(stream: &mut Stream) -> Result<CallResponse, CallResponse> {
     let answer = timeout(ANSWER, wire::read_frame(stream, MAX_CALL_ANSWER_BYTES)).await;
     let answer = answer.map_err(failed)?.map_err(failed)?;
     answer.ok_or_else(|| CallResponse::Failed("the manager did not respond".into()))
@@ -61,6 +64,48 @@ pub(in crate::runner) async fn send(uplink: &Uplink, call: &RunnerCall, path: &P
         admitted = true;
         file.seek(SeekFrom::Start(offset)).await.map_err(failed)?;
         copy(file, &mut stream).await.map_err(failed)?;
+        hear(&mut stream).await
+    };
+    let answer = sent.await.unwrap_or_else(|last| last);
+    let in_doubt = admitted && matches!(answer, CallResponse::Failed(_));
+    (answer, in_doubt)
+}
+
+/// As [`send`], for the archive of a state directory. Only the `chunks` that the manager asks for are sent.
+pub(in crate::runner) async fn send_chunks(
+    uplink: &Uplink,
+    call: &RunnerCall,
+    path: &Path,
+    chunks: &[Blob],
+) -> (CallResponse, bool) {
+    let mut admitted = false;
+    let sent = async {
+        let (mut stream, _place) = uplink.call(call).await.map_err(CallResponse::Failed)?;
+        let mut file = File::open(path).await.map_err(failed)?;
+        let listed = timeout(
+            MOVED,
+            wire::write_frame(&mut stream, chunks, MAX_CHUNK_LIST_BYTES),
+        )
+        .await;
+        listed.map_err(failed)?.map_err(failed)?;
+        admitted = true;
+        let missing = match hear(&mut stream).await? {
+            CallResponse::MissingChunks(bitmap) => bitmap,
+            last => return Ok(last),
+        };
+        let mut offset = 0;
+        for (at, chunk) in chunks.iter().enumerate() {
+            if missing
+                .get(at / 8)
+                .is_some_and(|bits| bits & (1 << (at % 8)) != 0)
+            {
+                file.seek(SeekFrom::Start(offset)).await.map_err(failed)?;
+                copy((&mut file).take(chunk.bytes), &mut stream)
+                    .await
+                    .map_err(failed)?;
+            }
+            offset += chunk.bytes;
+        }
         hear(&mut stream).await
     };
     let answer = sent.await.unwrap_or_else(|last| last);

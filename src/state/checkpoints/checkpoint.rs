@@ -6,7 +6,7 @@
 //! A blob is stored before the entry that names it, and that entry may come late or never. So a manager keeps each blob
 //! that it has stored until a `Collect` has passed the revision of its storing; after that no entry can name it.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
     command::{CheckpointCommand, Outcome, Precondition, Rejection, Stored, Writer},
@@ -25,6 +25,18 @@ impl State {
             } => self.put_checkpoint(*replica, *writer, *stored, condition),
             CheckpointCommand::Remove { replica, version } => self.remove_checkpoint(*replica, *version),
             CheckpointCommand::RecordLosses { lost, cleared } => self.record_losses(lost, cleared),
+            CheckpointCommand::StageChunks {
+                replica,
+                writer,
+                chunks,
+            } => self.stage_chunks(*replica, *writer, chunks),
+            CheckpointCommand::PutDirectory {
+                replica,
+                writer,
+                blob,
+                chunks,
+                condition,
+            } => self.put_directory(*replica, *writer, (*blob, chunks), condition),
             CheckpointCommand::Collect { before } => {
                 self.collected = self.collected.max(self.revision.min(*before));
                 Ok(Outcome::Done)
@@ -39,12 +51,8 @@ impl State {
         Stored { blob, as_of, quota }: Stored,
         condition: &Precondition,
     ) -> Decision {
-        self.may_save(replica, writer)?;
-        let (latest, epoch) = (self.checkpoint(replica), writer.map_or(0, |writer| writer.epoch));
-        if let Err(rejection) = condition.check(latest.map(|one| one.version)) {
-            // The answer to the first try was lost. Otherwise the same bytes get a new version, too: that refuses a late write.
-            let same = latest.filter(|one| writer.is_some() && (one.blob, one.epoch) == (blob, epoch));
-            return same.map(Outcome::CheckpointSaved).ok_or(rejection);
+        if let Some(saved) = self.check_put(replica, writer, blob, condition)? {
+            return Ok(Outcome::CheckpointSaved(saved));
         }
         Blob::check_size(blob.bytes).map_err(|why| Rejection::Refused(why.into()))?;
         if as_of < self.collected {
@@ -53,15 +61,55 @@ impl State {
             ));
         }
         self.room_for_checkpoint(replica, blob, quota)?;
+        Ok(self.add_checkpoint(replica, writer.map_or(0, |writer| writer.epoch), blob, None))
+    }
+
+    /// Checks the writer and the precondition of a save. Returns the checkpoint if the same save has already taken effect.
+    pub(super) fn check_put(
+        &self,
+        replica: ReplicaId,
+        writer: Option<Writer>,
+        blob: Blob,
+        condition: &Precondition,
+    ) -> Result<Option<Checkpoint>, Rejection> {
+        self.may_save(replica, writer)?;
+        let latest = self.checkpoint(replica);
+        // If the condition holds, the same bytes get a new version, too: that refuses a late write.
+        let Err(rejection) = condition.check(latest.map(|one| one.version)) else {
+            return Ok(None);
+        };
+        let same =
+            latest.filter(|one| writer.is_some_and(|writer| (one.blob, one.epoch) == (blob, writer.epoch)));
+        same.map(Some).ok_or(rejection)
+    }
+
+    /// Makes a blob, or an archive in these chunks, the latest checkpoint.
+    pub(super) fn add_checkpoint(
+        &mut self,
+        replica: ReplicaId,
+        epoch: Revision,
+        blob: Blob,
+        chunks: Option<&[Blob]>,
+    ) -> Outcome {
         let saved = Checkpoint {
             version: self.revision,
             blob,
             epoch,
             at: self.now,
         };
-        let kept = self.outliving_next(replica).iter().copied().chain([saved]);
-        self.set_checkpoints(replica, kept.collect());
-        Ok(Outcome::CheckpointSaved(saved))
+        let kept = self
+            .outliving_next(replica)
+            .iter()
+            .copied()
+            .chain([saved])
+            .collect();
+        self.change_blobs_of(replica, |state| {
+            if let Some(chunks) = chunks {
+                state.chunks.insert((replica, saved.version), chunks.into());
+            }
+            state.set_checkpoints(replica, kept);
+        });
+        Outcome::CheckpointSaved(saved)
     }
 
     /// Whether a process may write a replica's checkpoints now, or else an operator.
@@ -110,7 +158,7 @@ impl State {
     /// # Errors
     /// `Quota`.
     pub fn room_for_checkpoint(&self, replica: ReplicaId, blob: Blob, quota: u64) -> Result<(), Rejection> {
-        let weight = |all: &[Checkpoint]| all.iter().map(|one| one.blob.weight()).sum::<u64>();
+        let weight = |all: &[Checkpoint]| self.unchunked(replica, all).map(Blob::weight).sum::<u64>();
         let freed = weight(self.checkpoints(replica)) - weight(self.outliving_next(replica));
         let total = self.index.blob_bytes - freed + blob.weight();
         if total <= quota || blob.weight() <= freed {
@@ -119,6 +167,21 @@ impl State {
         Err(Rejection::Quota(format!(
             "checkpoints would use {total} bytes in total, over the quota of {quota}: remove some, lower `checkpoint.keep`, \
              or raise `blobs.quota` on the managers"
+        )))
+    }
+
+    /// Checks that `bytes` more fit into the quota.
+    ///
+    /// # Errors
+    /// `Quota`.
+    pub fn room_for_blobs(&self, bytes: u64, quota: u64) -> Result<(), Rejection> {
+        let total = self.index.blob_bytes.saturating_add(bytes);
+        if total <= quota || bytes == 0 {
+            return Ok(());
+        }
+        Err(Rejection::Quota(format!(
+            "checkpoints and bundles would use {total} bytes in total, over the quota of {quota}: delete checkpoints or \
+             agents, or raise `blobs.quota` on the managers"
         )))
     }
 
@@ -145,28 +208,45 @@ impl State {
         if all.last().is_some_and(|latest| latest.version == version) {
             self.has_no_process(agent, replica)?;
         }
-        let kept = all.iter().copied().filter(|one| one.version != version);
-        self.set_checkpoints(replica, kept.collect());
+        let kept = all.iter().copied().filter(|one| one.version != version).collect();
+        self.change_blobs_of(replica, |state| state.set_checkpoints(replica, kept));
         Ok(Outcome::Done)
     }
 
+    /// Changes a replica's checkpoints or chunks, and updates the index of blobs.
+    pub(super) fn change_blobs_of(&mut self, replica: ReplicaId, change: impl FnOnce(&mut Self)) {
+        let before = self.blobs_of(replica);
+        change(self);
+        self.blobs_of(replica)
+            .into_iter()
+            .for_each(|blob| self.index.note_blob(blob));
+        before.into_iter().for_each(|blob| self.index.forget_blob(blob));
+    }
+
+    /// Sets a replica's checkpoints, and drops all chunks that they do not need.
     fn set_checkpoints(&mut self, replica: ReplicaId, kept: Arc<[Checkpoint]>) {
-        kept.iter().for_each(|one| self.index.note_blob(one.blob));
-        let before = if kept.is_empty() {
-            self.checkpoints.remove(&replica)
+        let versions = self.chunk_lists(replica).map(|(version, _)| version);
+        let dropped = versions.filter(|version| kept.iter().all(|one| one.version != *version));
+        for version in dropped.collect::<Vec<_>>() {
+            self.chunks.remove(&(replica, version));
+        }
+        if kept.is_empty() {
+            self.checkpoints.remove(&replica);
         } else {
-            self.checkpoints.insert(replica, kept)
-        };
-        for one in before.iter().flat_map(|before| before.iter()) {
-            self.index.forget_blob(one.blob);
+            self.checkpoints.insert(replica, kept);
         }
     }
 
     /// Forgets the checkpoints of an agent that is gone.
     pub(in crate::state) fn drop_checkpoints(&mut self, agent: AgentId) {
-        let replicas: Vec<_> = self.checkpoints_of(agent).map(|(replica, _)| replica).collect();
-        for replica in replicas {
-            self.set_checkpoints(replica, Arc::default());
+        let key = |ordinal| (ReplicaId { agent, ordinal }, 0);
+        let staging = self
+            .chunks
+            .range(key(0)..key(u32::MAX))
+            .map(|((replica, _), _)| *replica);
+        let saved = self.checkpoints_of(agent).map(|(replica, _)| replica);
+        for replica in saved.chain(staging).collect::<BTreeSet<_>>() {
+            self.change_blobs_of(replica, |state| state.set_checkpoints(replica, Arc::default()));
         }
     }
 
@@ -197,7 +277,7 @@ impl State {
         self.index.blobs.contains_key(&id)
     }
 
-    /// What all checkpoints take of the quota, in bytes.
+    /// What all checkpoints and bundles take of the quota, in bytes.
     pub fn blob_bytes(&self) -> u64 {
         self.index.blob_bytes
     }
@@ -226,7 +306,7 @@ impl Index {
         self.blobs.entry(blob.id).or_insert((blob, 0)).1 += 1;
     }
 
-    fn forget_blob(&mut self, blob: Blob) {
+    pub(in crate::state) fn forget_blob(&mut self, blob: Blob) {
         self.blob_bytes -= blob.weight();
         self.unname_blob(blob);
     }

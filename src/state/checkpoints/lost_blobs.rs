@@ -28,6 +28,12 @@ impl State {
                 BlobOwner::Message { address, .. } | BlobOwner::DeadLetter { address, .. } => {
                     (Subject::Mailbox, address.name())
                 }
+                BlobOwner::Bundle {
+                    agent: Some((agent, name)),
+                    ..
+                } => (Subject::Agent(*agent), Some(name)),
+                // Nobody needs it, and it will be collected.
+                BlobOwner::Bundle { agent: None, .. } => continue,
             };
             let reason = format!("{owner} is lost on all managers; run `quorate cluster health`");
             self.tell_of(subject, name.cloned(), (EventType::DataLost, reason));
@@ -45,11 +51,16 @@ impl State {
         self.lost_blobs.contains_key(&id)
     }
 
-    /// The objects that need the `wanted` blobs. This scans all checkpoints and messages.
+    /// The objects that need the `wanted` blobs. This scans all checkpoints, bundles and messages.
     pub fn blob_owners(&self, wanted: &dyn Fn(BlobId) -> bool) -> Vec<(BlobId, BlobOwner)> {
         let mut owners = Vec::new();
         for (replica, checkpoints) in &self.checkpoints {
-            for checkpoint in checkpoints.iter().filter(|one| wanted(one.blob.id)) {
+            let parts = checkpoints.iter().flat_map(|one| {
+                self.parts_of(*replica, one)
+                    .into_iter()
+                    .map(move |part| (one, part))
+            });
+            for (checkpoint, part) in parts.filter(|(_, part)| wanted(part.id)) {
                 let owner = self
                     .agents
                     .get(&replica.agent)
@@ -59,7 +70,15 @@ impl State {
                         replica: replica.ordinal,
                         version: checkpoint.version,
                     });
-                owners.extend(owner.map(|owner| (checkpoint.blob.id, owner)));
+                owners.extend(owner.map(|owner| (part.id, owner)));
+            }
+        }
+        for (&id, bundle) in &self.bundles {
+            for part in bundle.parts.iter().filter(|part| wanted(part.id)) {
+                let agent = self
+                    .bundle_user(id)
+                    .map(|agent| (agent.id, agent.spec.name.clone()));
+                owners.push((part.id, BlobOwner::Bundle { id, agent }));
             }
         }
         for (id, mailbox) in &self.mailboxes {

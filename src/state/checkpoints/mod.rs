@@ -2,4 +2,5 @@
 //! blobs of which no manager has an intact copy.
 
 mod checkpoint;
+mod chunks;
 mod lost_blobs;

@@ -2,7 +2,9 @@
 
 mod access;
 mod agents;
+mod bundles;
 mod checkpoints;
+mod chunks;
 mod cluster;
 mod configs;
 mod containers;

@@ -2,5 +2,5 @@
 
 mod blobs;
 mod recovery;
-mod restores;
+pub mod restores;
 mod saving;

@@ -24,14 +24,14 @@ async fn shop() -> Option<(Stage, LocalApi)> {
     Some((stage, api))
 }
 
-async fn save(stage: &Stage) {
+pub async fn save(stage: &Stage) {
     fs::write(stage.cluster.bundle().join("passphrase"), "correct horse").unwrap();
     stage
         .ok("cluster snapshot save backup --passphrase-file passphrase")
         .await;
 }
 
-async fn restore(stage: &mut Stage, options: &str) {
+pub async fn restore(stage: &mut Stage, options: &str) {
     (0..3).for_each(|at| stage.cluster.kill(at));
     fs::remove_dir_all(stage.cluster.data_dir(0)).unwrap();
     let line =

@@ -1,0 +1,209 @@
+//! `/api/v1/bundles/{sha256}`: upload, inspect and download bundles. Like an agent's logs, its code is hidden from viewers.
+
+use axum::{
+    extract::{Request, State},
+    http::StatusCode,
+    response::Response,
+};
+use bytes::Bytes;
+use futures::TryStreamExt;
+
+use super::{
+    App, Routes,
+    openapi::parameters::{BundlePart, Fresh, FromOffset},
+    request::context,
+};
+use crate::{
+    api_types::{BundleView, ConfigBytes},
+    blobs::{BlobError, Uploader},
+    command::{BundleCommand, Command, Principal, Rejection},
+    http::{Code, Problem, body, params::refused, precondition},
+    model::{Blob, BundleId, MAX_BUNDLE_BYTES, digest::Digest},
+    security::Action,
+    state,
+};
+
+const AT: &str = "/api/v1/bundles/";
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes!(routes: get, upload, download)
+}
+
+fn absent(id: BundleId) -> Problem {
+    Problem::new(Code::NotFound, format!("the cluster does not have bundle {id}"))
+}
+
+fn view_of(app: &App, state: &state::State, id: BundleId, bytes: u64) -> BundleView {
+    BundleView {
+        sha256: id,
+        bytes,
+        received: state.upload_offset(id, bytes),
+        complete: state.usable_bundle(id).is_some(),
+        in_use: state.bundle_user(id).is_some(),
+        max_part: app.limits().body,
+    }
+}
+
+/// Get a bundle
+#[utoipa::path(get, path = "/api/v1/bundles/{sha256}", tag = "bundles",
+    operation_id = "bundles.get",
+    params(("sha256" = BundleId, Path), Fresh),
+    responses((status = 200, body = BundleView), (status = 404, description = "`not_found`: there is no such bundle")))]
+pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    let (id, params) = (call.name_in(AT)?, call.params(&["consistency", "min_revision"])?);
+    let view = app.view(&params).await?;
+    let bytes = view.state.bundle(id).ok_or_else(|| absent(id))?.bytes;
+    Ok(view.json(&view_of(&app, &view.state, id, bytes)))
+}
+
+/// Download a bundle
+#[utoipa::path(get, path = "/api/v1/bundles/{sha256}/content", tag = "bundles",
+    operation_id = "bundles.download",
+    security(("token" = ["operator"])),
+    params(("sha256" = BundleId, Path), FromOffset),
+    responses(
+        (status = 200, body = ConfigBytes, content_type = "application/octet-stream"),
+        (status = 404, description = "`not_found`: there is no such bundle, or its upload is incomplete"),
+        (status = 503, description = "`blob_missing`: no reachable manager has the data; `no_room`: this manager has no space \
+            to fetch it"),
+    ))]
+pub(super) async fn download(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Write).await?;
+    let (id, params) = (call.name_in(AT)?, call.params(&["offset"])?);
+    let offset = params.parse("offset", "a number")?.unwrap_or(0);
+    let view = app.view(&params).await?;
+    let bundle = view.state.bundle(id).filter(|bundle| bundle.is_complete());
+    let bundle = bundle.ok_or_else(|| absent(id))?;
+    let beyond = || {
+        refused(format!(
+            "`offset` is beyond the end of the bundle, which has {} bytes",
+            bundle.bytes
+        ))
+    };
+    let left = bundle.bytes.checked_sub(offset).ok_or_else(beyond)?;
+    let mut response = body::of_stream(app.blobs().read_parts(bundle.parts.clone(), offset).await?, left);
+    view.stamp(&mut response);
+    Ok(response)
+}
+
+/// Upload a bundle
+///
+/// A bundle is a tar archive, plain or compressed with zstd or gzip. Send a large one in parts, each with the `size` of the
+/// whole, to any manager. The response gives the offset of the next part; a part with any other offset is ignored, so a request
+/// is safe to repeat. Send an empty part to learn whether the cluster has the bundle, or where to resume.
+#[utoipa::path(post, path = "/api/v1/bundles/{sha256}", tag = "bundles",
+    operation_id = "bundles.upload",
+    params(("sha256" = BundleId, Path), BundlePart),
+    request_body(content = ConfigBytes, content_type = "application/octet-stream", description = "The archive, or one part of it"),
+    responses(
+        (status = 200, body = BundleView, description = "The bundle is complete"),
+        (status = 202, body = BundleView, description = "More parts are expected"),
+        (status = 409, description = "`quota_exceeded`: the storage quota is exhausted; `not_finalized`: the cluster's upgrade \
+            is not finalized"),
+        (status = 503, description = "`blob_missing`: no reachable manager has an earlier part"),
+        (status = 504, description = "`outcome_unknown`: send the part again"),
+    ))]
+pub(super) async fn upload(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Write).await?;
+    let (id, params): (BundleId, _) = (call.name_in(AT)?, call.params(&["size", "offset"])?);
+    call.no_key_for("an upload is safe to repeat: omit `Idempotency-Key`")?;
+    precondition::none(call.headers())?;
+    let part = call.bytes(usize::MAX).await?;
+    let bytes = params.parse("size", "a number")?.unwrap_or(part.len() as u64);
+    let offset: u64 = params.parse("offset", "a number")?.unwrap_or(0);
+    if bytes > MAX_BUNDLE_BYTES {
+        return Err(Problem::new(Code::TooLarge, "a bundle must be 2 GiB at most"));
+    }
+    if bytes == 0 || offset.saturating_add(part.len() as u64) > bytes {
+        return Err(refused(
+            "`size` must be at least 1, and at least `offset` plus the size of the part".into(),
+        ));
+    }
+    let (by, mut state) = (call.by(), app.view(&params).await?.state);
+    let command = match state.usable_bundle(id) {
+        Some(bundle) if bundle.bytes != bytes => return Err(BlobError::Mismatch.into()),
+        Some(_) => state
+            .bundle_user(id)
+            .is_none()
+            .then_some(BundleCommand::Touch(id)),
+        None => {
+            let expected = state.upload_offset(id, bytes);
+            state.room_for_bundle(id, bytes - expected, app.blobs().quota())?;
+            match offset == expected && !part.is_empty() {
+                true => Some(store_part(&app, &by, &state, Blob { id: id.0, bytes }, offset, part).await?),
+                false => None,
+            }
+        }
+    };
+    if let Some(command) = command {
+        propose(&app, &by, command).await?;
+        state = app.view(&params).await?.state;
+    }
+    let view = view_of(&app, &state, id, bytes);
+    let status = if view.complete {
+        StatusCode::OK
+    } else {
+        StatusCode::ACCEPTED
+    };
+    Ok(context::json(status, state.revision(), &view))
+}
+
+async fn propose(app: &App, by: &Principal, command: BundleCommand) -> Result<(), Problem> {
+    match app
+        .consensus()
+        .propose(by.clone(), None, Command::Bundle(command))
+        .await?
+        .result
+    {
+        // The part came too late, or another upload was faster. The response tells the client where to continue.
+        Ok(_) | Err(Rejection::Condition { .. } | Rejection::Busy(_)) => Ok(()),
+        Err(rejection) => Err(rejection.into()),
+    }
+}
+
+/// Stores the next part of the bundle `whole` on a quorum, and returns the command that appends it.
+async fn store_part(
+    app: &App,
+    by: &Principal,
+    state: &state::State,
+    whole: Blob,
+    offset: u64,
+    part: Bytes,
+) -> Result<BundleCommand, Problem> {
+    let id = BundleId(whole.id);
+    let known = state.bundle(id);
+    if offset + part.len() as u64 == whole.bytes {
+        let earlier = known.filter(|_| offset > 0);
+        let parts = earlier.map(|bundle| bundle.parts.clone()).unwrap_or_default();
+        if digest_of(app, parts, &part).await? != whole {
+            if let Some(seen) = earlier.map(|bundle| bundle.version) {
+                propose(app, by, BundleCommand::Discard { id, seen }).await?;
+            }
+            return Err(BlobError::Mismatch.into());
+        }
+    }
+    let blob = digest_of(app, Vec::new(), &part).await?;
+    let mut upload = app.blobs().upload(Uploader::Bundle(blob.id), blob).await?;
+    if upload.received() == 0 {
+        upload.write(part).await?;
+    }
+    Ok(BundleCommand::Append {
+        id,
+        bytes: whole.bytes,
+        offset,
+        seen: known.map(|bundle| bundle.version),
+        stored: app.blobs().store(upload).await?,
+    })
+}
+
+/// The SHA-256 and size of the stored `parts` followed by `last`.
+async fn digest_of(app: &App, parts: Vec<Blob>, last: &[u8]) -> Result<Blob, Problem> {
+    let (mut digest, mut stored) = (Digest::default(), app.blobs().read_parts(parts, 0).await?);
+    let unreadable = |error: std::io::Error| error.downcast().unwrap_or_else(BlobError::Io);
+    while let Some(bytes) = stored.try_next().await.map_err(unreadable)? {
+        digest.update(&bytes);
+    }
+    digest.update(last);
+    Ok(digest.finish())
+}

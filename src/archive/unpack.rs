@@ -1,0 +1,228 @@
+//! Unpacks an untrusted archive into a new directory.
+//!
+//! Symbolic links are created after all other entries, so nothing is ever written through one.
+
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    fs::{self, DirBuilder, File, Permissions},
+    io::{self, BufRead, BufReader, Read},
+    os::unix::fs::{DirBuilderExt, PermissionsExt, lchown, symlink},
+    path::{Component, Path, PathBuf},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use tar::{Archive, Entry, EntryType};
+
+use super::{ArchiveError, Budget, link_stays_inside};
+use crate::model::{MAX_BUNDLE_BYTES, MAX_STATE_DIR_BYTES};
+
+/// The most that may be read between two entries. The `tar` crate holds long names and extended headers in memory.
+const MAX_HEADER_BYTES: u64 = 64 << 10;
+
+/// The largest zstd window, as a power of two: 32 MiB. It bounds the decompressor's memory.
+const MAX_WINDOW_LOG: u32 = 25;
+
+/// What an archive holds, which decides its limits and the permissions of its files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A bundle. Everything is read-only for all users, and links must stay inside.
+    Bundle,
+    /// A state directory. Files keep their permissions and modification times, and links may point anywhere.
+    StateDirectory {
+        /// The user and group that get the files.
+        owner: Option<(u32, u32)>,
+    },
+}
+
+/// Creates the directory `to` and unpacks an archive into it. After an error, the caller removes what was written.
+///
+/// # Errors
+/// When the archive is malformed, exceeds a limit or has a forbidden entry, or when a write fails.
+pub fn unpack(from: impl Read, to: &Path, kind: Kind) -> Result<(), ArchiveError> {
+    let left = Cell::new(MAX_HEADER_BYTES);
+    let from = decompress(from).map_err(ArchiveError::Malformed)?;
+    let mut archive = Archive::new(Limited { from, left: &left });
+    let mut target = Target::create(to, kind)?;
+    for entry in archive.entries().map_err(ArchiveError::Malformed)? {
+        let mut entry = entry.map_err(ArchiveError::Malformed)?;
+        left.set(entry.size());
+        target.add(&mut entry)?;
+        left.set(MAX_HEADER_BYTES);
+    }
+    target.finish()
+}
+
+fn decompress<'a>(from: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let mut from = BufReader::with_capacity(128 << 10, from);
+    Ok(match from.fill_buf()? {
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => {
+            let mut decoder = zstd::Decoder::with_buffer(from)?;
+            decoder.window_log_max(MAX_WINDOW_LOG)?;
+            Box::new(decoder)
+        }
+        [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(from)),
+        _ => Box::new(from),
+    })
+}
+
+/// A reader that fails after a number of bytes, which its owner can reset.
+struct Limited<'a, R> {
+    from: R,
+    left: &'a Cell<u64>,
+}
+
+impl<R: Read> Read for Limited<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.left.get() == 0 {
+            return Err(io::Error::other("the headers of an entry exceed 64 KiB"));
+        }
+        let read = self.from.by_ref().take(self.left.get()).read(buffer)?;
+        self.left.set(self.left.get() - read as u64);
+        Ok(read)
+    }
+}
+
+/// `path` without `.` components, if it is relative and has no `..`.
+fn inside(path: &Path) -> Result<PathBuf, ArchiveError> {
+    let parts = path.components().filter(|part| *part != Component::CurDir);
+    match parts.clone().all(|part| matches!(part, Component::Normal(_))) {
+        true => Ok(parts.collect()),
+        false => Err(ArchiveError::entry(path, "is absolute or contains `..`")),
+    }
+}
+
+/// The directory that is being filled.
+struct Target<'a> {
+    root: &'a Path,
+    kind: Kind,
+    budget: Budget,
+    /// The directories that were created, with the modes that they get at the end.
+    directories: BTreeMap<PathBuf, u32>,
+    links: Vec<(PathBuf, PathBuf)>,
+}
+
+impl<'a> Target<'a> {
+    fn create(root: &'a Path, kind: Kind) -> Result<Self, ArchiveError> {
+        let created = DirBuilder::new().mode(0o700).create(root);
+        created.map_err(ArchiveError::io(root))?;
+        Ok(Self {
+            root,
+            kind,
+            budget: Budget::new(match kind {
+                Kind::Bundle => MAX_BUNDLE_BYTES,
+                Kind::StateDirectory { .. } => MAX_STATE_DIR_BYTES,
+            }),
+            directories: [(PathBuf::new(), 0o700)].into(),
+            links: Vec::new(),
+        })
+    }
+
+    fn add(&mut self, entry: &mut Entry<'_, impl Read>) -> Result<(), ArchiveError> {
+        let path = inside(&entry.path().map_err(ArchiveError::Malformed)?)?;
+        let link = entry.link_name().map_err(ArchiveError::Malformed)?;
+        let link = link.map(|target| target.into_owned());
+        self.budget.add(&path, link.as_deref(), entry.size())?;
+        let mode = entry.header().mode().map_err(ArchiveError::Malformed)?;
+        let kind = entry.header().entry_type();
+        // `git archive` writes a global header, and `tar -c .` an entry for the directory itself.
+        if kind == EntryType::XGlobalHeader || kind.is_dir() && path.as_os_str().is_empty() {
+            return Ok(());
+        }
+        self.create_parents(&path)?;
+        match (kind, link) {
+            (EntryType::Directory, _) => self.create_directory(path, mode),
+            (EntryType::Regular, _) => self.create_file(&path, mode, entry),
+            (EntryType::Link, Some(original)) => {
+                let linked = fs::hard_link(self.root.join(inside(&original)?), self.root.join(&path));
+                linked.map_err(ArchiveError::io(&path))
+            }
+            (EntryType::Symlink, Some(target))
+                if self.kind == Kind::Bundle && !link_stays_inside(&path, &target) =>
+            {
+                Err(ArchiveError::entry(
+                    &path,
+                    "is a link that may lead outside the bundle",
+                ))
+            }
+            (EntryType::Symlink, Some(target)) => {
+                self.links.push((path, target));
+                Ok(())
+            }
+            _ => Err(ArchiveError::entry(
+                &path,
+                "is not a regular file, a directory or a link",
+            )),
+        }
+    }
+
+    fn create_parents(&mut self, path: &Path) -> Result<(), ArchiveError> {
+        let parents = path.ancestors().skip(1);
+        let missing: Vec<_> = parents
+            .take_while(|parent| !self.directories.contains_key(*parent))
+            .collect();
+        for parent in missing.into_iter().rev() {
+            self.budget.add(parent, None, 0)?;
+            self.create_directory(parent.to_owned(), 0o755)?;
+        }
+        Ok(())
+    }
+
+    fn create_directory(&mut self, path: PathBuf, mode: u32) -> Result<(), ArchiveError> {
+        if !self.directories.contains_key(&path) {
+            fs::create_dir(self.root.join(&path)).map_err(ArchiveError::io(&path))?;
+        }
+        self.directories.insert(path, mode);
+        Ok(())
+    }
+
+    fn create_file(
+        &self,
+        path: &Path,
+        mode: u32,
+        entry: &mut Entry<'_, impl Read>,
+    ) -> Result<(), ArchiveError> {
+        let mut file = File::create_new(self.root.join(path)).map_err(ArchiveError::io(path))?;
+        if io::copy(entry, &mut file).map_err(ArchiveError::io(path))? != entry.size() {
+            return Err(ArchiveError::entry(path, "is truncated"));
+        }
+        let modified = entry.header().mtime().ok().filter(|_| self.kind != Kind::Bundle);
+        if let Some(time) = modified.and_then(|seconds| UNIX_EPOCH.checked_add(Duration::from_secs(seconds)))
+        {
+            file.set_modified(time).map_err(ArchiveError::io(path))?;
+        }
+        self.set_access(path, mode)
+    }
+
+    fn set_access(&self, path: &Path, mode: u32) -> Result<(), ArchiveError> {
+        let mode = match self.kind {
+            Kind::Bundle if mode & 0o111 == 0 => 0o444,
+            Kind::Bundle => 0o555,
+            Kind::StateDirectory { .. } => mode & 0o777,
+        };
+        let changed = fs::set_permissions(self.root.join(path), Permissions::from_mode(mode));
+        changed.map_err(ArchiveError::io(path))?;
+        self.set_owner(path)
+    }
+
+    fn set_owner(&self, path: &Path) -> Result<(), ArchiveError> {
+        match self.kind {
+            Kind::StateDirectory {
+                owner: Some((user, group)),
+            } => lchown(self.root.join(path), Some(user), Some(group)).map_err(ArchiveError::io(path)),
+            _ => Ok(()),
+        }
+    }
+
+    fn finish(self) -> Result<(), ArchiveError> {
+        for (path, target) in &self.links {
+            symlink(target, self.root.join(path)).map_err(ArchiveError::io(path))?;
+            self.set_owner(path)?;
+        }
+        // The root comes last, so that no other user can enter before everything is in place.
+        for (path, mode) in self.directories.iter().rev() {
+            self.set_access(path, if self.kind == Kind::Bundle { 0o555 } else { *mode })?;
+        }
+        Ok(())
+    }
+}

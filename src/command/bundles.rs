@@ -1,0 +1,46 @@
+//! Commands that change bundles. A part's data is on a quorum of managers before its command is proposed.
+
+use serde::{Deserialize, Serialize};
+
+use super::Stored;
+use crate::model::{BundleId, ContainerId, PlacementId, Revision};
+
+/// A change of the stored bundles.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum BundleCommand {
+    /// Adds a part to a bundle. For the last part, the proposer has verified the SHA-256 of the whole.
+    Append {
+        /// The bundle.
+        id: BundleId,
+        /// The size of the whole bundle.
+        bytes: u64,
+        /// The offset of the part. At 0, it replaces all earlier parts.
+        offset: u64,
+        /// The bundle's version that the proposer saw. Any other version rejects the command.
+        seen: Option<Revision>,
+        /// The part.
+        stored: Stored,
+    },
+    /// Drops the parts of an upload that failed verification.
+    Discard {
+        /// The bundle.
+        id: BundleId,
+        /// The bundle's version that the proposer saw. At any other version, nothing is dropped.
+        seen: Revision,
+    },
+    /// Restarts the retention of an unused bundle, because a client is about to deploy it.
+    Touch(BundleId),
+    /// Deletes unused bundles whose retention has ended.
+    Collect,
+    /// A runner reports the result of a prefetch.
+    Prefetched {
+        /// The runner's container.
+        container: ContainerId,
+        /// The placement that is to be replaced.
+        placement: PlacementId,
+        /// The revision at which the rollout started.
+        rollout: Revision,
+        /// Whether the bundles are ready, or why not.
+        result: Result<(), String>,
+    },
+}

@@ -1,0 +1,11 @@
+//! Which features a container's runner has, judged by its version.
+
+use crate::model::Capabilities;
+
+impl Capabilities {
+    /// Whether the runner is older than version 0.2, and so has no bundles, state directories or images. A container that has
+    /// no runner yet will get a current one.
+    pub fn has_old_runner(&self) -> bool {
+        self.runner.starts_with("0.1.")
+    }
+}

@@ -1,0 +1,140 @@
+//! Provides bundles to placements: fetches them before a start or for a rollout, and points a process at them.
+
+use std::{ffi::OsString, future::pending, path::Path, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+use super::{
+    cache::{BundleCache, Hold},
+    download::FetchError,
+};
+use crate::{
+    model::{
+        AgentSpec, AgentState, BundleId, CallResponse, MAX_CALL_ANSWER_BYTES, PlacementId, Revision,
+        RunnerCall, text::sanitize,
+    },
+    runner::{
+        agents::{
+            context::RunnerServices,
+            placement::{Actor, DesiredPlacement},
+        },
+        checkpoints::{checkpoint::PAUSES, transfer::hear},
+        process::handle::Launch,
+        streams::uplink::Uplink,
+    },
+    wire,
+};
+
+/// How long a prefetch keeps trying after a manager first fails to serve a bundle.
+const PREFETCH_RETRIES: Duration = Duration::from_secs(60);
+
+async fn fetch_all(services: &RunnerServices, holds: &[Hold]) -> Result<(), FetchError> {
+    for hold in holds {
+        services.bundles.fetch(&services.uplink, hold).await?;
+    }
+    Ok(())
+}
+
+impl Actor {
+    /// Waits until the bundles of an order are unpacked. They stay for as long as the result is held.
+    ///
+    /// # Errors
+    /// Why they cannot be used in this container.
+    pub(in crate::runner) async fn bundles_provided(
+        &self,
+        order: &DesiredPlacement,
+        restarts: u32,
+    ) -> Result<Vec<Hold>, String> {
+        let (services, mut pauses) = (&self.context.facilities, PAUSES);
+        let holds = services.bundles.hold_all(order.spec.bundle_ids());
+        loop {
+            match fetch_all(services, &holds).await {
+                Ok(()) => return Ok(holds),
+                Err(FetchError::Permanent(why)) => return Err(format!("cannot unpack {why}")),
+                Err(why) => self.report(
+                    order,
+                    AgentState::Starting,
+                    format!("waiting for {why}"),
+                    restarts,
+                ),
+            }
+            sleep(pauses.next_max_delay()).await;
+        }
+    }
+}
+
+/// Fetches the bundles of a placement's successor and reports the result. It then holds them until it is dropped.
+pub(in crate::runner) async fn prefetch(
+    services: Arc<RunnerServices>,
+    placement: PlacementId,
+    rollout: Revision,
+    holds: Vec<Hold>,
+) {
+    let (mut pauses, mut failing_since) = (PAUSES, None);
+    let failure = loop {
+        match fetch_all(&services, &holds).await {
+            Ok(()) => break None,
+            Err(FetchError::Permanent(why)) => break Some(format!("cannot unpack {why}")),
+            Err(FetchError::Unreachable(_)) => failing_since = None,
+            Err(FetchError::Temporary(why)) => {
+                if failing_since.get_or_insert_with(Instant::now).elapsed() >= PREFETCH_RETRIES {
+                    break Some(format!("cannot download {why}"));
+                }
+            }
+        }
+        sleep(pauses.next_max_delay()).await;
+    };
+    let failure = failure.map(|why| sanitize(&why, 400));
+    let call = RunnerCall::Prefetched {
+        placement,
+        rollout,
+        failed: failure.is_some(),
+    };
+    while report(&services.uplink, &call, failure.as_deref()).await != Some(CallResponse::Recorded) {
+        sleep(pauses.next_max_delay()).await;
+    }
+    pending().await
+}
+
+async fn report(uplink: &Uplink, call: &RunnerCall, failure: Option<&str>) -> Option<CallResponse> {
+    let (mut stream, _place) = uplink.call(call).await.ok()?;
+    if let Some(why) = failure {
+        wire::write_frame(&mut stream, why, MAX_CALL_ANSWER_BYTES)
+            .await
+            .ok()?;
+    }
+    hear(&mut stream).await.ok()
+}
+
+impl BundleCache {
+    pub(in crate::runner) fn hold_all(&self, ids: impl IntoIterator<Item = BundleId>) -> Vec<Hold> {
+        ids.into_iter().map(|id| self.hold(id)).collect()
+    }
+
+    /// Sets the working directory and the variables of a process that runs from bundles. Blocks.
+    pub(in crate::runner) fn configure(&self, spec: &AgentSpec, launch: &mut Launch) {
+        let Some(bundles) = &spec.bundles else { return };
+        let code = self.path(bundles.code);
+        launch.dir = spec
+            .working_dir
+            .as_ref()
+            .map_or_else(|| code.clone(), |dir| code.join(dir));
+        launch.env.push(("QUORATE_CODE_DIR".into(), code.into()));
+        if let Some(dependencies) = bundles.dependencies.map(|id| self.path(id)) {
+            prepend(launch, "PATH", &dependencies.join("bin"));
+            prepend(launch, "PYTHONPATH", &dependencies.join("python"));
+            launch.env.push(("QUORATE_DEPS_DIR".into(), dependencies.into()));
+        }
+    }
+}
+
+/// Puts `dir`, if it exists, at the front of a search path.
+fn prepend(launch: &mut Launch, variable: &str, dir: &Path) {
+    if dir.is_dir() {
+        let mut path = OsString::from(dir);
+        if let Some(rest) = launch.variable(variable).filter(|rest| !rest.is_empty()) {
+            path.extend([":".as_ref(), rest.as_os_str()]);
+        }
+        launch.env.push((variable.into(), path));
+    }
+}

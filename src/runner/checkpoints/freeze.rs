@@ -1,0 +1,119 @@
+//! Stops an agent's processes while its state directory is copied. The shim keeps running, so it can still kill them.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
+
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+
+use crate::runner::process::stray::visit_descendants;
+
+/// How long the processes may take to finish their system calls.
+const STOPS_WITHIN: Duration = Duration::from_secs(5);
+
+/// Stopped processes. They continue when this is dropped.
+#[derive(Debug)]
+pub(super) struct Frozen(BTreeSet<i32>);
+
+impl Frozen {
+    /// Stops all descendants of a shim, and waits until none of their threads runs. Blocks.
+    ///
+    /// # Errors
+    /// When they do not stop in time.
+    pub(super) fn new(shim: i32) -> Result<Self, String> {
+        let (mut frozen, began) = (Self(BTreeSet::new()), Instant::now());
+        loop {
+            let mut is_quiet = true;
+            visit_descendants(Path::new("/proc"), shim, |pid| {
+                // One more pass follows each new process, which may have started another.
+                if frozen.0.insert(pid) || !has_stopped(pid) {
+                    is_quiet = false;
+                    // It may have exited.
+                    let _ = kill(Pid::from_raw(pid), Signal::SIGSTOP);
+                }
+            });
+            if is_quiet {
+                return Ok(frozen);
+            }
+            if began.elapsed() > STOPS_WITHIN {
+                return Err(format!(
+                    "the agent's processes did not pause within {STOPS_WITHIN:?}"
+                ));
+            }
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// Continues the descendants of a shim, which a runner that was killed during a copy may have left stopped. Blocks.
+    pub(super) fn thaw(shim: i32) {
+        let mut frozen = Self(BTreeSet::new());
+        visit_descendants(Path::new("/proc"), shim, |pid| {
+            frozen.0.extend(has_stopped(pid).then_some(pid));
+        });
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        for pid in &self.0 {
+            // It may have been killed.
+            let _ = kill(Pid::from_raw(*pid), Signal::SIGCONT);
+        }
+    }
+}
+
+/// Whether all threads of a process are stopped or have exited.
+fn has_stopped(pid: i32) -> bool {
+    let threads = fs::read_dir(format!("/proc/{pid}/task"));
+    threads.into_iter().flatten().flatten().all(|thread| {
+        let stat = fs::read(thread.path().join("stat")).unwrap_or_default();
+        // The state follows the program's name, which is in parentheses and may contain any byte.
+        let state = stat
+            .rsplit(|byte| *byte == b')')
+            .next()
+            .and_then(|rest| rest.get(1));
+        state.is_none_or(|state| b"TtZX".contains(state))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{os::unix::process::CommandExt, process::Command};
+
+    use super::*;
+
+    #[test]
+    fn frozen_processes_write_nothing_until_they_are_released() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = Command::new("sh");
+        command.args(["-c", "(while :; do echo >>out; done) & wait"]);
+        let mut shim = command.current_dir(dir.path()).process_group(0).spawn().unwrap();
+        let written = || fs::metadata(dir.path().join("out")).map_or(0, |found| found.len());
+        let grows_beyond = |size| {
+            (0..6_000).any(|_| {
+                thread::sleep(Duration::from_millis(10));
+                written() > size
+            })
+        };
+        let pid = shim.id().cast_signed();
+        let has_started = grows_beyond(0);
+        let frozen = Frozen::new(pid);
+        let size = written();
+        thread::sleep(Duration::from_millis(100));
+        let stood_still = frozen.is_ok() && written() == size;
+        // As after the death of the runner.
+        std::mem::forget(frozen);
+        Frozen::thaw(pid);
+        let continued = grows_beyond(size);
+        kill(Pid::from_raw(-pid), Signal::SIGKILL).unwrap();
+        shim.wait().unwrap();
+        assert_eq!([has_started, stood_still, continued], [true; 3]);
+    }
+}

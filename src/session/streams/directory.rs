@@ -1,0 +1,89 @@
+//! Saves the archive of a state directory: receives the chunks that the replica does not have yet, then records the checkpoint.
+
+use std::{collections::BTreeSet, mem, time::Duration};
+
+use tokio::time::Instant;
+
+use super::calls::{CallResult, commit, failed, following, read_argument, receive, refused, replica_of, say};
+use crate::{
+    blobs::Uploader,
+    command::{CheckpointCommand, Command, Writer},
+    model::{
+        Blob, CallResponse, MAX_CHUNK_BYTES, MAX_CHUNK_LIST_BYTES, MAX_CHUNKS, MAX_STATE_DIR_BYTES, Revision,
+    },
+    session::{Core, access::proposer::RunnerProposer},
+    wire::streams::Stream,
+};
+
+/// Received chunks are staged at least this often, well before their blobs could be collected.
+const STAGE_EVERY: Duration = Duration::from_secs(1);
+
+/// The largest archive. It is larger than its files, by a header and padding for each.
+const MAX_ARCHIVE_BYTES: u64 = 2 * MAX_STATE_DIR_BYTES;
+
+pub(super) async fn put(
+    core: &Core,
+    author: &RunnerProposer,
+    writer: Writer,
+    (blob, after): (Blob, Option<Revision>),
+    stream: &mut Stream,
+) -> CallResult {
+    let chunks: Vec<Blob> = read_argument(stream, MAX_CHUNK_LIST_BYTES).await?;
+    let are_valid = chunks
+        .iter()
+        .all(|chunk| (1..=MAX_CHUNK_BYTES.into()).contains(&chunk.bytes));
+    if !are_valid || chunks.len() > MAX_CHUNKS || blob.bytes > MAX_ARCHIVE_BYTES {
+        return Err(CallResponse::Quota(
+            "the archive of the state directory is too large".into(),
+        ));
+    }
+    let state = core.consensus.read().await.map_err(failed)?;
+    let replica = replica_of(&state, author, writer.placement)?;
+    state.may_save(replica, Some(writer)).map_err(refused)?;
+    let mut known: BTreeSet<_> = state.chunks_of(replica);
+    known.retain(|chunk| !state.is_blob_lost(chunk.id));
+    let (mut missing, mut bitmap) = (Vec::new(), vec![0; chunks.len().div_ceil(8)]);
+    for (at, chunk) in chunks
+        .iter()
+        .enumerate()
+        .filter(|(_, chunk)| known.insert(**chunk))
+    {
+        bitmap[at / 8] |= 1 << (at % 8);
+        missing.push(*chunk);
+    }
+    let bytes = missing.iter().map(|chunk| chunk.weight()).sum();
+    state.room_for_blobs(bytes, core.blobs.quota()).map_err(refused)?;
+    drop(state);
+    say(stream, &CallResponse::MissingChunks(bitmap)).await?;
+
+    let (mut stored, mut staged_at) = (Vec::new(), Instant::now());
+    for (at, chunk) in missing.iter().enumerate() {
+        let upload = core
+            .blobs
+            .upload(Uploader::Runner(writer.placement), *chunk)
+            .await;
+        let mut upload = upload.map_err(failed)?;
+        // The runner sends each chunk from its start, whatever an earlier attempt has left here.
+        upload.restart();
+        receive(stream, &mut upload).await?;
+        stored.push(core.blobs.store(upload).await.map_err(failed)?);
+        if at + 1 == missing.len() || staged_at.elapsed() >= STAGE_EVERY {
+            let stage = CheckpointCommand::StageChunks {
+                replica,
+                writer,
+                chunks: mem::take(&mut stored),
+            };
+            let reply = author.propose(Command::Checkpoint(stage)).await.map_err(failed)?;
+            reply.result.map_err(refused)?;
+            staged_at = Instant::now();
+        }
+    }
+    let put = CheckpointCommand::PutDirectory {
+        replica,
+        writer,
+        blob,
+        chunks,
+        condition: following(after),
+    };
+    commit(core, author, replica, put).await
+}

@@ -1,0 +1,194 @@
+//! Bundles: their uploads, and their retention.
+//!
+//! Every retained generation of an agent pins its bundles. A bundle that nothing pins is deleted once its retention has ended.
+
+use std::sync::Arc;
+
+use crate::{
+    command::{BundleCommand, Outcome, Rejection, Stored},
+    model::{
+        Agent, AgentId, AgentSpec, Bundle, BundleId, MAX_BUNDLE_BYTES, Timestamp, UNUSED_BUNDLE_RETENTION,
+    },
+    state::{Decision, Index, State},
+};
+
+const MAX_BUNDLES: usize = 100_000;
+const MAX_PARTS: usize = 8_192;
+
+/// The most bundles that one log entry deletes.
+const COLLECTED_AT_ONCE: usize = 32;
+
+impl State {
+    pub(in crate::state) fn decide_bundle(&mut self, command: &BundleCommand) -> Decision {
+        match command {
+            BundleCommand::Append {
+                id,
+                bytes,
+                offset,
+                seen,
+                stored,
+            } => {
+                let current = self.bundles.get(id).map(|bundle| bundle.version);
+                if current != *seen || *offset != self.upload_offset(*id, *bytes) {
+                    return Err(Rejection::Condition { current });
+                }
+                self.append_part(*id, *bytes, *offset, *stored)?;
+            }
+            BundleCommand::Discard { id, seen } => {
+                if self
+                    .bundles
+                    .get(id)
+                    .is_some_and(|bundle| bundle.version == *seen && !bundle.is_complete())
+                {
+                    self.remove_bundle(*id);
+                }
+            }
+            BundleCommand::Touch(id) => {
+                if let Some(bundle) = self.bundles.get_mut(id) {
+                    Arc::make_mut(bundle).touched_at = self.now;
+                }
+            }
+            BundleCommand::Collect => {
+                let expired: Vec<_> = self.expired_bundles(self.now).take(COLLECTED_AT_ONCE).collect();
+                expired.into_iter().for_each(|id| self.remove_bundle(id));
+            }
+            BundleCommand::Prefetched {
+                container,
+                placement,
+                rollout,
+                result,
+            } => self.record_prefetch(*container, *placement, *rollout, result),
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn append_part(
+        &mut self,
+        id: BundleId,
+        bytes: u64,
+        offset: u64,
+        stored: Stored,
+    ) -> Result<(), Rejection> {
+        if stored.blob.bytes == 0
+            || offset.saturating_add(stored.blob.bytes) > bytes
+            || bytes > MAX_BUNDLE_BYTES
+        {
+            return Err(Rejection::Refused(
+                "the part does not fit the size of the bundle".into(),
+            ));
+        }
+        if stored.as_of < self.collected {
+            return Err(Rejection::Busy(
+                "the part was uploaded too long ago: send it again".into(),
+            ));
+        }
+        self.room_for_bundle(id, bytes - offset, stored.quota)?;
+        let earlier = self.bundles.get(&id).filter(|_| offset > 0);
+        let mut parts = earlier.map(|bundle| bundle.parts.clone()).unwrap_or_default();
+        if parts.len() >= MAX_PARTS {
+            return Err(Rejection::Quota(format!(
+                "a bundle can have at most {MAX_PARTS} parts: upload it in larger parts"
+            )));
+        }
+        if offset == 0 {
+            self.remove_bundle(id);
+        }
+        parts.push(stored.blob);
+        self.lost_blobs.remove(&stored.blob.id);
+        self.index.note_blob(stored.blob);
+        let bundle = Bundle {
+            bytes,
+            parts,
+            version: self.revision,
+            touched_at: self.now,
+        };
+        self.bundles.insert(id, Arc::new(bundle));
+        Ok(())
+    }
+
+    fn remove_bundle(&mut self, id: BundleId) {
+        if let Some(bundle) = self.bundles.remove(&id) {
+            bundle.parts.iter().for_each(|part| self.index.forget_blob(*part));
+        }
+    }
+
+    /// Checks that the cluster has room for `bytes` more of a bundle.
+    ///
+    /// # Errors
+    /// `Quota`.
+    pub fn room_for_bundle(&self, id: BundleId, bytes: u64, quota: u64) -> Result<(), Rejection> {
+        if self.bundles.len() >= MAX_BUNDLES && !self.bundles.contains_key(&id) {
+            return Err(Rejection::Quota(format!(
+                "the cluster already has {MAX_BUNDLES} bundles: delete agents that are no longer needed"
+            )));
+        }
+        self.room_for_blobs(bytes, quota)
+    }
+
+    /// The offset at which the upload of a bundle of this size continues. A bundle that has lost a part starts over.
+    pub fn upload_offset(&self, id: BundleId, bytes: u64) -> u64 {
+        let intact = self.bundles.get(&id).filter(|bundle| !self.has_lost_part(bundle));
+        let resumable = intact.filter(|bundle| bundle.bytes == bytes || bundle.is_complete());
+        resumable.map_or(0, |bundle| bundle.received())
+    }
+
+    fn has_lost_part(&self, bundle: &Bundle) -> bool {
+        bundle.parts.iter().any(|part| self.is_blob_lost(part.id))
+    }
+
+    /// Checks that all bundles of a spec can be deployed.
+    pub(in crate::state) fn check_bundles(&self, spec: &AgentSpec) -> Result<(), Rejection> {
+        let missing = spec.bundle_ids().find(|id| self.usable_bundle(*id).is_none());
+        missing.map_or(Ok(()), |id| {
+            Err(Rejection::Busy(format!(
+                "the cluster does not have bundle {id}: upload it first, for example with `quorate deploy`"
+            )))
+        })
+    }
+
+    /// A bundle, even if its upload is incomplete.
+    pub fn bundle(&self, id: BundleId) -> Option<&Arc<Bundle>> {
+        self.bundles.get(&id)
+    }
+
+    /// A bundle that is complete and not known to have lost a part.
+    pub fn usable_bundle(&self, id: BundleId) -> Option<&Arc<Bundle>> {
+        self.bundles
+            .get(&id)
+            .filter(|bundle| bundle.is_complete() && !self.has_lost_part(bundle))
+    }
+
+    /// An agent that has a generation with this bundle.
+    pub fn bundle_user(&self, id: BundleId) -> Option<&Arc<Agent>> {
+        let mut pins = self.index.bundle_pins.range((id, AgentId(0))..);
+        let (_, agent) = pins.next().filter(|(pinned, _)| *pinned == id)?;
+        self.agents.get(agent)
+    }
+
+    /// The unused bundles whose retention has ended at `now`.
+    pub fn expired_bundles(&self, now: Timestamp) -> impl Iterator<Item = BundleId> {
+        let old = self
+            .bundles
+            .iter()
+            .filter(move |(_, bundle)| now.since(bundle.touched_at) >= UNUSED_BUNDLE_RETENTION);
+        old.map(|(id, _)| *id)
+            .filter(|id| self.bundle_user(*id).is_none())
+    }
+}
+
+fn pinned_by(agent: &Agent) -> impl Iterator<Item = BundleId> {
+    let specs = agent.history.iter().map(|past| &past.spec).chain([&agent.spec]);
+    specs.flat_map(|spec| spec.bundle_ids())
+}
+
+impl Index {
+    pub(in crate::state) fn pin_bundles(&mut self, agent: &Agent) {
+        self.bundle_pins.extend(pinned_by(agent).map(|id| (id, agent.id)));
+    }
+
+    pub(in crate::state) fn unpin_bundles(&mut self, agent: &Agent) {
+        for id in pinned_by(agent) {
+            self.bundle_pins.remove(&(id, agent.id));
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Checkpoints of state directories, which are stored as chunks.
+//!
+//! The checkpoints of a replica share their chunks, and each distinct chunk counts once against the quota. A save can reuse only
+//! the replica's own chunks, so knowing the hash of another agent's chunk gives no access to it.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    command::{Outcome, Precondition, Rejection, Stored, Writer},
+    model::{Blob, Checkpoint, MAX_CHUNKS, MAX_STATE_DIR_BYTES, ReplicaId, Revision},
+    state::{Decision, State},
+};
+
+/// The version under which the chunks of an unfinished save are retained. No checkpoint has it.
+const STAGED: Revision = 0;
+
+impl State {
+    pub(super) fn stage_chunks(&mut self, replica: ReplicaId, writer: Writer, chunks: &[Stored]) -> Decision {
+        self.may_save(replica, Some(writer))?;
+        let bytes = chunks.iter().map(|stored| stored.blob.weight()).sum();
+        for stored in chunks {
+            if stored.as_of < self.collected {
+                return Err(Rejection::Busy(
+                    "a chunk was uploaded too long ago: send it again".into(),
+                ));
+            }
+            self.room_for_blobs(bytes, stored.quota)?;
+        }
+        let earlier = self.chunks.get(&(replica, STAGED)).cloned().unwrap_or_default();
+        // No single save is this large, so the earlier chunks are left over from failed ones.
+        let is_full = earlier.len() > MAX_CHUNKS
+            || earlier.iter().map(|one| one.bytes).sum::<u64>() > 2 * MAX_STATE_DIR_BYTES;
+        let earlier = earlier.iter().copied().filter(|_| !is_full);
+        let staged = earlier.chain(chunks.iter().map(|stored| stored.blob)).collect();
+        for stored in chunks {
+            self.lost_blobs.remove(&stored.blob.id);
+        }
+        self.change_blobs_of(replica, |state| {
+            state.chunks.insert((replica, STAGED), staged);
+        });
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn put_directory(
+        &mut self,
+        replica: ReplicaId,
+        writer: Writer,
+        (blob, chunks): (Blob, &[Blob]),
+        condition: &Precondition,
+    ) -> Decision {
+        if let Some(saved) = self.check_put(replica, Some(writer), blob, condition)? {
+            return Ok(Outcome::CheckpointSaved(saved));
+        }
+        let known = self.chunks_of(replica);
+        if !chunks.iter().all(|chunk| known.contains(chunk)) {
+            return Err(Rejection::Busy(
+                "a chunk is no longer stored: send it again".into(),
+            ));
+        }
+        if chunks.is_empty() || chunks.iter().map(|chunk| chunk.bytes).sum::<u64>() != blob.bytes {
+            return Err(Rejection::Refused(
+                "the chunks do not add up to the archive".into(),
+            ));
+        }
+        Ok(self.add_checkpoint(replica, writer.epoch, blob, Some(chunks)))
+    }
+
+    /// The chunks of each version of a replica's checkpoint, and the staged ones.
+    pub(super) fn chunk_lists(&self, replica: ReplicaId) -> impl Iterator<Item = (Revision, &[Blob])> {
+        let lists = self.chunks.range((replica, STAGED)..=(replica, Revision::MAX));
+        lists.map(|((_, version), chunks)| (*version, &**chunks))
+    }
+
+    /// The chunks that a replica's next save can reuse.
+    pub fn chunks_of(&self, replica: ReplicaId) -> BTreeSet<Blob> {
+        self.chunk_lists(replica)
+            .flat_map(|(_, chunks)| chunks)
+            .copied()
+            .collect()
+    }
+
+    /// The blobs of those `checkpoints` that are stored in one piece.
+    pub(super) fn unchunked(
+        &self,
+        replica: ReplicaId,
+        checkpoints: &[Checkpoint],
+    ) -> impl Iterator<Item = Blob> {
+        let whole = checkpoints
+            .iter()
+            .filter(move |one| !self.chunks.contains_key(&(replica, one.version)));
+        whole.map(|one| one.blob)
+    }
+
+    /// The blobs that a replica holds, each as often as it counts against the quota.
+    pub(in crate::state) fn blobs_of(&self, replica: ReplicaId) -> Vec<Blob> {
+        let whole = self.unchunked(replica, self.checkpoints(replica));
+        whole.chain(self.chunks_of(replica)).collect()
+    }
+
+    /// The blobs that hold a checkpoint's bytes, in order.
+    pub fn parts_of(&self, replica: ReplicaId, checkpoint: &Checkpoint) -> Vec<Blob> {
+        let chunks = self.chunks.get(&(replica, checkpoint.version));
+        chunks.map_or_else(|| vec![checkpoint.blob], |chunks| chunks.to_vec())
+    }
+}

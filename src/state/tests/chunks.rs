@@ -1,0 +1,128 @@
+//! The chunks of state directories: sharing, accounting and access.
+
+use serde_json::json;
+
+use super::{
+    migration_fixture::{stored, writer},
+    *,
+};
+use crate::{
+    command::{CheckpointCommand, Stored, Writer},
+    model::{Blob, BlobId, Desired},
+};
+
+fn running() -> StateFixture {
+    let mut bench = StateFixture::with_room(1);
+    for agent in [1, 2] {
+        bench.running_in(
+            &[1],
+            agent,
+            0,
+            json!({"checkpoint": {"directory": true, "keep": 2}}),
+        );
+    }
+    bench
+}
+
+fn process(bench: &StateFixture, agent: u64) -> Writer {
+    writer(&bench.state, bench.state.active(replica(agent)).unwrap())
+}
+
+fn staging(agent: u64, writer: Writer, chunks: Vec<Stored>) -> Command {
+    let replica = replica(agent);
+    Command::Checkpoint(CheckpointCommand::StageChunks {
+        replica,
+        writer,
+        chunks,
+    })
+}
+
+fn saving(agent: u64, writer: Writer, chunks: &[u8]) -> Command {
+    Command::Checkpoint(CheckpointCommand::PutDirectory {
+        replica: replica(agent),
+        writer,
+        blob: Blob {
+            id: BlobId([99; 32]),
+            bytes: chunks.len() as u64,
+        },
+        chunks: chunks.iter().map(|n| stored(*n).blob).collect(),
+        condition: Precondition::Any,
+    })
+}
+
+fn save(bench: &mut StateFixture, agent: u64, new: &[u8], chunks: &[u8]) -> Result {
+    let writer = process(bench, agent);
+    bench.apply(staging(agent, writer, new.iter().copied().map(stored).collect()))?;
+    bench.apply(saving(agent, writer, chunks))
+}
+
+fn named(bench: &StateFixture) -> Vec<u8> {
+    let blobs = Vec::from_iter(bench.state.blobs().map(|blob| blob.id.0[0]));
+    assert_eq!(bench.state.blob_bytes(), blobs.len() as u64 * 4096);
+    blobs
+}
+
+#[test]
+fn checkpoints_share_chunks_until_the_last_one_that_needs_them_goes() {
+    let mut bench = running();
+    save(&mut bench, 1, &[1, 2, 9], &[1, 2, 1]).unwrap();
+    assert_eq!(named(&bench), [1, 2], "an unused staged chunk is dropped");
+    save(&mut bench, 1, &[3], &[1, 3]).unwrap();
+    assert_eq!(named(&bench), [1, 2, 3]);
+    save(&mut bench, 1, &[4], &[4, 1]).unwrap();
+    assert_eq!(named(&bench), [1, 3, 4]);
+    let latest = bench.state.checkpoint(replica(1)).unwrap();
+    assert_eq!(
+        bench.state.parts_of(replica(1), &latest),
+        [4, 1].map(|n| stored(n).blob)
+    );
+    assert_eq!(bench.state.blob_owners(&|id| id == stored(1).blob.id).len(), 2);
+
+    bench
+        .apply(staging(2, process(&bench, 2), vec![stored(5)]))
+        .unwrap();
+    for agent in [1, 2] {
+        bench.desire(agent, Desired::Removed).unwrap();
+    }
+    bench.runners_report();
+    assert!(named(&bench).is_empty());
+}
+
+#[test]
+fn a_save_cannot_use_foreign_chunks_a_stale_epoch_or_more_than_the_quota() {
+    let mut bench = running();
+    save(&mut bench, 1, &[1], &[1]).unwrap();
+    assert!(matches!(save(&mut bench, 2, &[], &[1]), Err(Rejection::Busy(_))));
+    let stale = Writer {
+        epoch: 1,
+        ..process(&bench, 1)
+    };
+    for command in [staging(1, stale, vec![stored(2)]), saving(1, stale, &[1])] {
+        assert!(matches!(bench.apply(command), Err(Rejection::Refused(_))));
+    }
+    let over = staging(
+        1,
+        process(&bench, 1),
+        vec![Stored {
+            quota: 5000,
+            ..stored(2)
+        }],
+    );
+    assert!(matches!(bench.apply(over), Err(Rejection::Quota(_))));
+    assert_eq!(named(&bench), [1]);
+}
+
+#[test]
+fn the_commands_need_version_2_and_keep_their_encoding() {
+    let writer = Writer {
+        placement: PlacementId(3),
+        epoch: 300,
+        boot: 1,
+    };
+    let commands = [
+        ("stage", staging(1, writer, vec![stored(1)])),
+        ("put", saving(1, writer, &[1])),
+    ];
+    assert!(commands.iter().all(|(_, command)| command.since() == 2));
+    crate::model::golden::stays("state/tests/golden/chunks.txt", commands);
+}
