@@ -1,7 +1,8 @@
 //! The manager side of sessions. A session is a runner's connection to one manager.
 //!
-//! The manager sends the list of placements (the replicas that the container should run), and the runner sends status reports and
-//! heartbeats. A second connection carries streams, checkpoints (agents' saved state) and calls to the hub (the message broker).
+//! The manager sends the list of placements (the replicas that the container should run), and the runner sends status reports,
+//! heartbeats and the tails of its agents' output. A second connection carries streams, checkpoints (agents' saved state) and calls
+//! to the hub (the message broker).
 //!
 //! ```text
 //!  runner ──TLS──> accept ──no certificate──> admit: Enroll, JoinManager (one response, then close)
@@ -45,6 +46,7 @@ pub mod fuzzing;
 mod hub;
 mod liveness;
 mod streams;
+mod tails;
 #[cfg(test)]
 mod tests;
 
@@ -166,6 +168,8 @@ impl SessionServer {
             tasks.clone(),
         ));
         tasks.spawn_boxed(fan_out(core.clone()));
+        let maintaining = core.streams.tails().clone().maintain(core.consensus.clone());
+        tasks.spawn_boxed(core.shutdown.clone().run_until_cancelled_owned(maintaining));
         let spreading = connection::rebalance::run(core.clone(), peers);
         tasks.spawn_boxed(core.shutdown.clone().run_until_cancelled_owned(spreading));
         tasks.spawn_boxed(count_heartbeats(core, fan_in));

@@ -1,8 +1,10 @@
 //! `/api/v1/agents/{name}/logs`: what a replica has printed, and what it prints.
 //!
-//! Output stays in containers. A manager pulls one batch from the runner when its client has taken the last, so it holds no
+//! Logs are stored in containers. A manager pulls one batch from the runner when its client has taken the last, so it holds no
 //! more than that. The id of an event names a placement and a line of it: a client resumes with it at any manager. When a
 //! replica gets another placement, the old log is read to its end and the stream goes on in the new one.
+//!
+//! When a log cannot be read from its container, the tail that the managers have retained takes its place.
 
 use std::{
     fmt::Write,
@@ -34,7 +36,7 @@ use crate::{
     http::{Problem, quota::QuotaPermit},
     model::{
         Agent, ContainerId, MAX_STREAM_FRAME_BYTES, Name, OutputBatch, OutputLine, OutputPull, OutputQuery,
-        OutputSource, PlacementId, ReplicaId, StreamService, Timestamp, error_chain,
+        OutputSource, OutputStart, PlacementId, ReplicaId, StreamService, Timestamp, error_chain,
     },
     security::Action,
     state,
@@ -172,6 +174,16 @@ struct LogSource {
     failing_since: Option<Instant>,
 }
 
+/// What the managers' retained tail added to a log.
+#[derive(Debug, PartialEq, Eq)]
+enum Retained {
+    Nothing,
+    /// Lines, but the process may have printed more.
+    Part,
+    /// The reader now has the end of the log.
+    End,
+}
+
 struct Reader {
     app: App,
     caller: Caller,
@@ -276,6 +288,7 @@ impl Reader {
                     && self.cursor.line == 0
                     && self.since == Timestamp(0)
                     && self.has_ended()
+                    && self.tell_retained("its container has discarded the log").await == Retained::Nothing
                 {
                     self.note(
                         "there is no log: no process was started, or its container has discarded the log",
@@ -288,7 +301,7 @@ impl Reader {
                     || gone.is_none()
                         && source.failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE;
                 if !patient {
-                    self.note(&format!("{}: {}", OutputLine::UNREADABLE, gone.unwrap_or(why)));
+                    self.give_up(gone.is_some(), &gone.unwrap_or(why)).await;
                 }
                 patient
             }
@@ -306,14 +319,51 @@ impl Reader {
         self.source = more.then_some(source);
     }
 
-    async fn pull(&self, source: &mut LogSource, wait: bool) -> Result<OutputBatch, String> {
-        let Cursor { placement, line } = self.cursor;
-        let service = StreamService::Logs(OutputQuery {
-            placement,
-            after: line,
+    /// Ends a log that its container cannot deliver. Clients fail if the last note is [`OutputLine::UNREADABLE`].
+    async fn give_up(&mut self, is_gone: bool, why: &str) {
+        match self.tell_retained(why).await {
+            Retained::End => {}
+            Retained::Part if is_gone => self.note(&format!("any later {}", OutputLine::NOT_KEPT)),
+            // A container that is only unreachable still has the rest.
+            Retained::Part | Retained::Nothing => self.note(&format!("{}: {why}", OutputLine::UNREADABLE)),
+        }
+    }
+
+    /// Sends the retained lines that the reader has not had yet, after a note that gives the reason.
+    async fn tell_retained(&mut self, why: &str) -> Retained {
+        let query = self.query();
+        let lines = self.app.streams().tails().read(query.placement).await;
+        let Some(last) = lines.last().filter(|last| last.number >= query.after) else {
+            return Retained::Nothing;
+        };
+        let is_exit =
+            last.source == OutputSource::Note && last.text.starts_with(OutputLine::ENDED.as_bytes());
+        let is_news = last.number > query.after;
+        if is_news {
+            self.note(&format!(
+                "showing the tail of this log that the managers retained: {why}"
+            ));
+            let lines = OutputStart::select(lines, &query);
+            self.tell(&OutputBatch { lines, more: false });
+        }
+        match is_exit && self.has_ended() {
+            true => Retained::End,
+            false if is_news => Retained::Part,
+            false => Retained::Nothing,
+        }
+    }
+
+    fn query(&self) -> OutputQuery {
+        OutputQuery {
+            placement: self.cursor.placement,
+            after: self.cursor.line,
             since: self.since,
             tail: self.tail,
-        });
+        }
+    }
+
+    async fn pull(&self, source: &mut LogSource, wait: bool) -> Result<OutputBatch, String> {
+        let service = StreamService::Logs(self.query());
         let mut stream = match source.stream.take() {
             Some(stream) => stream,
             None => self

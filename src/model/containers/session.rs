@@ -13,14 +13,18 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::model::agents::report::PlacementReport;
 use crate::model::{
-    AgentId, AgentSpec, Capabilities, Checkpoint, ContainerId, Generation, HostInfo, IncarnationClaim,
-    InputKey, InputValue, KeyFingerprint, Labels, ManagerId, Name, PeerInfo, PlacementId, PlacementRole,
-    ReplicaId, Resources, Revision, Sample, StreamTicket, Versions, encoding::named::named,
+    AgentId, AgentSpec, BundleId, Capabilities, Checkpoint, ContainerId, Generation, HostInfo,
+    IncarnationClaim, InputKey, InputValue, KeyFingerprint, Labels, ManagerId, Name, PeerInfo, PlacementId,
+    PlacementRole, ReplicaId, Resources, Revision, Sample, StreamTicket, TailChunk, Versions,
+    encoding::named::named,
 };
 
 /// The versions of these types that are spoken here. What came with a later one is only sent in a session whose
 /// welcome names that one or a later one.
-pub const PROTOCOL: Versions = Versions::only(11);
+pub const PROTOCOL: Versions = Versions::between(11, TAILS_VERSION);
+
+/// The version that added [`FromRunner::Output`] and [`FromManager::OutputAck`].
+pub const TAILS_VERSION: u16 = 12;
 
 /// The versions that a process offers and takes: [`PROTOCOL`], and where it plays the next version one more.
 pub fn spoken() -> Versions {
@@ -118,6 +122,8 @@ pub enum FromRunner {
     WantStreams,
     /// The runner is to end, and wants its replicas moved away before.
     Drain,
+    /// New lines of logs, for the managers to retain. The next batch may follow after [`FromManager::OutputAck`].
+    Output(Vec<TailChunk>),
 }
 
 /// Who a runner is, said at the start of each session.
@@ -292,6 +298,18 @@ pub enum FromManager {
         /// The session address of that manager.
         manager: String,
     },
+    /// Asks the runner to fetch the bundles of a placement's successor, and to report the result with
+    /// [`RunnerCall::Prefetched`](crate::model::RunnerCall::Prefetched). It is sent only to runners of version 0.2 or later.
+    Prefetch {
+        /// The placement that is to be replaced. It is part of the next list.
+        placement: PlacementId,
+        /// The revision at which the rollout started.
+        rollout: Revision,
+        /// The bundles.
+        bundles: Vec<BundleId>,
+    },
+    /// Acknowledges [`FromRunner::Output`]. The manager delays it to limit the rate of output.
+    OutputAck,
 }
 
 /// A placement that a container shall have.

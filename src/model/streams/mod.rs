@@ -2,5 +2,7 @@
 
 pub(super) mod exec;
 pub(super) mod output;
+#[cfg(feature = "program")]
+mod output_start;
 pub(super) mod proxy;
 pub(super) mod stream;

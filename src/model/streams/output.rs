@@ -4,10 +4,21 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{PlacementId, Timestamp};
+#[cfg(feature = "program")]
+pub(crate) use super::output_start::OutputStart;
+use crate::model::{PlacementId, ReplicaId, Timestamp};
 
 /// The largest frame of a stream of logs or of an exec, in bytes.
 pub const MAX_STREAM_FRAME_BYTES: usize = 128 << 10;
+
+/// The [weight](OutputLine::weight) of the lines that the managers retain of one placement's log.
+pub const RETAINED_TAIL_BYTES: usize = 256 << 10;
+
+/// The largest [weight](OutputLine::weight) of the lines in one batch of [`TailChunk`]s from a runner.
+pub const MAX_TAIL_BATCH_BYTES: usize = 64 << 10;
+
+/// The largest number of [`TailChunk`]s in one batch from a runner.
+pub const MAX_TAIL_CHUNKS: usize = 256;
 
 /// The source of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -49,6 +60,31 @@ impl OutputLine {
     /// The client's note about a stream that it resumed without loss.
     pub const RECONNECTED: &'static str =
         "the connection to a manager broke, and the log goes on where it was";
+}
+
+impl OutputLine {
+    /// The bytes that the line counts towards the limits of retained output: its text, and 32 for its number, time and source.
+    pub fn weight(&self) -> usize {
+        self.text.len() + 32
+    }
+}
+
+/// Lines of a placement's log that the managers retain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TailChunk {
+    /// The placement that printed them.
+    pub placement: PlacementId,
+    /// The placement's replica.
+    pub replica: ReplicaId,
+    /// The lines, in order.
+    pub lines: Vec<OutputLine>,
+}
+
+impl TailChunk {
+    /// The total [weight](OutputLine::weight) of its lines.
+    pub fn weight(&self) -> usize {
+        self.lines.iter().map(OutputLine::weight).sum()
+    }
 }
 
 /// Where in a placement's log a reader begins.

@@ -16,6 +16,7 @@ use crate::{
     model::{ContainerId, PlacementId, Resources},
     runner::{
         blocking,
+        bundles::cache::BundleCache,
         connection::reports::Reports,
         containers::{host_info, incarnation},
         hub::link::HubLink,
@@ -23,6 +24,7 @@ use crate::{
         liveness::lease::Lease,
         process::{
             handle::{Launch, Spawner},
+            output::{ChangeMarker, TailUploader},
             program::Inherited,
             stray::{self, Mark},
         },
@@ -33,6 +35,7 @@ use crate::{
 /// The services that all placements of a runner share. They live as long as the runner.
 pub(in crate::runner) struct RunnerServices {
     pub dirs: Dirs,
+    pub bundles: BundleCache,
     pub spawner: Spawner,
     pub separation: Isolator,
     /// The database in which agents' own users are registered.
@@ -42,6 +45,7 @@ pub(in crate::runner) struct RunnerServices {
     pub cgroups: Cgroups,
     pub gpus: Gpus,
     pub uplink: Uplink,
+    pub tails: Arc<TailUploader>,
     pub hub: HubLink,
     pub proxy: Proxy,
     /// The number of dropped output bytes that have not been reported to a manager yet.
@@ -71,6 +75,8 @@ impl RunnerServices {
             users: registers.then_some(in_container).and_then(UserDb::open),
             // The groups of an adopted container were meant for its own program.
             groups: Groups::find(in_container && config.adopted.is_none()),
+            bundles: BundleCache::open(dirs.agents.join("bundles")),
+            tails: TailUploader::new(dirs.logs.clone()),
             dirs,
             inherited: Inherited::of_runner(by_engine),
             cgroups: Cgroups::new(&config.agents, by_engine),
@@ -117,6 +123,7 @@ impl RunnerServices {
                 let dir = self.dirs.home(id);
                 users.remove(&|home| home.starts_with(&dir));
             }
+            ChangeMarker::of(&self.dirs.log(id)).clear();
             self.dirs.vacate(id);
         };
         blocking(remove).await;

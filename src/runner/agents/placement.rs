@@ -39,6 +39,7 @@ use crate::{
         session::PlacementReport,
     },
     runner::{
+        bundles::cache::Hold,
         checkpoints::checkpoint::{self, CheckpointFile},
         process::{program::AgentIdentity, shim_link::ShimExit},
     },
@@ -57,6 +58,9 @@ const CRASHES_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 /// Between two looks for the end of a shim that can't be reached.
 const LOOK: Duration = Duration::from_millis(100);
+
+/// How long the report of a final exit waits for the upload of the last output. After the report, a pool may remove the container.
+const LAST_OUTPUT: Duration = Duration::from_secs(1);
 
 /// The desired state of a placement's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +114,8 @@ pub(in crate::runner) struct Actor {
     pub orders: watch::Receiver<DesiredPlacement>,
     pub context: AgentContext,
     pub checkpoint: Arc<CheckpointFile>,
+    /// Keeps the bundles of a process that is reattached, or that waits for a restart.
+    pub _bundles: Vec<Hold>,
 }
 
 impl Actor {
@@ -124,6 +130,7 @@ impl Actor {
             // Its process was killed if it failed.
             let _ = before.await;
         }
+        self.context.facilities.tails.watch(self.id, self.replica);
         while self.orders.has_changed().is_ok() || earlier.is_some() {
             let mut order = self.orders.borrow().clone();
             let past = self.see_out(&mut order, earlier.take()).await;
@@ -133,7 +140,7 @@ impl Actor {
                 TargetState::Prepare => self.prepare(&order).await,
                 // This only reports how it ended.
                 TargetState::Stop if finished => self.keep_running(&mut order, past).await,
-                TargetState::Stop => self.report_stopped(&order),
+                TargetState::Stop => self.report_stopped(&order).await,
                 TargetState::Leave => break,
             }
             self.dismissed(&order).await;
@@ -141,6 +148,7 @@ impl Actor {
         if self.orders.borrow().want == TargetState::Leave {
             self.context.facilities.clone().vacate(self.id).await;
         }
+        self.context.facilities.tails.release(self.id);
         self.context.reports.forget(self.id);
     }
 
@@ -172,18 +180,21 @@ impl Actor {
                 Some(self.how_it_ended(None).await)
             }
         };
-        self.context.facilities.clone().take_back(self.id).await;
+        self.after_exit(order).await;
         Some((end?, restarts))
     }
 
     /// What it last did under this epoch stands: an operator wants to know how it ended.
-    fn report_stopped(&self, order: &DesiredPlacement) {
+    async fn report_stopped(&self, order: &DesiredPlacement) {
         let latest = self.context.reports.latest();
         let ended = latest
             .get(&self.id)
             .is_some_and(|known| known.epoch == order.epoch && known.state.is_terminal());
         if !ended {
-            self.report(order, AgentState::Stopped, "stopped as requested".into(), 0);
+            let words = self
+                .save_before_leaving(order, "stopped as requested".into(), 0)
+                .await;
+            self.report(order, AgentState::Stopped, words, 0);
         }
     }
 
@@ -216,6 +227,12 @@ impl Actor {
                 } else {
                     AgentState::Failed
                 };
+                let words = self.save_before_leaving(order, words, restarts).await;
+                self.context
+                    .facilities
+                    .tails
+                    .flushed(Some(self.id), LAST_OUTPUT)
+                    .await;
                 let report = self.observed(order, state, words, restarts);
                 return self.context.reports.put(PlacementReport {
                     exit_code: Some(code),
@@ -229,6 +246,7 @@ impl Actor {
             crashes.retain(|at: &Instant| at.elapsed() < CRASHES_WITHIN);
             crashes.extend((code != 0).then(Instant::now));
             if crashes.len() >= CRASHES {
+                let words = self.save_before_leaving(order, words, restarts).await;
                 return self.report(order, AgentState::CrashLoop, words, restarts);
             }
             let pause = backoff.pause();
@@ -244,10 +262,12 @@ impl Actor {
 
     /// Gets all ready that the process will need, and says whether it could be started.
     async fn prepare(&self, order: &DesiredPlacement) {
-        let Some(latest) = self.provided(order, 0).await else {
-            return;
+        let tried = match self.provided(order, 0).await {
+            Ok(Some((latest, _bundles))) => self.try_start(&latest).await,
+            Ok(None) => return,
+            Err(why) => Err(why),
         };
-        match self.try_start(&latest).await {
+        match tried {
             Ok(()) => self.report(order, AgentState::Running, "ready to take over".into(), 0),
             Err(why) => self.report(order, AgentState::Failed, why, 0),
         }
@@ -255,17 +275,41 @@ impl Actor {
 
     /// Waits until the agent has all it needs and may act, and then for the end of its process.
     async fn one_life(&self, order: &mut DesiredPlacement, restarts: u32, origin: Origin) -> ProcessEnd {
-        let Some(latest) = self.provided(order, restarts).await else {
-            return ProcessEnd::Ordered;
+        let (latest, _bundles) = match self.provided(order, restarts).await {
+            Ok(Some(provided)) => provided,
+            Ok(None) => return ProcessEnd::Ordered,
+            Err(why) => return ProcessEnd::not_started(why),
         };
         *order = latest;
         let end = self.start(order, restarts, origin).await;
-        self.context.facilities.clone().take_back(self.id).await;
+        self.after_exit(order).await;
         end
     }
 
+    async fn after_exit(&self, order: &DesiredPlacement) {
+        self.context.facilities.tails.expedite(self.id);
+        self.context.facilities.clone().take_back(self.id).await;
+        self.save_after_exit(order).await;
+    }
+
+    /// Waits for the bundles, and then as [`Self::ready`] does.
+    ///
+    /// # Errors
+    /// Why a bundle cannot be used in this container.
+    async fn provided(
+        &self,
+        order: &DesiredPlacement,
+        restarts: u32,
+    ) -> Result<Option<(DesiredPlacement, Vec<Hold>)>, String> {
+        let bundles = tokio::select! {
+            bundles = self.bundles_provided(order, restarts) => bundles?,
+            () = self.dismissed(order) => return Ok(None),
+        };
+        Ok(self.ready(order, restarts).await.map(|latest| (latest, bundles)))
+    }
+
     /// Waits for the checkpoint, the inputs and the lease; gives the latest order then, unless that is about another process.
-    async fn provided(&self, order: &DesiredPlacement, restarts: u32) -> Option<DesiredPlacement> {
+    async fn ready(&self, order: &DesiredPlacement, restarts: u32) -> Option<DesiredPlacement> {
         tokio::select! {
             () = self.checkpoint_provided(restarts) => {}
             () = self.dismissed(order) => return None,
@@ -310,7 +354,7 @@ impl Actor {
     }
 
     /// Waits for an order under which a process of this one must not run. That nobody can give orders any more is one.
-    async fn dismissed(&self, order: &DesiredPlacement) {
+    pub(in crate::runner) async fn dismissed(&self, order: &DesiredPlacement) {
         // An error says that the sender is gone.
         let _ = self
             .orders

@@ -27,7 +27,7 @@ use super::{
 use crate::{
     model::{
         ContainerId,
-        session::{FromManager, FromRunner, LIST_PART, spoken},
+        session::{FromManager, FromRunner, LIST_PART, TAILS_VERSION, spoken},
     },
     runner::{
         GRACE, Runner,
@@ -40,6 +40,7 @@ use crate::{
         containers::{inspection::LatestHostInfo, sampler},
         error::SessionError,
         liveness::boot_instant::BootInstant,
+        process::output::TailUpload,
         streams::dispatch::StreamInvitation,
     },
     security,
@@ -48,6 +49,9 @@ use crate::{
 
 /// Heartbeats that wait for their acknowledgement; more than come within any patience.
 const MAX_WAITING: usize = 64;
+
+/// How long a runner that stops waits for the upload of its agents' last output.
+const LAST_OUTPUT: Duration = Duration::from_millis(500);
 
 /// A session that is open.
 pub(in crate::runner) struct Session<'a> {
@@ -65,6 +69,8 @@ pub(in crate::runner) struct Session<'a> {
     /// What the runner finds when it looks at its container.
     found: LatestHostInfo,
     samples: sampler::Latest,
+    /// `None` if the manager is too old to retain output.
+    output: Option<TailUpload>,
     arriving: IncomingList,
     renewal: Renewal,
     /// Of the manager, for a second connection.
@@ -143,6 +149,7 @@ impl<'a> Session<'a> {
             told,
             found,
             samples: runner.sampling.latest.clone(),
+            output: (version >= TAILS_VERSION).then(|| runner.facilities.tails.connect()),
             arriving: IncomingList::default(),
             renewal: Renewal::new(request, renew_at, opinion),
             address,
@@ -198,6 +205,9 @@ impl<'a> Session<'a> {
                 _ = self.reports.changed(), if room => self.tell()?,
                 Ok(()) = self.found.changed(), if room => self.tell_found()?,
                 Ok(()) = self.samples.changed(), if room => self.tell_sample()?,
+                Some(chunks) = TailUpload::next(&mut self.output), if room => {
+                    self.link.push(&FromRunner::Output(chunks))?;
+                }
                 () = lease.ended(), if held => return Err(SessionError::Lapsed(self.fence_after)),
                 () = sleep_until(self.counted + PATIENCE) => {
                     return Err(SessionError::Silent { what: "acknowledge a heartbeat", after: PATIENCE });
@@ -220,9 +230,11 @@ impl<'a> Session<'a> {
     /// Heartbeats go on while agents use their grace: managers must not take the container for lost.
     fn begin_to_stop(&mut self) {
         if let Some(mut supervisor) = self.runner.supervisor.take() {
-            self.stopping = Some(spawn_boxed(
-                async move { supervisor.stop_all_within(GRACE).await },
-            ));
+            let tails = self.runner.facilities.tails.clone();
+            self.stopping = Some(spawn_boxed(async move {
+                supervisor.stop_all_within(GRACE).await;
+                tails.flushed(None, LAST_OUTPUT).await;
+            }));
         }
     }
 
@@ -305,6 +317,20 @@ impl<'a> Session<'a> {
                 placement,
                 checkpoint,
             } => self.arriving.checkpoint(placement, checkpoint),
+            FromManager::Prefetch {
+                placement,
+                rollout,
+                bundles,
+            } => {
+                if let Some(supervisor) = &mut self.runner.supervisor {
+                    supervisor.prefetch(placement, rollout, bundles);
+                }
+                Ok(())
+            }
+            FromManager::OutputAck => {
+                self.output.iter().for_each(TailUpload::acknowledge);
+                Ok(())
+            }
             FromManager::Prefer { manager } => {
                 self.try_manager(manager);
                 Ok(())

@@ -12,7 +12,7 @@
 //!
 //! The manager reads no faster than the limit, so the network applies backpressure to the runner. A runner that stays over
 //! the limit for [`OVERDRAWN`] is disconnected, and rejected for [`KEPT_OUT`]. Proposals over the limit are delayed, not
-//! dropped. Samples, host information and certificate requests also have their own rate limits.
+//! dropped. Samples, output, host information and certificate requests also have their own rate limits.
 
 use std::{
     collections::HashMap,

@@ -32,6 +32,7 @@ use crate::{
             takeover::TakeoverCheck,
         },
         liveness::echo::Echo,
+        tails::TailIntake,
     },
     telemetry::OUTPUT_DROPPED,
 };
@@ -67,6 +68,7 @@ pub(in crate::session) struct Session<'a> {
     rivalry: Outbox<TakeoverCheck>,
     certified: Outbox<CertificateRenewal>,
     echo: Echo,
+    output: TailIntake,
     /// The heartbeat that was acknowledged last.
     acknowledged: u64,
     /// The lease that the runner goes by.
@@ -100,6 +102,7 @@ impl<'a> Session<'a> {
             rivalry: Outbox::default(),
             certified: Outbox::default(),
             echo: Echo::default(),
+            output: TailIntake::default(),
             acknowledged: 0,
             lease: Duration::ZERO,
             lists: Lists::default(),
@@ -130,7 +133,7 @@ impl<'a> Session<'a> {
             self.refresh()?;
             let stuck_at = self.stuck_at();
             let deaf_until = self.deaf_until.filter(|until| *until > Instant::now());
-            let key = self.terms.key;
+            let (key, output_due) = (self.terms.key, self.output.acknowledge_at);
             let Self {
                 core,
                 handle,
@@ -168,6 +171,7 @@ impl<'a> Session<'a> {
                     sent?;
                     self.sending = None;
                 }
+                () = sleep_until(output_due.unwrap_or(stuck_at)), if output_due.is_some() && !unsent => {}
                 () = handle.woken() => {}
                 rejection = reports.run(report) => return Err(over(&rejection).into()),
                 rejection = assessed.run(assess) => return Err(over(&rejection).into()),
@@ -259,6 +263,9 @@ impl<'a> Session<'a> {
         if let Some(ticket) = self.handle.streams.due() {
             self.push(&FromManager::OpenStreams { ticket })?;
         }
+        if self.output.take_acknowledgement() {
+            self.push(&FromManager::OutputAck)?;
+        }
         if let Some(manager) = self.handle.take_preferred() {
             self.push(&FromManager::Prefer { manager })?;
         }
@@ -332,6 +339,10 @@ impl<'a> Session<'a> {
             FromRunner::Sample(sample) => {
                 self.core.samples.take(self.handle.container, &sample);
                 Ok(())
+            }
+            FromRunner::Output(chunks) => {
+                let (tails, state) = (self.core.streams.tails(), self.core.consensus.objects());
+                Ok(self.output.accept(tails, &state, self.handle.container, chunks)?)
             }
             FromRunner::Dropped { bytes } => {
                 // A runner that lies must not make the counter wrap.

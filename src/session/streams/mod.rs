@@ -13,8 +13,10 @@
 //! - When a stream closes or fails on one side of this manager, it does the same on the other.
 //! - Opening a stream succeeds or returns an error within a few seconds.
 
+mod bundles;
 mod calls;
 mod connection;
+mod directory;
 mod error;
 mod managers;
 mod measure;
@@ -34,7 +36,7 @@ pub use self::{
     error::OpenError,
     measure::{MeasureError, Measured},
 };
-use super::SessionRegistry;
+use super::{SessionRegistry, tails::Tails};
 use crate::{
     model::{ContainerId, StreamHeader, StreamResponse, StreamService},
     peers::{ConnectionKind, Peers},
@@ -55,6 +57,7 @@ const ANSWER_BYTES: usize = 4 << 10;
 pub struct Streams {
     roster: Arc<SessionRegistry>,
     managers: Managers,
+    tails: Arc<Tails>,
 }
 
 impl Streams {
@@ -62,9 +65,18 @@ impl Streams {
     /// served from here on.
     pub fn start(roster: Arc<SessionRegistry>, peers: Peers) -> Arc<Self> {
         let managers = Managers::new(peers.clone());
-        let streams = Arc::new(Self { roster, managers });
+        let streams = Arc::new(Self {
+            roster,
+            managers,
+            tails: Tails::start(&peers),
+        });
         peers.take(ConnectionKind::STREAMS, &streams, Self::serve);
         streams
+    }
+
+    /// The retained output, which stands in for the log stream of a container that is gone.
+    pub(crate) fn tails(&self) -> &Arc<Tails> {
+        &self.tails
     }
 
     /// Opens a stream to a container.

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::model::{
-    Blob, BlobId, Checkpoint, HostInfo, IncarnationClaim, InputKey, InputValue, PlacementId, PlacementRole,
-    RunnerCall, Sample, StreamTicket, Timestamp,
+    Blob, BlobId, Checkpoint, HostInfo, IncarnationClaim, InputKey, InputValue, OutputLine, OutputSource,
+    PlacementId, PlacementRole, RunnerCall, Sample, StreamTicket, TailChunk, Timestamp,
     golden::stays,
     hub::{
         Address, Delivery, Disposition, Fetch, FetchResult, HubCall, HubError, HubErrorKind, HubFrame,
@@ -82,6 +82,7 @@ fn of_runner(frame: &FromRunner) -> &'static str {
         FromRunner::Dropped { .. } => "dropped",
         FromRunner::WantStreams => "want-streams",
         FromRunner::Drain => "drain",
+        FromRunner::Output(_) => "output",
     }
 }
 
@@ -102,6 +103,8 @@ fn of_manager(frame: &FromManager) -> &'static str {
         FromManager::Input { .. } => "input",
         FromManager::Checkpoint { .. } => "checkpoint",
         FromManager::Prefer { .. } => "prefer",
+        FromManager::Prefetch { .. } => "prefetch",
+        FromManager::OutputAck => "output-ack",
     }
 }
 
@@ -141,6 +144,17 @@ fn frames_of_runners_stay_as_they_were_written() {
         FromRunner::Dropped { bytes: 300 },
         FromRunner::WantStreams,
         FromRunner::Drain,
+        FromRunner::Output(vec![TailChunk {
+            placement: PlacementId(3),
+            replica: replica(),
+            lines: vec![OutputLine {
+                number: 300,
+                at: Timestamp(9),
+                source: OutputSource::Stderr,
+                partial: true,
+                text: "x".into(),
+            }],
+        }]),
     ];
     let named = frames.into_iter().map(|frame| (of_runner(&frame), frame));
     stays("session/tests/golden/from_runner.txt", named);
@@ -220,6 +234,12 @@ fn frames_of_managers_stay_as_they_were_written() {
         FromManager::Prefer {
             manager: "10.0.0.1:1".into(),
         },
+        FromManager::Prefetch {
+            placement: PlacementId(3),
+            rollout: 12,
+            bundles: vec!["ab".repeat(32).parse().unwrap()],
+        },
+        FromManager::OutputAck,
     ];
     let named = frames.into_iter().map(|frame| (of_manager(&frame), frame));
     stays("session/tests/golden/from_manager.txt", named);

@@ -8,6 +8,7 @@ mod peer;
 mod readmission;
 mod sessions;
 mod streams;
+mod tails;
 
 use std::{
     collections::BTreeMap,

@@ -8,6 +8,7 @@ pub(super) mod local_api;
 mod logs;
 mod output;
 mod privacy;
+mod retained;
 mod signals;
 mod supervision;
 

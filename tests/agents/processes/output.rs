@@ -72,12 +72,20 @@ async fn lines_that_are_stored_in_parts_are_shown_and_counted_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_is_gone_is_reported() {
-    let Some(stage) = Stage::with(&["a"]).await else {
+    let Some(mut stage) = Stage::with(&["a"]).await else {
         return;
     };
     stage.deploy("job", "echo rows", json!({"kind": "job"})).await;
     stage.reaches("job", AgentState::Stopped, "status 0").await;
     stage.inside("a", "rm -r /data/logs/*");
+    stage
+        .fails("agent logs job", 0, "retained: its container has discarded")
+        .await;
+    assert_eq!(stage.ok("agent logs job").await, "rows\n");
+    // The retained tail is in memory, so it is lost when all managers stop at once.
+    (0..3).for_each(|at| stage.cluster.kill(at));
+    (0..3).for_each(|at| stage.cluster.restart(at));
+    stage.cluster.serving().await;
     stage.fails("agent logs job", 0, "there is no log").await;
     docker(&["stop", &stage.on_engine("a")]).unwrap();
     stage

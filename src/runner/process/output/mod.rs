@@ -9,14 +9,18 @@
 //!
 //! The source is `o` (stdout), `e` (stderr) or `n` (a note), in upper case if the agent's line continues in a later entry.
 //! Numbers count from 1 across all restarts of the process, so a reader can resume at a number and detect gaps.
+//!
+//! The end of each log is also uploaded to the managers; see [`upload`].
 
 mod archive;
 mod capture;
+mod changed;
 mod dropped;
 mod read;
-mod start;
+mod tail;
 #[cfg(test)]
 mod tests;
+mod upload;
 mod write;
 
 use bytes::Bytes;
@@ -24,8 +28,10 @@ use bytes::Bytes;
 pub(in crate::runner) use self::{
     archive::Archive,
     capture::Capture,
+    changed::ChangeMarker,
     dropped::Dropped,
     read::{LogReader, last_words, last_written},
+    upload::{TailUpload, TailUploader},
 };
 use crate::model::{OutputLine, OutputSource, Timestamp};
 

@@ -9,9 +9,10 @@ use std::{
     time::SystemTime,
 };
 
-use super::{CURRENT, LINE_BYTES, ROTATED, parse, start::Start};
+use super::{CURRENT, LINE_BYTES, ROTATED, parse};
 use crate::model::{
-    MAX_STREAM_FRAME_BYTES, OutputBatch, OutputLine, OutputQuery, OutputSource, Timestamp, text::sanitize,
+    MAX_STREAM_FRAME_BYTES, OutputBatch, OutputLine, OutputQuery, OutputSource, OutputStart, Timestamp,
+    text::sanitize,
 };
 
 /// What a line takes beside its text, at most.
@@ -28,7 +29,7 @@ pub(in crate::runner) struct LogReader {
     begun: Vec<u8>,
     after: u64,
     since: Timestamp,
-    /// See [`Start::carried`].
+    /// See [`OutputStart::carried`].
     carried: VecDeque<u64>,
 }
 
@@ -50,7 +51,7 @@ impl LogReader {
         };
         reader.rewind();
         if query.after == 0 && (query.tail.is_some() || query.since > Timestamp(0)) {
-            let start = Start::find(std::iter::from_fn(|| reader.next_in_files()), query);
+            let start = OutputStart::find(std::iter::from_fn(|| reader.next_in_files()), query);
             (reader.after, reader.carried) = (start.after, start.carried);
             reader.rewind();
         }

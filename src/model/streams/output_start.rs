@@ -8,14 +8,14 @@ use std::collections::VecDeque;
 use crate::model::{OutputLine, OutputQuery, OutputSource};
 
 #[derive(Debug, Default)]
-pub(super) struct Start {
+pub(crate) struct OutputStart {
     /// All records with a greater number are selected.
     pub after: u64,
     /// The numbers of earlier records that belong to a selected line, in order.
     pub carried: VecDeque<u64>,
 }
 
-impl Start {
+impl OutputStart {
     pub fn find(records: impl Iterator<Item = OutputLine>, query: &OutputQuery) -> Self {
         // `ends` has the last record of each line. `open` and `parts` hold indexes into it.
         let (mut ends, mut parts, mut open) = (Vec::new(), Vec::new(), [None; 2]);
@@ -51,5 +51,26 @@ impl Start {
             after,
             carried: parts.into_iter().map(|(number, _)| number).collect(),
         }
+    }
+
+    /// Applies a query to a log that is in memory, with the same result as a runner's reader.
+    pub fn select(records: Vec<OutputLine>, query: &OutputQuery) -> Vec<OutputLine> {
+        let Self { after, mut carried } = match query.after {
+            0 => Self::find(records.iter().cloned(), query),
+            after => Self {
+                after,
+                ..Self::default()
+            },
+        };
+        let selected = records.into_iter().filter_map(|record| {
+            if carried.front() != Some(&record.number) {
+                return (record.number > after).then_some(record);
+            }
+            carried.pop_front();
+            // Renumbered to lead up to the other records, because a gap is reported as lost lines.
+            let number = after.saturating_sub(carried.len() as u64);
+            Some(OutputLine { number, ..record })
+        });
+        selected.collect()
     }
 }
