@@ -60,6 +60,9 @@ fn main() -> ExitCode {
     if first == exec::SUBCOMMAND {
         exec::run(args)
     }
+    if first == process::hold::SUBCOMMAND {
+        return ExitCode::from(process::hold::run());
+    }
     if let Err(error) = machine::forbid_core_dumps() {
         eprintln!("quorate: cannot disable core dumps, so a crash may write keys to disk: {error}");
     }

@@ -8,9 +8,11 @@ mod access;
 mod agents;
 mod args;
 mod cluster;
+mod compose;
 mod configs;
 mod connection;
 mod containers;
+mod deploy;
 mod deprecated;
 mod engines;
 mod hub;
@@ -86,6 +88,10 @@ impl Global {
 /// The top-level client commands.
 #[derive(Debug, Subcommand)]
 pub enum CliCommand {
+    /// Deploy a project: upload its code and dependencies, run it as an agent, and wait until it is healthy
+    Deploy(Box<deploy::DeployArgs>),
+    /// Write a commented quorate.toml for `quorate deploy`
+    Init(deploy::init::InitArgs),
     /// Manage the cluster: status, health, managers, backups, join tokens and bootstrap
     #[command(subcommand, visible_alias = "clusters")]
     Cluster(cluster::commands::ClusterCommand),
@@ -110,7 +116,7 @@ pub enum CliCommand {
     /// Use the message broker: send and receive messages, and manage mailboxes and dead letters (undeliverable messages)
     #[command(subcommand)]
     Hub(hub::HubCommand),
-    /// Create or update agents and configs from files
+    /// Create or update agents and configs from spec files or a Compose file
     Apply(agents::apply::Apply),
     /// Show what `apply` would change, field by field; exits with 1 if anything differs
     Diff(agents::apply::Files),
@@ -227,6 +233,7 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
         )) => {
             return cluster::snapshot::inspect(&asked, &output);
         }
+        CliCommand::Init(asked) => return deploy::init::run(asked, &output),
         CliCommand::AgentApi => return output::print(include_bytes!("../../docs/local-api.md")),
         CliCommand::Login(asked) => return access::login::login(&global, asked, &output).await,
         CliCommand::Context(verb) => return access::login::run(verb, &output).await,
@@ -255,6 +262,7 @@ async fn ask(context: &Context, noun: CliCommand) -> Result<(), CliError> {
         CliCommand::Migration(verb) => migrations::migration::run(context, verb).await,
         CliCommand::Pool(verb) => engines::pool::run(context, verb).await,
         CliCommand::Hub(verb) => hub::run(context, verb).await,
+        CliCommand::Deploy(asked) => Box::pin(deploy::run(context, &asked)).await,
         CliCommand::Apply(asked) => agents::apply::apply(context, asked).await,
         CliCommand::Diff(files) => agents::apply::diff(context, files).await,
         CliCommand::Secret(verb) => configs::secret::run(context, verb).await,
@@ -263,6 +271,7 @@ async fn ask(context: &Context, noun: CliCommand) -> Result<(), CliError> {
         CliCommand::Token(verb) => access::token::run(context, verb).await,
         // They are done before a client is made.
         CliCommand::AgentApi
+        | CliCommand::Init(_)
         | CliCommand::Login(_)
         | CliCommand::Context(_)
         | CliCommand::Completion(_)

@@ -17,7 +17,7 @@ use crate::{
 const MIN_SETTLE: Duration = Duration::from_secs(1);
 
 /// The state that a change asked for. A field that the change leaves open is taken from the first view of the agent.
-pub(super) struct Goal {
+pub(in crate::cli) struct Goal {
     /// The revision of the change.
     change: Revision,
     id: Option<AgentId>,
@@ -25,12 +25,14 @@ pub(super) struct Goal {
     desired: Option<Desired>,
     /// Set only by `scale`. Another change still succeeds if the agent is scaled meanwhile.
     replicas: Option<u32>,
+    /// How long the wait observes a replica that is not new, or that a rollout has already found healthy.
+    confirmation: Duration,
     /// How long into the wait each process was first seen running, by its replica, epoch and restart count.
     running_since: BTreeMap<(u32, (Revision, u32)), Duration>,
 }
 
 impl Goal {
-    pub(super) fn of(action: AgentAction<'_>, change: Revision) -> Self {
+    pub(in crate::cli) fn of(action: AgentAction<'_>, change: Revision) -> Self {
         let (mut spec, mut desired, mut replicas) = (None, None, None);
         match action {
             AgentAction::Update(wanted) => spec = Some(wanted.clone()),
@@ -51,14 +53,21 @@ impl Goal {
             spec: spec.map(Arc::new),
             desired,
             replicas,
+            confirmation: MIN_SETTLE,
             running_since: BTreeMap::new(),
         }
     }
 
     /// Also requires that the agent runs, as `deploy` and `apply` do.
-    pub(super) fn running(self) -> Self {
+    pub(in crate::cli) fn running(self) -> Self {
         let desired = Some(Desired::Running);
         Self { desired, ..self }
+    }
+
+    /// Ends the wait as soon as the rollout is done, and at once if all replicas were already running.
+    pub(in crate::cli) fn promptly(self) -> Self {
+        let confirmation = Duration::ZERO;
+        Self { confirmation, ..self }
     }
 
     /// The result of the wait when the agent no longer exists.
@@ -156,7 +165,7 @@ impl Goal {
             let needed = if is_new(replica) || replica.restarts > 0 {
                 settle
             } else {
-                MIN_SETTLE
+                self.confirmation
             };
             ready &= match replica.state {
                 AgentState::Running => {

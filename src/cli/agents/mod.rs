@@ -2,17 +2,17 @@
 
 pub(super) mod apply;
 mod checkpoint;
-mod documents;
+pub(super) mod documents;
 #[cfg(test)]
 mod file_tests;
-mod forms;
+pub(super) mod forms;
 mod forward;
-mod goal;
+pub(super) mod goal;
 mod job;
 mod logs;
 mod rows;
-mod spec;
-mod wait;
+pub(super) mod spec;
+pub(super) mod wait;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -45,7 +45,8 @@ const ATTEMPTS: usize = 20;
 /// The subcommands of `quorate agent`.
 #[derive(Debug, Subcommand)]
 pub enum AgentCommand {
-    /// Deploy an agent from a file or flags, or replace the spec of an existing agent with the same name
+    /// Deploy an agent from a file or flags, or replace the spec of an existing agent with the same name; to deploy your
+    /// own code, use `quorate deploy`
     Deploy {
         /// Agent name
         #[arg(long, required_unless_present = "file", conflicts_with = "file")]
@@ -72,7 +73,7 @@ pub enum AgentCommand {
     Get(Names),
     /// Explain, for each container, why it runs an agent, could run it, or cannot
     Explain(AgentArgs),
-    /// List an agent's generations (versions of its spec) and the fields that each one changed
+    /// List an agent's generations (versions of its spec), the fields that each one changed, and its code
     History(AgentArgs),
     /// Show an agent's output
     Logs(logs::LogsArgs),

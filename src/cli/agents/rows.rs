@@ -8,7 +8,7 @@ use crate::{
         output::{Output, Row, age, or_dash, print_lines, word},
     },
     client::types::{AgentView, DryRun, GenerationView, List, PlacementExplanation, ReplicaView},
-    model::RolloutState,
+    model::{Bundles, RolloutState},
 };
 
 impl Row for AgentView {
@@ -68,7 +68,10 @@ impl Row for AgentView {
                 self.generation.to_string(),
                 self.counts.updated.to_string(),
                 self.epoch.to_string(),
-                self.spec.command.clone(),
+                match &self.spec.image {
+                    Some(image) if self.spec.command.is_empty() => format!("(entry point of {image})"),
+                    _ => self.spec.command.clone(),
+                },
             ]);
         }
         cells
@@ -153,13 +156,62 @@ impl Row for (&GenerationView, Option<&GenerationView>) {
     }
 }
 
+/// A generation of an agent that has had bundles.
+struct WithBundles<'a>((&'a GenerationView, Option<&'a GenerationView>));
+
+impl Row for WithBundles<'_> {
+    fn head(wide: bool) -> Vec<&'static str> {
+        let mut head = <(&GenerationView, Option<&GenerationView>)>::head(wide);
+        head.extend(["CODE", "DEPENDENCIES", "COMMIT"]);
+        head
+    }
+
+    fn cells(&self, wide: bool) -> Vec<String> {
+        let mut cells = self.0.cells(wide);
+        let bundles = self.0.0.spec.bundles.as_deref();
+        cells.extend(bundles.map(short_ids).unwrap_or_default().map(or_dash));
+        cells
+    }
+}
+
+/// The abbreviated code, dependencies and commit.
+fn short_ids(bundles: &Bundles) -> [Option<String>; 3] {
+    let commit = bundles.git_commit.as_deref().map(|commit| {
+        let (id, suffix) = commit.split_at(commit.find('-').unwrap_or(commit.len()));
+        format!("{id:.12}{suffix}")
+    });
+    [
+        Some(bundles.code.short()),
+        bundles.dependencies.map(|id| id.short()),
+        commit,
+    ]
+}
+
 pub(super) fn history(output: &Output, history: &List<GenerationView>) -> Result<(), CliError> {
     let before = [None].into_iter().chain(history.items.iter().map(Some));
-    output.rows(&history.items.iter().zip(before).collect::<Vec<_>>(), history)
+    let rows = history.items.iter().zip(before);
+    if history.items.iter().any(|one| one.spec.bundles.is_some()) {
+        return output.rows(&rows.map(WithBundles).collect::<Vec<_>>(), history);
+    }
+    output.rows(&rows.collect::<Vec<_>>(), history)
 }
 
 pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> {
     output.one(agent)?;
+    let has_details = output.is_table() && output.has_headers();
+    if let Some(bundles) = agent.spec.bundles.as_deref().filter(|_| has_details) {
+        let named = ["code", "dependencies", "commit"]
+            .into_iter()
+            .zip(short_ids(bundles));
+        let named: Vec<_> = named
+            .filter_map(|(what, id)| Some(format!("{what} {}", id?)))
+            .collect();
+        print_lines(&format!(
+            "\ngeneration {}: {}\n",
+            agent.generation,
+            named.join(", ")
+        ))?;
+    }
     if output.is_table() && (agent.replicas.len() > 1 || agent.rollout.is_some()) {
         print_lines("\n")?;
         output.rows(&agent.replicas, agent)?;

@@ -11,7 +11,7 @@ use crate::{
         Client, Page,
         types::{AgentView, PoolState, ReplicaView},
     },
-    model::{AgentState, text::escaped},
+    model::{AgentState, IMAGE_LABEL, text::escaped},
 };
 
 pub(super) const LOOK: Duration = Duration::from_millis(200);
@@ -38,13 +38,32 @@ async fn look(client: &Client, name: &str, left: Duration) -> Result<Option<Agen
 pub(super) async fn until_done(
     client: &Client,
     name: &str,
-    mut goal: Goal,
+    goal: Goal,
     seconds: Option<u64>,
 ) -> Result<(), CliError> {
     let Some(seconds) = seconds else { return Ok(()) };
+    let began = Instant::now();
+    let exists = observing(client, name, goal, seconds, LOOK, |_| ()).await?;
+    if exists {
+        eprintln!("done after {:.1} s", began.elapsed().as_secs_f64());
+    }
+    Ok(())
+}
+
+/// Polls the agent every `period` until the goal is reached, and passes each view to `observe`. Returns whether the agent still
+/// exists.
+pub(in crate::cli) async fn observing(
+    client: &Client,
+    name: &str,
+    mut goal: Goal,
+    seconds: u64,
+    period: Duration,
+    observe: impl Fn(&AgentView),
+) -> Result<bool, CliError> {
     let (began, mut shown, mut room) = (Instant::now(), BTreeMap::new(), RoomWatch::default());
     let left = || Duration::from_secs(seconds).saturating_sub(began.elapsed());
     while let Some(agent) = look(client, name, left()).await? {
+        observe(&agent);
         for replica in &agent.replicas {
             let line = progress(&agent, replica);
             if shown.get(&replica.ordinal) != Some(&line) {
@@ -53,8 +72,7 @@ pub(super) async fn until_done(
             }
         }
         if goal.is_reached(&agent, began.elapsed())? {
-            eprintln!("done after {:.1} s", began.elapsed().as_secs_f64());
-            return Ok(());
+            return Ok(true);
         }
         room.check(client, &agent).await?;
         if began.elapsed().as_secs() >= seconds {
@@ -67,9 +85,9 @@ pub(super) async fn until_done(
                 next,
             ));
         }
-        sleep(LOOK).await;
+        sleep(period).await;
     }
-    goal.after_removal(name)
+    goal.after_removal(name).map(|()| false)
 }
 
 /// How a replica is. The first generation is not named: there is no other one to tell it from.
@@ -101,7 +119,7 @@ impl RoomWatch {
             .and_then(|rollout| rollout.obstacle.as_ref())
         {
             // Replicas that are being replaced may still make room.
-            let is_calm = !frees_room && !is_pool_growing(client).await;
+            let is_calm = !frees_room && !is_pool_growing(client, agent).await;
             self.hopeless_since = is_calm.then_some(since);
             if !is_calm || since.elapsed() < HOPELESS {
                 return Ok(());
@@ -117,7 +135,10 @@ impl RoomWatch {
                 ),
             ));
         }
-        if agent.counts.pending + agent.counts.unschedulable == 0 || frees_room {
+        if agent.counts.pending + agent.counts.unschedulable == 0
+            || frees_room
+            || is_pool_growing(client, agent).await
+        {
             return Ok(());
         }
         let (name, page) = (
@@ -135,9 +156,11 @@ impl RoomWatch {
         if self.hopeless_since.is_none_or(|since| since.elapsed() < HOPELESS) {
             return Ok(());
         }
-        if is_pool_growing(client).await {
-            self.hopeless_since = None;
-            return Ok(());
+        if agent.spec.image.is_some() {
+            return Err(CliError::local(
+                format!("no container can run agent {name}: {}", agent.reason),
+                "the agent will be placed as soon as a container fits; `quorate pool ls` shows the pool of its image",
+            ));
         }
         let lines = verdicts
             .iter()
@@ -151,7 +174,16 @@ impl RoomWatch {
     }
 }
 
-async fn is_pool_growing(client: &Client) -> bool {
-    let pools = client.pools(&Page::default()).await;
-    pools.is_ok_and(|pools| pools.items.iter().any(|pool| pool.state == PoolState::Growing))
+/// Whether a pool that could take the agent is adding containers. The pool of its `image` may not have been created yet.
+async fn is_pool_growing(client: &Client, agent: &AgentView) -> bool {
+    let Ok(pools) = client.pools(&Page::default()).await else {
+        return false;
+    };
+    let image = agent.spec.image.as_deref();
+    let usable = pools
+        .items
+        .iter()
+        .filter(|pool| pool.state != PoolState::Deleting && pool.spec.labels.get(IMAGE_LABEL) == image);
+    let states: Vec<_> = usable.map(|pool| pool.state).collect();
+    states.contains(&PoolState::Growing) || (image.is_some() && states.is_empty())
 }

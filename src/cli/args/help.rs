@@ -20,6 +20,7 @@ const EXAMPLES: &str = include_str!("examples.txt");
 const FIRST_STEPS: &str = "\
 Examples:
   quorate dev
+  quorate deploy ./my-project
   quorate agent deploy --name web --wait -- python3 -m http.server
   quorate agent logs web -f";
 

@@ -12,6 +12,15 @@ pub(in crate::cli) fn of_bytes(total: u64) -> ProgressBar {
     ProgressBar::new(total).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
+/// Like [`of_bytes`], with the name of the step in front. It is erased when it is dropped.
+pub(in crate::cli) fn labelled(label: &str, total: u64) -> ProgressBar {
+    let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes}/{total_bytes}, {bytes_per_sec}");
+    let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
+    ProgressBar::new(total)
+        .with_style(style)
+        .with_message(label.to_owned())
+}
+
 /// A line about each of several things, whenever there is something new to say of it.
 #[derive(Debug, Default)]
 pub(in crate::cli) struct Lines(BTreeMap<String, String>);

@@ -1,0 +1,292 @@
+//! Infers an agent's name and command from a project's files, without running any of them.
+//!
+//! Where there are several candidates, the error names them, and nothing is guessed.
+
+use std::{
+    fs::File,
+    io::Read,
+    path::{Path, PathBuf},
+};
+
+use serde_json::{Value, json};
+
+use super::{files::Listing, project::Location};
+use crate::{cli::CliError, model::Name};
+
+/// Names of files and directories that say nothing about a project.
+const GENERIC_NAMES: [&str; 9] = [
+    "main", "app", "index", "src", "dist", "build", "out", "bin", "release",
+];
+
+/// The modules that are searched for a web application, in the code's directory or up to two levels below it.
+const APP_MODULES: [&str; 5] = ["main.py", "app.py", "api.py", "server.py", "asgi.py"];
+
+const PYTHON_MAINS: [&str; 4] = ["main.py", "__main__.py", "app.py", "agent.py"];
+const NODE_MAINS: [&str; 6] = [
+    "index.js",
+    "index.mjs",
+    "server.js",
+    "server.mjs",
+    "main.js",
+    "app.js",
+];
+
+/// How much of a file is read.
+const MAX_SOURCE_BYTES: u64 = 1 << 20;
+
+/// What a project runs.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Program {
+    /// An ASGI application, as `module:variable`.
+    Asgi(String),
+    Command(Vec<String>),
+}
+
+impl Program {
+    fn of(words: &[&str]) -> Self {
+        Self::Command(words.iter().map(|word| (*word).to_owned()).collect())
+    }
+
+    /// The command line. Only a web application uses `port`.
+    pub fn words(self, port: u16) -> Vec<String> {
+        match self {
+            Self::Command(words) => words,
+            Self::Asgi(app) => {
+                let words = ["uvicorn", &app, "--host", "0.0.0.0", "--port", &port.to_string()];
+                words.map(str::to_owned).into()
+            }
+        }
+    }
+}
+
+/// The files of a code bundle.
+pub(super) struct Sources<'a> {
+    pub location: &'a Location,
+    pub dir: &'a Path,
+    pub listing: &'a Listing,
+}
+
+fn read(path: &Path) -> String {
+    let mut bytes = Vec::new();
+    // A file that cannot be read gives no hints.
+    let _ = File::open(path).and_then(|file| file.take(MAX_SOURCE_BYTES).read_to_end(&mut bytes));
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+    path.extension()
+        .is_some_and(|own| extensions.iter().any(|extension| own == *extension))
+}
+
+fn undecided(why: &str) -> CliError {
+    CliError::usage(
+        format!("cannot infer the command: {why}"),
+        "give it after `--`, or set `command` in quorate.toml, which `quorate init` creates",
+    )
+}
+
+/// The only candidate, if there is any.
+fn only<T>(mut found: Vec<(String, T)>, what: &str) -> Result<Option<T>, CliError> {
+    if found.len() > 1 {
+        let names: Vec<_> = found.iter().take(5).map(|(name, _)| name.as_str()).collect();
+        return Err(undecided(&format!(
+            "there are several {what} ({})",
+            names.join(", ")
+        )));
+    }
+    Ok(found.pop().map(|(_, one)| one))
+}
+
+/// Turns any text into an agent's name.
+fn as_name(text: &str) -> Option<Name> {
+    let words = text.split(|character: char| !character.is_ascii_alphanumeric());
+    let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+    words.join("-").to_ascii_lowercase().parse().ok()
+}
+
+/// The variable that a module assigns a FastAPI or Starlette application to.
+fn asgi_variable(code: &str) -> Option<&str> {
+    let found = code.lines().filter_map(|line| {
+        let (target, value) = line.split_once('=')?;
+        let variable = target.split(':').next()?.trim_end();
+        let class = value.trim_start().split_once('(')?.0.rsplit('.').next()?;
+        let is_variable =
+            !variable.is_empty() && variable.chars().all(|one| one.is_alphanumeric() || one == '_');
+        (is_variable && matches!(class, "FastAPI" | "Starlette")).then_some(variable)
+    });
+    found.min_by_key(|variable| *variable != "app")
+}
+
+impl Sources<'_> {
+    /// The `[project]` table of `pyproject.toml`.
+    fn python_manifest(&self) -> Value {
+        let whole = toml::from_str::<toml::Table>(&self.manifest("pyproject.toml"));
+        whole.map_or(Value::Null, |whole| json!(whole.get("project")))
+    }
+
+    fn node_manifest(&self) -> Value {
+        serde_json::from_str(&self.manifest("package.json")).unwrap_or_default()
+    }
+
+    /// A script is independent of the project around it.
+    fn manifest(&self, name: &str) -> String {
+        match self.location.script {
+            Some(_) => String::new(),
+            None => read(&self.dir.join(name)),
+        }
+    }
+
+    pub fn name(&self) -> Result<Name, CliError> {
+        let Location { root, script, .. } = self.location;
+        let manifests = [self.python_manifest(), self.node_manifest()];
+        let declared = manifests.iter().find_map(|manifest| manifest["name"].as_str());
+        let stem = script.as_deref().and_then(Path::file_stem);
+        let mut names = stem
+            .into_iter()
+            .chain(root.iter().rev().take(3))
+            .map(|name| name.to_string_lossy());
+        let named = names.find(|name| !GENERIC_NAMES.contains(&name.as_ref()));
+        declared.or(named.as_deref()).and_then(as_name).ok_or_else(|| {
+            let next = "pass --name, or set `name` in quorate.toml";
+            CliError::usage("cannot infer a valid name for the agent", next)
+        })
+    }
+
+    pub fn has_python(&self) -> bool {
+        self.own_files().any(|path| has_extension(path, &["py"]))
+    }
+
+    /// Whether Python's packages are in `src`, which must then be on the search path.
+    pub fn has_src_layout(&self) -> bool {
+        let in_src = |path: &Path| path.starts_with("src") && has_extension(path, &["py"]);
+        !self.listing.has("src/__init__.py") && self.own_files().any(in_src)
+    }
+
+    fn own_files(&self) -> impl Iterator<Item = &Path> {
+        self.listing
+            .files()
+            .filter(|path| !path.starts_with("node_modules"))
+    }
+
+    /// Whether the project gets uvicorn indirectly, as `fastapi[standard]` does.
+    pub fn mentions_uvicorn(&self) -> bool {
+        let manifests = ["pyproject.toml", "requirements.txt", "uv.lock"].map(PathBuf::from);
+        manifests
+            .iter()
+            .chain(&self.location.script)
+            .map(|file| read(&self.dir.join(file)))
+            .any(|text| {
+                ["fastapi[standard", "fastapi[all", "name = \"uvicorn\""]
+                    .iter()
+                    .any(|hint| text.contains(hint))
+            })
+    }
+
+    pub fn program(&self) -> Result<Program, CliError> {
+        if let Some(script) = &self.location.script {
+            return self.run_file(script);
+        }
+        if let Some(app) = self.web_application()? {
+            return Ok(app);
+        }
+        let manifest = self.python_manifest();
+        let scripts = manifest["scripts"].as_object().into_iter().flatten();
+        let scripts = scripts.map(|(name, _)| (name.clone(), name)).collect();
+        if let Some(script) = only(scripts, "entries in [project.scripts]")? {
+            return Ok(Program::of(&[script]));
+        }
+        if let Some(main) = PYTHON_MAINS.iter().find(|main| self.listing.has(main)) {
+            return self.run_file(Path::new(main));
+        }
+        if let Some(program) = self.node_program()? {
+            return Ok(program);
+        }
+        let is_program = |path: &&Path| {
+            path.parent() == Some(Path::new("")) && has_extension(path, &["py", "js", "mjs", "cjs", "sh"])
+        };
+        let programs = self.own_files().filter(is_program);
+        match only(
+            programs.map(|path| (path.display().to_string(), path)).collect(),
+            "scripts",
+        )? {
+            Some(script) => self.run_file(script),
+            None => Err(undecided("there is no main.py, package.json or single script")),
+        }
+    }
+
+    fn web_application(&self) -> Result<Option<Program>, CliError> {
+        let is_candidate = |path: &&Path| {
+            let is_aside = ["tests", "test", "examples", "docs"]
+                .iter()
+                .any(|dir| path.starts_with(dir));
+            !is_aside && path.iter().count() <= 3 && APP_MODULES.iter().any(|name| path.ends_with(name))
+        };
+        let apps = self
+            .own_files()
+            .filter(is_candidate)
+            .filter_map(|path| self.asgi(path));
+        Ok(only(apps.map(|app| (app.clone(), app)).collect(), "web applications")?.map(Program::Asgi))
+    }
+
+    fn asgi(&self, path: &Path) -> Option<String> {
+        let inner = path.strip_prefix("src").ok().filter(|_| self.has_src_layout());
+        let module = inner
+            .unwrap_or(path)
+            .to_str()?
+            .strip_suffix(".py")?
+            .replace('/', ".");
+        Some(format!(
+            "{module}:{}",
+            asgi_variable(&read(&self.dir.join(path)))?
+        ))
+    }
+
+    fn node_program(&self) -> Result<Option<Program>, CliError> {
+        let manifest = self.node_manifest();
+        let has_dependencies = manifest["dependencies"]
+            .as_object()
+            .is_some_and(|all| !all.is_empty());
+        if has_dependencies && !self.listing.has("node_modules") {
+            return Err(CliError::usage(
+                "package.json lists dependencies, but there is no node_modules to bundle",
+                "run `npm install`, or set `build = \"npm ci --omit=dev\"` in quorate.toml",
+            ));
+        }
+        if let Some(line) = manifest["scripts"]["start"].as_str() {
+            let is_plain = line.starts_with("node ") && !line.contains(['&', '|', ';', '<', '>', '$']);
+            let words = shlex::split(line).filter(|_| is_plain);
+            let why = "the `start` script in package.json is not a plain `node` command";
+            return words
+                .map(|words| Some(Program::Command(words)))
+                .ok_or_else(|| undecided(why));
+        }
+        let declared = manifest["main"]
+            .as_str()
+            .map(|main| main.trim_start_matches("./"));
+        let main = declared
+            .into_iter()
+            .chain(NODE_MAINS)
+            .find(|main| self.listing.has(main));
+        Ok(main.map(|main| Program::of(&["node", main])))
+    }
+
+    fn run_file(&self, path: &Path) -> Result<Program, CliError> {
+        let name = path
+            .to_str()
+            .ok_or_else(|| undecided("the script's name is not UTF-8"))?;
+        let start = read(&self.dir.join(path));
+        let is_executable = rustix::fs::access(self.dir.join(path), rustix::fs::Access::EXEC_OK).is_ok();
+        Ok(if has_extension(path, &["py"]) {
+            self.asgi(path)
+                .map_or_else(|| Program::of(&["python3", name]), Program::Asgi)
+        } else if has_extension(path, &["js", "mjs", "cjs"]) {
+            Program::of(&["node", name])
+        } else if is_executable && (start.starts_with("#!") || start.starts_with("\x7fELF")) {
+            Program::of(&[&format!("./{name}")])
+        } else if has_extension(path, &["sh"]) {
+            Program::of(&["sh", name])
+        } else {
+            return Err(undecided(&format!("{name} is not an executable program")));
+        })
+    }
+}

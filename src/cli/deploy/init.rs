@@ -1,0 +1,113 @@
+//! `quorate init`: writes a commented `quorate.toml` with what can be inferred about a project.
+
+use std::{
+    fs::{File, Permissions},
+    io::Write,
+    os::unix::fs::PermissionsExt,
+    path::PathBuf,
+};
+
+use clap::Args;
+use serde_json::json;
+
+use super::{
+    infer::{Program, Sources},
+    project::{Location, PROJECT_FILE, Project},
+    specs::DEFAULT_PORT,
+};
+use crate::{
+    cli::{CliError, output::Output},
+    model::Name,
+};
+
+const OPTIONAL_KEYS: &str = r#"
+# Without this key, a deployment keeps the number that `quorate agent scale` has set.
+# replicas = 2
+
+# env = { LOG_LEVEL = "info" }
+# secrets = [{ name = "api-key", env = "API_KEY" }]
+# resources = { cpu = "500m", memory = "256MiB" }
+# constraints = "zone=a"
+
+# The code is read-only. Files in $QUORATE_STATE_DIR are kept through restarts and moves.
+# checkpoint = { directory = true }
+
+# A shell command that runs on this machine before each deployment, and the directory to bundle afterwards.
+# build = { command = "make", output = "dist" }
+
+# Files to bundle although .gitignore or .quorateignore excludes them.
+# include = ["data/*.json"]
+
+# The Python version to install dependencies for. The default is that of the containers.
+# python = "3.12"
+"#;
+
+/// The arguments of `quorate init`.
+#[derive(Debug, Args)]
+pub struct InitArgs {
+    /// Project directory
+    #[arg(default_value = ".")]
+    path: PathBuf,
+    /// Agent name [default: the name of the project or of its directory]
+    #[arg(long)]
+    name: Option<Name>,
+}
+
+pub(in crate::cli) fn run(asked: InitArgs, output: &Output) -> Result<(), CliError> {
+    if !asked.path.is_dir() {
+        let what = format!("{} is not a directory", asked.path.display());
+        return Err(CliError::usage(what, "name the project's directory"));
+    }
+    let project = Project::read(Location::of(&asked.path, None)?)?;
+    if let Some(source) = &project.source {
+        let what = format!("the project already has {source}");
+        return Err(CliError::usage(what, "edit it, then run `quorate deploy`"));
+    }
+    let (location, dir) = (&project.location, &project.location.root);
+    let listing = &project.code(dir).unwrap_or_default();
+    let sources = Sources {
+        location,
+        dir,
+        listing,
+    };
+    let name = asked.name.map_or_else(|| sources.name(), Ok)?;
+    let program = sources.program().ok();
+    let next = if program.is_some() {
+        ""
+    } else {
+        "set `command` in it, then "
+    };
+    let path = asked.path.join(PROJECT_FILE);
+    let written = File::create_new(&path).and_then(|mut file| {
+        file.write_all(template(&name, program).as_bytes())?;
+        file.set_permissions(Permissions::from_mode(0o644))
+    });
+    let shown = path.display();
+    written.map_err(|error| {
+        CliError::local(
+            format!("cannot write {shown}: {error}"),
+            "check the directory's permissions",
+        )
+    })?;
+    let sentence = format!("wrote {shown}; {next}run `quorate deploy`");
+    output.print_result(&sentence, &json!({"name": name, "file": shown.to_string()}))
+}
+
+pub(super) fn template(name: &Name, program: Option<Program>) -> String {
+    let off = if matches!(program, Some(Program::Asgi(_))) {
+        ""
+    } else {
+        "# "
+    };
+    let command = program.map_or_else(
+        || "# command = [\"python3\", \"main.py\"]".to_owned(),
+        |program| format!("command = {}", toml::Value::from(program.words(DEFAULT_PORT))),
+    );
+    format!(
+        "# `quorate deploy` reads this file. It accepts every field of an agent's spec.\n\
+         name = \"{name}\"\n{command}\n\n\
+         # A deployment is complete when the health check passes.\n\
+         {off}ports = [{DEFAULT_PORT}]\n\
+         {off}health = {{ kind = \"tcp\", port = {DEFAULT_PORT} }}\n{OPTIONAL_KEYS}"
+    )
+}

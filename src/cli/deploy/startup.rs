@@ -1,0 +1,157 @@
+//! Waits until a deployed agent is healthy, and shows the output of its first new process on standard error.
+//!
+//! A process can crash and be replaced by a revert between two polls. Its output is then read from the previous placement.
+
+use std::{cell::Cell, pin::pin, time::Duration};
+
+use tokio::time::{sleep, timeout};
+
+use super::submit::Submitted;
+use crate::{
+    cli::{
+        CliError,
+        agents::{goal::Goal, wait},
+    },
+    client::{
+        AgentAction, Client, ClientError, LogFilter,
+        types::{AgentView, LogLine, ReplicaView},
+    },
+    model::{AgentKind, AgentState, OutputLine, OutputSource, text::escaped_text},
+};
+
+const POLL: Duration = Duration::from_millis(100);
+
+/// How long the rest of the output is waited for, once the outcome is known.
+const LAST_OUTPUT: Duration = Duration::from_secs(3);
+
+/// The most lines that are read afterwards from the log of a process that was not followed.
+const TAIL_LINES: u64 = 200;
+
+/// Waits for up to `seconds`. It fails if the new generation does, even if the agent then reverts to a working one.
+pub(super) async fn attend(client: &Client, change: &Submitted, seconds: u64) -> Result<(), CliError> {
+    let goal = Goal::of(AgentAction::Update(&change.spec), change.revision);
+    let started = Cell::new(None);
+    let observe = |agent: &AgentView| {
+        let is_new = |replica: &&ReplicaView| change.placed(replica) && change.runs_in(replica);
+        started.set(
+            started
+                .get()
+                .or(agent.replicas.iter().find(is_new).map(|replica| replica.ordinal)),
+        );
+    };
+    let goal = goal.running().promptly();
+    let mut waiting = pin!(wait::observing(
+        client,
+        &change.spec.name,
+        goal,
+        seconds,
+        POLL,
+        observe
+    ));
+    let mut following = pin!(follow(client, change, &started));
+    let (outcome, mut followed) = tokio::select! {
+        outcome = &mut waiting => (outcome, None),
+        followed = &mut following => (waiting.await, Some(followed)),
+    };
+    let outcome = outcome.map(drop);
+    if outcome.is_ok() && change.spec.kind == AgentKind::Service {
+        return outcome;
+    }
+    if followed.is_none() && started.get().is_some() {
+        followed = timeout(LAST_OUTPUT, following).await.ok();
+    }
+    if outcome.is_err() {
+        let shown = started
+            .get()
+            .filter(|_| matches!(followed, None | Some(Ok(true))));
+        // The error is reported with or without the output.
+        let _ = timeout(LAST_OUTPUT, show_failed(client, change, shown)).await;
+    }
+    outcome
+}
+
+impl Submitted {
+    /// Whether a replica was placed after this change.
+    fn placed(&self, replica: &ReplicaView) -> bool {
+        self.changed && replica.epoch >= self.revision
+    }
+
+    fn runs_in(&self, replica: &ReplicaView) -> bool {
+        replica.generation == Some(self.generation)
+    }
+
+    fn show(&self, ordinal: u32, line: &LogLine) {
+        if line.source != OutputSource::Note {
+            eprintln!("{}/{ordinal} | {}", self.spec.name, escaped_text(&line.text));
+        }
+    }
+}
+
+fn is_note(line: &LogLine, start: &str) -> bool {
+    line.source == OutputSource::Note && line.text.starts_with(start)
+}
+
+/// Shows the output of the first process of the replica that `started` names. Returns whether it was shown to its end.
+async fn follow(
+    client: &Client,
+    change: &Submitted,
+    started: &Cell<Option<u32>>,
+) -> Result<bool, ClientError> {
+    while started.get().is_none() {
+        sleep(POLL / 10).await;
+    }
+    let filter = LogFilter {
+        replica: started.get(),
+        follow: true,
+        ..LogFilter::default()
+    };
+    let mut log = client.agent_logs(&change.spec.name, filter).await?;
+    while let Some(line) = log.next().await? {
+        if is_note(&line, OutputLine::ENDED) {
+            return Ok(true);
+        }
+        change.show(filter.replica.unwrap_or(1), &line);
+    }
+    Ok(false)
+}
+
+/// Shows the last output of the replica that has failed, unless that is the one which was `shown` already.
+async fn show_failed(client: &Client, change: &Submitted, shown: Option<u32>) -> Result<(), ClientError> {
+    let name = &change.spec.name;
+    loop {
+        let agent = client.agent(name).await?;
+        let has_crashed = |replica: &&ReplicaView| {
+            let is_down = matches!(replica.state, AgentState::Failed | AgentState::CrashLoop);
+            change.runs_in(replica) && (is_down || replica.restarts > 0)
+        };
+        // A rollout replaces replicas in ascending order, and stops at the one that fails.
+        let last_placed = agent.replicas.iter().rfind(|replica| change.placed(replica));
+        let failed = agent.replicas.iter().find(has_crashed).or(last_placed);
+        let Some(failed) = failed.filter(|replica| Some(replica.ordinal) != shown) else {
+            return Ok(());
+        };
+        let filter = LogFilter {
+            replica: Some(failed.ordinal),
+            previous: !change.runs_in(failed),
+            tail: Some(TAIL_LINES),
+            ..LogFilter::default()
+        };
+        let (mut log, mut lines) = (client.agent_logs(name, filter).await?, Vec::new());
+        while let Some(line) = log.next().await? {
+            lines.push(line);
+        }
+        let is_same = |now: &ReplicaView| (now.ordinal, now.epoch) == (failed.ordinal, failed.epoch);
+        if client.agent(name).await?.replicas.iter().any(is_same) {
+            longest_run(&lines)
+                .iter()
+                .for_each(|line| change.show(failed.ordinal, line));
+            return Ok(());
+        }
+    }
+}
+
+/// The lines of the process that got furthest. A crashing program runs several times, and a revert may cut the last run short.
+fn longest_run(lines: &[LogLine]) -> &[LogLine] {
+    let processes = lines.split(|line| is_note(line, OutputLine::STARTED));
+    processes.max_by_key(|lines| lines.len()).unwrap_or_default()
+}

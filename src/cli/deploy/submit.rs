@@ -1,0 +1,122 @@
+//! Uploads an agent's bundles, and creates or updates the agent.
+
+use serde::Serialize;
+use serde_json::json;
+
+use super::{git::DIRTY, pack::Archive, specs::Draft};
+use crate::{
+    cli::{
+        CliError,
+        output::{bytes, progress},
+    },
+    client::{AgentAction, Client, ClientError, Condition, UploadError, types::AgentView},
+    model::{
+        AgentSpec, BundleId, Bundles, Generation, Name, Revision, error_chain,
+        unknown::{StandIns, restore},
+    },
+};
+
+/// How often an update is retried on an agent that changed between the read and the write.
+const ATTEMPTS: usize = 20;
+
+/// The result for one agent, as `-o json` prints it.
+#[derive(Debug, Serialize)]
+pub(super) struct Deployed {
+    pub name: Name,
+    pub generation: Generation,
+    pub bundles: Option<Box<Bundles>>,
+    pub uploaded_bytes: u64,
+    pub changed: bool,
+}
+
+/// A spec that the cluster has accepted.
+pub(super) struct Submitted {
+    pub spec: AgentSpec,
+    pub generation: Generation,
+    /// The revision of the change, or the agent's version if nothing changed.
+    pub revision: Revision,
+    pub changed: bool,
+}
+
+/// Uploads what the cluster lacks of an archive, and returns the number of bytes sent.
+pub(super) async fn upload(client: &Client, what: &str, archive: &Archive) -> Result<u64, CliError> {
+    let bar = progress::labelled(&format!("uploading {what}"), archive.blob.bytes);
+    let sent = client
+        .upload_bundle(&archive.path, archive.blob, |done| bar.set_position(done))
+        .await;
+    drop(bar);
+    let sent = sent.map_err(|error| match error {
+        UploadError::Request(error) if error.status() == Some(404) => CliError::local(
+            "this cluster does not support bundles",
+            "upgrade its managers, then run `quorate cluster finalize`",
+        ),
+        UploadError::Request(error) => error.into(),
+        unreadable => CliError::local(error_chain(&unreadable), "deploy again"),
+    })?;
+    if sent > 0 {
+        eprintln!(
+            "uploaded {what} {} ({})",
+            BundleId(archive.blob.id).short(),
+            bytes(sent)
+        );
+    }
+    Ok(sent)
+}
+
+pub(super) async fn submit(client: &Client, draft: &Draft) -> Result<Submitted, CliError> {
+    let (name, mut retries) = (&draft.spec.name, 1..ATTEMPTS);
+    loop {
+        let (agent, sent) = match client.agent_with_json(name).await {
+            Err(error) if error.code() == Some("not_found") => return Ok(create(client, &draft.spec).await?),
+            found => found?,
+        };
+        if draft.has_inferred_name() && agent.spec.bundles.is_none() {
+            return Err(CliError::usage(
+                format!("agent {name} already exists, and was not deployed from a project"),
+                format!("pass `--name {name}` to replace it, or choose another name"),
+            ));
+        }
+        let spec = successor(draft, &agent);
+        let mut wanted = json!(spec);
+        restore(&json!(agent.spec), &sent["spec"], &mut wanted, StandIns::Literal);
+        let (changed, mut revision) = (wanted != sent["spec"], agent.version);
+        if changed {
+            let (update, condition) = (AgentAction::UpdateJson(&wanted), Condition::Version(revision));
+            revision = match client.change_agent(name, update, condition).await {
+                Err(error) if error.status() == Some(412) && retries.next().is_some() => continue,
+                updated => updated?.revision,
+            };
+        }
+        return Ok(Submitted {
+            spec,
+            generation: agent.generation + Generation::from(changed),
+            revision,
+            changed,
+        });
+    }
+}
+
+async fn create(client: &Client, spec: &AgentSpec) -> Result<Submitted, ClientError> {
+    Ok(Submitted {
+        revision: client.deploy_agent(spec).await?.version,
+        spec: spec.clone(),
+        generation: 1,
+        changed: true,
+    })
+}
+
+/// The draft's spec, with what it inherits from the running agent.
+fn successor(draft: &Draft, agent: &AgentView) -> AgentSpec {
+    let mut spec = draft.spec.clone();
+    if !draft.sets_replicas {
+        spec.replicas = agent.spec.replicas;
+    }
+    // Commits that do not touch the code would otherwise push working generations out of the history.
+    if let (Some(new), Some(old)) = (&mut spec.bundles, &agent.spec.bundles) {
+        let is_clean = |bundles: &Bundles| bundles.git_commit.as_ref().is_some_and(|id| !id.ends_with(DIRTY));
+        if new.ids().eq(old.ids()) && (is_clean(old) || !is_clean(new)) {
+            new.clone_from(old);
+        }
+    }
+    spec
+}

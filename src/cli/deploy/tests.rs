@@ -1,0 +1,299 @@
+//! The steps of a deployment that need no cluster: selecting files, packing them, and assembling specs.
+
+use std::{
+    cell::Cell,
+    ffi::OsStr,
+    fs,
+    os::unix::{ffi::OsStrExt, fs::symlink},
+    path::Path,
+};
+
+use clap::Parser;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::*;
+use crate::model::AgentSpec;
+
+const KEY: &str = "-----BEGIN EC PRIVATE KEY-----\nAAAA\n-----END EC PRIVATE KEY-----\n";
+const APP: &str = "import fastapi\napi: FastAPI = fastapi.FastAPI(title='x')\n";
+
+/// A git repository, with a project in `shop`.
+fn tree(files: &[(&str, &str)]) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, text) in files.iter().chain(&[("../.git/HEAD", "")]) {
+        let path = dir.path().join("shop").join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    dir
+}
+
+fn project(tree: &TempDir, path: &str) -> Result<Project, CliError> {
+    Project::read(Location::of(&tree.path().join(path), None)?)
+}
+
+fn packed(tree: &TempDir, path: &str) -> Result<Code, CliError> {
+    let project = project(tree, path)?;
+    let dir = project.code_dir()?;
+    pack::pack_code(&dir, || project.code(&dir))
+}
+
+fn bundled(tree: &TempDir, path: &str) -> String {
+    let code = packed(tree, path).unwrap();
+    let names: Vec<_> = code.listing.files().map(Path::to_string_lossy).collect();
+    names.join(" ")
+}
+
+#[derive(Parser)]
+struct Line {
+    #[command(flatten)]
+    args: DeployArgs,
+}
+
+/// The specs for a command line such as `shop --port 80`.
+fn specs_of(files: &[(&str, &str)], line: &str) -> Result<Vec<AgentSpec>, CliError> {
+    let args = Line::parse_from(["deploy"].into_iter().chain(line.split(' '))).args;
+    let tree = tree(files);
+    let project = project(&tree, args.path.to_str().unwrap())?;
+    let (location, dir) = (&project.location, &project.code_dir()?);
+    let listing = &project.code(dir)?;
+    let overrides = Overrides {
+        name: args.name.as_ref(),
+        port: args.port,
+        flags: &args.spec,
+    };
+    let drafts = specs::drafts(
+        &project,
+        &Sources {
+            location,
+            dir,
+            listing,
+        },
+        None,
+        &overrides,
+    )?;
+    Ok(drafts.into_iter().map(|draft| draft.spec).collect())
+}
+
+#[track_caller]
+fn assert_fails<T>(result: Result<T, CliError>, words: &str) {
+    let error = format!("{:?}", result.err().expect(words));
+    assert!(error.contains(words), "{error}");
+}
+
+#[test]
+fn ignore_files_caches_and_credentials_are_left_out() {
+    let tree = tree(&[
+        ("../.gitignore", "*.log\n"),
+        (".gitignore", "data/\ngenerated.py\n"),
+        (".quorateignore", "tests/\n!generated.py\n"),
+        (
+            "quorate.toml",
+            "include = ['data/*/*.json', 'config', 'config/.env']",
+        ),
+        ("main.py", ""),
+        ("generated.py", ""),
+        ("debug.log", ""),
+        ("tests/test.py", ""),
+        ("data/a/model.json", ""),
+        ("data/a/raw.csv", ""),
+        ("config/.env", ""),
+        ("config/tls.key", KEY),
+        ("lib/__pycache__/x.pyc", ""),
+        ("env/pyvenv.cfg", ""),
+        ("target/CACHEDIR.TAG", ""),
+        ("quorate-dev/admin.token", ""),
+        ("quorate-dev/endpoints", ""),
+        (".env", ""),
+        (".env.example", ""),
+        ("ca.pem", "-----BEGIN CERTIFICATE-----\n"),
+        ("deploy_key", KEY),
+    ]);
+    let expected = ".env.example ca.pem config/.env data/a/model.json generated.py main.py";
+    assert_eq!(bundled(&tree, "shop"), expected);
+    let credentials = packed(&tree, "shop").unwrap().listing.credentials;
+    assert_eq!(
+        json!(credentials),
+        json!([".env", "config/tls.key", "deploy_key"])
+    );
+    assert_eq!(bundled(&tree, "shop/generated.py"), "generated.py");
+    assert_eq!(bundled(&tree, "shop/data"), "a/model.json a/raw.csv");
+}
+
+#[test]
+fn the_same_files_give_the_same_bundle() {
+    let files = [("a/b", "1"), ("a.txt", "2"), ("z", "3")];
+    let reversed: Vec<_> = files.into_iter().rev().collect();
+    let (one, other) = (tree(&files), tree(&reversed));
+    let file = fs::File::open(other.path().join("shop/z")).unwrap();
+    file.set_modified(std::time::UNIX_EPOCH).unwrap();
+    let blob = |tree| packed(tree, "shop").unwrap().archive.blob;
+    assert_eq!(blob(&one), blob(&other));
+    fs::write(other.path().join("shop/z"), "4").unwrap();
+    assert_ne!(blob(&one), blob(&other));
+}
+
+#[test]
+fn an_outside_link_is_rejected_unless_it_is_included() {
+    let tree = tree(&[("main.py", ""), ("../lib/shared.py", "")]);
+    let at = |name: &str| tree.path().join("shop").join(name);
+    symlink("main.py", at("alias.py")).unwrap();
+    symlink("../lib", at("lib")).unwrap();
+    assert_fails(packed(&tree, "shop"), "leads outside the bundle");
+    fs::write(at("quorate.toml"), "include = ['lib']").unwrap();
+    assert_eq!(bundled(&tree, "shop"), "alias.py lib/shared.py main.py");
+}
+
+#[test]
+fn a_file_that_changes_is_packed_again_and_then_reported() {
+    let tree = tree(&[("log", "")]);
+    let project = project(&tree, "shop").unwrap();
+    let dir = &project.location.root;
+    let pack_with = |changes: usize| {
+        let left = Cell::new(changes);
+        pack::pack_code(dir, || {
+            let listing = project.code(dir);
+            if left.get() > 0 {
+                fs::write(
+                    dir.join("log"),
+                    "x".repeat(changes * left.replace(left.get() - 1)),
+                )
+                .unwrap();
+            }
+            listing
+        })
+    };
+    assert_eq!(
+        pack_with(1).unwrap().archive.blob,
+        pack_with(0).unwrap().archive.blob
+    );
+    assert_fails(pack_with(9), "changed while it was read");
+}
+
+#[test]
+fn a_script_whose_name_is_not_utf8_needs_a_command() {
+    let tree = tree(&[("notes.txt", "")]);
+    let path = tree.path().join("shop").join(OsStr::from_bytes(b"caf\xe9.py"));
+    fs::write(&path, "").unwrap();
+    let project = Project::read(Location::of(&path, None).unwrap()).unwrap();
+    let (location, dir) = (&project.location, &project.location.root);
+    let listing = &project.code(dir).unwrap();
+    assert_fails(
+        Sources {
+            location,
+            dir,
+            listing,
+        }
+        .program(),
+        "not UTF-8",
+    );
+}
+
+#[test]
+fn the_name_and_the_command_are_inferred() {
+    let scripts = "[project]\nname = 'My_Tool'\nscripts = { tool = 'tool.cli:main' }";
+    let node = r#"{"name": "@acme/web", "scripts": {"start": "node srv.js --fast"}}"#;
+    let inline = "# /// script\n# [tool.quorate]\n# name = 'chat'\n# args = ['-v']\n# ///\n";
+    let check = |files: &[(&str, &str)], line, expected: &str| {
+        let spec = specs_of(files, line).unwrap().remove(0);
+        assert_eq!(
+            format!("{}: {} {}", spec.name, spec.command, spec.args.join(" ")),
+            expected
+        );
+    };
+    check(&[("main.py", ""), ("b.py", "")], "shop", "shop: python3 main.py");
+    check(
+        &[("main.py", ""), ("bot.py", "")],
+        "shop/bot.py",
+        "bot: python3 bot.py",
+    );
+    check(&[("bot.py", inline)], "shop/bot.py", "chat: python3 bot.py -v");
+    check(&[("run.sh", ""), ("README", "")], "shop", "shop: sh run.sh");
+    check(
+        &[("dist/server", "")],
+        "shop/dist -- ./server -v",
+        "shop: ./server -v",
+    );
+    check(&[("package.json", node)], "shop", "acme-web: node srv.js --fast");
+    check(&[("pyproject.toml", scripts)], "shop", "my-tool: tool ");
+    let uvicorn = "shop: uvicorn web.main:api --host 0.0.0.0 --port 81";
+    check(&[("src/web/main.py", APP)], "shop --port 81", uvicorn);
+}
+
+#[test]
+fn a_web_application_gets_a_port_and_a_health_check() {
+    let spec = json!(specs_of(&[("src/web/app.py", APP)], "shop").unwrap()[0]);
+    let env = json!({"PORT": "8000", "PYTHONPATH": "src", "PYTHONUNBUFFERED": "1"});
+    assert_eq!((&spec["ports"], &spec["env"]), (&json!([8000]), &env));
+    assert_eq!(
+        (&spec["health"]["kind"], &spec["health"]["port"]),
+        (&json!("tcp"), &json!(8000))
+    );
+    let spec = json!(specs_of(&[("app.py", APP)], "shop --set health=null").unwrap()[0]);
+    assert_eq!(spec["health"], Value::Null);
+}
+
+#[test]
+fn agents_share_the_top_level_fields_and_flags_override_both() {
+    let file = "env = { A = '1', B = '1', C = '1' }\n\
+        [[agents]]\nname = 'z'\ncommand = 'sh z.sh'\nenv = { B = '2', C = '2' }\n\
+        [[agents]]\nname = 'a'\ncommand = 'sh a.sh'\n";
+    let files = [("quorate.toml", file), ("a.sh", "")];
+    let specs = specs_of(&files, "shop --env C=3").unwrap();
+    assert_eq!(json!(specs[0].env), json!({"A": "1", "B": "2", "C": "3"}));
+    assert_eq!(json!(specs[1].env), json!({"A": "1", "B": "1", "C": "3"}));
+    assert_eq!(specs_of(&files, "shop --name a").unwrap().len(), 1);
+    assert_fails(specs_of(&files, "shop --name b"), "has no agent b");
+    assert_fails(specs_of(&files, "shop -- true"), "select the agent with --name");
+}
+
+#[test]
+fn mistakes_in_a_project_are_named() {
+    for (name, text, words) in [
+        ("b.py", "", "several scripts (a.py, b.py)"),
+        ("quorate.toml", "name = ", "quorate.toml is invalid"),
+        (
+            "quorate.toml",
+            "command = 'x'\nreplcas = 2",
+            "did you mean `replicas`?",
+        ),
+        ("quorate.toml", "build = 3", "a shell command, or a table"),
+        (
+            "quorate.toml",
+            "build = { command = 'x', output = 'out' }",
+            "did not create the directory out",
+        ),
+        ("quorate.toml", "include = ['../x']", "not a relative path inside"),
+        ("quorate.toml", "include = ['x']", "matches nothing"),
+        ("quorate.toml", "agents = [{}, {}]", "agent shop is defined twice"),
+        (
+            "pyproject.toml",
+            "[tool.quorate]\nports = 'x'",
+            "[tool.quorate] in pyproject.toml",
+        ),
+        (
+            "package.json",
+            r#"{"dependencies": {"a": "1"}}"#,
+            "no node_modules",
+        ),
+        (".gitignore", "*", "has no files to deploy"),
+    ] {
+        assert_fails(specs_of(&[("a.py", ""), (name, text)], "shop"), words);
+    }
+}
+
+#[test]
+fn every_key_that_init_suggests_is_valid() {
+    let text = init::template(
+        &"shop".parse().unwrap(),
+        Some(infer::Program::Asgi("main:api".into())),
+    );
+    let uncommented = text.lines().map(|line| match line.contains(" = ") {
+        true => line.trim_start_matches("# "),
+        false => line,
+    });
+    let text = uncommented.collect::<Vec<_>>().join("\n");
+    let specs = specs_of(&[("quorate.toml", &text), ("dist/data/a.json", "")], "shop").unwrap();
+    assert_eq!((specs[0].command.as_str(), specs[0].replicas), ("uvicorn", 2));
+}
