@@ -1,44 +1,60 @@
-//! The step that shows an agent with replicas: their output, a rolling update and a rollback.
+//! The step that shows `quorate deploy`: the output of two replicas, a rolling update of their files and a rollback.
 
-use std::io;
+use std::{fs, io, path::PathBuf};
 
 use tokio::time::Instant;
 
-use super::steps::{check, until};
+use super::{
+    stage::Stage,
+    steps::{check, until},
+};
 use crate::{
     client::{AgentAction, Client, ClientError, Condition, LogFilter, types::ReplicaView},
-    model::{AgentSpec, AgentState, OutputSource, text::escaped},
+    model::{AgentState, OutputSource, text::escaped},
 };
 
 const AGENT: &str = "greeter";
 
-/// What the first spec prints, and what the second one does.
+/// The file of the project that the agent prints, and its content in the first and in the second version.
+const GREETING: &str = "greeting.txt";
 const OLD: &str = "hello";
 const NEW: &str = "bonjour";
 
-/// `program` is that of the example agent. The agent is removed in the end.
-pub(super) async fn show(client: &Client, program: &str) -> io::Result<()> {
+/// `program` is the path of the example agent in the containers. The agent is removed at the end.
+pub(super) async fn show(stage: &Stage, client: &Client, program: &str) -> io::Result<()> {
     let change = async |action: AgentAction<'_>| {
         let changed = client.change_agent(AGENT, action, Condition::Any).await;
         changed.map(drop).map_err(io::Error::other)
     };
-    let (old, new) = (spec(program, OLD)?, spec(program, NEW)?);
-    client.deploy_agent(&old).await.map_err(io::Error::other)?;
+    let project = create_project(stage, program)?;
+    let deploy = async |word: &str| {
+        println!("      write `{word}` to {GREETING}, and run `quorate deploy`");
+        fs::write(project.join(GREETING), format!("{word}\n"))?;
+        stage.deploy(&project).await
+    };
+    deploy(OLD).await?;
     let replicas = all_say(client, "deployed", OLD).await?;
     let apart = matches!(&replicas[..], [one, two] if one.container != two.container);
     check(apart, "expected one replica in each container")?;
-    change(AgentAction::Update(&new)).await?;
+    deploy(NEW).await?;
     all_say(client, "updated, one replica at a time,", NEW).await?;
     change(AgentAction::Rollback(None)).await?;
     all_say(client, "rolled back", OLD).await?;
     change(AgentAction::Delete).await
 }
 
-fn spec(program: &str, word: &str) -> io::Result<AgentSpec> {
-    Ok(serde_json::from_value(serde_json::json!({
-        "name": AGENT, "command": program, "args": ["example-agent", "--say", word],
+fn create_project(stage: &Stage, program: &str) -> io::Result<PathBuf> {
+    let dir = stage.project_dir(AGENT);
+    let settings = serde_json::json!({
+        "name": AGENT, "command": [program, "example-agent", "--say-file", GREETING],
         "replicas": 2, "spread": "container", "update": {"settle_seconds": 0},
-    }))?)
+    });
+    fs::create_dir(&dir)?;
+    fs::write(
+        dir.join("quorate.toml"),
+        toml::to_string(&settings).map_err(io::Error::other)?,
+    )?;
+    Ok(dir)
 }
 
 /// Waits until all replicas run the latest spec and have printed this word, and shows their lines.

@@ -88,6 +88,28 @@ impl Stage {
         builder.retry_for(retry).build().map_err(io::Error::other)
     }
 
+    /// A path for a project, which is removed with the cluster's data.
+    pub fn project_dir(&self, name: &str) -> PathBuf {
+        self.dir.with_file_name(name)
+    }
+
+    /// Runs `quorate deploy` on a project, without waiting for its rollout.
+    pub async fn deploy(&self, project: &Path) -> io::Result<()> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["deploy", "--no-wait", "--timeout", "60s", "--dir"]);
+        // The user's environment may name another cluster.
+        command.arg(&self.dir).arg(project).env_clear().kill_on_drop(true);
+        let output = command.env("TMPDIR", std::env::temp_dir()).output().await?;
+        if output.status.success() {
+            return Ok(());
+        }
+        let said = String::from_utf8_lossy(&output.stderr);
+        Err(io::Error::other(format!(
+            "`quorate deploy` has failed: {}",
+            said.trim_end()
+        )))
+    }
+
     fn endpoint(&self, id: u64) -> Option<String> {
         let index = usize::try_from(id.checked_sub(1)?).ok()?;
         self.endpoints.get(index).cloned()

@@ -33,7 +33,7 @@ pub(super) async fn show(stage: &Stage, hosts: &mut Hosts) -> io::Result<()> {
     ready(&all, &names).await?;
 
     println!("\n[3/6] Deploy two replicas, read their output, update them and roll back");
-    replicas::show(&stage.client(stage.ids(), STEP)?, &hosts.program()?).await?;
+    replicas::show(stage, &stage.client(stage.ids(), STEP)?, &hosts.program()?).await?;
 
     println!("\n[4/6] Deploy another agent through a follower");
     let leader = leader(&all).await?;
