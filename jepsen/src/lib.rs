@@ -16,13 +16,14 @@
 //! | `disk` | a file system that forgets what was not synced, fills up, slows down and fails |
 //! | `nemesis` | the faults, one family a file, each with evidence that it was in effect |
 //! | `beat`, `replica` | an agent that says when it lived; one that also says which spec and secret it has |
+//! | `stateful` | an agent that reports its code, and keeps a counter in its state directory |
 //! | `canary` | a secret's value that must be found nowhere, and the search for it |
 //! | `workload` | what clients do, and what they were told |
 //! | `history` | operations and faults in order of time |
 //! | `checker` | what must hold of a history |
 //! | `report` | a run for people: verdict, figures, plots, timeline |
 //!
-//! Of the product it uses `client` and `model` only: what a client can't see is no business of a judge.
+//! Of the product it uses `client`, `model` and `archive` only: what a client can't see is no business of a judge.
 
 #![forbid(unsafe_code)]
 
@@ -41,4 +42,5 @@ pub mod options;
 pub mod replica;
 pub mod report;
 pub mod run;
+pub mod stateful;
 pub mod workload;

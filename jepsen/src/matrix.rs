@@ -7,7 +7,7 @@ use crate::machine::Machine;
 use crate::nemesis::{BLOB_ALL, Plan, RESPAWN, RESTORE};
 use crate::options::{MatrixOptions, RunOptions};
 use crate::run::{Outcome, run};
-use crate::workload::{BACKLOG, CHECKPOINTS, MOVES, ROLLOUTS};
+use crate::workload::{BACKLOG, BUNDLES, CHECKPOINTS, MOVES, ROLLOUTS};
 
 /// The fault sets: a name, its faults, and whether it belongs to the quick matrix.
 const SETS: [(&str, &[&str], bool); 36] = [
@@ -95,6 +95,18 @@ const MOVE_SETS: [(&str, &[&str], bool); 2] = [
     ("moves, runners cut off", &["runner-partition"], false),
 ];
 
+/// The same of `bundles`.
+const BUNDLE_SETS: [(&str, &[&str], bool); 4] = [
+    ("bundles, leader killed", &["kill-leader"], true),
+    ("bundles, runners restarted", &[RESPAWN], false),
+    (
+        "bundles, runners lost",
+        &["runner-kill", "runner-partition"],
+        false,
+    ),
+    ("bundles, power all", &["power-all", "power-all-torn"], false),
+];
+
 /// The same of `backlog` together with `checkpoints`.
 const BLOB_SETS: [(&str, &[&str], bool); 2] = [
     ("blobs lost on one manager", &["blob-one"], false),
@@ -110,6 +122,7 @@ fn sets() -> impl Iterator<Item = (&'static str, (&'static str, &'static [&'stat
     all.chain(ROLLOUT_SETS.map(|set| (ROLLOUTS, set)))
         .chain(CHECKPOINT_SETS.map(|set| (CHECKPOINTS, set)))
         .chain(MOVE_SETS.map(|set| (MOVES, set)))
+        .chain(BUNDLE_SETS.map(|set| (BUNDLES, set)))
         .chain(BLOB_SETS.map(|set| ("backlog,checkpoints", set)))
         .chain(RESTORE_SETS.map(|set| (BACKLOG, set)))
 }

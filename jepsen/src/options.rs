@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::machine::{Choice, Machine};
-use crate::{beat, matrix, nemesis, replica, report, run, workload};
+use crate::{beat, matrix, nemesis, replica, report, run, stateful, workload};
 
 /// Breaks a cluster of real managers under load, and judges what clients were told.
 ///
@@ -50,6 +50,14 @@ pub enum Verb {
         /// Crash soon after the start
         #[arg(long)]
         broken: bool,
+    },
+    /// What agents of the workload `bundles` run
+    #[command(hide = true)]
+    Stateful {
+        /// The file in which they record their starts and stops
+        evidence: PathBuf,
+        /// The number of the agent's spec
+        edition: u64,
     },
 }
 
@@ -156,6 +164,7 @@ pub fn act(options: &Options) -> Result<bool> {
             edition,
             broken,
         } => return replica::act(lives, *edition, *broken).map(|()| true),
+        Verb::Stateful { evidence, edition } => return stateful::act(evidence, *edition).map(|()| true),
         _ => {}
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -187,7 +196,7 @@ async fn dispatch(verb: &Verb) -> Result<bool> {
         }
         Verb::Check { history } => check(history),
         // It was done before.
-        Verb::Beat { .. } | Verb::Replica { .. } => Ok(true),
+        Verb::Beat { .. } | Verb::Replica { .. } | Verb::Stateful { .. } => Ok(true),
     }
 }
 

@@ -109,6 +109,7 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         workload::CONTAINERS,
         workload::ROLLOUTS,
         workload::MOVES,
+        workload::BUNDLES,
         workload::BACKLOG,
     ]
     .into_iter()

@@ -6,6 +6,7 @@
 
 mod append;
 mod attempt;
+mod bundles;
 mod checkpoints;
 mod client;
 mod containers;
@@ -30,6 +31,7 @@ use quorate::model::AgentSpec;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+pub use self::bundles::NAME as BUNDLES;
 pub use self::checkpoints::NAME as CHECKPOINTS;
 pub use self::containers::NAME as CONTAINERS;
 pub use self::messages::BACKLOG;
@@ -120,6 +122,7 @@ pub fn known() -> Vec<Arc<dyn Workload>> {
     known.push(Arc::new(rollouts::Rollouts::default()));
     known.push(Arc::new(checkpoints::Checkpoints::default()));
     known.push(Arc::new(moves::Moves::default()));
+    known.push(Arc::new(bundles::Bundles::default()));
     known.push(Arc::new(messages::Messages::backlog()));
     known
 }
