@@ -81,6 +81,11 @@ pub fn memory(status: &Path) -> Memory {
     }
 }
 
+/// The anonymous resident memory in a `/proc/<pid>/status` file, in bytes; zero when there is none.
+pub fn anonymous_memory(status: &Path) -> u64 {
+    kibibytes(&fs::read_to_string(status).unwrap_or_default(), "RssAnon:")
+}
+
 /// The figure on the line that begins with `key`, in bytes.
 fn kibibytes(status: &str, key: &str) -> u64 {
     let line = status.lines().find_map(|line| line.strip_prefix(key));

@@ -1,5 +1,5 @@
-//! Quorate and etcd, measured side by side. `quorate-bench scale` measures Quorate with thousands of runners, and
-//! `quorate-bench hub` its messages beside JetStream.
+//! Quorate and etcd, measured side by side. `quorate-bench scale` measures Quorate with thousands of runners,
+//! `quorate-bench hub` its messages beside JetStream, and `quorate-bench deploy` its bundles and state directories.
 //!
 //! Each **round** starts three members of each system on loopback, in fresh directories of the same disk. In a **turn** one
 //! system is driven with one closed loop: A B A B, never both at once, because the servers and the load generator share
@@ -22,12 +22,14 @@
 //! | `report`, `spread` | medians over rounds, the table, the JSON file |
 //! | `scale` | another measurement: runner sessions in great number |
 //! | `hub` | another measurement: messages between agents, beside JetStream |
+//! | `deploy` | another measurement: `quorate deploy`, large bundles and state directories |
 #![forbid(unsafe_code)]
 
 mod bundle;
 mod certificate;
 mod cluster;
 mod connect;
+mod deploy;
 mod etcd;
 mod failover;
 mod grpc;
@@ -75,6 +77,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
                 match &arguments.command {
                     Some(Command::Scale(options)) => scale::run(options).await,
                     Some(Command::Hub(options)) => hub::run(options).await,
+                    Some(Command::Deploy(options)) => deploy::run(options).await,
                     None => round::run(&arguments.side_by_side).await,
                 }
             } => done,

@@ -6,14 +6,14 @@ use std::str::FromStr;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-use crate::{hub, scale};
+use crate::{deploy, hub, scale};
 
 /// Closed-loop writers of the levels that are measured unless told otherwise.
 const PUT_LEVELS: [usize; 5] = [1, 16, 64, 256, 1000];
 /// The same for readers.
 const READ_LEVELS: [usize; 2] = [64, 256];
 
-/// Measures Quorate on this machine: in turn with etcd, same disk, same closed loop; or with thousands of runners; or its hub
+/// Measures Quorate on this machine: in turn with etcd, same disk, same closed loop; or thousands of runners, its hub, or deploys
 #[derive(Debug, Clone, Parser)]
 #[command(name = "quorate-bench", version, args_conflicts_with_subcommands = true)]
 pub struct Arguments {
@@ -29,6 +29,7 @@ pub struct Arguments {
 pub enum Command {
     Scale(scale::Options),
     Hub(hub::Options),
+    Deploy(deploy::Options),
 }
 
 impl Arguments {
@@ -37,6 +38,7 @@ impl Arguments {
         match &self.command {
             Some(Command::Scale(options)) => options.workers,
             Some(Command::Hub(options)) => options.workers,
+            Some(Command::Deploy(_)) => machine_cores(),
             None => self.side_by_side.workers,
         }
     }

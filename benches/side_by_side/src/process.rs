@@ -106,6 +106,11 @@ impl Process {
         machine::memory(Path::new(&format!("/proc/{}/status", self.group)))
     }
 
+    /// Its resident memory without mapped files, in bytes; zero once it has exited.
+    pub fn anonymous_memory(&self) -> u64 {
+        machine::anonymous_memory(Path::new(&format!("/proc/{}/status", self.group)))
+    }
+
     /// Where what it prints goes.
     pub fn log(&self) -> &Path {
         &self.log

@@ -28,13 +28,13 @@ use std::{path::Path, time::Duration};
 use anyhow::{Context, Result};
 use tokio::time::sleep;
 
-pub use self::options::Options;
 use self::{
     jetstream::JetStream,
     options::{Measure, Row},
     report::{Figures, Report, Side},
     stage::Stage,
 };
+pub use self::{options::Options, stage::Runner};
 use crate::{cluster::RunDir, machine::Machine, progress::Progress, round};
 
 /// How long anything that is waited for may take, with a debug build on a slow machine.

@@ -1,6 +1,6 @@
 //! Three managers, two runners and their agents.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, net::SocketAddr, path::Path, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -40,16 +40,36 @@ pub struct Stage {
 }
 
 /// A runner, which stands for a container.
-struct Runner(Process);
+pub struct Runner(Process);
 
 impl Runner {
     /// Starts one, and waits until it has its session at this member.
     async fn start(binary: &Path, dir: &Path, target: &Quorate, name: &str, member: usize) -> Result<Self> {
+        Self::start_via(
+            binary,
+            dir,
+            target,
+            name,
+            member,
+            target.addresses()[member].session,
+        )
+        .await
+    }
+
+    /// The same, with the session going through `address`.
+    pub async fn start_via(
+        binary: &Path,
+        dir: &Path,
+        target: &Quorate,
+        name: &str,
+        member: usize,
+        address: SocketAddr,
+    ) -> Result<Self> {
         let mut command = bundle::clean_command(binary);
         command
             .args(["runner", "--name", name, "--data-dir"])
             .arg(dir.join(name))
-            .args(["--managers", &target.addresses()[member].session.to_string()])
+            .args(["--managers", &address.to_string()])
             .arg("--join-token-file")
             .arg(target.bundled_path("join.token"))
             .args(["--set", &format!("labels.side={name}")])
@@ -70,6 +90,10 @@ impl Runner {
             .await
             .with_context(|| format!("a runner said:\n{}", runner.0.last_words()))?;
         Ok(runner)
+    }
+
+    pub fn process(&self) -> &Process {
+        &self.0
     }
 }
 

@@ -1,0 +1,211 @@
+//! The four measurements. Each checks that the work was done before it reports a figure.
+
+use std::{
+    fs::{self, File},
+    io::Write,
+    path::Path,
+    time::Instant,
+};
+
+use anyhow::{Context, Result, ensure};
+use rand::{Rng, RngCore, SeedableRng, distr::Alphanumeric, rngs::SmallRng};
+use tokio::process::Command;
+
+use super::{
+    Figure,
+    stage::{AGENT, Finished, Stage},
+};
+
+const MIB: f64 = (1 << 20) as f64;
+
+/// The other files of the small project, and the size of each.
+const FILES: usize = 50;
+const FILE_BYTES: usize = 4096;
+
+/// Creates the large file at the first start. Prints its checksum and size.
+const LARGE_FILE: &str = r#"{ test -e data || head -c "$1" /dev/urandom >data; } && cksum <data"#;
+
+/// Creates a database of `argv[1]` bytes at the first start, and appends 1 % at the next. Prints its size.
+const SQLITE: &str = r#"
+import os, sqlite3, sys
+db = sqlite3.connect("state.db")
+db.execute("create table if not exists notes (id integer primary key, body blob)")
+size = lambda: db.execute("pragma page_count").fetchone()[0] * db.execute("pragma page_size").fetchone()[0]
+goal = size() * 1.01 if db.execute("select max(id) from notes").fetchone()[0] else int(sys.argv[1])
+while size() < goal:
+    db.executemany("insert into notes (body) values (?)", [(os.urandom(1000),) for _ in range(4)])
+db.commit()
+print(os.path.getsize("state.db"))
+"#;
+
+/// Writes the project's script, which reports the value of the shell expression `line`.
+fn write_script(stage: &Stage, line: &str) -> Result<()> {
+    fs::create_dir_all(stage.dir.join(AGENT))?;
+    let script = format!("echo {line} >\"$1\"\nexec sleep 86400\n");
+    Ok(fs::write(stage.dir.join(AGENT).join("main.sh"), script)?)
+}
+
+async fn deploy(stage: &Stage) -> Result<Finished> {
+    let marker = stage.marker().display().to_string();
+    stage
+        .command(&["deploy", AGENT, "-o", "json", "--", "/bin/sh", "main.sh", &marker])
+        .await
+}
+
+/// Deploys the project, whose new process must report `expected`. Also returns the seconds until it did.
+async fn deploy_change(stage: &Stage, expected: &str) -> Result<(Finished, f64)> {
+    let began = Instant::now();
+    let running = async {
+        let line = stage.take_marker().await?;
+        ensure!(
+            line == expected,
+            "the agent reported `{line}` instead of `{expected}`"
+        );
+        Ok(began.elapsed().as_secs_f64())
+    };
+    tokio::try_join!(deploy(stage), running)
+}
+
+pub async fn latency(stage: &Stage, rounds: u32) -> Result<Vec<Figure>> {
+    write_script(stage, "0")?;
+    for number in 0..FILES {
+        let text: Vec<u8> = rand::rng().sample_iter(Alphanumeric).take(FILE_BYTES).collect();
+        fs::write(stage.dir.join(AGENT).join(format!("module-{number}.txt")), text)?;
+    }
+    deploy_change(stage, "0").await?;
+    let mut figures = [
+        Figure::new("one-line change: until the new process runs", "s", Some(2.0)),
+        Figure::new("one-line change: until the command exits", "s", None),
+        Figure::new("one-line change: sent by the client", "KiB", None),
+        Figure::new("unchanged: until the command exits", "s", None),
+        Figure::new("unchanged: sent by the client", "KiB", None),
+        Figure::new("unchanged: restarts", "", Some(0.0)),
+    ];
+    let sent = || stage.from_client.take_sent() as f64 / 1024.0;
+    for round in 1..=rounds {
+        write_script(stage, &round.to_string())?;
+        sent();
+        let (changed, running) = deploy_change(stage, &round.to_string()).await?;
+        let (sent_changed, before) = (sent(), stage.api.agent(AGENT).await?);
+        let unchanged = deploy(stage).await?;
+        let after = stage.api.agent(AGENT).await?;
+        let has_restarted = (before.generation, before.epoch) != (after.generation, after.epoch);
+        let values = [
+            running,
+            changed.took.as_secs_f64(),
+            sent_changed,
+            unchanged.took.as_secs_f64(),
+            sent(),
+            f64::from(has_restarted || stage.marker().exists()),
+        ];
+        for (figure, value) in figures.iter_mut().zip(values) {
+            figure.values.push(value);
+        }
+    }
+    Ok(figures.into())
+}
+
+/// The client starts for the occasion, so all of its memory counts as growth.
+fn memory(what: &str, client: u64, [managers, runner]: [u64; 2]) -> Vec<Figure> {
+    let figure = |(who, bytes): (&str, u64)| {
+        Figure::new(format!("{what}: growth of {who}"), "MiB", Some(64.0)).with(bytes as f64 / MIB)
+    };
+    [
+        ("the client", client),
+        ("any manager", managers),
+        ("the runner", runner),
+    ]
+    .map(figure)
+    .into()
+}
+
+pub async fn bundle(stage: &Stage, mib: u64) -> Result<Vec<Figure>> {
+    write_script(stage, "$(wc -c <data)")?;
+    let mut file = File::create(stage.dir.join(AGENT).join("data"))?;
+    // The block is larger than the compressor's window, so its repetitions do not compress.
+    let (mut block, mut rng) = (vec![0; 16 << 20], SmallRng::seed_from_u64(mib));
+    rng.fill_bytes(&mut block);
+    for mebibyte in block.chunks(1 << 20).cycle().take(usize::try_from(mib)?) {
+        file.write_all(&rng.next_u64().to_le_bytes())?;
+        file.write_all(&mebibyte[8..])?;
+    }
+    let size = (mib << 20).to_string();
+    let ((client, seconds), growth) = stage.growth_during(deploy_change(stage, &size)).await?;
+    let sent = stage.from_client.take_sent();
+    ensure!(sent >= mib << 20, "only {sent} bytes of the bundle were uploaded");
+    let what = format!("bundle of {mib} MiB");
+    let mut figures = memory(&what, client.memory, growth);
+    figures.push(Figure::new(format!("{what}: until the process runs"), "s", None).with(seconds));
+    Ok(figures)
+}
+
+pub async fn state(stage: &Stage, mib: u64) -> Result<Vec<Figure>> {
+    let work = async {
+        let written = stage
+            .deploy_stateful(LARGE_FILE, &[&(mib << 20).to_string()])
+            .await?;
+        let began = Instant::now();
+        stage.stop().await?;
+        let saved = began.elapsed();
+        let restored = stage.start_again().await?;
+        let times = [
+            ("stop and save", saved),
+            ("restore, start and checksum", began.elapsed() - saved),
+        ];
+        ensure!(
+            restored == written,
+            "the checksum was `{written}`, and is `{restored}` after the restore"
+        );
+        let download = ["agent", "checkpoint", "get", AGENT, "--out", "state.tar"];
+        Ok((stage.command(&download).await?, times))
+    };
+    let ((client, times), growth) = stage.growth_during(work).await?;
+    let what = format!("state directory of {mib} MiB");
+    let mut figures = memory(&what, client.memory, growth);
+    for (step, time) in times {
+        figures.push(Figure::new(format!("{what}: {step}"), "s", None).with(time.as_secs_f64()));
+    }
+    Ok(figures)
+}
+
+pub async fn sqlite(stage: &Stage, mib: u64, python: &Path) -> Result<Vec<Figure>> {
+    // An agent has another environment, in which a version manager's wrapper may not work.
+    let mut command = Command::new(python);
+    let found = command
+        .args(["-c", "import sqlite3, sys; print(sys.executable)"])
+        .output()
+        .await;
+    let found = found
+        .ok()
+        .filter(|output| output.status.success())
+        .with_context(|| {
+            format!(
+                "{} does not run, or lacks sqlite3: name another with --python",
+                python.display()
+            )
+        })?;
+    let (python, goal) = (String::from_utf8(found.stdout)?, (mib << 20).to_string());
+    let first: u64 = stage
+        .deploy_stateful(r#""$@""#, &[python.trim(), "-c", SQLITE, &goal])
+        .await?
+        .parse()?;
+    stage.stop().await?;
+    let sent = stage.from_runner.take_sent();
+    ensure!(
+        sent > first / 2,
+        "the relay counted only {sent} bytes for the first save"
+    );
+    let size: u64 = stage.start_again().await?.parse()?;
+    ensure!(
+        size > first && size < first + first / 50,
+        "the file went from {first} to {size} bytes"
+    );
+    stage.from_runner.take_sent();
+    stage.stop().await?;
+    let sent = stage.from_runner.take_sent() as f64;
+    let what = format!("SQLite file of {mib} MiB, 1 % appended");
+    Ok(vec![
+        Figure::new(format!("{what}: sent by the runner"), "MiB", None).with(sent / MIB),
+        Figure::new(format!("{what}: share of the file"), "%", Some(5.0)).with(100.0 * sent / size as f64),
+    ])
+}

@@ -1,0 +1,60 @@
+//! The flags of `quorate-bench deploy`.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum, value_parser};
+
+/// The cost of `quorate deploy`, of large bundles and of state directories
+///
+/// Each measurement starts three managers and one runner on fresh data. `latency` times `quorate deploy` after a one-line
+/// change to a shell script, and without a change. `bundle` and `state` report the peak growth of each process's anonymous
+/// resident memory, sampled every 5 ms, while incompressible data is stored and fetched. `sqlite` counts the bytes that the
+/// runner sends to save a database after 1 % of its pages were appended.
+///
+/// The default sizes need about 8 GiB of disk. For a quick look, try `--rounds 1 --bundle-mib 64 --state-mib 64 --sqlite-mib 20`.
+#[derive(Debug, Clone, Args)]
+pub struct Options {
+    /// Measurements, separated by commas
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["latency", "bundle", "state", "sqlite"])]
+    pub only: Vec<Measurement>,
+    /// Deploys with and without a change; the table shows their medians
+    #[arg(long, default_value_t = 9, value_parser = value_parser!(u32).range(1..=1000))]
+    pub rounds: u32,
+    /// The size of the large bundle
+    #[arg(long, value_name = "MIB", default_value_t = 1024, value_parser = value_parser!(u64).range(1..=2000))]
+    pub bundle_mib: u64,
+    /// The size of the large state directory
+    #[arg(long, value_name = "MIB", default_value_t = 1020, value_parser = value_parser!(u64).range(1..=1024))]
+    pub state_mib: u64,
+    /// The size of the SQLite file
+    #[arg(long, value_name = "MIB", default_value_t = 200, value_parser = value_parser!(u64).range(1..=1000))]
+    pub sqlite_mib: u64,
+    /// The quorate binary (default: next to this program)
+    #[arg(long, value_name = "BIN")]
+    pub quorate: Option<PathBuf>,
+    /// The Python interpreter that writes the SQLite file
+    #[arg(long, value_name = "BIN", default_value = "python3")]
+    pub python: PathBuf,
+    /// Where the projects and the cluster's data are kept during the run
+    #[arg(long, default_value = "target/bench")]
+    pub dir: PathBuf,
+    /// Keep the data and the logs
+    #[arg(long)]
+    pub keep: bool,
+    /// Write the figures to FILE as JSON
+    #[arg(long, value_name = "FILE")]
+    pub json: Option<PathBuf>,
+}
+
+/// What can be measured.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Measurement {
+    /// The time of a deploy, with and without a change
+    Latency,
+    /// Memory growth while a large bundle is deployed
+    Bundle,
+    /// Memory growth while a large state directory is saved, restored and downloaded
+    State,
+    /// The bytes sent to save a SQLite file that has grown
+    Sqlite,
+}
