@@ -67,7 +67,7 @@ class Desk(unittest.TestCase):
         self.addCleanup(subprocess.run, ["docker", "rm", "--force", *containers], capture_output=True)
         self.cluster = Cluster("--adopt", self.label)
         self.addCleanup(self.cluster.close)
-        (self.cluster.home / "python").symlink_to(PACKAGE)
+        (self.cluster.home / "examples").symlink_to(PACKAGE.parent / "examples")
         self.inbox = self.cluster.client.inbox("desk-test", subscribe=["desk.>"])
         self.taken: list[Message] = []
         self.said: list[Message] = []
@@ -75,7 +75,7 @@ class Desk(unittest.TestCase):
 
     def shell(self, line: str) -> list[str]:
         line = line.replace("deskbox", self.name).replace("python:3-slim", f"--label {self.label} {self.name}")
-        return ["timeout", str(3 * PATIENCE), "sh", "-ec", line.replace("quorate apply", "quorate --timeout=30s apply")]
+        return ["timeout", str(3 * PATIENCE), "sh", "-ec", line.replace("quorate deploy", "quorate --timeout=30s deploy")]
 
     def fills(self) -> list[dict[str, Any]]:
         """Reads on in what the agents have said, and gives all fills so far."""

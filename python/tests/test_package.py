@@ -163,7 +163,7 @@ class Agents(unittest.TestCase):
 
     def test_the_graph_goes_on_where_it_was(self) -> None:
         inbox = client.inbox("py-graph", subscribe=["graph.done"])
-        script = str(PACKAGE / "examples/graph/graph.py")
+        script = str(PACKAGE / "tests/graph.py")
         spec = {"name": "graph", "kind": "job", "command": sys.executable, "args": ["-B", script]}
         client.deploy({**spec, "env": {"THINK_SECONDS": "1000"}, "stop_grace_seconds": 1})
         with client.logs("graph", follow=True) as lines:

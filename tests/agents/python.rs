@@ -1,25 +1,23 @@
-//! The Python package and its examples. Their tests are in `python/tests`, and start a `quorate dev` of their own.
+//! The Python package. Its tests are in `python/tests`, and start a `quorate dev` of their own.
 
 use std::{
     path::{Path, PathBuf},
     process::Command,
 };
 
-use quorate::dev::docker;
-
 use crate::{stage::QUORATE, support::ports::Ports};
 
-fn at(path: &str) -> PathBuf {
+pub fn at(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-fn skip(why: &str) {
+pub fn skip(why: &str) {
     assert!(std::env::var_os("CI").is_none(), "{why}");
     eprintln!("skipped: {why}");
 }
 
 /// Whether there is the environment that `.ci/prepare` makes.
-fn has_python() -> bool {
+pub fn has_python() -> bool {
     let is_there = at("target/python/bin/mypy").exists();
     if !is_there {
         skip("target/python is not there, `.ci/prepare test` makes it");
@@ -37,13 +35,20 @@ fn python(module: &str) -> Command {
     command
 }
 
-fn passes(command: &mut Command) {
+/// `unittest` with the package's sources, because another test may be installing the package just now.
+pub fn from_source() -> Command {
+    let mut command = python("unittest");
+    command.env("PYTHONPATH", at("python/src"));
+    command
+}
+
+pub fn passes(command: &mut Command) {
     let output = command.output().unwrap();
     let said = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
 }
 
-fn unittest(command: &mut Command, module: &str, program: &Path) {
+pub fn unittest(command: &mut Command, module: &str, program: &Path) {
     let ports = Ports::take(23);
     command
         .args(["--verbose", module])
@@ -69,17 +74,10 @@ fn the_installed_package_works_with_a_cluster() {
 }
 
 #[test]
-fn three_agents_talk_through_the_death_of_a_manager_and_of_a_container() {
-    let program = at("target/static/quorate");
-    let lacks = (!program.exists()).then(|| "there is no static binary: run `make static`".to_owned());
-    if let Some(why) = lacks.or_else(docker::missing) {
-        skip(&why);
-    } else if has_python() {
-        // The other test may be installing the package just now.
-        unittest(
-            python("unittest").env("PYTHONPATH", at("python/src")),
-            "test_desk",
-            &program,
-        );
+fn the_fake_cluster_behaves_like_a_real_one() {
+    if has_python() {
+        for module in ["test_testing", "test_contract"] {
+            unittest(&mut from_source(), module, Path::new(QUORATE));
+        }
     }
 }

@@ -2,12 +2,13 @@
 
 The logic is written once, and blocks: `_http` makes and repeats calls, `_hub` has what agents and operators both do with
 messages, `_local` is the local API, `_worker` the life of an agent, and `_client` the public API. `_aio` runs the same
-code on threads for asyncio.
+code on threads for asyncio. `_deploy` transfers bundles. `quorate.testing` is for unit tests, and is not imported here.
 """
 
 from ._aio import AsyncAgent, AsyncClient, AsyncInbox
 from ._client import Client, Inbox
 from ._errors import (
+    DeployFailed,
     Dropped,
     Fenced,
     Forbidden,
@@ -32,7 +33,7 @@ from ._message import Accepted, Message, Outgoing, current_trace, trace
 from ._stream import Stream
 from ._worker import Agent
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 
 __all__ = [
     "Accepted",
@@ -41,6 +42,7 @@ __all__ = [
     "AsyncClient",
     "AsyncInbox",
     "Client",
+    "DeployFailed",
     "Dropped",
     "Fenced",
     "Forbidden",

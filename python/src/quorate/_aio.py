@@ -163,6 +163,8 @@ class AsyncClient(_Twin[Client]):
     agents = _awaited(Client.agents)
     agent = _awaited(Client.agent)
     deploy = _awaited(Client.deploy)
+    upload_bundle = _awaited(Client.upload_bundle)
+    download_bundle = _awaited(Client.download_bundle)
     remove = _awaited(Client.remove)
     put_config = _awaited(Client.put_config)
     put_secret = _awaited(Client.put_secret)

@@ -6,9 +6,11 @@ import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from os import PathLike
 from typing import Any
 
 from ._connect import File, to_managers
+from ._deploy import Progress, deploy_project, download_bundle, upload_bundle
 from ._errors import NotFound, OutcomeUnknown, QuorateError, RolloutFailed, Unavailable
 from ._http import JSON, Call, Transport, encode, segment
 from ._hub import ROUND_SECONDS, Mailbox, Sender
@@ -118,8 +120,28 @@ class Client(Sender):
         """An agent, with its state and its replicas."""
         return dict(self.api("GET", f"agents/{segment(name)}"))
 
-    def deploy(self, spec: Mapping[str, Any], *, wait: float = 0) -> Object:
-        """Makes an agent, or replaces its spec. Waits up to `wait` seconds until a service has settled or a job has ended."""
+    def deploy(
+        self,
+        spec: Mapping[str, Any] | File,
+        *,
+        wait: float = 0,
+        command: Sequence[str] = (),
+        options: Sequence[str] = (),
+        program: File | None = None,
+    ) -> Object:
+        """Creates or updates an agent from a spec, or from the path of a project.
+
+        With a spec, it waits up to `wait` seconds until a service has settled or a job has ended, and returns the agent.
+
+        With a path, it runs `quorate deploy PATH OPTIONS -- COMMAND` against this client's cluster, and returns
+        `{"agents": [...]}` with the command's result for each. It waits up to `wait` seconds for each agent to become healthy,
+        or 15 minutes without `wait`. `program` names the `quorate` binary if that is not on the PATH. A failure raises
+        `DeployFailed`, with the agent's output.
+        """
+        if isinstance(spec, (str, PathLike)):
+            return deploy_project(self._transport, spec, wait, command, options, program)
+        if command or options or program:
+            raise ValueError("`command`, `options` and `program` apply only to the path of a project: set the spec's fields")
         name, deadline = spec["name"], time.monotonic() + wait
         # A dry run fills in the defaults. A read after the change might show another client's spec already.
         wanted = self._put_agent(spec, dry_run=True)["agent"]["spec"] if wait else {}
@@ -133,6 +155,21 @@ class Client(Sender):
             pause(0.1)
             agent = self._deployed(name, deadline)
         return agent
+
+    def upload_bundle(self, archive: File, *, progress: Progress | None = None) -> str:
+        """Uploads a tar archive, plain or compressed with gzip or zstd, and returns its id for the `bundles` of a spec.
+
+        Only the part that the cluster lacks is sent, so a second call resumes an interrupted upload. `progress` is called
+        with the bytes that the cluster has, and the total. A bundle that no agent uses is deleted after an hour.
+        """
+        return upload_bundle(self._transport, archive, progress)
+
+    def download_bundle(self, sha256: str, to: File, *, progress: Progress | None = None) -> None:
+        """Downloads the archive of a bundle, and replaces the file `to` once the checksum is verified.
+
+        Until then the data is in a `.part` file beside it, from which a second call resumes an interrupted download.
+        """
+        download_bundle(self._transport, sha256, to, progress)
 
     def _pool_grows(self) -> bool:
         try:

@@ -36,8 +36,9 @@ def to_managers(
     if not token:
         raise ValueError("no token is set for this cluster: pass `token`, or set QUORATE_TOKEN or QUORATE_TOKEN_FILE")
     urls = [_url(one.strip()) for one in (endpoints.split(",") if isinstance(endpoints, str) else endpoints)]
-    tls = _trust(ca or known_ca) if any(url.startswith("https:") for url in urls) else None
-    return Transport(urls, token.strip(), patience, SILENCE, tls)
+    ca = ca or known_ca
+    tls = _trust(ca) if any(url.startswith("https:") for url in urls) else None
+    return Transport(urls, token.strip(), patience, SILENCE, tls, Path(ca).read_bytes() if ca and tls else b"")
 
 
 def _url(endpoint: str) -> str:

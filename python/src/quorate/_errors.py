@@ -87,6 +87,18 @@ class RolloutFailed(QuorateError):
     """A spec was accepted, and its replicas did not come to run."""
 
 
+class DeployFailed(OutcomeUnknown):
+    """`quorate deploy` exited with an error. It may have changed the cluster before it failed."""
+
+    def __init__(self, path: str, exit_code: int, output: str) -> None:
+        super().__init__("deploy_failed", f"`quorate deploy {path}` exited with code {exit_code}:\n{output}")
+        self.args = (path, exit_code, output)
+        self.exit_code = exit_code
+        """As listed by `quorate --help`; negative if a signal ended the program."""
+        self.output = output
+        """The last 64 KiB of the program's standard error, which include the output of an agent that failed."""
+
+
 _BY_CODE: dict[str, type[QuorateError]] = {
     "fenced": Fenced,
     "mailbox_full": MailboxFull,

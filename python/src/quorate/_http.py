@@ -110,13 +110,27 @@ class Transport:
     """Some endpoints of which each can answer each call: `https://…`, `http://…` or `unix:PATH`. Threads may share it."""
 
     def __init__(
-        self, endpoints: Sequence[str], token: str, patience: float, silence: float, tls: ssl.SSLContext | None = None
+        self,
+        endpoints: Sequence[str],
+        token: str,
+        patience: float,
+        silence: float,
+        tls: ssl.SSLContext | None = None,
+        ca: bytes = b"",
     ) -> None:
         """A call is repeated for `patience` seconds. An endpoint is given up when it is `silence` seconds late."""
         self.patience = patience
         self._endpoints, self._token, self._silence, self._tls = endpoints, token, silence, tls
-        self._first = endpoints[0]
+        self._first, self._ca = endpoints[0], ca
         self._idle: dict[str, deque[HTTPConnection]] = {endpoint: deque() for endpoint in endpoints}
+
+    def access(self) -> tuple[Sequence[str], str, bytes]:
+        """The endpoints, the token and the PEM of the CA, with which another program reaches the same cluster."""
+        return self._endpoints, self._token, self._ca
+
+    def now(self) -> float:
+        """The clock of timeouts, in seconds. `quorate.testing` simulates it."""
+        return time.monotonic()
 
     def call(self, call: Call) -> Response:
         """Makes a call, and reads its answer."""

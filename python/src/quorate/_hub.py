@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -65,10 +64,10 @@ class Sender:
         if not 0 < timeout <= (60 if options.get("transient") else 3600):
             raise ValueError("`timeout` must be greater than 0 and at most 3600 seconds, or 60 for a transient request")
         options.setdefault("ttl_seconds", math.ceil(timeout))
-        message, deadline = Outgoing(to, payload, **options), time.monotonic() + timeout
+        message, deadline = Outgoing(to, payload, **options), self._transport.now() + timeout
         is_accepted = False
         while True:
-            left = max(1, math.ceil(deadline - time.monotonic()))
+            left = max(1, math.ceil(round(deadline - self._transport.now(), 6)))
             seconds = left if message.transient else min(left, ROUND_SECONDS)
             try:
                 return Message.of(self._post("request", message.json, message.transient, seconds))

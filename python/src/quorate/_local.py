@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any
 
@@ -19,9 +20,14 @@ PATIENCE = 60
 # A runner answers each call by itself within 30 seconds, also a long poll.
 SILENCE = 45
 
+# `quorate.testing` sets this while it loads an agent.
+fake_runner: ContextVar[Transport | None] = ContextVar("quorate_fake_runner", default=None)
+
 
 def to_runner(patience: float) -> Transport:
     """The way to the runner of this process."""
+    if fake := fake_runner.get():
+        return fake
     path, url = os.environ.get("QUORATE_API_SOCKET"), os.environ.get("QUORATE_API_URL")
     endpoint = f"unix:{path}" if path else url
     if not endpoint:

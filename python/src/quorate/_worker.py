@@ -3,6 +3,8 @@
 One thread runs all of the agent's own functions, one at a time, so a checkpoint never sees half of a handler's work.
 Other threads wait for messages and for the runner's requests, and hand them to that one. The signs of life have threads of
 their own, too: a busy handler or a blocked event loop does not hold them up.
+
+`quorate.testing` replaces those threads: it calls `_activate`, `_start`, `_handle_all` and `_fire` itself.
 """
 
 from __future__ import annotations
@@ -198,17 +200,21 @@ class Worker:
             with suppress(QuorateError):
                 self._save()
 
-    def _serve(self) -> None:
+    def _start(self) -> None:
+        """Runs the `on_start` functions, and subscribes."""
         for function in self._starts:
             with trace():
                 self._invoke(function)
         self._ledger.advance(self.state)
-        if self._has_state or self._snapshot:
-            self._wait_for_checkpoint_request()
         if self._by_topic:
             known = self._api.subscriptions()
             if new := [topics for topics, _ in self._by_topic if not any(covers(one, topics) for one in known)]:
                 self._api.subscribe(*new)
+
+    def _serve(self) -> None:
+        self._start()
+        if self._has_state or self._snapshot:
+            self._wait_for_checkpoint_request()
         if self._by_topic or self._by_kind:
             self._then(self._keep_extending, lambda _: None)
             self._wait_for_messages()
@@ -220,9 +226,7 @@ class Worker:
         timer = min(self._timers, key=lambda timer: timer.due, default=None)
         if timer and timer.due <= time.monotonic():
             timer.due = time.monotonic() + timer.seconds
-            with suppress(_Failed), trace(), self._transaction(f"{timer.function} has failed"):
-                self._invoke(timer.function)
-            self._commit([])
+            self._fire(timer)
         due = min((timer.due for timer in self._timers), default=math.inf)
         try:
             # A signal that another thread has taken is handled only once this one wakes.
@@ -230,6 +234,11 @@ class Worker:
         except Empty:
             return
         chore()
+
+    def _fire(self, timer: _Timer) -> None:
+        with suppress(_Failed), trace(), self._transaction(f"{timer.function} has failed"):
+            self._invoke(timer.function)
+        self._commit([])
 
     def _wait_for_checkpoint_request(self) -> None:
         self._then(lambda: long_poll(self._runner, "/v1/checkpoint/wanted").json()["last"], self._grant)
@@ -255,6 +264,12 @@ class Worker:
             self._mailbox.extend(*self._held)
 
     def _work(self, messages: list[Message]) -> None:
+        self._handle_all(messages)
+        self._held = []
+        if not self.stopping:
+            self._wait_for_messages()
+
+    def _handle_all(self, messages: list[Message]) -> None:
         done: list[Message] = []
         given_back: set[str] = set()
         for message in messages:
@@ -273,9 +288,6 @@ class Worker:
                 if not message.transient:
                     given_back.add(message.series)
         self._commit(done)
-        self._held = []
-        if not self.stopping:
-            self._wait_for_messages()
 
     def _handle(self, message: Message) -> None:
         if self._ledger.knows(message):

@@ -1,4 +1,4 @@
-"""A graph of steps, in the manner of LangGraph, that goes on where it was after a crash or a move.
+"""An agent of test_package.py with its own loop: a graph of steps that resumes after a crash or a move.
 
 Each node changes the state and names the next node. A checkpoint follows each one. The nodes stand for calls of a model,
 and need no network.

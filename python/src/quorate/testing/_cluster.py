@@ -1,0 +1,75 @@
+"""The test's view of a fake cluster."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+
+from .._client import HUB, Client
+from .._hub import Sender
+from ._agent import FakeAgent, Program
+from ._hub import Mailbox
+from ._policy import NAME, Policy, check, check_keys, check_topics
+from ._routes import FakeManager
+from ._scheduler import Scheduler
+
+
+class FakeCluster(Client):
+    """A `Client` whose cluster is simulated in this process. Use it from one thread.
+
+    Each call returns when the agents have done all that they can do at the current time. That time is simulated: it passes
+    only in `advance`, and while a request or an inbox waits. A call that is not simulated raises `NotImplementedError`.
+    """
+
+    def __init__(self) -> None:
+        self._scheduler = Scheduler()
+        Sender.__init__(self, FakeManager(self._scheduler), HUB)
+
+    def __enter__(self) -> FakeCluster:  # noqa: PYI034 - `typing.Self` needs Python 3.11
+        return self
+
+    def close(self) -> None:
+        """Ends all agents."""
+        for agent in self._scheduler.agents.values():
+            agent._end(crashed=True)
+
+    def start(
+        self,
+        name: str,
+        program: Program,
+        *,
+        subscribe: Sequence[str] = (),
+        allow: Mapping[str, Sequence[str]] | None = None,
+        mailbox: Mapping[str, int] | None = None,
+        configs: Sequence[str] = (),
+        secrets: Sequence[str] = (),
+    ) -> FakeAgent:
+        """Starts an agent. The keyword arguments are the fields of its spec; `configs` and `secrets` list names.
+
+        `program` is the path of a file with one `Agent` or `AsyncAgent` at its top level, or a function that returns a new
+        one. The file is imported, and a call of `run` ends the import. Either runs again at each restart. An exception
+        from the program or from `on_start` is raised here.
+        """
+        if check(name, NAME, "a name: use up to 63 lower-case letters, digits, `.`, `_` and `-`") in self._scheduler.agents:
+            raise ValueError(f"agent {name} was already started: use another name, or call its `restart`")
+        check_keys(allow or {}, ("send", "call", "read"), "allow")
+        if any(isinstance(one, str) for one in (configs, secrets, *(allow or {}).values())):
+            raise TypeError("`configs`, `secrets` and the fields of `allow` are lists of strings")
+        policy = Policy(name, check_topics(subscribe), allow or {}, configs, secrets)
+        own = Mailbox(name, topics=set(policy.subscribe))
+        own.limit(mailbox or {})
+        agent = FakeAgent(self._scheduler, program, policy, own)
+        self._scheduler.agents[name], self._scheduler.hub.mailboxes[name] = agent, own
+        try:
+            agent._launch()
+        except BaseException:
+            del self._scheduler.agents[name], self._scheduler.hub.mailboxes[name]
+            raise
+        self._scheduler.settle()
+        return agent
+
+    def advance(self, seconds: float) -> None:
+        """Lets simulated time pass: `every` functions run, failed messages are retried, and delayed ones arrive."""
+        if not 0 <= seconds < math.inf:
+            raise ValueError("`seconds` must be finite, and not negative")
+        self._scheduler.wait(seconds, lambda: False)

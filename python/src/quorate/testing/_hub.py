@@ -1,0 +1,242 @@
+"""Mailboxes, dead letters and the simulated clock. It follows the rules of docs/hub.md, and runs no agent."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from .._errors import Forbidden, Invalid, MailboxFull, NotFound, NotListening
+from .._message import covers
+from ._policy import ADDRESS, Policy, check, check_keys, split
+
+Json = dict[str, Any]
+
+PRIORITIES = ("critical", "high", "normal", "low")
+MAILBOX_DEFAULTS = {"ack_seconds": 30, "max_attempts": 5, "max_messages": 100_000}
+COPIED_FIELDS = ("id", "to", "text", "json", "base64", "headers", "traceparent", "priority", "key")
+DEFAULT_TTL_SECONDS = 7 * 24 * 3600
+ID_RETENTION_SECONDS = 3600
+
+
+def unsupported(what: str) -> NotImplementedError:
+    return NotImplementedError(f"quorate.testing does not simulate {what}: use a mock, or test with `quorate dev`")
+
+
+@dataclass
+class Entry:
+    """A message in one mailbox. Times are in milliseconds of the simulated clock."""
+
+    message: Json
+    due: int
+    ttl: int
+    deliveries: int = 0
+    attempts: int = 0
+    failure: str = ""
+    is_held: bool = False
+
+    def view(self, attempt: int) -> Json:
+        return {**self.message, "attempt": attempt, "duplicate": self.deliveries > 1}
+
+
+@dataclass
+class Mailbox:
+    """The messages of an agent or an inbox, by number."""
+
+    address: str
+    limits: dict[str, int] = field(default_factory=lambda: dict(MAILBOX_DEFAULTS))
+    topics: set[str] = field(default_factory=set)
+    listens: bool = True
+    entries: dict[int, Entry] = field(default_factory=dict)
+    blocked: dict[str, float] = field(default_factory=dict)
+    """The series that are held or delayed, and until when."""
+
+    def limit(self, limits: Mapping[str, int]) -> None:
+        check_keys(limits, [*MAILBOX_DEFAULTS, "max_bytes"], "mailbox")
+        if "max_bytes" in limits:
+            raise unsupported("`mailbox.max_bytes`")
+        if any(value < 1 for value in limits.values()):
+            raise Invalid("invalid_request", "each field of `mailbox` must be at least 1")
+        self.limits = {**MAILBOX_DEFAULTS, **limits}
+
+
+class Hub:
+    """All messages of a fake cluster."""
+
+    def __init__(self) -> None:
+        self.now = 0
+        """The simulated clock, in milliseconds."""
+        self.mailboxes: dict[str, Mailbox] = {}
+        self.dead: dict[int, tuple[Entry, Json]] = {}
+        self.replies: dict[int, Json] = {}
+        self._epoch = int(time.time() * 1000)
+        self._numbers = itertools.count(1)
+        self._accepted: dict[tuple[str, str], tuple[int, Json]] = {}
+
+    def recipients(self, to: str) -> list[Mailbox]:
+        kind, target = split(to)
+        listening = [one for one in self.mailboxes.values() if one.listens]
+        if kind == "topic":
+            return [one for one in listening if any(covers(pattern, target) for pattern in one.topics)]
+        if kind == "all":
+            return [one for one in listening if not one.address.startswith("inbox:")]
+        if kind == "container":
+            raise unsupported("containers")
+        name, _, replica = target.partition("/")
+        mailbox = self.mailboxes.get(to if kind == "inbox" else name)
+        if mailbox is None:
+            raise NotFound("not_found", f"there is no {kind} `{name}`")
+        if not mailbox.listens:
+            raise NotListening("not_listening", f"agent `{name}` is stopped and accepts no messages: start it")
+        if replica not in ("", "1"):
+            raise NotFound("not_found", f"agent `{name}` has no replica {replica}")
+        return [mailbox]
+
+    def send(self, policy: Policy | None, own: Mailbox | None, post: Json, kind: str = "message") -> Json:
+        """Accepts a message from an agent, or from the operator if there is no `policy`. `own` is the sender's mailbox."""
+        sender = f"{policy.name}/1" if policy else "operator:admin"
+        to = self._check(policy, post)
+        when, first = self._accepted.get((sender, post["id"]), (0, None))
+        if first and self.now - when < 1000 * ID_RETENTION_SECONDS:
+            return {**first, "repeated": True}
+        series = f"{sender} {post.get('key', '')}"
+        message: Json = {"number": next(self._numbers), "from": sender, "kind": kind, "at": self._epoch + self.now}
+        message |= {"series": series, "transient": False, "priority": "normal"}
+        message |= {name: post[name] for name in COPIED_FIELDS if name in post and (name, post[name]) != ("base64", "")}
+        message["to"] = to if to == "agent:all" else to.removeprefix("agent:")
+        taken, refused = 1, 0
+        if to.startswith("reply:"):
+            self._reply(own, int(split(to)[1]), message)
+        else:
+            due, ttl = self.now + 1000 * post.get("delay_seconds", 0), 1000 * post.get("ttl_seconds", DEFAULT_TTL_SECONDS)
+            taken, refused = self._distribute(message, due, ttl)
+        accepted = {"id": post["id"], "number": message["number"], "recipients": taken, "refused": refused, "repeated": False}
+        self._accepted[sender, post["id"]] = (self.now, accepted)
+        return accepted
+
+    def _check(self, policy: Policy | None, post: Json) -> str:
+        """Validates a message, and returns its address."""
+        check_keys(post, [*COPIED_FIELDS, "ttl_seconds", "delay_seconds", "transient", "receipts"], "a message")
+        if post.get("transient") or post.get("receipts"):
+            raise unsupported("transient messages and receipts")
+        to = check(post["to"], ADDRESS, "an address: use AGENT, AGENT/2, topic:TOPIC, inbox:NAME or all")
+        check(post.get("priority", "normal"), "|".join(PRIORITIES), "a priority: use low, normal, high or critical")
+        if not all(isinstance(one, str) for one in (post["id"], post.get("key", ""), *post.get("headers", {}).values())):
+            raise Invalid("invalid_request", "`id`, `key` and the values of `headers` must be strings")
+        if not all(isinstance(one := post.get(name, 0), int) and one >= 0 for name in ("ttl_seconds", "delay_seconds")):
+            raise Invalid("invalid_request", "`ttl_seconds` and `delay_seconds` must be whole numbers, and not negative")
+        if to.partition(".")[0] == "topic:cluster":
+            raise Forbidden("forbidden", "topics below `cluster` are reserved for the cluster: use another topic")
+        if policy and not policy.may_send(to):
+            raise Forbidden("forbidden", f"agent `{policy.name}` may not send to `{to}`: add the address to `allow.send`")
+        return to
+
+    def _distribute(self, message: Json, due: int, ttl: int) -> tuple[int, int]:
+        recipients = self.recipients(message["to"])
+        with_room = [one for one in recipients if self._size(one) < one.limits["max_messages"]]
+        if recipients and not with_room:
+            raise MailboxFull("mailbox_full", f"the mailbox of `{recipients[0].address}` has reached `max_messages`")
+        for mailbox in with_room:
+            mailbox.entries[message["number"]] = Entry(message, due, ttl)
+        return len(with_room), len(recipients) - len(with_room)
+
+    def _size(self, mailbox: Mailbox) -> int:
+        return len(mailbox.entries) + sum(letter["mailbox"] == mailbox.address for _, letter in self.dead.values())
+
+    def _reply(self, own: Mailbox | None, number: int, reply: Json) -> None:
+        request = own.entries.get(number) if own else None
+        if not own or not request or not request.deliveries or request.message["kind"] != "request":
+            raise NotFound("not_found", f"request {number} is not waiting for a reply from this receiver")
+        self.replies.setdefault(number, {**reply, "kind": "reply", "attempt": 1, "duplicate": False})
+        self.ack(own, [number])
+
+    def take(self, mailbox: Mailbox, limit: int) -> list[Json]:
+        """Delivers up to `limit` messages. One that has failed before is delivered on its own."""
+        self.expire(mailbox)
+        ready = [one for one in mailbox.entries.values() if one.due <= self.now and one.message["series"] not in mailbox.blocked]
+        ready.sort(key=lambda one: (PRIORITIES.index(one.message["priority"]), one.message["number"]))
+        by_series: dict[str, list[Entry]] = {}
+        for entry in ready:
+            by_series.setdefault(entry.message["series"], []).append(entry)
+        taken: list[Entry] = []
+        for entry in itertools.chain(*by_series.values()):
+            if len(taken) == limit or (taken and (entry.attempts or taken[0].attempts)):
+                break
+            entry.is_held, entry.deliveries = True, entry.deliveries + 1
+            taken.append(entry)
+        self.extend(mailbox, [entry.message["number"] for entry in taken])
+        return [entry.view(entry.attempts + 1) for entry in taken]
+
+    def _held(self, mailbox: Mailbox, numbers: Sequence[int]) -> list[Entry]:
+        return [entry for number in numbers if (entry := mailbox.entries.get(number)) and entry.is_held]
+
+    def extend(self, mailbox: Mailbox, numbers: Sequence[int]) -> None:
+        # An agent extends its deadlines for as long as it lives.
+        seconds = mailbox.limits["ack_seconds"] if mailbox.address.startswith("inbox:") else math.inf
+        for entry in self._held(mailbox, numbers):
+            mailbox.blocked[entry.message["series"]] = self.now + 1000 * seconds
+
+    def ack(self, mailbox: Mailbox, numbers: Sequence[int]) -> None:
+        for number in numbers:
+            if (entry := mailbox.entries.get(number)) and entry.deliveries:
+                del mailbox.entries[number]
+                series = entry.message["series"]
+                if not any(other.is_held and other.message["series"] == series for other in mailbox.entries.values()):
+                    mailbox.blocked.pop(series, None)
+
+    def nack(self, mailbox: Mailbox, numbers: Sequence[int], delay_seconds: int, dead: bool, reason: str) -> None:
+        held = self._held(mailbox, numbers)
+        for entry in held:
+            self._give_back(mailbox, entry.message["series"])
+        for entry in held:
+            self._fail(mailbox, entry, reason, dead)
+            if delay_seconds and entry.message["number"] in mailbox.entries:
+                mailbox.blocked[entry.message["series"]] = self.now + 1000 * delay_seconds
+
+    def release(self, mailbox: Mailbox, failure: str | None) -> None:
+        """Returns all held messages to the mailbox. A `failure` costs the first one of each series an attempt."""
+        for series in dict.fromkeys(entry.message["series"] for entry in mailbox.entries.values() if entry.is_held):
+            self._give_back(mailbox, series, failure)
+
+    def _give_back(self, mailbox: Mailbox, series: str, failure: str | None = None) -> None:
+        held = [entry for entry in mailbox.entries.values() if entry.is_held and entry.message["series"] == series]
+        for entry in held:
+            entry.is_held = False
+        mailbox.blocked.pop(series, None)
+        if held and failure:
+            self._fail(mailbox, min(held, key=lambda entry: entry.message["number"]), failure)
+
+    def _fail(self, mailbox: Mailbox, entry: Entry, failure: str, is_rejected: bool = False) -> None:
+        entry.attempts, entry.failure = entry.attempts + 1, failure
+        if is_rejected or entry.attempts >= mailbox.limits["max_attempts"]:
+            self._bury(mailbox, entry, "rejected" if is_rejected else "attempts")
+
+    def _bury(self, mailbox: Mailbox, entry: Entry, reason: str) -> None:
+        del mailbox.entries[entry.message["number"]]
+        letter: Json = {"number": next(self._numbers), "mailbox": mailbox.address, "reason": reason, "detail": entry.failure}
+        letter |= {"attempts": entry.attempts, "died_at": self._epoch + self.now, "message": entry.view(max(entry.attempts, 1))}
+        self.dead[letter["number"]] = (entry, letter)
+
+    def resend(self, number: int) -> None:
+        entry, letter = self.dead.pop(number)
+        self.mailboxes[letter["mailbox"]].entries[entry.message["number"]] = Entry(
+            entry.message, self.now, entry.ttl, entry.deliveries
+        )
+
+    def expire(self, mailbox: Mailbox) -> None:
+        """Ends the holds, delays and times to live that have passed."""
+        for series in [series for series, until in mailbox.blocked.items() if until <= self.now]:
+            self._give_back(mailbox, series, f"it was not acknowledged within {mailbox.limits['ack_seconds']} s")
+        for entry in [one for one in mailbox.entries.values() if not one.is_held and one.due + one.ttl <= self.now]:
+            self._bury(mailbox, entry, "expired")
+
+    def next_deadline(self) -> float:
+        """The next time at which a mailbox changes by itself."""
+        times: list[float] = [math.inf]
+        for mailbox in self.mailboxes.values():
+            times += mailbox.blocked.values()
+            times += [at for entry in mailbox.entries.values() for at in (entry.due, entry.due + entry.ttl)]
+        return min(at for at in times if at > self.now)
