@@ -2,6 +2,7 @@
 //!
 //! A duplicate key is an error in every format. Where a spec needs a string, a number or a boolean is kept as it is spelled, so
 //! `VERSION: 1.10` does not become `1.1`. Keys that start with `x-` are skipped, as in Compose, where they hold YAML anchors.
+//! Compose files are parsed here too, and interpreted in `cli::compose`.
 
 use std::{fmt, path::Path};
 
@@ -19,6 +20,9 @@ const MAX_VALUES: usize = 2_000_000;
 
 /// The TOML parser presents a date as a map with this key.
 const TOML_DATE: &str = "$__toml_private_datetime";
+
+/// The key under which a Compose service sets fields of its agent's spec.
+pub(in crate::cli) const COMPOSE_EXTENSION: &str = "x-quorate";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Format {
@@ -57,7 +61,7 @@ impl Format {
 }
 
 /// Returns the documents of a file. A top-level list counts as one document for each entry.
-pub(super) fn parse(path: &Path, text: &str) -> Result<Vec<Value>, String> {
+pub(in crate::cli) fn parse(path: &Path, text: &str) -> Result<Vec<Value>, String> {
     let parsed = match Format::of(path, text) {
         Format::Toml => toml(text),
         Format::Yaml => yaml(text),
@@ -75,7 +79,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Vec<Value>, String> {
 }
 
 /// Parses the YAML value of `--set FIELD=VALUE`.
-pub(super) fn parse_field(field: &str, text: &str) -> Result<Value, String> {
+pub(in crate::cli) fn parse_field(field: &str, text: &str) -> Result<Value, String> {
     let kind = field.splitn(2, '.').fold(Kind::Spec, Kind::of_field);
     let node = Node { kind, yaml: true };
     serde_saphyr::with_deserializer_from_str_with_options(text, yaml_options(), |from| node.deserialize(from))
@@ -133,6 +137,10 @@ fn yaml_options() -> serde_saphyr::Options {
 enum Kind {
     /// A spec, a collection, or a list of them.
     Spec,
+    /// The services of a Compose file, by name.
+    Services,
+    /// One of them.
+    Service,
     /// A health check, a config, a secret or a variable, or a list of them.
     Part,
     /// A map with string values, or a list of `KEY=VALUE` or of `{name, value}`.
@@ -146,11 +154,18 @@ enum Kind {
 impl Kind {
     fn of_field(self, key: &str) -> Self {
         match (self, key) {
-            (Self::Spec, "agents") => Self::Spec,
+            (Self::Spec, "agents") | (Self::Service, COMPOSE_EXTENSION) => Self::Spec,
+            (Self::Spec, "services") => Self::Services,
+            (Self::Services, _) => Self::Service,
+            (Self::Service, "healthcheck") => Self::Part,
+            (Self::Service, "command" | "entrypoint" | "environment" | "labels") | (Self::Part, "test") => {
+                Self::Strings
+            }
             (Self::Spec, "health" | "configs" | "secrets") => Self::Part,
             (Self::Spec, "env" | "environment") => Self::Variables,
             (Self::Spec, "command" | "args" | "labels") | (Self::Part, "command") => Self::Strings,
-            (Self::Spec, "name" | "user")
+            (Self::Spec, "name")
+            | (Self::Spec | Self::Service, "user" | "image")
             | (Self::Part, "name" | "value")
             | (Self::Strings | Self::Variables, _) => Self::String,
             _ => Self::Other,
@@ -162,7 +177,7 @@ impl Kind {
             Self::Spec | Self::Part => self,
             Self::Variables => Self::Part,
             Self::Strings => Self::String,
-            Self::String | Self::Other => Self::Other,
+            Self::Services | Self::Service | Self::String | Self::Other => Self::Other,
         }
     }
 }
@@ -188,7 +203,7 @@ impl Node {
     fn scalar(self, value: Value) -> Value {
         match self.kind {
             Kind::String | Kind::Strings => value.to_string().into(),
-            Kind::Spec | Kind::Part | Kind::Variables | Kind::Other => value,
+            Kind::Spec | Kind::Services | Kind::Service | Kind::Part | Kind::Variables | Kind::Other => value,
         }
     }
 }

@@ -1,11 +1,15 @@
 //! Spec files as people write them, from their text to the spec.
 
-use std::path::Path;
+use std::{fs, path::Path};
 
+use clap::Parser;
 use serde_json::{Value, json};
 
-use super::{documents, forms};
-use crate::model::AgentSpec;
+use super::{documents, forms, spec::SpecArgs};
+use crate::{
+    cli::{CliError, compose::variables::Variables},
+    model::{AgentSpec, Name},
+};
 
 fn parse(name: &str, text: &str) -> Result<Value, String> {
     let mut document = documents::parse(Path::new(name), text)?.remove(0);
@@ -202,4 +206,142 @@ fn a_script_has_the_same_lines_in_a_file_with_crlf() {
     ] {
         assert_eq!(parse("-", text).unwrap()["args"][0], "a\nb\n");
     }
+}
+
+#[derive(Debug, Parser)]
+struct Line {
+    #[command(flatten)]
+    spec: SpecArgs,
+    #[arg(long)]
+    name: Option<Name>,
+}
+
+fn spec(line: &[&str]) -> AgentSpec {
+    read(line).unwrap()
+}
+
+fn read(line: &[&str]) -> Result<AgentSpec, CliError> {
+    let words = ["deploy"].iter().chain(line);
+    let line = Line::try_parse_from(words).unwrap();
+    line.spec.read()?.named(line.name)
+}
+
+#[test]
+fn options_and_a_file_say_the_same() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("agent.toml");
+    fs::write(
+        &path,
+        "name = \"a\"\ncommand = \"sh\"\nargs = [\"-c\", \"true\"]\nrestart = \"never\"\n\
+         on_disconnect = \"at_least_once\"\nstrategy = \"resource_fit\"\nconstraints = \"zone=a\"\nuser = \"web\"\n[env]\nK = \"v=w\"\n[resources]\ncpu_millis = 5\n",
+    )
+    .unwrap();
+    let by_options = spec(&[
+        "--name",
+        "a",
+        "--env",
+        "K=v=w",
+        "--cpu",
+        "5",
+        "--restart",
+        "never",
+        "--at-least-once",
+        "--strategy",
+        "resource-fit",
+        "--constraints",
+        "zone=a",
+        "--user",
+        "web",
+        "--",
+        "sh",
+        "-c",
+        "true",
+    ]);
+    assert_eq!(spec(&["-f", path.to_str().unwrap()]), by_options);
+    assert!(read(&["--name", "a"]).is_err());
+    let renamed = spec(&["-f", path.to_str().unwrap(), "--set", "command=my sh"]);
+    assert_eq!(
+        (renamed.command.as_str(), &renamed.args),
+        ("my sh", &by_options.args)
+    );
+    // Without a telling name, as on standard input.
+    let path = dir.path().join("agent");
+    let texts = [
+        toml::to_string(&by_options).unwrap(),
+        serde_json::to_string(&by_options).unwrap(),
+        serde_saphyr::to_string(&by_options).unwrap(),
+    ];
+    for text in texts {
+        fs::write(&path, &text).unwrap();
+        assert_eq!(spec(&["-f", path.to_str().unwrap()]), by_options, "{text}");
+    }
+}
+
+#[test]
+fn a_slip_in_a_file_is_told_with_the_right_word() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("agent.toml");
+    for (text, expected) in [
+        ("name = \"a\"\ncomand = \"sh\"\n", "did you mean `command`?"),
+        ("name = \"a\"\nstrategy = \"sprad\"\n", "did you mean `spread`?"),
+        ("name = \"A\"\ncommand = \"sh\"\n", "is not a name"),
+        ("name = \"a\"\ncommand = \"\"\n", "`command` is empty"),
+        (
+            "name = \"a\"\ncommand = \"x\"\nconstraints = \"a b\"\n",
+            "`a b` is not a selector term",
+        ),
+    ] {
+        fs::write(&path, text).unwrap();
+        let failure = format!("{:?}", read(&["-f", path.to_str().unwrap()]).unwrap_err());
+        assert!(failure.contains(expected), "{failure}");
+    }
+}
+
+#[test]
+fn a_substituted_value_stays_one_string() {
+    let tricky = "a b\"\nuser: root # && $N";
+    let values = [("T", tricky), ("N", "3"), ("TRUE", "true"), ("SIZE", "1MiB")];
+    let mut variables = Variables::new(values.map(|(name, value)| (name.into(), value.into())).into());
+    let text = "command: echo $T\nenv: [A=$T, B=$TRUE, $N=$$N]\nreplicas: $N\nresources: {memory: $SIZE}";
+    let mut spec = documents::parse(Path::new("a.yaml"), text).unwrap().remove(0);
+    forms::normalize_with(&mut spec, &mut variables).unwrap();
+    let expected = json!({"command": "echo", "args": [tricky], "env": {"A": tricky, "B": "true", "$N": "$N"},
+        "replicas": 3, "resources": {"memory_bytes": 1 << 20}});
+    assert_eq!(spec, expected);
+    let mut program = json!({"command": "$T"});
+    forms::normalize_with(&mut program, &mut variables).unwrap();
+    assert_eq!(program, json!({"command": tricky}));
+    let missing = forms::normalize_with(&mut json!({"user": "$WHO"}), &mut variables);
+    assert!(missing.unwrap_err().contains("no value for $WHO"));
+}
+
+#[test]
+fn flags_override_an_environment_file_which_overrides_the_spec() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, env) = (dir.path().join("a.yaml"), dir.path().join("a.env"));
+    let text =
+        "name: a\ncommand: sh\ncheckpoint: {keep: 7}\nenv: {A: '${QUORATE_UNSET:-spec}', B: spec, C: spec}";
+    fs::write(&file, text).unwrap();
+    fs::write(&env, "\u{feff}export B=\"$$file\" # note\r\nC=file\r\n").unwrap();
+    let mut line = vec![
+        "-f",
+        file.to_str().unwrap(),
+        "--env",
+        "C=flag",
+        "--env-file",
+        env.to_str().unwrap(),
+    ];
+    assert_eq!(
+        json!(spec(&line).env),
+        json!({"A": "${QUORATE_UNSET:-spec}", "B": "$$file", "C": "flag"})
+    );
+    line.extend(["--interpolate", "--state-dir", "--image", "app:1"]);
+    let spec = json!(spec(&line));
+    assert_eq!(spec["env"], json!({"A": "spec", "B": "$file", "C": "flag"}));
+    let fields = json!([
+        spec["image"],
+        spec["checkpoint"]["directory"],
+        spec["checkpoint"]["keep"]
+    ]);
+    assert_eq!(fields, json!(["app:1", true, 7]));
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::cli::args::units;
+use crate::cli::{args::units, compose::variables::Variables};
 
 /// The names that Compose and Kubernetes have for fields with the same meaning.
 const ALIASES: [(&str, &str); 4] = [
@@ -13,7 +13,21 @@ const ALIASES: [(&str, &str); 4] = [
 ];
 
 /// Rewrites a spec, or a part of one, in the API's form. What has that form already stays as it is.
-pub(super) fn normalize(spec: &mut Value) -> Result<(), String> {
+pub(in crate::cli) fn normalize(spec: &mut Value) -> Result<(), String> {
+    normalize_structure(spec)?;
+    normalize_values(spec)
+}
+
+/// As [`normalize`], and substitutes variables. Command lines are split first, so that a value cannot add arguments.
+pub(in crate::cli) fn normalize_with(spec: &mut Value, variables: &mut Variables) -> Result<(), String> {
+    normalize_structure(spec)?;
+    variables.substitute("", spec)?;
+    variables.require_set()?;
+    normalize_values(spec)
+}
+
+/// Renames fields, and converts between strings, lists and maps.
+fn normalize_structure(spec: &mut Value) -> Result<(), String> {
     if let Some(fields) = spec.as_object_mut() {
         rename(fields)?;
         command(fields)?;
@@ -31,6 +45,18 @@ pub(super) fn normalize(spec: &mut Value) -> Result<(), String> {
     }
     if let Some(command) = spec.pointer_mut("/health/command") {
         health_command(command)?;
+    }
+    Ok(())
+}
+
+/// Converts single values: numbers in quotes, ports, signals, keywords and units.
+fn normalize_values(spec: &mut Value) -> Result<(), String> {
+    for place in ["/replicas", "/priority", "/health/port"] {
+        if let Some(value) = spec.pointer_mut(place)
+            && let Some(number) = value.as_str().and_then(|text| text.parse::<u64>().ok())
+        {
+            *value = number.into();
+        }
     }
     for entry in spec
         .get_mut("ports")
@@ -62,7 +88,7 @@ pub(super) fn normalize(spec: &mut Value) -> Result<(), String> {
 }
 
 /// What a normalized, complete spec says that its author may not have meant.
-pub(super) fn warnings(spec: &Value) -> Vec<String> {
+pub(in crate::cli) fn warnings(spec: &Value) -> Vec<String> {
     let mut warnings = Vec::new();
     for field in ["env", "labels"] {
         let entries = spec[field].as_object().into_iter().flatten();
@@ -142,7 +168,7 @@ fn is_command_line(text: &str) -> bool {
 }
 
 /// Splits a command line by the quoting rules of a POSIX shell. Nothing is expanded.
-fn words(line: &str) -> Result<Vec<String>, String> {
+pub(in crate::cli) fn words(line: &str) -> Result<Vec<String>, String> {
     if let Some(operator) = shell_operator(line) {
         return Err(format!(
             "`command` contains `{operator}`, which needs a shell; write it as [\"sh\", \"-c\", \"...\"]"

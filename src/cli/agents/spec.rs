@@ -1,6 +1,6 @@
 //! A spec as people give it: a file in TOML, YAML or JSON, options, or both. Options count more than the file.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -12,6 +12,11 @@ use crate::{
         args::{
             input,
             units::{cpu, seconds, size},
+        },
+        compose::{
+            env_file::{self, Syntax},
+            is_compose,
+            variables::{Pairs, Variables},
         },
         containers::container::pair,
     },
@@ -33,83 +38,95 @@ const STRATEGIES: [&str; 6] = [
 pub struct SpecArgs {
     /// Spec file in TOML, YAML or JSON; `-` reads standard input. Flags override the file
     #[arg(short, long)]
-    file: Option<PathBuf>,
+    pub(in crate::cli) file: Option<PathBuf>,
+    /// Substitute `$NAME` and `${NAME:-default}` from your environment in the values of the spec file and of --env-file
+    #[arg(long)]
+    pub(in crate::cli) interpolate: bool,
+    /// Run in a container of this image; without a command, the image's entry point runs
+    #[arg(long, value_name = "IMAGE")]
+    pub(in crate::cli) image: Option<String>,
     /// Program to run and its arguments, after `--`
     #[arg(last = true, value_name = "COMMAND")]
-    command: Vec<String>,
+    pub(in crate::cli) command: Vec<String>,
     /// Number of replicas, from 1 to 1000
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
-    replicas: Option<u32>,
+    pub(in crate::cli) replicas: Option<u32>,
     /// Set an environment variable (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
-    env: Vec<(String, String)>,
+    pub(in crate::cli) env: Vec<(String, String)>,
+    /// Set environment variables from a file of NAME=VALUE lines; `-` reads standard input. --env overrides them (repeatable)
+    #[arg(long, value_name = "FILE")]
+    pub(in crate::cli) env_file: Vec<PathBuf>,
     /// Provide a secret: `NAME` as a file in $QUORATE_SECRETS, or `NAME=VARIABLE` as an environment variable
     /// (repeatable; replaces the current list)
     #[arg(long, value_name = "NAME[=VARIABLE]")]
-    secret: Vec<String>,
+    pub(in crate::cli) secret: Vec<String>,
     /// Provide a config: `NAME` as a file in $QUORATE_CONFIGS, or `NAME=VARIABLE` as an environment variable
     /// (repeatable; replaces the current list)
     #[arg(long, value_name = "NAME[=VARIABLE]")]
-    config: Vec<String>,
+    pub(in crate::cli) config: Vec<String>,
     /// Set a label on the agent (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
-    label: Vec<(String, String)>,
+    pub(in crate::cli) label: Vec<(String, String)>,
     /// Working directory of the agent's process
     #[arg(long, value_name = "DIR")]
-    working_dir: Option<String>,
+    pub(in crate::cli) working_dir: Option<String>,
+    /// Give each replica a directory, $QUORATE_STATE_DIR, whose files are saved and move with the replica
+    #[arg(long)]
+    pub(in crate::cli) state_dir: bool,
     /// User to run as in the container, by name or UID; by default the agent gets a dedicated user
     #[arg(long, value_name = "USER")]
-    user: Option<String>,
+    pub(in crate::cli) user: Option<String>,
     /// Run only in containers that match this selector, such as `zone in (a,b),interpreter/python3>=3.11`
     #[arg(long, value_name = "SELECTOR")]
-    constraints: Option<Constraints>,
+    pub(in crate::cli) constraints: Option<Constraints>,
     /// CPU to reserve per replica, such as 500m or 2cores; a bare number is millicores. Also the limit if the runner has a cgroup
     #[arg(long, value_name = "CPU", allow_negative_numbers = true, value_parser = cpu)]
-    cpu: Option<u64>,
+    pub(in crate::cli) cpu: Option<u64>,
     /// Memory to reserve per replica, such as 256MiB; also the memory limit
     #[arg(long, value_name = "SIZE", value_parser = size)]
-    memory: Option<u64>,
+    pub(in crate::cli) memory: Option<u64>,
     /// Number of GPUs to reserve per replica
     #[arg(long, value_name = "COUNT")]
-    gpus: Option<u64>,
+    pub(in crate::cli) gpus: Option<u64>,
     /// How to choose among the containers that fit: lowest resource use (least-loaded, the default), least recently chosen
     /// (round-robin), fewest capabilities (capability-match), highest resource use (resource-fit), closest to the agents in
     /// the spec's `affinity` or else to its own replicas (affinity), or fewest replicas of this agent (spread)
     #[arg(long, value_parser = STRATEGIES)]
-    strategy: Option<String>,
+    pub(in crate::cli) strategy: Option<String>,
     /// Spread replicas evenly across `container`, `engine` (Docker Engine), or the values of a label key such as `zone`
     #[arg(long, value_name = "KEY")]
-    spread: Option<String>,
+    pub(in crate::cli) spread: Option<String>,
     /// When to restart the process after it exits: always (the default), unless it exited with 0 (on-failure), or never.
     /// For a job, always means never
     #[arg(long, value_parser = ["always", "on-failure", "never"])]
-    restart: Option<String>,
+    pub(in crate::cli) restart: Option<String>,
     /// Replace a replica as soon as its container is lost, even though two copies may then run at once
     #[arg(long)]
-    at_least_once: bool,
+    pub(in crate::cli) at_least_once: bool,
     /// Time between the stop signal and SIGKILL, such as 30s
     #[arg(long, value_name = "TIME", value_parser = seconds)]
-    stop_grace: Option<u64>,
+    pub(in crate::cli) stop_grace: Option<u64>,
     /// Subscribe to message topics, such as `market.*`; `*` matches one dot-separated segment, and a trailing `>` matches the
     /// rest (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
-    subscribe: Vec<String>,
+    pub(in crate::cli) subscribe: Vec<String>,
     /// Allow sending messages to addresses outside the agent's prefix (its name up to the first `-` or `.`), such as
     /// `billing-*` or `topic:orders.>`, where `>` matches the rest of a topic (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
-    allow_send: Vec<String>,
+    pub(in crate::cli) allow_send: Vec<String>,
     /// Allow calls through Quorate's proxy to agents outside the agent's prefix, which is its name up to the first `-` or `.`
     /// (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
-    allow_call: Vec<String>,
+    pub(in crate::cli) allow_call: Vec<String>,
     /// Allow subscribing at run time to message topics outside the agent's prefix, which is its name up to the first `-`
     /// or `.` (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
-    allow_read: Vec<String>,
+    pub(in crate::cli) allow_read: Vec<String>,
     /// Set any other spec field to a YAML value, such as `health={kind: tcp, port: 80}`; null removes a field, as in
     /// `env.OLD=null` (repeatable)
     #[arg(long, value_name = "FIELD=VALUE", value_parser = pair)]
-    set: Vec<(String, String)>,
+    pub(in crate::cli) set: Vec<(String, String)>,
 }
 
 /// Fields of a spec, as merge patches (RFC 7386) in their order.
@@ -130,15 +147,43 @@ impl SpecArgs {
             .map_or_else(|| "the command line".into(), input::called);
         let mut from_file = json!({});
         if let Some(path) = &self.file {
+            input::check_one_stdin(self.env_file.iter().chain([path]))?;
             let text = input::text(path, "an agent spec")?;
             let mut all = documents::parse(path, &text).map_err(|why| not_a_spec(&source, &why))?;
+            if all.iter().any(is_compose) {
+                let what = format!("{source} is a Compose file");
+                return Err(CliError::usage(what, "use `quorate apply -f` for this file"));
+            }
             if all.len() > 1 || all.iter().any(is_collection) {
                 let what = format!("{source} contains several objects");
                 return Err(CliError::usage(what, "use `quorate apply -f` for this file"));
             }
             from_file = all.remove(0);
         }
-        let mut fields = Fields::of(from_file, source)?;
+        self.read_over(from_file, source)
+    }
+
+    /// The fields of a parsed document, with the flags on top. `source` names the document in errors.
+    pub fn read_over(&self, document: Value, source: String) -> Result<Fields, CliError> {
+        let mut variables = Variables::of_process();
+        let mut fields = if self.interpolate {
+            Fields::interpolated(document, source, &mut variables)?
+        } else {
+            Fields::of(document, source)?
+        };
+        let syntax = if self.interpolate {
+            Syntax::Interpolated
+        } else {
+            Syntax::Literal
+        };
+        let mut env = Pairs::new();
+        for path in &self.env_file {
+            env_file::read(path, syntax, &mut variables, &mut env)?;
+            require_set(path, &mut variables)?;
+        }
+        fields
+            .patches
+            .extend((!env.is_empty()).then(|| json!({"env": env})));
         let given = self.options().into_iter().filter(|(_, value)| !value.is_null());
         fields
             .patches
@@ -178,6 +223,7 @@ impl SpecArgs {
         };
         let list = |all: &[String]| json!(Some(all).filter(|all| !all.is_empty()));
         vec![
+            ("image", json!(self.image)),
             ("command", json!(self.command.first())),
             ("args", json!(self.command.get(1..))),
             ("replicas", json!(self.replicas)),
@@ -186,6 +232,7 @@ impl SpecArgs {
             ("secrets", inputs(&self.secret)),
             ("configs", inputs(&self.config)),
             ("working_dir", json!(self.working_dir)),
+            ("checkpoint.directory", json!(self.state_dir.then_some(true))),
             ("user", json!(self.user)),
             ("constraints", json!(self.constraints)),
             ("resources.cpu_millis", json!(self.cpu)),
@@ -211,11 +258,32 @@ impl Fields {
     /// The fields of one document, in any form that [`forms`] accepts.
     pub fn of(mut document: Value, source: String) -> Result<Self, CliError> {
         forms::normalize(&mut document).map_err(|why| not_a_spec(&source, &why))?;
-        Ok(Self {
+        Ok(Self::normalized(document, source))
+    }
+
+    /// As [`Self::of`], with variables substituted.
+    pub(in crate::cli) fn interpolated(
+        mut document: Value,
+        source: String,
+        variables: &mut Variables,
+    ) -> Result<Self, CliError> {
+        forms::normalize_with(&mut document, variables).map_err(|why| not_a_spec(&source, &why))?;
+        Ok(Self::normalized(document, source))
+    }
+
+    /// The fields of a Compose service, with the normalized ones of its `x-quorate` on top.
+    pub fn translated(service: Value, extension: Value, source: String) -> Result<Self, CliError> {
+        let mut fields = Self::of(service, source)?;
+        fields.patches.push(extension);
+        Ok(fields)
+    }
+
+    fn normalized(document: Value, source: String) -> Self {
+        Self {
             warnings: forms::warnings(&document),
             patches: vec![document],
             source,
-        })
+        }
     }
 
     /// The spec of these fields alone. It gets the name if they have none.
@@ -255,8 +323,17 @@ impl Fields {
     }
 }
 
+fn require_set(path: &Path, variables: &mut Variables) -> Result<(), CliError> {
+    variables.require_set().map_err(|why| {
+        CliError::usage(
+            format!("{}: {why}", input::called(path)),
+            "single quotes also keep a `$` literal",
+        )
+    })
+}
+
 /// Whether a document lists `agents`, or `configs` with their values, in place of being an agent's spec.
-pub(super) fn is_collection(document: &Value) -> bool {
+pub(in crate::cli) fn is_collection(document: &Value) -> bool {
     let has_value = document.pointer("/configs/0/value").is_some();
     document.get("name").is_none() && (document.get("agents").is_some() || has_value)
 }
@@ -287,108 +364,10 @@ fn merge(whole: &mut Value, patch: &Value) {
 fn not_a_spec(source: &str, why: &str) -> CliError {
     let next = match unknown_field(why).or_else(|| unknown_variant(why)) {
         Some((_, Some(near))) => format!("did you mean `{near}`?"),
-        _ => "fix the spec; only a name and a command (after `--`) are required".to_owned(),
+        _ => "fix the spec; only a name and a command (after `--`) or an image are required".to_owned(),
     };
     CliError::usage(
         format!("{source} is not a valid agent spec: {}", why.trim_end()),
         next,
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use clap::Parser;
-
-    use super::*;
-
-    #[derive(Debug, Parser)]
-    struct Line {
-        #[command(flatten)]
-        spec: SpecArgs,
-        #[arg(long)]
-        name: Option<Name>,
-    }
-
-    fn spec(line: &[&str]) -> AgentSpec {
-        read(line).unwrap()
-    }
-
-    fn read(line: &[&str]) -> Result<AgentSpec, CliError> {
-        let words = ["deploy"].iter().chain(line);
-        let line = Line::try_parse_from(words).unwrap();
-        line.spec.read()?.named(line.name)
-    }
-
-    #[test]
-    fn options_and_a_file_say_the_same() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("agent.toml");
-        fs::write(
-            &path,
-            "name = \"a\"\ncommand = \"sh\"\nargs = [\"-c\", \"true\"]\nrestart = \"never\"\n\
-             on_disconnect = \"at_least_once\"\nstrategy = \"resource_fit\"\nconstraints = \"zone=a\"\nuser = \"web\"\n[env]\nK = \"v=w\"\n[resources]\ncpu_millis = 5\n",
-        )
-        .unwrap();
-        let by_options = spec(&[
-            "--name",
-            "a",
-            "--env",
-            "K=v=w",
-            "--cpu",
-            "5",
-            "--restart",
-            "never",
-            "--at-least-once",
-            "--strategy",
-            "resource-fit",
-            "--constraints",
-            "zone=a",
-            "--user",
-            "web",
-            "--",
-            "sh",
-            "-c",
-            "true",
-        ]);
-        assert_eq!(spec(&["-f", path.to_str().unwrap()]), by_options);
-        assert!(read(&["--name", "a"]).is_err());
-        let renamed = spec(&["-f", path.to_str().unwrap(), "--set", "command=my sh"]);
-        assert_eq!(
-            (renamed.command.as_str(), &renamed.args),
-            ("my sh", &by_options.args)
-        );
-        // Without a telling name, as on standard input.
-        let path = dir.path().join("agent");
-        let texts = [
-            toml::to_string(&by_options).unwrap(),
-            serde_json::to_string(&by_options).unwrap(),
-            serde_saphyr::to_string(&by_options).unwrap(),
-        ];
-        for text in texts {
-            fs::write(&path, &text).unwrap();
-            assert_eq!(spec(&["-f", path.to_str().unwrap()]), by_options, "{text}");
-        }
-    }
-
-    #[test]
-    fn a_slip_in_a_file_is_told_with_the_right_word() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("agent.toml");
-        for (text, expected) in [
-            ("name = \"a\"\ncomand = \"sh\"\n", "did you mean `command`?"),
-            ("name = \"a\"\nstrategy = \"sprad\"\n", "did you mean `spread`?"),
-            ("name = \"A\"\ncommand = \"sh\"\n", "is not a name"),
-            ("name = \"a\"\ncommand = \"\"\n", "`command` is empty"),
-            (
-                "name = \"a\"\ncommand = \"x\"\nconstraints = \"a b\"\n",
-                "`a b` is not a selector term",
-            ),
-        ] {
-            fs::write(&path, text).unwrap();
-            let failure = format!("{:?}", read(&["-f", path.to_str().unwrap()]).unwrap_err());
-            assert!(failure.contains(expected), "{failure}");
-        }
-    }
 }

@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io::{self, Read},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use crate::{cli::output::error::CliError, model::text::read_text};
@@ -29,6 +29,17 @@ pub(in crate::cli) fn bytes(path: &Path, most: u64) -> Result<Vec<u8>, CliError>
 pub(in crate::cli) fn text(path: &Path, what: &str) -> Result<String, CliError> {
     let text = open(path).and_then(read_text);
     text.map_err(|why| unreadable(path, &format!("{why}; expected it to contain {what}")))
+}
+
+/// Fails if `-` is among the paths more than once, because a second read would find nothing.
+pub(in crate::cli) fn check_one_stdin<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Result<(), CliError> {
+    if paths.filter(|path| path.as_os_str() == "-").count() > 1 {
+        return Err(CliError::usage(
+            "standard input can be read only once",
+            "give `-` for one file only",
+        ));
+    }
+    Ok(())
 }
 
 fn open(path: &Path) -> io::Result<Box<dyn Read>> {

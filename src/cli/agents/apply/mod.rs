@@ -1,11 +1,14 @@
-//! `quorate apply` and `quorate diff`: files with several agents and configs.
+//! `quorate apply` and `quorate diff`: files with several agents and configs, and Compose files.
 //!
 //! All files are read and checked before anything is sent. The objects are then changed one by one, the configs first, so a
-//! failure may leave a part done; the same command does the rest. Nothing is ever removed.
+//! failure may leave a part done; the same command does the rest. Nothing is ever removed, and an agent keeps its uploaded
+//! code unless its spec sets `bundles`.
+
+mod bundles;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use clap::Args;
@@ -20,9 +23,20 @@ use super::{
     wait,
 };
 use crate::{
-    cli::{CliError, Context, access::token::lifetime, args::input, output::error::FAILED},
+    cli::{
+        CliError, Context,
+        access::token::lifetime,
+        args::input,
+        compose::{
+            self, ComposeArgs,
+            env_file::{self, Syntax},
+            is_compose,
+            variables::{Pairs, Variables},
+        },
+        output::error::FAILED,
+    },
     client::{AgentAction, Client, ClientError, Condition, Page},
-    model::{AgentSpec, MAX_CONFIG_BYTES, Name, Revision},
+    model::{AgentSpec, MAX_CONFIG_BYTES, Name, Revision, text::escaped},
 };
 
 /// How many agents `--wait` polls at a time.
@@ -31,9 +45,18 @@ const CONCURRENT_WAITS: usize = 32;
 /// Which files.
 #[derive(Debug, Args)]
 pub struct Files {
-    /// File with agents and configs, in TOML, YAML or JSON; `-` reads standard input (repeatable)
+    /// File with agents and configs, in TOML, YAML or JSON, or a Compose file; `-` reads standard input (repeatable)
     #[arg(short, long, required = true, num_args = 1..)]
     file: Vec<PathBuf>,
+    /// Substitute `$NAME` and `${NAME:-default}` in the values of spec files, as is always done in Compose files
+    #[arg(long)]
+    interpolate: bool,
+    /// File of NAME=VALUE lines with variables to substitute; your environment overrides them (repeatable) [default: `.env`
+    /// next to a Compose file]
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<PathBuf>,
+    #[command(flatten)]
+    compose: ComposeArgs,
 }
 
 /// What to apply.
@@ -72,50 +95,118 @@ fn plain_text() -> String {
 
 enum Object {
     Config(Config),
-    Agent(Box<AgentSpec>),
+    Agent {
+        spec: Box<AgentSpec>,
+        /// Whether an existing agent keeps the code that `quorate deploy` uploaded.
+        keeps_bundles: bool,
+    },
+}
+
+fn invalid(path: &Path, why: &str) -> CliError {
+    let next = "fix the file: each document must be an agent spec or a Compose file, or contain the lists `agents` and `configs`";
+    CliError::usage(
+        format!("{} is invalid: {}", input::called(path), why.trim_end()),
+        next,
+    )
+}
+
+/// The objects in the documents of one spec file. With `variables`, they are interpolated.
+fn objects(
+    path: &Path,
+    documents: Vec<Value>,
+    mut variables: Option<&mut Variables>,
+) -> Result<Vec<Object>, CliError> {
+    let (mut all, mut agents) = (Vec::new(), Vec::new());
+    for mut document in documents {
+        if !is_collection(&document) {
+            agents.push(document);
+            continue;
+        }
+        if let Some(lists) = document.as_object_mut() {
+            // In YAML, `configs:` without entries is null.
+            lists.retain(|_, list| !list.is_null());
+        }
+        if let (Some(variables), Some(configs)) = (variables.as_deref_mut(), document.get_mut("configs")) {
+            let substituted = variables
+                .substitute("configs", configs)
+                .and_then(|()| variables.require_set());
+            substituted.map_err(|why| invalid(path, &why))?;
+        }
+        let several: Collection =
+            serde_path_to_error::deserialize(document).map_err(|why| invalid(path, &why.to_string()))?;
+        if let Some(large) = several
+            .configs
+            .iter()
+            .find(|one| one.value.len() > MAX_CONFIG_BYTES)
+        {
+            let why = format!("config {} is larger than {MAX_CONFIG_BYTES} bytes", large.name);
+            return Err(invalid(path, &why));
+        }
+        agents.extend(several.agents);
+        all.extend(several.configs.into_iter().map(Object::Config));
+    }
+    for (number, agent) in (1..).zip(agents) {
+        let source = format!("agent {number} of {}", input::called(path));
+        let keeps_bundles = agent.get("bundles").is_none();
+        let fields = match variables.as_deref_mut() {
+            Some(variables) => Fields::interpolated(agent, source, variables)?,
+            None => Fields::of(agent, source)?,
+        };
+        let spec = Box::new(fields.named(None)?);
+        all.push(Object::Agent { spec, keeps_bundles });
+    }
+    Ok(all)
 }
 
 impl Files {
-    /// All objects, the configs first: an agent waits for a config that it names.
-    fn read(&self) -> Result<Vec<Object>, CliError> {
-        let mut all = Vec::new();
-        for path in &self.file {
-            let source = input::called(path);
-            let wrong = |why: String| {
-                let next = "fix the file: each document must be an agent spec, or contain the lists `agents` and `configs`";
-                CliError::usage(format!("{source} is invalid: {}", why.trim_end()), next)
-            };
-            let mut agents = Vec::new();
-            let text = input::text(path, "agents and configs")?;
-            for mut document in documents::parse(path, &text).map_err(wrong)? {
-                if !is_collection(&document) {
-                    agents.push(document);
-                    continue;
-                }
-                if let Some(lists) = document.as_object_mut() {
-                    // In YAML, `configs:` without entries is null.
-                    lists.retain(|_, list| !list.is_null());
-                }
-                let several: Collection =
-                    serde_path_to_error::deserialize(document).map_err(|why| wrong(why.to_string()))?;
-                if let Some(large) = several
-                    .configs
-                    .iter()
-                    .find(|one| one.value.len() > MAX_CONFIG_BYTES)
-                {
-                    return Err(wrong(format!(
-                        "config {} is larger than {MAX_CONFIG_BYTES} bytes",
-                        large.name
-                    )));
-                }
-                agents.extend(several.agents);
-                all.extend(several.configs.into_iter().map(Object::Config));
-            }
-            for (number, agent) in (1..).zip(agents) {
-                let fields = Fields::of(agent, format!("agent {number} of {source}"))?;
-                all.push(Object::Agent(Box::new(fields.named(None)?)));
+    /// The environment, on top of the files of `--env-file`, or else of `.env` next to the first Compose file.
+    fn variables(&self, compose_file: Option<&Path>) -> Result<Variables, CliError> {
+        if !self.env_file.is_empty() && compose_file.is_none() && !self.interpolate {
+            return Err(CliError::usage(
+                "--env-file provides variables to substitute, but spec files are not interpolated by default",
+                "add --interpolate; to set an agent's environment, use `quorate agent update NAME --env-file FILE`",
+            ));
+        }
+        // A directory of this name is usually a Python virtual environment.
+        let default = compose_file.map(|file| compose::directory(file).join(".env"));
+        let default = default.filter(|path| self.env_file.is_empty() && path.is_file());
+        let (mut variables, mut defaults) = (Variables::of_process(), Pairs::new());
+        for path in self.env_file.iter().chain(&default) {
+            env_file::read(path, Syntax::Interpolated, &mut variables, &mut defaults)?;
+            for name in variables.take_unset() {
+                let warning = format!(
+                    "{}: the variable {name} is not set, so an empty string is used",
+                    input::called(path)
+                );
+                eprintln!("warning: {}", escaped(&warning));
             }
         }
+        variables.add_defaults(defaults);
+        Ok(variables)
+    }
+
+    /// All objects, the configs first: an agent waits for a config that it names.
+    fn read(&self) -> Result<Vec<Object>, CliError> {
+        input::check_one_stdin(self.file.iter().chain(&self.env_file))?;
+        let (mut spec_files, mut project) = (Vec::new(), Vec::new());
+        for path in &self.file {
+            let text = input::text(path, "agents and configs")?;
+            let parsed = documents::parse(path, &text).map_err(|why| invalid(path, &why))?;
+            let (composed, specs): (Vec<_>, Vec<_>) = parsed.into_iter().partition(is_compose);
+            project.extend(composed.into_iter().map(|document| (path.clone(), document)));
+            spec_files.push((path, specs));
+        }
+        let mut variables = self.variables(project.first().map(|(path, _)| path.as_path()))?;
+        let mut all = Vec::new();
+        for (path, specs) in spec_files {
+            all.extend(objects(path, specs, self.interpolate.then_some(&mut variables))?);
+        }
+        // The code of a service is its image.
+        let services = self.compose.agents(project, &mut variables)?.into_iter();
+        all.extend(services.map(|spec| Object::Agent {
+            spec: Box::new(spec),
+            keeps_bundles: false,
+        }));
         let mut seen = BTreeSet::new();
         if let Some((kind, name)) = all
             .iter()
@@ -127,7 +218,7 @@ impl Files {
                 "remove one of the definitions",
             ));
         }
-        all.sort_by_key(|object| matches!(object, Object::Agent(_)));
+        all.sort_by_key(|object| matches!(object, Object::Agent { .. }));
         Ok(all)
     }
 }
@@ -136,21 +227,27 @@ impl Object {
     fn called(&self) -> (&'static str, &Name) {
         match self {
             Self::Config(config) => ("config", &config.name),
-            Self::Agent(spec) => ("agent", &spec.name),
+            Self::Agent { spec, .. } => ("agent", &spec.name),
         }
     }
 
     fn wanted(&self) -> Value {
         match self {
             Self::Config(config) => json!(config),
-            Self::Agent(spec) => json!(spec),
+            Self::Agent { spec, .. } => json!(spec),
         }
     }
 
     /// The object in the cluster, if it exists, and what is to replace it.
     async fn found(&self, client: &Client) -> Result<Option<Replacement>, ClientError> {
         match self {
-            Self::Agent(spec) => Replacement::of(client, spec).await,
+            Self::Agent { spec, keeps_bundles } => {
+                let mut found = Replacement::of(client, spec).await?;
+                if let Some(found) = found.as_mut().filter(|_| *keeps_bundles) {
+                    bundles::keep_bundles(found);
+                }
+                Ok(found)
+            }
             Self::Config(Config { name, .. }) => match client.get_config(name, &Page::default()).await {
                 Err(error) if error.code() == Some("not_found") => Ok(None),
                 read => read.map(|read| {
@@ -180,13 +277,13 @@ impl Object {
                     .await?
                     .version
             }
-            (Self::Agent(spec), Some(found)) => {
+            (Self::Agent { spec, .. }, Some(found)) => {
                 client
                     .change_agent(&spec.name, AgentAction::UpdateJson(&found.wanted), Condition::Any)
                     .await?
                     .revision
             }
-            (Self::Agent(spec), None) => client.deploy_agent(spec).await?.version,
+            (Self::Agent { spec, .. }, None) => client.deploy_agent(spec).await?.version,
         })
     }
 }
@@ -215,7 +312,7 @@ pub(in crate::cli) async fn apply(context: &Context, asked: Apply) -> Result<(),
         context
             .output
             .print_result(&format!("{kind} {name} {tense} {result}"), &said)?;
-        if let Object::Agent(spec) = object {
+        if let Object::Agent { spec, .. } = object {
             let goal = Goal::of(AgentAction::Update(&spec), revision).running();
             agents.push((spec.name, goal));
         }
