@@ -20,6 +20,12 @@ const CAPABILITY: &str = "capability/";
 /// What constraints call an interpreter; its value is the version: `interpreter/NAME`.
 const INTERPRETER: &str = "interpreter/";
 
+/// The prefix of the constraint keys for [`HostInfo::platform`].
+const PLATFORM: &str = "platform/";
+
+/// The keys of [`HostInfo::platform`].
+const PLATFORM_KEYS: [&str; 3] = ["arch", "glibc", "musl"];
+
 /// Declared capabilities at most.
 pub const MAX_DECLARED: usize = 64;
 
@@ -78,6 +84,10 @@ pub struct HostInfo {
     /// How agents are isolated from the runner and from each other.
     #[serde(default)]
     pub separation: Isolation,
+    /// What native code must be built for: `arch` is the architecture, such as `x86_64`, and `glibc` or `musl` is the version of
+    /// the C library, if there is one. Empty for a runner before version 0.2, and until the cluster is finalized at version 2.
+    #[serde(default)]
+    pub platform: BTreeMap<String, String>,
 }
 
 named!(
@@ -89,7 +99,8 @@ named!(
         "gpus",
         "interpreters",
         "declared",
-        "separation"
+        "separation",
+        "platform"
     ]
 );
 
@@ -112,8 +123,11 @@ impl HostInfo {
         moved <= self.disk_bytes / DISK_STEPS && alike(self) == alike(other)
     }
 
-    /// What constraints may ask for under `key`: `capability/gpu`, `interpreter/python3`.
+    /// What constraints may ask for under `key`: `capability/gpu`, `interpreter/python3`, `platform/glibc`.
     pub fn fact(&self, key: &str) -> Option<&str> {
+        if let Some(name) = key.strip_prefix(PLATFORM) {
+            return self.platform.get(name).map(String::as_str);
+        }
         if let Some(name) = key.strip_prefix(INTERPRETER) {
             return self.interpreters.get(name).map(String::as_str);
         }
@@ -124,7 +138,7 @@ impl HostInfo {
 
     /// Whether a term of constraints is about something that runners find.
     pub fn decides(term: &str) -> bool {
-        term.starts_with(INTERPRETER) || term.starts_with(CAPABILITY)
+        term.starts_with(INTERPRETER) || term.starts_with(CAPABILITY) || term.starts_with(PLATFORM)
     }
 
     /// The same within all bounds, and the fields that were outside them.
@@ -170,6 +184,13 @@ impl HostInfo {
         self.declared.truncate(MAX_DECLARED);
         note(self.declared.len() < declared, "declared");
         note(clean(&mut self.separation.reason, MAX_TEXT), "separation");
+        let keys = self.platform.len();
+        self.platform
+            .retain(|key, _| PLATFORM_KEYS.contains(&key.as_str()));
+        note(self.platform.len() < keys, "platform");
+        for value in self.platform.values_mut() {
+            note(clean(value, MAX_WORD), "platform");
+        }
         (self, cut)
     }
 }
@@ -224,6 +245,7 @@ mod tests {
             interpreters: [("python3".into(), "3.11.2".into())].into(),
             declared: vec!["camera".into()],
             separation: Isolation::default(),
+            platform: [("glibc".into(), "2.36".into())].into(),
         }
     }
 
@@ -256,6 +278,9 @@ mod tests {
                 reason: "r\n".repeat(1 << 20),
                 ..Isolation::default()
             },
+            platform: ["arch", "other"]
+                .map(|key| (key.into(), "a\n".repeat(1 << 20)))
+                .into(),
         };
         let (kept, cut) = liar.bounded();
         let all = [
@@ -270,6 +295,7 @@ mod tests {
             "interpreters",
             "declared",
             "separation",
+            "platform",
         ];
         assert_eq!(cut, all);
         let size = postcard::to_stdvec(&kept).unwrap().len();
@@ -320,6 +346,8 @@ mod tests {
         };
         let some = |text: &str| Some(text.to_owned());
         assert_eq!(facts(&found), [some(""), None, some("3.11.2"), None, None]);
+        let libc = (found.fact("platform/glibc"), found.fact("platform/musl"));
+        assert_eq!(libc, (Some("2.36"), None));
         found.gpus.push("nvidia0".into());
         assert_eq!(facts(&found)[1], some(""));
     }

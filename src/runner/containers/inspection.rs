@@ -1,6 +1,7 @@
 //! Inspects the container periodically, in a task that is independent of sessions.
 //!
-//! The result is level-triggered: a session reports only the latest result, and only if it differs from the last one reported.
+//! The result is level-triggered: a session reports only the latest result, and the manager ignores one that says nothing new.
+//! Unchanged results are reported too, because a cluster stores some fields only after it is finalized.
 //! An inspection reads files and runs programs that may hang, so it is kept off the path of heartbeats.
 
 use std::{fs, path::Path, path::PathBuf, sync::Arc, time::Duration};
@@ -11,7 +12,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::{host_info, interpreters::Interpreters};
+use super::{host_info, interpreters::Interpreters, platform};
 use crate::{
     model::HostInfo,
     runner::{isolation::level::Isolator, process::handle::Spawner},
@@ -61,15 +62,21 @@ impl InspectionSettings {
     async fn run(self, found: watch::Sender<Option<Arc<HostInfo>>>) {
         let mut interpreters = Interpreters::default();
         let mut number = 0;
+        let mut logged: Option<HostInfo> = None;
+        let root = self.root.clone();
+        // Only once, because it reads the whole C library.
+        let platform = spawn_blocking(move || platform::detect(&root))
+            .await
+            .unwrap_or_default();
         loop {
             if let Some(mut seen) = self.look(&mut interpreters).await {
-                let told = |last: &Arc<HostInfo>| last.says_the_same(&seen);
-                if !found.borrow().as_ref().is_some_and(told) {
-                    number += 1;
-                    seen.number = number;
+                number += 1;
+                (seen.number, seen.platform) = (number, platform.clone());
+                if !logged.as_ref().is_some_and(|last| last.says_the_same(&seen)) {
                     tracing::info!(number, "inspected the container: {}", words(&seen));
-                    found.send_replace(Some(Arc::new(seen)));
+                    logged = Some(seen.clone());
                 }
+                found.send_replace(Some(Arc::new(seen)));
             }
             sleep(self.every).await;
         }

@@ -6,5 +6,6 @@ pub(super) mod host_info;
 pub(super) mod incarnation;
 pub(super) mod inspection;
 mod interpreters;
+mod platform;
 pub(super) mod sampler;
 pub(super) mod termination_log;

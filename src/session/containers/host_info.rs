@@ -50,13 +50,20 @@ pub(in crate::session) fn news(
     boot: u64,
     found: &HostInfo,
 ) -> Option<Command> {
+    let mut assessment = found.clone();
+    if !state.is_v2() {
+        // A manager of version 1 would drop the field, and the states would differ. The runner repeats its report, so the
+        // field is filled in after the cluster is finalized.
+        assessment.platform.clear();
+    }
     let known = state.container(id).filter(|container| container.boot == boot);
     let known = known.and_then(|container| container.assessment.as_ref());
-    let is_news = known.is_none_or(|known| known.number < found.number && !known.says_the_same(found));
-    is_news.then(|| {
-        let assessment = found.clone();
-        Command::Container(ContainerCommand::Assess { id, boot, assessment })
-    })
+    let is_news = known.is_none_or(|known| known.number < found.number && !known.says_the_same(&assessment));
+    is_news.then_some(Command::Container(ContainerCommand::Assess {
+        id,
+        boot,
+        assessment,
+    }))
 }
 
 /// An assessment as it goes into the log; a runner that lied gets one line in it.
@@ -148,6 +155,31 @@ mod tests {
         fn proposed(&self) -> Vec<u64> {
             self.proposed.lock().unwrap().clone()
         }
+    }
+
+    #[test]
+    fn the_platform_is_proposed_only_from_cluster_version_2() {
+        let report = |number| HostInfo {
+            platform: [("arch".into(), "x86_64".into())].into(),
+            ..found(number, "6.1")
+        };
+        let assess = |assessment| {
+            let (id, boot) = (ONE, 1);
+            Some(Command::Container(ContainerCommand::Assess {
+                id,
+                boot,
+                assessment,
+            }))
+        };
+        let (mut old, mut new) = (StateFixture::v1(), StateFixture::new());
+        old.ready_with(1, "", 0);
+        new.ready_with(1, "", 0);
+        assert_eq!(news(&old.state, ONE, 1, &report(1)), assess(found(1, "6.1")));
+        for bench in [&mut old, &mut new] {
+            bench.assess(1, 1, found(1, "6.1")).unwrap();
+        }
+        assert_eq!(news(&old.state, ONE, 1, &report(2)), None);
+        assert_eq!(news(&new.state, ONE, 1, &report(2)), assess(report(2)));
     }
 
     #[tokio::test(start_paused = true)]
