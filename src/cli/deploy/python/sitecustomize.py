@@ -1,0 +1,36 @@
+"""Makes a Quorate dependency bundle behave like site-packages. Python imports this module at startup, from PYTHONPATH."""
+
+import os
+import site
+import sys
+
+
+def _add_paths(here: str) -> None:
+    # PYTHONPATH comes before the standard library, where a backport such as `typing` would hide the real module.
+    paths = [path for path in sys.path if path != here]
+    sites = (at for at, path in enumerate(paths) if path.endswith(("site-packages", "dist-packages")))
+    first_site = next(sites, len(paths))
+    code = os.environ.get("QUORATE_CODE_DIR")
+    project = [path for path in (os.path.join(code, "src"), code) if os.path.isdir(path)] if code else []
+    sys.path[:] = [*paths[:first_site], here, *project, *paths[first_site:]]
+    # Processes the .pth files.
+    site.addsitedir(here)
+
+
+def _run_hidden_modules(here: str) -> None:
+    """Runs the `sitecustomize` of a bundled package and that of the image, which this module hides."""
+    from importlib.machinery import PathFinder
+
+    others = [path for path in sys.path if path != here]
+    for spec in PathFinder.find_spec("_bundled_sitecustomize", [here]), PathFinder.find_spec(__name__, others):
+        if spec and spec.loader:
+            from importlib.util import module_from_spec
+
+            spec.loader.exec_module(module_from_spec(spec))
+
+
+# The guard prevents endless recursion if two bundles are on the path.
+if not hasattr(sys, "_quorate_bundle"):
+    vars(sys)["_quorate_bundle"] = os.path.dirname(__file__)
+    _add_paths(os.path.dirname(__file__))
+    _run_hidden_modules(os.path.dirname(__file__))
