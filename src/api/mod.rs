@@ -22,6 +22,7 @@ macro_rules! routes {
 
 mod access;
 mod agents;
+mod bundles;
 mod checkpoints;
 mod cluster;
 mod configs;
@@ -288,11 +289,13 @@ fn routes() -> Routes {
     let routes = engines::discovery::routes(routes);
     let routes = agents::read::routes(routes);
     let routes = agents::write::routes(routes);
+    let routes = bundles::routes(routes);
     let routes = checkpoints::routes(routes);
     let routes = migrations::migrate::routes(routes);
     let routes = migrations::drains::routes(routes);
     let routes = migrations::rebalance::routes(routes);
     let routes = engines::pools::routes(routes);
+    let routes = engines::images::routes(routes);
     let routes = cluster::backup::routes(routes);
     let routes = streams::logs::routes(routes);
     let routes = streams::exec::routes(routes);

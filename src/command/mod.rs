@@ -6,6 +6,7 @@
 
 mod access;
 mod agents;
+mod bundles;
 mod checkpoints;
 mod cluster;
 mod configs;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use access::operation::Operation;
 pub use access::principal::*;
 pub use agents::*;
+pub use bundles::*;
 pub use checkpoints::*;
 pub use cluster::*;
 pub use configs::config::*;
@@ -103,6 +105,8 @@ pub enum Command {
     Pool(PoolCommand),
     /// Messages and mailboxes.
     Hub(HubCommand),
+    /// Bundles.
+    Bundle(BundleCommand),
 }
 
 impl Command {
@@ -112,7 +116,7 @@ impl Command {
             Self::Cluster(_) => ObjectKind::Cluster,
             Self::Config(_) => ObjectKind::Config,
             Self::Container(_) => ObjectKind::Container,
-            Self::Agent(_) => ObjectKind::Agent,
+            Self::Agent(_) | Self::Bundle(_) => ObjectKind::Agent,
             Self::Engine(_) => ObjectKind::Engine,
             Self::Discovery(_) => ObjectKind::Scan,
             Self::Secret(_) => ObjectKind::Secret,
@@ -155,7 +159,12 @@ impl Command {
     /// at that: an older manager could not read it, or would lose a part of it.
     pub fn since(&self) -> u16 {
         match self {
-            Self::Checkpoint(CheckpointCommand::RecordLosses { .. }) => 2,
+            Self::Checkpoint(
+                CheckpointCommand::RecordLosses { .. }
+                | CheckpointCommand::StageChunks { .. }
+                | CheckpointCommand::PutDirectory { .. },
+            )
+            | Self::Bundle(_) => 2,
             Self::Agent(
                 AgentCommand::Deploy { spec, .. }
                 | AgentCommand::Change {
@@ -163,6 +172,12 @@ impl Command {
                     ..
                 },
             ) => spec.since(),
+            Self::Container(ContainerCommand::Assess { assessment, .. })
+                if !assessment.platform.is_empty() =>
+            {
+                2
+            }
+            Self::Pool(command) => command.since(),
             Self::Hub(HubCommand::PurgeMailbox(_)) => 2,
             Self::Hub(HubCommand::Batch(ops))
                 if ops.iter().any(|(_, op)| matches!(op, HubOp::Withdraw { .. })) =>

@@ -157,6 +157,7 @@ async fn serve(dir: &DataDir, with_pool: bool) -> io::Result<()> {
     ready::wait(dir).await?;
     let urls = dir.endpoints();
     ready::add_local_engine(dir).await?;
+    pool::allow_images(dir).await?;
     if with_pool {
         pool::create(dir).await?;
     }

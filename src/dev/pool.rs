@@ -1,4 +1,5 @@
-//! `quorate dev --pool`: a pool on this machine's engine, of an image that holds this program and nothing else.
+//! The pools of `quorate dev` on this machine's engine: the image policy, and for `--pool` a pool of an image that holds this
+//! program and nothing else.
 
 use std::{io, time::Duration};
 
@@ -10,11 +11,45 @@ use super::{
     ready::{ENGINE, client},
 };
 use crate::{
-    client::ClientError,
-    model::{PoolSpec, error_chain},
+    client::{ClientError, Condition},
+    model::{ImagePolicy, Labels, PoolSpec, error_chain},
 };
 
 const IMAGE: &str = "quorate-dev-pool";
+
+/// The maximum number of containers for agents with an `image`.
+const MAX_IMAGE_CONTAINERS: u32 = 16;
+
+/// Allows all images, unless the cluster has a policy from an earlier start or cannot adopt containers.
+pub(super) async fn allow_images(dir: &DataDir) -> io::Result<()> {
+    let Ok(adoption) = dir.adoption() else {
+        return Ok(());
+    };
+    // The containers must match `--adopt`. Terms other than `key=value` give no valid key, and are left out.
+    let terms = adoption
+        .selector
+        .as_str()
+        .split(',')
+        .filter_map(|term| term.split_once('='));
+    let policy = ImagePolicy {
+        engines: vec![ENGINE.parse().map_err(io::Error::other)?],
+        max: MAX_IMAGE_CONTAINERS,
+        allow: vec!["*".into()],
+        labels: Labels::lenient(terms.map(|(key, value)| (key.trim().into(), value.trim().into()))).0,
+        ..ImagePolicy::default()
+    };
+    let client = client(dir, dir.endpoints(), Duration::from_secs(5))?;
+    let set = async {
+        if client.image_policy().await?.policy.is_none() {
+            client.set_image_policy(&policy, Condition::Any).await?;
+        }
+        Ok::<_, ClientError>(())
+    };
+    if let Err(error) = set.await {
+        say!("cannot set the image policy, so agents cannot name an `image`: {error}");
+    }
+    Ok(())
+}
 
 /// Makes the image and the pool, unless the pool is there from an earlier start; says what to try.
 pub(super) async fn create(dir: &DataDir) -> io::Result<()> {

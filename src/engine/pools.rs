@@ -8,7 +8,7 @@ use std::{collections::HashMap, time::Duration};
 use bollard::{
     auth::DockerCredentials,
     errors::Error as Bollard,
-    models::{ContainerCreateBody, HostConfig},
+    models::{ContainerCreateBody, HealthConfig, HostConfig, Mount, MountTypeEnum},
     query_parameters::{
         CreateContainerOptionsBuilder, CreateImageOptionsBuilder, RemoveContainerOptionsBuilder,
         StartContainerOptions,
@@ -20,11 +20,12 @@ use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use super::{
-    Endpoint,
+    Endpoint, Program,
+    adoption::{holder, inside::InsideError},
     connection::{calls::Connection, error::CallError},
     observed::ENABLED,
 };
-use crate::model::{EngineUrl, POOL_LABEL, Pool, PoolId, text::is_plain};
+use crate::model::{EngineUrl, HOLD_SUBCOMMAND, POOL_LABEL, Pool, PoolId, Volume, text::is_plain};
 
 /// For a container to be made, started or removed, on a machine that is busy.
 const CHANGE: Duration = Duration::from_secs(60);
@@ -51,7 +52,7 @@ pub enum PoolError {
     Full,
     /// It refuses the container.
     #[error(
-        "cannot start the container: check the pool's `command`, `network` and `resources`, and the leader's log"
+        "cannot start the container: check the pool's `command`, `network`, `resources` and `volumes`, and the leader's log"
     )]
     Refused,
     /// The container has ended.
@@ -66,6 +67,13 @@ impl From<CallError> for PoolError {
             CallError::Refused { words, .. } if words.contains("no space left") => Self::Full,
             _ => Self::Engine(words),
         }
+    }
+}
+
+fn install_error(error: InsideError) -> PoolError {
+    match error {
+        InsideError::Call(error) => error.into(),
+        other => PoolError::Engine(other.to_string()),
     }
 }
 
@@ -233,6 +241,21 @@ impl PoolEngine {
         digest: &str,
         login: Option<&RegistryLogin>,
     ) -> Result<(), PoolError> {
+        self.make_with(pool, number, digest, login, None).await
+    }
+
+    /// As [`Self::make`], with the static binary that an image pool needs to keep its containers running.
+    ///
+    /// # Errors
+    /// [`PoolError`].
+    pub async fn make_with(
+        &self,
+        pool: &Pool,
+        number: u64,
+        digest: &str,
+        login: Option<&RegistryLogin>,
+        program: Option<&Program>,
+    ) -> Result<(), PoolError> {
         let (docker, name) = (&self.connection.docker, pool.member_name(number));
         match self
             .list(pool.id, Some(&name))
@@ -253,6 +276,13 @@ impl PoolEngine {
                     made => made.map_err(of_making)?,
                 };
             }
+        }
+        if pool.spec.is_for_image() {
+            let program =
+                program.ok_or_else(|| PoolError::Engine("adoption is disabled on the leader".into()))?;
+            let image = self.provide(digest, login).await?;
+            let installed = holder::install(&self.connection, &name, image, program).await;
+            installed.map_err(install_error)?;
         }
         let started = changed(docker.start_container(&name, None::<StartContainerOptions>)).await;
         started.map_err(of_making)
@@ -301,9 +331,18 @@ fn body(pool: &Pool, image: &str) -> ContainerCreateBody {
         .chain(ENABLED.split_once('='))
         .chain([(POOL_LABEL, owner.as_str())]);
     let limit = |amount: u64| i64::try_from(amount).ok().filter(|amount| *amount > 0);
+    let entrypoint = match spec.is_for_image() {
+        true => vec![holder::BINARY.to_owned(), HOLD_SUBCOMMAND.to_owned()],
+        false => spec.command.clone(),
+    };
     ContainerCreateBody {
         image: Some(image.to_owned()),
-        entrypoint: (!spec.command.is_empty()).then(|| spec.command.clone()),
+        entrypoint: (!entrypoint.is_empty()).then_some(entrypoint),
+        // The image's health check would fail until an agent runs, and an unhealthy container gets no agents.
+        healthcheck: spec.is_for_image().then(|| HealthConfig {
+            test: Some(vec!["NONE".into()]),
+            ..Default::default()
+        }),
         env: Some(
             spec.env
                 .iter()
@@ -319,8 +358,23 @@ fn body(pool: &Pool, image: &str) -> ContainerCreateBody {
             nano_cpus: limit(spec.resources.cpu_millis.saturating_mul(1_000_000)),
             memory: limit(spec.resources.memory_bytes),
             network_mode: spec.network.as_ref().map(ToString::to_string),
+            mounts: (!spec.volumes.is_empty()).then(|| spec.volumes.iter().map(mount).collect()),
             ..Default::default()
         }),
+        ..Default::default()
+    }
+}
+
+fn mount(volume: &Volume) -> Mount {
+    Mount {
+        typ: Some(if volume.is_bind() {
+            MountTypeEnum::BIND
+        } else {
+            MountTypeEnum::VOLUME
+        }),
+        source: volume.source.clone(),
+        target: Some(volume.target.clone()),
+        read_only: Some(volume.read_only),
         ..Default::default()
     }
 }

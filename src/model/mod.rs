@@ -5,6 +5,7 @@
 
 mod access;
 mod agents;
+mod bundles;
 mod checkpoints;
 mod cluster;
 mod configs;
@@ -47,6 +48,7 @@ pub use agents::replicas::*;
 pub use agents::rollout::*;
 pub use agents::spec::*;
 pub use agents::spec_validation::*;
+pub use bundles::*;
 pub use checkpoints::blob::*;
 pub use checkpoints::blob_owner::*;
 pub use checkpoints::checkpoint::*;
@@ -68,6 +70,7 @@ pub use engines::adoption::*;
 pub use engines::cidr::*;
 pub use engines::discovery::*;
 pub use engines::engine::*;
+pub use engines::images::*;
 pub use engines::network::*;
 pub use engines::pool::*;
 pub use liveness::breaker::*;

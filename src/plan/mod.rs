@@ -32,8 +32,10 @@ pub use self::{
         drain::{drains, handovers, target},
         rebalance::{RebalancePlan, imbalance, rebalance},
     },
-    pool::{Demand, demands},
+    pool::{Demand, demands, replacement},
 };
 
+#[cfg(test)]
+mod pool_tests;
 #[cfg(test)]
 mod script_tests;

@@ -1,14 +1,16 @@
-//! How many containers pools have to add for the replicas that fit nowhere.
+//! How many containers pools have to add for the replicas that fit nowhere, and which outdated container they replace next.
 //!
 //! The question is put to the planner itself, on a copy of the state: containers that are on their way count as ready, and one
 //! more is supposed for as long as a replica gets placed in it. So a pool grows only by containers that will be used.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{Planner, Waiting};
+use super::{Planner, Waiting, target};
 use crate::{
-    command::Outcome,
-    model::{Agent, Container, ContainerState, HostInfo, Pool, PoolId, Resources},
+    command::{Outcome, PoolStep},
+    model::{
+        Agent, Container, ContainerState, HostInfo, IMAGE_LABEL, Pool, PoolId, Resources, text::sanitize,
+    },
     state::State,
 };
 
@@ -72,7 +74,7 @@ pub fn demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
     let mut demands = BTreeMap::new();
     let mut pools: Vec<_> = state.pools().filter(|pool| !pool.deleted).collect();
     pools.sort_by_key(|pool| pool.trouble.is_some());
-    if pools.iter().all(|pool| pool.room() == 0) {
+    if pools.iter().all(|pool| state.pool_room(pool) == 0) {
         return demands;
     }
     let state = &with_stranded_waiting(state);
@@ -98,7 +100,7 @@ pub fn demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
     supposed.place();
     for pool in pools {
         let like = likeness(state, pool);
-        let numbers = (pool.next..).take(pool.room().min(AT_ONCE));
+        let numbers = (pool.next..).take(state.pool_room(pool).min(AT_ONCE));
         let used = numbers.take_while(|number| {
             supposed.add(pool, *number, &like);
             supposed.place()
@@ -116,6 +118,55 @@ pub fn demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
         }
     }
     demands
+}
+
+/// The step that retires a pool's next outdated container, if one can go now.
+///
+/// An unused container goes at once, down to `min`. Any other one needs a ready successor, and another container for each of its
+/// replicas. So a spec that does not work, or does not suit the agents, stops none of them.
+pub fn replacement(state: &State, pool: &Pool) -> Option<PoolStep> {
+    if pool.deleted {
+        return None;
+    }
+    let is_unused = |number: &u64| {
+        state
+            .pool_container(pool, *number)
+            .is_none_or(|one| state.is_idle(one.id))
+    };
+    let has_spare = pool.staying().count() > pool.spec.min as usize + usize::from(pool.successor.is_some());
+    if let Some(number) = pool.outdated().find(|number| has_spare && is_unused(number)) {
+        return Some(PoolStep::Retire {
+            number,
+            idle: true,
+            reason: format!("`{}` has an earlier spec", pool.member_name(number)),
+        });
+    }
+    if !state.has_ready_successor(pool) {
+        return None;
+    }
+    let mut first = None;
+    for number in pool.outdated().take(AT_ONCE) {
+        let Some(why) = immovable(state, pool, number) else {
+            return Some(PoolStep::Replace(number));
+        };
+        first = first.or(Some(why));
+    }
+    first.filter(|why| *why != pool.reason).map(PoolStep::Blocked)
+}
+
+/// Names a replica in one of a pool's containers that fits nowhere else, in the form that the state keeps.
+fn immovable(state: &State, pool: &Pool, number: u64) -> Option<String> {
+    let container = state.pool_container(pool, number)?;
+    let mut running = state.staying_in(container.id).filter(|one| !one.is_terminal());
+    running.find_map(|one| {
+        let why = target(state, one).err()?;
+        let (name, ordinal) = (&state.agent(one.replica.agent)?.spec.name, one.replica.ordinal);
+        let words = format!(
+            "cannot replace `{}`: {name}/{ordinal} fits nowhere else: {why}",
+            container.name
+        );
+        Some(sanitize(&words, 400).trim_end().into())
+    })
 }
 
 /// A state in which the replicas that a drain can't move, or a roll-out can't replace, wait for a container, as others do.
@@ -137,11 +188,17 @@ fn with_stranded_waiting(state: &Arc<State>) -> Arc<State> {
 
 /// Whether a replica waits for something that only a runner can find, and none has looked into the pool's image yet.
 fn is_worth_a_look(state: &State, pool: &Pool, (_, found): &ContainerTemplate) -> bool {
-    let may_suit = |agent: &Agent| {
-        let failing = agent.spec.constraints.failing(|key| pool.spec.labels.get(key));
-        failing.is_some_and(HostInfo::decides)
+    // Host information from before cluster version 2 has no platform.
+    let is_unknown = |term: &str| match found {
+        None => HostInfo::decides(term),
+        Some(found) => found.platform.is_empty() && term.starts_with("platform/"),
     };
-    found.is_none() && pool.members.is_empty() && state.pending().any(|(_, agent)| may_suit(agent))
+    let may_suit = |agent: &Agent| {
+        let fact = |key: &str| pool.spec.labels.get(key).or_else(|| found.as_ref()?.fact(key));
+        let failing = agent.spec.constraints.failing(fact);
+        agent.spec.image.as_deref() == pool.spec.labels.get(IMAGE_LABEL) && failing.is_some_and(is_unknown)
+    };
+    pool.members.is_empty() && state.pending().any(|(_, agent)| may_suit(agent))
 }
 
 /// Whether a container is yet to say all that it has.
@@ -154,6 +211,7 @@ fn likeness(state: &State, pool: &Pool) -> ContainerTemplate {
     let mut records = pool
         .staying()
         .rev()
+        .filter(|number| !pool.is_outdated(*number))
         .filter_map(|number| state.pool_container(pool, number));
     let found = records
         .find_map(|one| one.assessment.clone())

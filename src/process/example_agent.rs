@@ -35,6 +35,9 @@ pub struct ExampleAgentArgs {
     /// Append this text to each line
     #[arg(long, value_name = "WORDS")]
     say: Option<String>,
+    /// Append the first line of this file to each line
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["say", "work"])]
+    say_file: Option<PathBuf>,
     /// Increment a counter and save it as the checkpoint
     #[arg(long, group = "work", conflicts_with_all = ["exit_after", "fail_after", "say"])]
     count: bool,
@@ -72,7 +75,12 @@ async fn act(args: ExampleAgentArgs) -> io::Result<u8> {
 async fn print_lines(args: ExampleAgentArgs, shutdown: CancellationToken) -> io::Result<u8> {
     let told = |name| env::var(name).unwrap_or_else(|_| "-".into());
     let (agent, epoch) = (told("QUORATE_AGENT"), told("QUORATE_EPOCH"));
-    let words = args.say.map(|words| format!(": {words}")).unwrap_or_default();
+    let text = args.say_file.map(std::fs::read_to_string).transpose()?;
+    let words = text
+        .as_deref()
+        .and_then(|text| text.lines().next())
+        .or(args.say.as_deref());
+    let words = words.map(|words| format!(": {words}")).unwrap_or_default();
     let begin = Instant::now();
     let mut lines = interval(Duration::from_millis(args.every));
     lines.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -9,6 +9,7 @@ mod as_agent;
 mod counter;
 pub mod end;
 pub mod example_agent;
+pub mod hold;
 pub mod parent;
 mod recover;
 mod signals;

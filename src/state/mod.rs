@@ -11,6 +11,7 @@
 
 mod access;
 mod agents;
+mod bundles;
 mod checkpoints;
 mod cluster;
 mod configs;
@@ -42,10 +43,10 @@ use self::{
 use crate::{
     command::{Command, IdempotencyKey, Outcome, Proposal, Rejection, Reply},
     model::{
-        Agent, AgentId, Authority, BlobId, Breaker, Checkpoint, Config, Container, ContainerId, Engine,
-        EngineId, Finding, JoinToken, JoinTokenId, Liveness, ManagerId, ManagerPin, Migration, MigrationId,
-        Name, ObjectKind, PlacementId, Pool, PoolId, Rebalance, ReplicaId, Revision, RunnerPin, Scan, ScanId,
-        Secret, Tables, Timestamp, Token, TokenId,
+        Agent, AgentId, Authority, Blob, BlobId, Breaker, Bundle, BundleId, Checkpoint, Config, Container,
+        ContainerId, Engine, EngineId, Finding, ImageSettings, JoinToken, JoinTokenId, Liveness, ManagerId,
+        ManagerPin, Migration, MigrationId, Name, ObjectKind, PlacementId, Pool, PoolId, Rebalance,
+        ReplicaId, Revision, RunnerPin, Scan, ScanId, Secret, Tables, Timestamp, Token, TokenId,
         hub::{DeadLetter, MailboxId, Sender},
     },
 };
@@ -128,6 +129,10 @@ pub struct State {
     discarded: OrdMap<u64, Discarded>,
     /// When each loss was recorded.
     lost_blobs: OrdMap<BlobId, Timestamp>,
+    bundles: OrdMap<BundleId, Arc<Bundle>>,
+    /// The chunks of the checkpoints that are state directories, by version. Version 0 holds those of an unfinished save.
+    chunks: OrdMap<(ReplicaId, Revision), Arc<[Blob]>>,
+    images: ImageSettings,
     index: Index,
 }
 
@@ -165,6 +170,9 @@ const PARTS: &[Part] = &[
     part!(refusals, value "refusals"),
     part!(lost_blobs, table "lost-blobs", Checkpoint),
     part!(discarded, table "discarded"),
+    part!(bundles, table "bundles", Checkpoint),
+    part!(chunks, table "chunks", Checkpoint),
+    part!(images, value "images", Pool),
 ];
 
 impl State {
@@ -246,6 +254,7 @@ impl State {
             Command::Migration(of) => self.compare(command, |state| state.decide_migration(of)),
             Command::Pool(of) => self.compare(command, |state| state.decide_pool(of)),
             Command::Hub(of) => self.decide_hub(of),
+            Command::Bundle(of) => self.compare(command, |state| state.decide_bundle(of)),
         }
     }
 

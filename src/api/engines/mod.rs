@@ -2,6 +2,7 @@
 //! and pools (containers that Quorate creates on demand).
 
 pub(super) mod discovery;
+pub(super) mod images;
 pub(super) mod networks;
 pub(super) mod pools;
 pub(super) mod registry;

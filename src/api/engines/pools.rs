@@ -130,7 +130,7 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
 
 /// Update a pool's spec
 ///
-/// Existing containers are unchanged, except for those in excess of `max`.
+/// Containers that the change affects are replaced one at a time: a new one is created, and an old one is then drained.
 #[utoipa::path(put, path = "/api/v1/pools/{name}", tag = "pools",
     operation_id = "pools.update",
     security(("token" = ["admin"])),
@@ -139,8 +139,8 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
     responses(
         (status = 200, body = Changed),
         (status = 404, description = "`not_found`: there is no such pool"),
-        (status = 409, description = "`busy`: the pool is being deleted, the spec has a different name, or there is no \
-            such engine"),
+        (status = 409, description = "`busy`: the pool is being deleted, the spec has a different name, Quorate \
+            manages the pool for an image, or there is no such engine"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
         (status = 422, description = "`invalid_spec`: the pool spec is not valid"),
     ))]

@@ -42,6 +42,7 @@ fn example(id: &str) -> Option<Value> {
         }
         "hub.request" => json!({"to": "shop-pricer", "text": "EUR?"}),
         "hub.send" => json!({"to": "shop-worker", "id": "order-17", "json": {"order": 17}}),
+        "image_policy.set" => json!({"engines": ["local"], "max": 20, "allow": ["python:*"]}),
         "inboxes.ack" | "inboxes.extend" => json!({"numbers": [4711]}),
         "inboxes.nack" => {
             json!({"numbers": [4711], "delay_seconds": 10, "reason": "the database is unavailable"})

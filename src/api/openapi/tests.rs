@@ -234,7 +234,7 @@ fn a_spec_is_described_as_it_is_read() {
         schema.unwrap_or_else(|| panic!("there is no `{name}`"))
     };
     let spec = schema("AgentSpec");
-    assert_eq!(spec["required"], json!(["name", "command"]));
+    assert_eq!(spec["required"], json!(["name"]));
     assert_eq!(spec["additionalProperties"], json!(false));
     assert_eq!(
         behind(&description, &spec["properties"]["restart"])["enum"],

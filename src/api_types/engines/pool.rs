@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Name, PoolId, PoolSpec, Revision, Timestamp};
+use crate::model::{ImagePolicy, Name, PoolId, PoolSpec, Revision, Timestamp};
 
 /// The state of a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -47,4 +47,14 @@ pub struct PoolView {
     pub created_at: Timestamp,
     /// The pool's spec. The values in `env` are `(hidden)` unless the caller may change pools.
     pub spec: Arc<PoolSpec>,
+}
+
+/// The cluster's image policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ImagePolicyView {
+    /// The revision of the policy's last change, or 0; also the ETag.
+    #[schema(value_type = u64)]
+    pub version: Revision,
+    /// The policy. It is null until an admin sets one, and no image is allowed until then.
+    pub policy: Option<ImagePolicy>,
 }

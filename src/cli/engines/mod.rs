@@ -3,5 +3,6 @@
 
 pub(super) mod discovery;
 pub(super) mod engine;
+mod images;
 mod network;
 pub(super) mod pool;

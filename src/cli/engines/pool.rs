@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 
+use super::images::{self, PolicyFields};
 use crate::{
     cli::{
         CliError, Context,
@@ -15,7 +16,7 @@ use crate::{
         output::{Row, age, or_dash, word},
     },
     client::{Condition, Page, types::PoolView},
-    model::{Name, NetworkName, PoolSpec},
+    model::{Name, NetworkName, PoolSpec, Volume},
 };
 
 /// The subcommands of `quorate pool`.
@@ -24,7 +25,7 @@ pub enum PoolCommand {
     /// Create a container pool, which adds containers when agents fit nowhere else and removes idle ones
     #[command(mut_arg("engine", |arg| arg.required(true)), mut_arg("image", |arg| arg.required(true)), mut_arg("max", |arg| arg.required(true)))]
     Create(Box<Fields>),
-    /// Update the given fields of a container pool; its existing containers are not changed
+    /// Update the given fields of a container pool; containers that this affects are replaced one at a time
     Update(Box<Fields>),
     /// List container pools
     #[command(visible_alias = "list")]
@@ -35,6 +36,8 @@ pub enum PoolCommand {
     /// Delete container pools, after draining and removing their containers
     #[command(visible_aliases = ["remove", "delete"])]
     Rm(Removal),
+    /// Show or change which images agents may name in `image`, and where their containers are created
+    Images(Box<PolicyFields>),
 }
 
 /// The fields of a pool's spec.
@@ -75,9 +78,34 @@ pub struct Fields {
     /// Secret that contains `USER:PASSWORD` for the image's registry
     #[arg(long, value_name = "SECRET")]
     registry_secret: Option<Name>,
+    /// Volume or absolute host path to mount, as `[SOURCE:]TARGET[:ro]` (repeatable; replaces the list)
+    #[arg(long, value_name = "VOLUME", value_parser = volume)]
+    volume: Vec<Volume>,
+    /// Mount no volumes
+    #[arg(long, conflicts_with = "volume")]
+    no_volumes: bool,
     /// Command that keeps each container running, such as `-- sleep infinity` [default: the image's command]
     #[arg(last = true)]
     command: Vec<String>,
+}
+
+fn volume(text: &str) -> Result<Volume, String> {
+    let parts: Vec<_> = text.split(':').collect();
+    let (source, target, mode) = match parts[..] {
+        [target] => (None, target, "rw"),
+        [source, target] if target.starts_with('/') => (Some(source), target, "rw"),
+        [source, target, mode @ ("ro" | "rw")] => (Some(source), target, mode),
+        _ => {
+            return Err(
+                "write `TARGET`, `SOURCE:TARGET` or `SOURCE:TARGET:ro`, such as `models:/models:ro`".into(),
+            );
+        }
+    };
+    Ok(Volume {
+        source: source.map(str::to_owned),
+        target: target.to_owned(),
+        read_only: mode == "ro",
+    })
 }
 
 impl Fields {
@@ -89,6 +117,9 @@ impl Fields {
         spec.resources.cpu_millis = self.cpu.unwrap_or(spec.resources.cpu_millis);
         spec.resources.memory_bytes = self.memory.unwrap_or(spec.resources.memory_bytes);
         spec.env.extend(self.env);
+        if self.no_volumes || !self.volume.is_empty() {
+            spec.volumes = self.volume;
+        }
         Ok(PoolSpec {
             engines: given(self.engine).unwrap_or(spec.engines),
             image: self.image.unwrap_or(spec.image),
@@ -151,6 +182,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: PoolCommand) -> Result<
                 .await?;
             output.changed(&format!("pool {} was updated", known.name), &changed)
         }
+        PoolCommand::Images(fields) => images::run(context, *fields).await,
         PoolCommand::Ls(listing) => {
             listing
                 .show(output, Labelled::Not, async |page: &Page| {

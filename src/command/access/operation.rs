@@ -4,8 +4,9 @@ use std::fmt::Display;
 
 use crate::{
     command::{
-        AgentCommand, AgentEdit, CheckpointCommand, ClusterCommand, Command, ConfigCommand, ContainerCommand,
-        DiscoveryCommand, EngineCommand, HubCommand, MigrationCommand, PoolCommand, SecretCommand, Selection,
+        AgentCommand, AgentEdit, BundleCommand, CheckpointCommand, ClusterCommand, Command, ConfigCommand,
+        ContainerCommand, DiscoveryCommand, EngineCommand, HubCommand, MigrationCommand, PoolCommand,
+        SecretCommand, Selection,
     },
     model::{Desired, Name},
 };
@@ -58,6 +59,14 @@ impl Command {
             Self::Migration(of) => of.operation(),
             Self::Pool(of) => of.operation(),
             Self::Hub(of) => of.operation(),
+            Self::Bundle(BundleCommand::Append {
+                id,
+                bytes,
+                offset,
+                stored,
+                ..
+            }) if offset + stored.blob.bytes == *bytes => Some(about("bundles.upload", id, None)),
+            Self::Bundle(_) => None,
         }
     }
 }
@@ -67,7 +76,10 @@ impl CheckpointCommand {
         Some(match self {
             Self::Put { replica, .. } => about("checkpoints.put", replica.agent, None),
             Self::Remove { replica, .. } => about("checkpoints.delete", replica.agent, None),
-            Self::Collect { .. } | Self::RecordLosses { .. } => return None,
+            Self::Collect { .. }
+            | Self::RecordLosses { .. }
+            | Self::StageChunks { .. }
+            | Self::PutDirectory { .. } => return None,
         })
     }
 }
@@ -109,7 +121,8 @@ impl PoolCommand {
             Self::Create { id, spec } => about("pools.create", id, Some(&spec.name)),
             Self::Update { id, .. } => about("pools.update", id, None),
             Self::Delete { id, .. } => about("pools.delete", id, None),
-            Self::Step { .. } => return None,
+            Self::SetImagePolicy { .. } => whole("image_policy.set", None),
+            Self::Step { .. } | Self::CreateForImage { .. } | Self::DeleteUnused(_) => return None,
         })
     }
 }

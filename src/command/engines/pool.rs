@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     command::Precondition,
-    model::{EngineId, PoolId, PoolSpec},
+    model::{EngineId, ImagePolicy, PoolId, PoolSpec},
 };
 
 /// A change of a pool.
@@ -19,7 +19,7 @@ pub enum PoolCommand {
         /// What it is to keep.
         spec: Arc<PoolSpec>,
     },
-    /// Gives a pool another spec. The containers that it has stay as they are.
+    /// Gives a pool another spec. From cluster version 2, the containers that this affects are marked as outdated.
     Update {
         /// Which pool.
         id: PoolId,
@@ -42,6 +42,39 @@ pub enum PoolCommand {
         /// What.
         step: PoolStep,
     },
+    /// Sets the image policy, and applies it to the existing image pools.
+    SetImagePolicy {
+        /// The policy.
+        policy: Arc<ImagePolicy>,
+        /// What must hold before.
+        condition: Precondition,
+    },
+    /// Creates the pool of an image that agents name. It is rejected if the image needs none.
+    CreateForImage {
+        /// The id it gets.
+        id: PoolId,
+        /// The image.
+        image: String,
+    },
+    /// Deletes an image pool. It is rejected if an agent needs it.
+    DeleteUnused(PoolId),
+}
+
+impl PoolCommand {
+    /// See [`Command::since`](crate::command::Command::since).
+    pub(in crate::command) fn since(&self) -> u16 {
+        match self {
+            Self::Create { spec, .. } | Self::Update { spec, .. } if !spec.volumes.is_empty() => 2,
+            Self::Step {
+                step: PoolStep::AddSuccessor { .. } | PoolStep::Replace(_) | PoolStep::Blocked(_),
+                ..
+            }
+            | Self::SetImagePolicy { .. }
+            | Self::CreateForImage { .. }
+            | Self::DeleteUnused(_) => 2,
+            Self::Create { .. } | Self::Update { .. } | Self::Delete { .. } | Self::Step { .. } => 1,
+        }
+    }
 }
 
 /// What the leader does to a pool.
@@ -76,4 +109,15 @@ pub enum PoolStep {
     },
     /// Notes why a container did not get ready, or that one did.
     Trouble(Option<String>),
+    /// Adds the container that will replace an outdated one.
+    AddSuccessor {
+        /// Its number, which must be the pool's next one.
+        number: u64,
+        /// Its engine.
+        engine: EngineId,
+    },
+    /// Drains and gives up an outdated container, whose successor is ready.
+    Replace(u64),
+    /// Records why no outdated container can be replaced.
+    Blocked(String),
 }

@@ -66,23 +66,27 @@ pub(in crate::control) async fn run<R: StateHandle>(
     adopter: Option<Arc<Adopter>>,
     unseal: Unseal,
 ) {
-    let mut applied = replica.watch(Tables::of(&[ObjectKind::Pool]));
-    let (mut all, mut work) = (BTreeMap::<PoolId, PoolProgress>::new(), Work::new(access, unseal));
+    let mut applied = replica.watch(Tables::of(&[ObjectKind::Pool, ObjectKind::Agent]));
+    let program = adopter.as_ref().map(|adopter| adopter.program.clone());
+    let mut work = Work::new(access, unseal, program);
+    let mut all = BTreeMap::<PoolId, PoolProgress>::new();
     loop {
         applied.mark_unchanged();
         let (state, began) = (replica.state(), Instant::now());
-        if state.pools().next().is_none() {
+        let mut commands = image_commands(&state);
+        if commands.is_empty() && state.pools().next().is_none() {
             drop(state);
             let _ = applied.changed().await;
             continue;
         }
         all.retain(|id, _| state.pool(*id).is_some());
         let planned = state.clone();
-        let Ok(mut demands) = spawn_blocking(move || plan::demands(&planned)).await else {
+        let Ok((mut demands, replacements)) = spawn_blocking(move || decide(&planned)).await else {
             return;
         };
         let rest = PERIOD.max(began.elapsed() * 9);
         let mut steps = work.results(|id, number, made| all.entry(id).or_default().note(number, made));
+        steps.extend(replacements);
         for pool in state.pools() {
             let tended = all.entry(pool.id).or_default();
             let mut own = tended.look(&state, pool, &mut work);
@@ -93,12 +97,10 @@ pub(in crate::control) async fn run<R: StateHandle>(
             steps.extend(own.into_iter().map(|step| (pool.id, step)));
         }
         drop(state);
-        for (id, step) in steps {
+        commands.extend(steps.into_iter().map(|(id, step)| PoolCommand::Step { id, step }));
+        for command in commands {
             if let Err(error) = replica
-                .propose(
-                    ControllerKind::Pool,
-                    Command::Pool(PoolCommand::Step { id, step }),
-                )
+                .propose(ControllerKind::Pool, Command::Pool(command))
                 .await
             {
                 tracing::warn!(%error, "a pool update was not confirmed");
@@ -109,14 +111,39 @@ pub(in crate::control) async fn run<R: StateHandle>(
     }
 }
 
+/// Creates the pools of images that agents have begun to name, and deletes those that none needs any more.
+fn image_commands(state: &State) -> Vec<PoolCommand> {
+    let created = state
+        .images_without_pool()
+        .map(|image| PoolCommand::CreateForImage {
+            id: PoolId(rand::random()),
+            image: image.to_owned(),
+        });
+    let deleted = state
+        .unused_image_pools()
+        .map(|pool| PoolCommand::DeleteUnused(pool.id));
+    created.chain(deleted).collect()
+}
+
+/// The decisions that may take a look at every container.
+fn decide(state: &Arc<State>) -> (BTreeMap<PoolId, Demand>, Vec<(PoolId, PoolStep)>) {
+    let replacements = state
+        .pools()
+        .filter_map(|pool| Some((pool.id, plan::replacement(state, pool)?)));
+    (plan::demands(state), replacements.collect())
+}
+
 /// Why a pool's containers would get no runner.
 fn unadopted(pool: &Pool, adopter: Option<&Adopter>) -> Option<&'static str> {
     match adopter {
         None => Some("adoption is disabled: set `adoption.enabled` in the managers' configuration"),
-        Some(adopter) if !adopter.selector.holds(|key| pool.spec.labels.get(key)) => Some(
+        Some(adopter) if adopter.selector.holds(|key| pool.spec.labels.get(key)) => None,
+        Some(_) if pool.spec.is_for_image() => Some(
+            "the containers would not be adopted: give the image policy labels that match the managers' `adoption.selector`",
+        ),
+        Some(_) => Some(
             "the pool's containers would not be adopted: give the pool labels that match the managers' `adoption.selector`",
         ),
-        Some(_) => None,
     }
 }
 
@@ -158,6 +185,7 @@ impl PoolProgress {
         self.members.retain(|number, _| pool.members.contains_key(number));
         let mut steps = Vec::from_iter(surplus(state, pool));
         let mut spare = pool.staying().count().saturating_sub(pool.spec.min as usize);
+        spare = spare.saturating_sub(pool.successor.is_some().into());
         for (&number, member) in pool.members.iter().rev() {
             let (seen, record) = (
                 self.members.entry(number).or_default(),
@@ -191,7 +219,8 @@ impl PoolProgress {
                     seen.idle_since = is_empty.then(|| seen.idle_since.unwrap_or_else(Instant::now));
                     // The scheduler has had its turn by then, however short the pool's own time is.
                     let idle = Duration::from_secs(pool.spec.idle_seconds.into()).max(AGAIN);
-                    if spare > 0 && seen.idle_since.is_some_and(|since| since.elapsed() >= idle) {
+                    let is_spare = spare > 0 && pool.successor != Some(number);
+                    if is_spare && seen.idle_since.is_some_and(|since| since.elapsed() >= idle) {
                         spare -= 1;
                         steps.push(retire(true, &format!("`{}` has no agents", record.name)));
                     }
@@ -213,7 +242,7 @@ impl PoolProgress {
         steps
     }
 
-    /// The containers to add, for the pool's `min` and for replicas that wait. After a failure one is tried at a time.
+    /// The containers to add, for the pool's `min`, for replicas that wait and to replace outdated ones. After a failure one is tried at a time.
     fn grow(&self, state: &State, pool: &Pool, demand: Option<Demand>) -> Option<PoolStep> {
         let lacking = (pool.spec.min as usize).saturating_sub(pool.staying().count());
         let (wanted, reason) = match demand {
@@ -227,22 +256,30 @@ impl PoolProgress {
         };
         let at_once = match pool.trouble {
             Some(_) => usize::from(!pool.staying().any(is_awaited)),
-            None => pool.room(),
+            None => usize::MAX,
         };
-        let count = wanted.min(at_once).min(pool.room());
-        if wanted == 0 && !pool.staying().any(is_awaited) {
+        let count = wanted.min(at_once).min(state.pool_room(pool));
+        let is_calm = !pool.staying().any(is_awaited);
+        let is_replacing = pool.successor.is_none() && pool.outdated().next().is_some();
+        if wanted == 0 && is_calm && !is_replacing {
             return pool.trouble.is_some().then_some(PoolStep::Trouble(None));
         }
-        if count == 0 || Instant::now() < self.grows_from {
+        let adds_successor = count == 0 && is_calm && state.needs_successor(pool);
+        if (count == 0 && !adds_successor) || Instant::now() < self.grows_from {
             return None;
         }
-        let numbers = (pool.next..).take(count);
-        let Some(engines) = numbers.map(|number| state.engine_for(pool, number)).collect() else {
+        let numbers = (pool.next..).take(count.max(1));
+        let engines: Option<Vec<_>> = numbers.map(|number| state.engine_for(pool, number)).collect();
+        let Some(engines) = engines else {
             return trouble(
                 pool,
                 "none of the pool's engines is connected: run `quorate engine ls` to see why".into(),
             );
         };
+        if adds_successor {
+            let (number, engine) = (pool.next, *engines.first()?);
+            return Some(PoolStep::AddSuccessor { number, engine });
+        }
         Some(PoolStep::Grow {
             first: pool.next,
             engines,
@@ -285,7 +322,7 @@ fn surplus(state: &State, pool: &Pool) -> impl Iterator<Item = PoolStep> {
     let (most, reason) = match pool.deleted {
         true => (0, "the pool is deleted"),
         false => (
-            pool.spec.max as usize,
+            pool.spec.max as usize + usize::from(pool.successor.is_some()),
             "the pool has more containers than its `max`",
         ),
     };

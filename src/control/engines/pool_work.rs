@@ -6,7 +6,7 @@ use tokio::task::{Id, JoinSet};
 
 use crate::{
     command::PoolStep,
-    engine::{Endpoint, EngineAccess, PoolEngine, PoolError, RegistryLogin},
+    engine::{Endpoint, EngineAccess, PoolEngine, PoolError, Program, RegistryLogin},
     model::{EngineId, Name, Pool, PoolId},
     state::State,
     task::SpawnBoxed,
@@ -51,15 +51,22 @@ type Done = Result<Option<PoolStep>, String>;
 pub(in crate::control) struct Work {
     access: EngineAccess,
     unseal: Unseal,
+    /// The binary that keeps the containers of image pools running; `None` if adoption is disabled.
+    program: Option<Arc<Program>>,
     running: JoinSet<Done>,
     jobs: BTreeMap<Id, (PoolId, EngineId, Job)>,
 }
 
 impl Work {
-    pub(in crate::control) fn new(access: EngineAccess, unseal: Unseal) -> Self {
+    pub(in crate::control) fn new(
+        access: EngineAccess,
+        unseal: Unseal,
+        program: Option<Arc<Program>>,
+    ) -> Self {
         Self {
             access,
             unseal,
+            program,
             running: JoinSet::new(),
             jobs: BTreeMap::new(),
         }
@@ -93,6 +100,7 @@ impl Work {
                 .ok_or_else(|| format!("secret `{name}` does not exist, or does not contain `USER:PASSWORD`"))
         });
         let (id, pool, state) = (pool.id, pool.clone(), state.clone());
+        let program = self.program.clone();
         let task = self.running.spawn_boxed(async move {
             let Some((name, endpoint)) = endpoint else {
                 // Nobody can reach it any more. What is left there is the operator's, who has removed the engine.
@@ -101,7 +109,14 @@ impl Work {
                     _ => Err("its engine was removed".into()),
                 };
             };
-            let done = carry_out(&endpoint, (&state, &pool), job, login.transpose()?).await;
+            let done = carry_out(
+                &endpoint,
+                (&state, &pool),
+                job,
+                login.transpose()?,
+                program.as_deref(),
+            )
+            .await;
             done.map_err(|error| format!("engine `{name}`: {error}"))
         });
         self.jobs.insert(task.id(), (id, engine, job));
@@ -136,6 +151,7 @@ async fn carry_out(
     (state, pool): (&State, &Pool),
     job: Job,
     login: Option<RegistryLogin>,
+    program: Option<&Program>,
 ) -> Result<Option<PoolStep>, PoolError> {
     let engine = PoolEngine::open(endpoint).await?;
     match (job, &pool.digest) {
@@ -146,7 +162,7 @@ async fn carry_out(
             Ok(Some(PoolStep::Pin { image, digest }))
         }
         (Job::Make(number), Some(digest)) => engine
-            .make(pool, number, digest, login.as_ref())
+            .make_with(pool, number, digest, login.as_ref(), program)
             .await
             .map(|()| None),
         (Job::Remove(number), _) => {

@@ -7,7 +7,7 @@ use futures::stream::{self, Stream, StreamExt as _};
 use tokio::{fs::File, io::AsyncReadExt as _};
 use tokio_util::io::ReaderStream;
 
-const BLOCK: usize = 512;
+pub(super) const BLOCK: usize = 512;
 
 /// What of the file is in memory at a time.
 const CHUNK: usize = 256 << 10;

@@ -2,7 +2,8 @@
 
 pub mod adopt;
 mod archive;
-mod inside;
+pub(super) mod holder;
+pub(super) mod inside;
 mod install_dir;
 pub(super) mod program;
 pub(super) mod proof;

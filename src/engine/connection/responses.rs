@@ -224,6 +224,17 @@ pub(in crate::engine) struct Image {
     pub id: Option<String>,
     #[serde(deserialize_with = "few")]
     pub repo_digests: Option<Vec<String>>,
+    pub config: Option<ImageConfig>,
+}
+
+/// What an image runs by default.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct ImageConfig {
+    #[serde(deserialize_with = "few")]
+    pub entrypoint: Option<Vec<String>>,
+    #[serde(deserialize_with = "few")]
+    pub cmd: Option<Vec<String>>,
 }
 
 /// Something happened.

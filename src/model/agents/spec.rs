@@ -9,12 +9,15 @@ use utoipa::{
 };
 
 use crate::model::{
-    Affinity, AgentKind, CheckpointPolicy, Constraints, DisconnectPolicy, Handover, HealthCheck, Injection,
-    InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal, Resources, RestartPolicy, Strategy,
-    UpdatePolicy,
+    Affinity, AgentKind, BundleId, Bundles, CheckpointPolicy, Constraints, DisconnectPolicy, Handover,
+    HealthCheck, Injection, InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal, Resources,
+    RestartPolicy, Strategy, UpdatePolicy,
     encoding::named::named,
     hub::{Allow, MailboxPolicy, TopicPattern},
 };
+
+/// What `bundles` counts in [`AgentSpec::bytes`].
+const BUNDLES_BYTES: u64 = 160;
 
 /// An agent's spec: what to run, and how.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -22,8 +25,10 @@ use crate::model::{
 pub struct AgentSpec {
     /// The agent's name, which must be unique among agents.
     pub name: Name,
-    /// The program to run: a path inside the container, or a name on the container's `PATH`.
-    #[schema(min_length = 1, max_length = 8192)]
+    /// The program to run: a path inside the container, or a name on the container's `PATH`. It is required unless `image` is
+    /// set. If it is empty, the image's entry point runs, and `args` replace the image's default command.
+    #[serde(default)]
+    #[schema(max_length = 8192)]
     pub command: String,
     /// The program's arguments.
     #[serde(default)]
@@ -32,7 +37,8 @@ pub struct AgentSpec {
     /// Environment variables, added to those of the container.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
-    /// The working directory. Defaults to that of the container or, if it has none, to a directory of the agent's own.
+    /// The working directory. With `bundles`, it is relative to the code's directory, which is also the default. Otherwise it
+    /// defaults to that of the container or, if it has none, to a directory of the agent's own.
     #[serde(default)]
     #[schema(max_length = 8192)]
     pub working_dir: Option<String>,
@@ -148,6 +154,14 @@ pub struct AgentSpec {
     /// The limits and retry settings of the agent's mailboxes.
     #[serde(default)]
     pub mailbox: Option<Box<MailboxPolicy>>,
+    /// The uploaded code and dependencies that the agent runs. `quorate deploy` sets this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bundles: Option<Box<Bundles>>,
+    /// The container image to run in, such as `python:3-slim`. Quorate creates and removes the containers, within the cluster's
+    /// image policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(min_length = 1, max_length = 256, pattern = "^[A-Za-z0-9][A-Za-z0-9._/:@-]*$")]
+    pub image: Option<String>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "crate::model::next::Motto::is_none")]
@@ -190,7 +204,9 @@ named!(
         "rebalance",
         "subscribe",
         "allow",
-        "mailbox"
+        "mailbox",
+        "bundles",
+        "image"
     ]
 );
 
@@ -230,7 +246,8 @@ impl AgentSpec {
         let fixed = fixed
             .into_iter()
             .chain(self.working_dir.as_deref())
-            .chain(self.user.as_deref());
+            .chain(self.user.as_deref())
+            .chain(self.image.as_deref());
         let inputs = self.configs.iter().chain(&self.secrets);
         let inputs = inputs.flat_map(|one| [Some(one.name.as_str()), one.env.as_deref()]);
         let affinities = self.affinity.iter().chain(&self.anti_affinity);
@@ -242,6 +259,7 @@ impl AgentSpec {
         let more = inputs.chain(affinities).chain([self.spread.as_deref()]).flatten();
         args + env
             + self.hub_bytes()
+            + self.bundles.as_ref().map_or(0, |_| BUNDLES_BYTES)
             + labels
             + fixed
                 .chain(more)
@@ -256,7 +274,22 @@ impl AgentSpec {
         if !self.motto.is_none() {
             return crate::model::cluster::next::SINCE;
         }
-        1
+        if self.needs_new_runner() { 2 } else { 1 }
+    }
+
+    /// Whether it uses a feature that runners before version 0.2 would ignore.
+    pub fn needs_new_runner(&self) -> bool {
+        self.bundles.is_some() || self.has_state_dir() || self.image.is_some()
+    }
+
+    /// Whether its checkpoint is a directory that the runner saves.
+    pub fn has_state_dir(&self) -> bool {
+        self.checkpoint.is_some_and(|policy| policy.directory)
+    }
+
+    /// The ids of its bundles.
+    pub fn bundle_ids(&self) -> impl Iterator<Item = BundleId> {
+        self.bundles.iter().flat_map(|bundles| bundles.ids())
     }
 
     /// Whether a process of the other spec, in its container, is one of this spec, too. Such a change restarts nothing.
@@ -280,9 +313,12 @@ impl AgentSpec {
             subscribe: self.subscribe.clone(),
             allow: self.allow.clone(),
             mailbox: self.mailbox.clone(),
+            bundles: self.bundles.clone(),
             ..other.clone()
         };
         *self == but_for_policies
+            && self.bundle_ids().eq(other.bundle_ids())
+            && self.has_state_dir() == other.has_state_dir()
     }
 
     /// Whether a process that ended by itself is started again.

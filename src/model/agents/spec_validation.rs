@@ -1,9 +1,13 @@
 //! Validates agent and pool specs against the rules that their types cannot express.
 
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 use crate::model::{
-    AgentSpec, ChangePolicy, CheckKind, HealthCheck, MAX_POOL_SIZE, MAX_REPLICAS, OWN_PREFIX, PoolSpec,
+    AgentSpec, ChangePolicy, CheckKind, Handover, HealthCheck, ImagePolicy, Labels, MAX_IMAGE_PATTERNS,
+    MAX_POOL_SIZE, MAX_REPLICAS, OWN_PREFIX, PoolSpec, Resources,
     primitives::{label::check_key, text::is_plain},
 };
 
@@ -20,7 +24,9 @@ const YEAR: u64 = 365 * 24 * HOUR;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
     /// The command is empty.
-    #[error("`command` is empty: specify the program that the agent runs, such as `/usr/bin/python3`")]
+    #[error(
+        "`command` is empty: specify the program that the agent runs, such as `/usr/bin/python3`, or an `image`"
+    )]
     NoCommand,
     /// A field is over its bound.
     #[error("`{field}` is too large: {size}, at most {limit}")]
@@ -67,9 +73,11 @@ impl AgentSpec {
     /// # Errors
     /// [`SpecError`] names the field and the bound.
     pub fn check(&self) -> Result<(), SpecError> {
-        if self.command.trim().is_empty() {
+        let runs_entry_point = self.image.is_some() && self.command.is_empty();
+        if self.command.trim().is_empty() && !runs_entry_point {
             return Err(SpecError::NoCommand);
         }
+        self.image.as_deref().map_or(Ok(()), image)?;
         line("command", &self.command)?;
         arguments("args", &self.args)?;
         environment(&self.env)?;
@@ -86,6 +94,7 @@ impl AgentSpec {
         self.check_inputs()?;
         self.check_placing()?;
         self.check_checkpoint()?;
+        self.check_bundles()?;
         self.check_hub()?;
         self.check_update()
     }
@@ -134,9 +143,35 @@ impl AgentSpec {
 
     fn check_checkpoint(&self) -> Result<(), SpecError> {
         let policy = self.checkpoint.unwrap_or_default();
+        rule(
+            !policy.directory || self.handover == Handover::Cold,
+            "`checkpoint.directory` cannot be combined with `handover = \"standby\"`: the directory is restored before the process starts",
+        )?;
+        rule(
+            !policy.directory || policy.signal.is_none(),
+            "`checkpoint.directory` cannot be combined with `checkpoint.signal`: the runner saves the directory by itself",
+        )?;
         within("checkpoint.keep", policy.keep, 1..=100)?;
         within("checkpoint.keep_seconds", policy.keep_seconds, 0..=YEAR)?;
         within("checkpoint.every_seconds", policy.every_seconds, 0..=YEAR)
+    }
+
+    fn check_bundles(&self) -> Result<(), SpecError> {
+        let commit = self
+            .bundles
+            .as_ref()
+            .and_then(|bundles| bundles.git_commit.as_deref());
+        let is_valid = commit.is_none_or(|commit| {
+            let hash = commit.strip_suffix("-dirty").unwrap_or(commit);
+            (7..=64).contains(&hash.len())
+                && hash
+                    .bytes()
+                    .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+        });
+        rule(
+            is_valid,
+            "`bundles.git_commit` must be 7 to 64 hexadecimal digits, optionally followed by `-dirty`",
+        )
     }
 
     fn check_update(&self) -> Result<(), SpecError> {
@@ -159,28 +194,92 @@ impl PoolSpec {
     /// [`SpecError`] names the field and the bound.
     pub fn check(&self) -> Result<(), SpecError> {
         within("engines", self.engines.len() as u64, 1..=MAX_LISTED as u64)?;
-        bounded("image", self.image.len(), 256)?;
-        let fits = |c: char| c.is_ascii_alphanumeric() || "._/:@-".contains(c);
-        let begins_well = self.image.starts_with(|c: char| c.is_ascii_alphanumeric());
-        rule(
-            begins_well && self.image.chars().all(fits) && !self.image.contains(".."),
-            "`image` is not a valid image reference: use a form such as `python:3.13` or `registry.example/team/app@sha256:…`",
-        )?;
+        image(&self.image)?;
+        self.check_volumes()?;
         arguments("command", &self.command)?;
         environment(&self.env)?;
-        within("max", self.max, 0..=MAX_POOL_SIZE.into())?;
-        rule(self.min <= self.max, "`min` is greater than `max`")?;
-        within("idle_seconds", self.idle_seconds, 0..=YEAR)?;
         rule(
-            self.resources == self.resources.bounded() && self.resources.gpus == 0,
-            "a pool's `resources` cannot include GPUs or exceed what any machine has: CPU is in thousandths of a core, memory \
-             in bytes",
+            !self.is_for_image(),
+            "the label `quorate.image` is reserved for the pools that Quorate manages: change those with `quorate pool images`",
         )?;
-        rule(
-            self.labels.iter().all(|(key, _)| !key.starts_with(OWN_PREFIX)),
-            "labels that start with `quorate.` are reserved: the pool sets them itself",
-        )
+        check_containers(self.max, self.idle_seconds, self.resources, &self.labels)?;
+        rule(self.min <= self.max, "`min` is greater than `max`")
     }
+
+    fn check_volumes(&self) -> Result<(), SpecError> {
+        bounded("volumes", self.volumes.len(), MAX_LISTED)?;
+        let mut targets = BTreeSet::new();
+        for volume in &self.volumes {
+            line("volumes.target", &volume.target)?;
+            let parts: Vec<_> = volume.target.split('/').filter(|part| !part.is_empty()).collect();
+            rule(
+                volume.target.starts_with('/')
+                    && parts.first().is_some_and(|first| *first != ".quorate")
+                    && !parts.iter().any(|part| matches!(*part, "." | "..")),
+                "a volume's `target` must be an absolute path without `.` or `..`, other than `/` and outside `/.quorate`",
+            )?;
+            rule(targets.insert(parts), "two volumes have the same `target`")?;
+            let Some(source) = &volume.source else { continue };
+            line("volumes.source", source)?;
+            let is_name = source.starts_with(|c: char| c.is_ascii_alphanumeric())
+                && source
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+            rule(
+                is_name || volume.is_bind(),
+                "a volume's `source` must be the name of a volume, or an absolute path on the engine's machine",
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl ImagePolicy {
+    /// Checks the patterns, and the fields that its pools inherit.
+    ///
+    /// # Errors
+    /// [`SpecError`] names the field and the bound.
+    pub fn check(&self) -> Result<(), SpecError> {
+        bounded("allow", self.allow.len(), MAX_IMAGE_PATTERNS)?;
+        for pattern in &self.allow {
+            rule(
+                image(&pattern.replace('*', "x")).is_ok(),
+                "`allow` has an invalid pattern: use an image reference of at most 256 characters, with `*` as a wildcard, such \
+                 as `python:*` or `registry.example/team/*`",
+            )?;
+        }
+        within("engines", self.engines.len() as u64, 1..=MAX_LISTED as u64)?;
+        check_containers(self.max, self.idle_seconds, self.resources, &self.labels)
+    }
+}
+
+fn image(image: &str) -> Result<(), SpecError> {
+    bounded("image", image.len(), 256)?;
+    let fits = |c: char| c.is_ascii_alphanumeric() || "._/:@-".contains(c);
+    let begins_well = image.starts_with(|c: char| c.is_ascii_alphanumeric());
+    rule(
+        begins_well && image.chars().all(fits) && !image.contains(".."),
+        "`image` is not a valid image reference: use a form such as `python:3.13` or `registry.example/team/app@sha256:…`",
+    )
+}
+
+fn check_containers(
+    max: u32,
+    idle_seconds: u32,
+    resources: Resources,
+    labels: &Labels,
+) -> Result<(), SpecError> {
+    within("max", max, 0..=MAX_POOL_SIZE.into())?;
+    within("idle_seconds", idle_seconds, 0..=YEAR)?;
+    rule(
+        resources == resources.bounded() && resources.gpus == 0,
+        "a pool's `resources` cannot include GPUs or exceed what any machine has: CPU is in thousandths of a core, memory \
+         in bytes",
+    )?;
+    rule(
+        labels.iter().all(|(key, _)| !key.starts_with(OWN_PREFIX)),
+        "labels that start with `quorate.` are reserved: the pool sets them itself",
+    )
 }
 
 fn arguments(field: &'static str, all: &[String]) -> Result<(), SpecError> {
@@ -283,6 +382,8 @@ mod tests {
             ("replicas", json!(0), "`replicas` is 0"),
             ("replicas", json!(1_000_000_000), "use a value from 1 to 1000"),
             ("resources", json!({"cpu_millis": 10u64.pow(18)}), "any machine"),
+            ("image", json!("-x"), "not a valid image reference"),
+            ("command", json!(""), "`command` is empty"),
             ("ports", json!([0]), "`ports` is 0"),
             ("spread", json!("a b"), "key of a label"),
             ("update", json!({"max_parallel": 0}), "`update.max_parallel` is 0"),

@@ -5,5 +5,6 @@ pub(super) mod adoption;
 pub(super) mod cidr;
 pub(super) mod discovery;
 pub(super) mod engine;
+pub(super) mod images;
 pub(super) mod network;
 pub(super) mod pool;

@@ -63,6 +63,36 @@ pub struct PoolSpec {
     /// The secret that holds `USER:PASSWORD` for the image's registry.
     #[serde(default)]
     pub registry_secret: Option<Name>,
+    /// The volumes that are mounted in each container.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 32)]
+    pub volumes: Vec<Volume>,
+}
+
+/// A volume or a directory that is mounted in a pool's containers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self", deny_unknown_fields)]
+pub struct Volume {
+    /// The name of a volume, which is created if necessary, or an existing absolute path on the engine's machine. Without one,
+    /// each container gets its own volume, which is removed with it.
+    #[serde(default)]
+    #[schema(min_length = 1, max_length = 8192)]
+    pub source: Option<String>,
+    /// The absolute path in the container.
+    #[schema(min_length = 2, max_length = 8192)]
+    pub target: String,
+    /// Whether it is mounted read-only.
+    #[serde(default)]
+    pub read_only: bool,
+}
+
+named!(Volume, omit & ["source", "read_only"]);
+
+impl Volume {
+    /// Whether its source is a path on the engine's machine.
+    pub fn is_bind(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| source.starts_with('/'))
+    }
 }
 
 named!(
@@ -74,7 +104,8 @@ named!(
         "resources",
         "network",
         "env",
-        "registry_secret"
+        "registry_secret",
+        "volumes"
     ]
 );
 
@@ -94,7 +125,22 @@ impl PoolSpec {
             network: None,
             env: BTreeMap::new(),
             registry_secret: None,
+            volumes: Vec::new(),
         }
+    }
+
+    /// Whether a container of the other spec is also one of this spec, if its engine is still listed.
+    pub fn has_same_containers(&self, other: &Self) -> bool {
+        // A field that is not named here needs new containers, and so does one that is added later.
+        let but_for_policies = Self {
+            engines: self.engines.clone(),
+            min: self.min,
+            max: self.max,
+            idle_seconds: self.idle_seconds,
+            registry_secret: self.registry_secret.clone(),
+            ..other.clone()
+        };
+        *self == but_for_policies
     }
 }
 
@@ -111,9 +157,12 @@ pub struct PoolMember {
     /// Whether it is to be removed.
     #[serde(default)]
     pub leaving: bool,
+    /// Whether it was created from an earlier spec, and is to be replaced.
+    #[serde(default)]
+    pub outdated: bool,
 }
 
-named!(PoolMember, omit & ["leaving"]);
+named!(PoolMember, omit & ["leaving", "outdated"]);
 
 /// A pool in the registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,9 +191,15 @@ pub struct Pool {
     pub version: Revision,
     /// Log time of its creation.
     pub created_at: Timestamp,
+    /// The container that was added to replace an outdated one, until that one is retired. It may exceed `max`.
+    #[serde(default)]
+    pub successor: Option<u64>,
 }
 
-named!(Pool, omit & ["digest", "found", "trouble", "deleted"]);
+named!(
+    Pool,
+    omit & ["digest", "found", "trouble", "deleted", "successor"]
+);
 
 impl Pool {
     /// The name of one of its containers, on its engine and here. It fits the rule for names, and no other pool has it.
@@ -163,6 +218,16 @@ impl Pool {
     pub fn staying(&self) -> impl DoubleEndedIterator<Item = u64> {
         let staying = self.members.iter().filter(|(_, member)| !member.leaving);
         staying.map(|(number, _)| *number)
+    }
+
+    /// The numbers of the staying containers that are to be replaced.
+    pub fn outdated(&self) -> impl DoubleEndedIterator<Item = u64> {
+        self.staying().filter(|number| self.is_outdated(*number))
+    }
+
+    /// Whether a container was created from an earlier spec.
+    pub fn is_outdated(&self, number: u64) -> bool {
+        self.members.get(&number).is_some_and(|member| member.outdated)
     }
 
     /// How many containers it may add. Those that an engine does not let go count, too, up to as many again.

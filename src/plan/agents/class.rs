@@ -28,6 +28,7 @@ pub(in crate::plan) struct Key<'a> {
 pub(in crate::plan) struct OwnedKey {
     resources: Resources,
     constraints: Constraints,
+    image: Option<String>,
     strategy: Strategy,
 }
 
@@ -36,6 +37,7 @@ impl OwnedKey {
         Self {
             resources: spec.resources,
             constraints: spec.constraints.clone(),
+            image: spec.image.clone(),
             strategy: spec.strategy,
         }
     }
@@ -44,6 +46,7 @@ impl OwnedKey {
         Needs {
             resources: self.resources,
             constraints: &self.constraints,
+            image: self.image.as_deref(),
         }
     }
 

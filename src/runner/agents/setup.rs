@@ -12,7 +12,7 @@ use crate::{
     http::Listener,
     model::OutputPolicy,
     runner::{
-        checkpoints::checkpoint,
+        checkpoints::{checkpoint, directory},
         isolation::{account::Account, gpus},
         liveness::boot_instant::BootInstant,
         process::{
@@ -87,7 +87,7 @@ impl Setup {
         let (mut setup, listener) = Self::of(context, who, order, record)?;
         setup.record.oom_kills = setup.launch.options.limit.oom_kills();
         setup.files.provide(spec, &order.inputs)?;
-        let launch = setup.launch.of_command(&spec.command, &spec.args)?;
+        let launch = setup.launch.of_spec(spec)?;
         Ok((setup, listener, launch))
     }
 
@@ -119,6 +119,10 @@ impl Setup {
         env.push(proxy::prepare(&files.dir, files.owner).map_err(failed)?);
         let saved = facilities.dirs.home(id).join(checkpoint::FILE);
         env.push(("QUORATE_CHECKPOINT".into(), saved.into()));
+        if spec.has_state_dir() {
+            let dir = facilities.dirs.home(id).join(directory::DIR);
+            env.push(("QUORATE_STATE_DIR".into(), dir.into()));
+        }
         if !record.gpus.is_empty() {
             env.extend(
                 ["QUORATE_GPU", gpus::VISIBLE].map(|name| (name.into(), gpus::devices(&record.gpus).into())),
@@ -138,6 +142,7 @@ impl Setup {
             users.add(user, &place.dir);
         }
         let mut launch = facilities.inherited.launch_of(spec, who, place, env);
+        facilities.bundles.configure(spec, &mut launch);
         if let Some(account) = files.owner {
             launch.options.groups = facilities.groups.of(account, !record.gpus.is_empty());
         }

@@ -18,7 +18,10 @@ use super::{
     stray::Mark,
 };
 use crate::{
-    model::{AgentSpec, ContainerId, PlacementId, ReplicaId, Revision, text::LAST_WORDS},
+    model::{
+        AgentSpec, ContainerId, ENTRY_POINT_FILE, EntryPoint, PlacementId, ReplicaId, Revision,
+        text::LAST_WORDS,
+    },
     runner::{blocking, isolation::level::Workplace},
 };
 
@@ -128,7 +131,7 @@ impl Inherited {
 }
 
 impl Launch {
-    fn variable(&self, name: &str) -> Option<&OsString> {
+    pub(in crate::runner) fn variable(&self, name: &str) -> Option<&OsString> {
         self.env
             .iter()
             .rfind(|(key, _)| key == name)
@@ -154,6 +157,29 @@ impl Launch {
                 "its user cannot write to {dir}: if it needs to, set `working_dir` or `user`, or use $QUORATE_WORK_DIR"
             )
         })
+    }
+
+    /// The same, of a spec's command or else of its image's entry point. Blocks.
+    ///
+    /// # Errors
+    /// Why it can't be started, for a person to act on.
+    pub(in crate::runner) fn of_spec(&self, spec: &AgentSpec) -> Result<Self, String> {
+        let Some(image) = spec.image.as_ref().filter(|_| spec.command.is_empty()) else {
+            return self.of_command(&spec.command, &spec.args);
+        };
+        let saved = fs::read(ENTRY_POINT_FILE).and_then(|json| Ok(serde_json::from_slice(&json)?));
+        let entry_point: EntryPoint = saved.map_err(|e| {
+            format!(
+                "cannot read the image's entry point from {ENTRY_POINT_FILE}: {}",
+                plain(&e)
+            )
+        })?;
+        match entry_point.command(&spec.args).split_first() {
+            Some((program, args)) => self.of_command(program, args),
+            None => Err(format!(
+                "image `{image}` has no entry point or default command: set `command`"
+            )),
+        }
     }
 
     /// The same, of this command. Blocks.

@@ -76,6 +76,8 @@ impl State {
         }
         self.room_for_replicas(0, spec.replicas)?;
         self.room_for_spec(0, spec.bytes())?;
+        self.check_bundles(spec)?;
+        self.check_image(spec)?;
         self.put_agent(Agent {
             id,
             spec: Arc::clone(spec),
@@ -238,6 +240,8 @@ impl Index {
         self.agent_names.insert(agent.spec.name.clone(), agent.id);
         self.spec_bytes += agent.spec_bytes();
         self.replicas += agent.replicas.len();
+        self.pin_bundles(agent);
+        self.note_image(agent);
         self.readers
             .extend(agent.spec.inputs().map(|(key, _)| (key, agent.id)));
         if agent
@@ -253,6 +257,8 @@ impl Index {
         self.agent_names.remove(&agent.spec.name);
         self.spec_bytes -= agent.spec_bytes();
         self.replicas -= agent.replicas.len();
+        self.unpin_bundles(agent);
+        self.forget_image(agent);
         for (key, _) in agent.spec.inputs() {
             self.readers.remove(&(key, agent.id));
         }

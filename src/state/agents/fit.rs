@@ -25,6 +25,8 @@ pub struct Needs<'a> {
     pub resources: Resources,
     /// What the container has to be.
     pub constraints: &'a Constraints,
+    /// The image that the container must be reserved for.
+    pub image: Option<&'a str>,
 }
 
 impl<'a> Needs<'a> {
@@ -33,6 +35,7 @@ impl<'a> Needs<'a> {
         Self {
             resources: spec.resources,
             constraints: &spec.constraints,
+            image: spec.image.as_deref(),
         }
     }
 }
@@ -66,6 +69,13 @@ pub enum FilterFailure<'a> {
     Drained,
     /// The engine's health check of the container fails.
     Unhealthy,
+    /// The container is reserved for the agents of an image, and this agent names none.
+    Reserved,
+    /// The container was not created for the agent's image.
+    OtherImage {
+        /// The agent's image.
+        image: &'a str,
+    },
     /// The container's labels or host information do not match the agent's constraints.
     Mismatch {
         /// The agent's constraints.
@@ -92,6 +102,8 @@ pub enum FilterFailure<'a> {
         /// The port.
         port: u16,
     },
+    /// The container's runner is too old for a feature that the agent uses.
+    OldRunner,
 }
 
 /// Runs the scheduling filters for one agent against one state.
@@ -126,6 +138,9 @@ impl<'a> FeasibilityChecker<'a> {
     /// The first filter that says no.
     pub fn check_offer(&self, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
         check(Needs::of(self.spec), offer)?;
+        if self.spec.needs_new_runner() && offer.container.capabilities.has_old_runner() {
+            return Err(FilterFailure::OldRunner);
+        }
         self.anti_affinity(offer.container)?;
         self.ports(offer.container)
     }
@@ -156,7 +171,7 @@ type OpenFilter = for<'a> fn(&'a Container) -> Result<(), FilterFailure<'a>>;
 const OPEN: [OpenFilter; 4] = [state, cordon, drain, health];
 
 /// Whether it is what the agent asks for. No placement changes it.
-const SUITED: [Filter; 1] = [constraints];
+const SUITED: [Filter; 2] = [image, constraints];
 
 /// Whether what placements use up is left.
 const LEFT: [Filter; 1] = [room];
@@ -226,6 +241,14 @@ fn health(container: &Container) -> Result<(), FilterFailure<'_>> {
     }
 }
 
+fn image<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
+    match needs.image {
+        wanted if wanted == offer.container.reserved_image() => Ok(()),
+        Some(image) => Err(FilterFailure::OtherImage { image }),
+        None => Err(FilterFailure::Reserved),
+    }
+}
+
 fn constraints<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
     let constraints = needs.constraints;
     let failing = constraints.failing(|key| offer.container.fact(key));
@@ -255,10 +278,13 @@ impl fmt::Display for FilterFailure<'_> {
             Self::Unhealthy => f.write_str(
                 "is unhealthy: the engine's health check fails; see `docker inspect` for its output",
             ),
+            Self::Reserved => f.write_str("is reserved for agents that name its image"),
+            Self::OtherImage { image } => write!(f, "was not created for image `{image}`"),
             Self::Mismatch { term, .. } => write!(f, "does not match `{term}`"),
             Self::NoRoom { needs, free } => write!(f, "insufficient capacity: needs {needs}, {free} free"),
             Self::AntiAffinity { agent, by } => write!(f, "a replica of `{agent}` is in the same {by}"),
             Self::PortTaken { port } => write!(f, "another agent listens on port {port}"),
+            Self::OldRunner => f.write_str("has a runner older than 0.2, which cannot run this spec"),
         }
     }
 }
@@ -283,6 +309,8 @@ impl FilterFailure<'_> {
             Self::Cordoned { .. } => "run `quorate container uncordon` on one of them, or add a container",
             Self::Drained => "run `quorate container undrain` on one of them, or add a container",
             Self::Unhealthy => "`docker inspect` shows why the health check fails",
+            Self::Reserved => "add a container, or give the agent an `image`",
+            Self::OtherImage { .. } => "`quorate pool ls` shows the pool of its image",
             Self::Mismatch { term, .. } if is_found(term) => {
                 "add a container with that capability, or change the agent's `constraints`"
             }
@@ -294,6 +322,7 @@ impl FilterFailure<'_> {
                 "add a container elsewhere, run fewer replicas, or change `anti_affinity`"
             }
             Self::PortTaken { .. } => "add a container, run fewer replicas, or change the agent's `ports`",
+            Self::OldRunner => "upgrade the runner in one of them",
         }
     }
 
@@ -309,6 +338,8 @@ impl FilterFailure<'_> {
             Self::Cordoned { .. } => format!("{n} {is} cordoned"),
             Self::Drained => format!("{n} {is} drained"),
             Self::Unhealthy => format!("{n} {is} unhealthy"),
+            Self::Reserved => format!("{n} {is} reserved for agents with an `image`"),
+            Self::OtherImage { image } => format!("{n} {is} not for image `{image}`"),
             Self::Mismatch { term, .. } => format!("{n} {does} not match `{term}`"),
             Self::NoRoom { needs, free } => {
                 let apart = if needs.fits(*free) {
@@ -320,6 +351,7 @@ impl FilterFailure<'_> {
             }
             Self::AntiAffinity { agent, by } => format!("{n} {has} a replica of `{agent}` in the same {by}"),
             Self::PortTaken { port } => format!("{n} {has} port {port} in use"),
+            Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
         }
     }
 }
@@ -327,7 +359,7 @@ impl FilterFailure<'_> {
 /// Whether a term asks for what a runner finds, rather than for a label.
 fn is_found(term: &str) -> bool {
     let key = term.trim_start_matches('!').trim_start();
-    ["cap.", "capability/", "interpreter/"]
+    ["cap.", "capability/", "interpreter/", "platform/"]
         .iter()
         .any(|prefix| key.starts_with(prefix))
 }

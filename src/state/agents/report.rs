@@ -30,7 +30,11 @@ impl State {
 
     /// Takes a report of a container's runner in.
     pub(in crate::state) fn report(&mut self, container: &Container, report: &PlacementReport) {
-        match self.reported(container, report) {
+        let reported = self.reported(container, report);
+        if let Some((known, _)) = reported.as_ref().filter(|_| report.state.is_terminal()) {
+            self.note_unsaved(known, &report.reason);
+        }
+        match reported {
             // The end of one that is to come or to go is its migration's business, and not the replica's end.
             Some((known, Some(seen))) if seen.is_terminal() && seen.role != PlacementRole::Active => {
                 self.replace_placement(&known, seen);

@@ -23,7 +23,15 @@ impl State {
         }
         let (count, why) = self.first_obstacle(agent, outdated, now)?;
         outdated.truncate(count);
-        (count == 0).then(|| bounded(&why))
+        let of_image = agent
+            .spec
+            .image
+            .as_deref()
+            .and_then(|image| self.image_obstacle(image));
+        (count == 0).then(|| match of_image {
+            Some(cause) => bounded(&format!("{cause}; {why}")),
+            None => bounded(&why),
+        })
     }
 
     /// The index of the first placement whose successor could not start, and why.

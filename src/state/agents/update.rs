@@ -48,7 +48,14 @@ impl State {
             return Ok(());
         }
         self.admit_spec(known, &spec)?;
+        if spec.image != known.spec.image {
+            self.check_image(&spec)?;
+        }
         let same_process = spec.runs_as(&known.spec);
+        if !same_process {
+            self.check_bundles(&spec)?;
+            self.check_state_dir(known, &spec)?;
+        }
         self.set_spec(known, spec);
         if same_process {
             self.revive(known.id, |state| state == AgentState::CrashLoop);

@@ -4,6 +4,7 @@
 pub(super) mod adopt;
 pub(super) mod discovery;
 mod engine;
+mod images;
 pub(super) mod locate;
 pub(super) mod observe;
 pub(super) mod pool;

@@ -9,7 +9,8 @@ use crate::{
     command::{Outcome, PoolCommand, PoolStep, Precondition, Rejection},
     model::{
         Container, ContainerId, ContainerState, Engine, EngineId, EngineRef, EngineState, HostInfo, Labels,
-        ObjectKind, ObservedContainer, OnDeadline, POOL_LABEL, Pool, PoolId, PoolMember, PoolSpec, Resources,
+        Name, ObjectKind, ObservedContainer, OnDeadline, POOL_LABEL, Pool, PoolId, PoolMember, PoolSpec,
+        Resources,
     },
     state::{
         Decision, State,
@@ -20,33 +21,43 @@ use crate::{
 /// How long the replicas in a container that is given up have to move, before they are stopped.
 const DRAINED_WITHIN: Duration = Duration::from_secs(120);
 
+/// The same for a container that is replaced. Nothing is urgent then, so the replicas' budgets get more time.
+const REPLACED_WITHIN: Duration = Duration::from_secs(3600);
+
 impl State {
     pub(in crate::state) fn decide_pool(&mut self, command: &PoolCommand) -> Decision {
         match command {
-            PoolCommand::Create { id, spec } => return self.create_pool(*id, spec),
+            PoolCommand::Create { id, spec } => {
+                self.has_room_for_pool(*id, spec)?;
+                self.knows_engines(&spec.engines)?;
+                return self.create_pool(*id, spec);
+            }
             PoolCommand::Update { id, spec, condition } => {
-                let mut pool = self.pool_to_change(*id, condition)?;
+                let pool = self.pool_to_change(*id, condition)?;
+                if pool.spec.is_for_image() {
+                    let name = &pool.spec.name;
+                    return Err(Rejection::Busy(format!(
+                        "Quorate manages pool `{name}` for the agents of its image: change it with `quorate pool images`"
+                    )));
+                }
                 if pool.deleted || spec.name != pool.spec.name {
                     let name = &pool.spec.name;
                     return Err(Rejection::Busy(format!(
                         "pool `{name}` is being deleted, or the spec has a different name"
                     )));
                 }
-                self.knows_engines(spec)?;
-                pool.digest.take_if(|_| spec.image != pool.spec.image);
-                pool.found
-                    .take_if(|_| spec.image != pool.spec.image || spec.engines != pool.spec.engines);
-                (pool.spec, pool.trouble) = (spec.clone(), None);
-                self.put_pool(pool);
+                self.knows_engines(&spec.engines)?;
+                self.update_pool(pool, spec.clone());
             }
             PoolCommand::Delete { id, condition } => {
                 let pool = self.pool_to_change(*id, condition)?;
-                self.put_pool(Pool {
-                    deleted: true,
-                    reason: self.reasons().pool_deleting().into(),
-                    ..pool
-                });
+                self.delete_pool(pool, self.reasons().pool_deleting());
             }
+            PoolCommand::SetImagePolicy { policy, condition } => {
+                return self.set_image_policy(policy, condition);
+            }
+            PoolCommand::CreateForImage { id, image } => return self.create_image_pool(*id, image),
+            PoolCommand::DeleteUnused(id) => return self.delete_unused_pool(*id),
             PoolCommand::Step { id, step } => {
                 let mut pool = self.pool_to_change(*id, &Precondition::Any)?;
                 self.step_pool(&mut pool, step)?;
@@ -56,7 +67,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    fn create_pool(&mut self, id: PoolId, spec: &Arc<PoolSpec>) -> Decision {
+    pub(super) fn has_room_for_pool(&self, id: PoolId, spec: &PoolSpec) -> Result<(), Rejection> {
         room(self.pools.len(), MAX_POOLS, ObjectKind::Pool)?;
         if self.pools.contains_key(&id) || self.pools().any(|pool| pool.spec.name == spec.name) {
             return Err(Rejection::Exists {
@@ -64,7 +75,11 @@ impl State {
                 name: spec.name.to_string(),
             });
         }
-        self.knows_engines(spec)?;
+        Ok(())
+    }
+
+    /// The caller has checked [`Self::has_room_for_pool`].
+    pub(super) fn create_pool(&mut self, id: PoolId, spec: &Arc<PoolSpec>) -> Decision {
         self.put_pool(Pool {
             id,
             spec: spec.clone(),
@@ -77,12 +92,103 @@ impl State {
             deleted: false,
             version: 0,
             created_at: self.now,
+            successor: None,
         });
         Ok(Outcome::PoolCreated(id))
     }
 
-    fn knows_engines(&self, spec: &PoolSpec) -> Result<(), Rejection> {
-        let unknown = spec.engines.iter().find(|name| self.find_engine(name).is_none());
+    pub(super) fn update_pool(&mut self, mut pool: Pool, spec: Arc<PoolSpec>) {
+        let old = std::mem::replace(&mut pool.spec, spec.clone());
+        let replaces_all = self.is_v2() && !spec.has_same_containers(&old);
+        pool.digest.take_if(|_| spec.image != old.image);
+        pool.found
+            .take_if(|_| replaces_all || spec.image != old.image || spec.engines != old.engines);
+        pool.trouble = None;
+        if self.is_v2() {
+            let engines: Vec<_> = self.engines_of(&pool).map(|engine| engine.id).collect();
+            for member in pool.members.values_mut() {
+                member.outdated |=
+                    replaces_all || (spec.engines != old.engines && !engines.contains(&member.engine));
+            }
+            pool.successor = pool.successor.filter(|number| !pool.is_outdated(*number));
+        }
+        self.put_pool(pool);
+    }
+
+    pub(super) fn delete_pool(&mut self, pool: Pool, reason: &str) {
+        // A container that is being replaced must not hold up the deletion for longer than the others.
+        let soon = self.new_drain(Some(DRAINED_WITHIN), OnDeadline::Force);
+        for (number, _) in pool
+            .members
+            .iter()
+            .filter(|(_, member)| member.leaving && member.outdated)
+        {
+            let is_later = |one: &&Arc<Container>| {
+                one.drain
+                    .as_ref()
+                    .is_some_and(|drain| drain.deadline > soon.deadline)
+            };
+            if let Some(record) = self.pool_container(&pool, *number).filter(is_later).cloned() {
+                self.set_drain(&record, Some(soon.clone()));
+            }
+        }
+        self.put_pool(Pool {
+            deleted: true,
+            reason: reason.into(),
+            successor: None,
+            ..pool
+        });
+    }
+
+    /// Gives a container up. Its record is dropped if it is empty; otherwise it is drained, by force after `within`.
+    fn retire(&mut self, pool: &mut Pool, number: u64, reason: &str, within: Duration) {
+        let (record, is_outdated) = (
+            self.pool_container(pool, number).cloned(),
+            pool.is_outdated(number),
+        );
+        if let Some(member) = pool.members.get_mut(&number).filter(|member| !member.leaving) {
+            (member.leaving, pool.reason) = (true, bounded(reason));
+            pool.successor
+                .take_if(|successor| is_outdated || *successor == number);
+        }
+        let Some(record) = record else { return };
+        if let Some(found) = record.assessment.clone().filter(|_| !is_outdated) {
+            pool.found = Some(found);
+        }
+        if self.is_idle(record.id) {
+            let why = "the replica's container was removed by its pool";
+            self.end_placements(record.id, why, |_| true);
+            self.drop_container(&record);
+        } else if !is_retired(&record) {
+            let drain = self.new_drain(Some(within), OnDeadline::Force);
+            self.set_drain(&record, Some(drain));
+        }
+    }
+
+    /// Whether a pool should add a container to replace an outdated one. It waits until the previous one has been drained.
+    pub fn needs_successor(&self, pool: &Pool) -> bool {
+        let is_draining = |(number, member): (&u64, &PoolMember)| {
+            member.leaving && self.pool_container(pool, *number).is_some()
+        };
+        !pool.deleted
+            && pool.successor.is_none()
+            && pool.outdated().next().is_some()
+            && pool.staying().count() <= pool.spec.max as usize
+            && pool.members.len() <= 2 * pool.spec.max as usize
+            && !pool.members.iter().any(is_draining)
+            && self.may_create_containers(pool)
+    }
+
+    /// Whether the container that was added to replace an outdated one can take agents.
+    pub fn has_ready_successor(&self, pool: &Pool) -> bool {
+        let successor = pool
+            .successor
+            .and_then(|number| self.pool_container(pool, number));
+        successor.is_some_and(|one| one.state == ContainerState::Ready && one.assessment.is_some())
+    }
+
+    pub(super) fn knows_engines(&self, engines: &[Name]) -> Result<(), Rejection> {
+        let unknown = engines.iter().find(|name| self.find_engine(name).is_none());
         unknown.map_or(Ok(()), |name| {
             Err(Rejection::Busy(format!(
                 "there is no engine `{name}`: run `quorate engine ls` to list the engines"
@@ -112,42 +218,36 @@ impl State {
                 reason,
             } => {
                 let given = |id: &EngineId| self.engines_of(pool).any(|one| one.id == *id);
-                holds(*first == pool.next && engines.len() <= pool.room() && engines.iter().all(given))?;
-                for &engine in engines {
-                    pool.members.insert(
-                        pool.next,
-                        PoolMember {
-                            engine,
-                            leaving: false,
-                        },
-                    );
-                    pool.next += 1;
-                }
+                holds(
+                    *first == pool.next && engines.len() <= self.pool_room(pool) && engines.iter().all(given),
+                )?;
+                engines.iter().for_each(|engine| add_member(pool, *engine));
                 pool.reason = bounded(reason);
             }
             PoolStep::Retire { number, idle, reason } => {
-                let record = self.pool_container(pool, *number).cloned();
-                let is_empty = record.as_ref().is_none_or(|one| self.is_idle(one.id));
+                let is_empty = self
+                    .pool_container(pool, *number)
+                    .is_none_or(|one| self.is_idle(one.id));
                 let is_spare = is_empty && pool.staying().count() > pool.spec.min as usize;
                 holds(pool.members.contains_key(number) && (is_spare || !idle))?;
-                if let Some(member) = pool.members.get_mut(number).filter(|member| !member.leaving) {
-                    (member.leaving, pool.reason) = (true, bounded(reason));
-                }
-                if let Some(found) = record.as_ref().and_then(|one| one.assessment.clone()) {
-                    pool.found = Some(found);
-                }
-                match record {
-                    Some(record) if is_empty => {
-                        let why = "the replica's container was removed by its pool";
-                        self.end_placements(record.id, why, |_| true);
-                        self.drop_container(&record);
-                    }
-                    Some(record) if !is_retired(&record) => {
-                        let drain = self.new_drain(Some(DRAINED_WITHIN), OnDeadline::Force);
-                        self.set_drain(&record, Some(drain));
-                    }
-                    _ => {}
-                }
+                self.retire(pool, *number, reason, DRAINED_WITHIN);
+            }
+            PoolStep::AddSuccessor { number, engine } => {
+                let is_given = self.engines_of(pool).any(|one| one.id == *engine);
+                holds(*number == pool.next && is_given && self.needs_successor(pool))?;
+                pool.successor = Some(pool.next);
+                add_member(pool, *engine);
+                let left = pool.outdated().count();
+                pool.reason = format!("replacing containers of an earlier spec: {left} left");
+            }
+            PoolStep::Replace(number) => {
+                holds(self.has_ready_successor(pool) && pool.outdated().any(|one| one == *number))?;
+                let reason = format!("`{}` has an earlier spec", pool.member_name(*number));
+                self.retire(pool, *number, &reason, REPLACED_WITHIN);
+            }
+            PoolStep::Blocked(why) => {
+                holds(pool.successor.is_some() && !pool.deleted)?;
+                pool.reason = bounded(why);
             }
             PoolStep::Removed(number) => {
                 holds(pool.members.get(number).is_some_and(|member| member.leaving))?;
@@ -256,6 +356,16 @@ impl State {
     pub fn pools(&self) -> impl Iterator<Item = &Arc<Pool>> {
         self.pools.values()
     }
+}
+
+fn add_member(pool: &mut Pool, engine: EngineId) {
+    let member = PoolMember {
+        engine,
+        leaving: false,
+        outdated: false,
+    };
+    pool.members.insert(pool.next, member);
+    pool.next += 1;
 }
 
 /// Whether a container has a drain that is certain to empty it.

@@ -1,11 +1,13 @@
 //! What can be computed from the tables. It is kept in step with each change, left out of snapshots, and made anew from them.
 
+use std::collections::BTreeSet;
+
 use imbl::{OrdMap, OrdSet};
 
 use crate::{
     model::{
-        AgentId, Blob, BlobId, ContainerId, EngineId, InputKey, JoinTokenId, MigrationId, Name, PlacementId,
-        ReplicaId, Resources,
+        AgentId, Blob, BlobId, BundleId, ContainerId, EngineId, InputKey, JoinTokenId, MigrationId, Name,
+        PlacementId, ReplicaId, Resources,
     },
     state::{
         ByState, State,
@@ -53,10 +55,14 @@ pub(in crate::state) struct Index {
     pub invitations: OrdMap<JoinTokenId, ContainerId>,
     /// How many containers there are whose runners joined with a token.
     pub joined: OrdMap<JoinTokenId, usize>,
-    /// The blobs that are named, and by how many checkpoints and letters.
+    /// The blobs that are named, and by how many checkpoints, bundles and letters.
     pub blobs: OrdMap<BlobId, (Blob, u32)>,
-    /// The sum of what all checkpoints take.
+    /// The sum of what all checkpoints and bundles take.
     pub blob_bytes: u64,
+    /// Which agents have a generation with which bundle.
+    pub bundle_pins: OrdSet<(BundleId, AgentId)>,
+    /// The agents whose current spec names each image.
+    pub image_users: OrdMap<String, OrdSet<AgentId>>,
     /// The migrations that are under way.
     pub moving: OrdMap<ReplicaId, MigrationId>,
     pub last_migration: OrdMap<ReplicaId, MigrationId>,
@@ -104,8 +110,17 @@ impl State {
         for (id, engine) in &self.engines {
             index.engine_names.insert(engine.name.clone(), *id);
         }
-        let checkpoints = self.checkpoints.values().flat_map(|all| all.iter());
-        checkpoints.for_each(|one| index.note_blob(one.blob));
+        let replicas = self
+            .checkpoints
+            .keys()
+            .chain(self.chunks.keys().map(|(replica, _)| replica));
+        for replica in replicas.collect::<BTreeSet<_>>() {
+            self.blobs_of(*replica)
+                .into_iter()
+                .for_each(|blob| index.note_blob(blob));
+        }
+        let parts = self.bundles.values().flat_map(|bundle| &bundle.parts);
+        parts.for_each(|part| index.note_blob(*part));
         self.migrations.values().for_each(|one| index.note_migration(one));
         self.index_hub(&mut index);
         index

@@ -100,6 +100,8 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
         Command::Checkpoint(K::Collect { .. }) => 62,
         // Not generated: its encoding is tested in `checkpoints.rs`.
         Command::Checkpoint(K::RecordLosses { .. }) => COMMANDS,
+        // Not generated: their encoding is tested in `bundles.rs` and `chunks.rs`.
+        Command::Bundle(_) | Command::Checkpoint(K::StageChunks { .. } | K::PutDirectory { .. }) => COMMANDS,
         Command::Migration(M::Begin(_)) => 63,
         Command::Migration(M::Cancel(_)) => 64,
         Command::Migration(M::Drain { .. }) => 65,
@@ -112,6 +114,8 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
         Command::Pool(P::Update { .. }) => 71,
         Command::Pool(P::Delete { .. }) => 72,
         Command::Pool(P::Step { .. }) => 73,
+        // Not generated: their encoding is tested in `plan/pool_tests.rs`.
+        Command::Pool(P::SetImagePolicy { .. } | P::CreateForImage { .. } | P::DeleteUnused(_)) => COMMANDS,
         Command::Hub(HubCommand::Batch(ops)) => match &ops[0].1 {
             HubOp::Send { .. } => 75,
             HubOp::Fetch(_) => 76,

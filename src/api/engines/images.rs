@@ -1,0 +1,82 @@
+//! `/api/v1/image-policy`: which images agents may name, and where their containers are created.
+
+use std::sync::Arc;
+
+use axum::{
+    extract::{Request, State},
+    http::StatusCode,
+    response::Response,
+};
+use serde_json::json;
+
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
+        request::freshness::READ,
+    },
+    api_types::{Changed, ImagePolicyView},
+    command::{Command, PoolCommand},
+    http::{Problem, precondition},
+    model::ImagePolicy,
+    security::Action,
+    state,
+};
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: get, set)
+}
+
+fn policy_view(state: &state::State) -> ImagePolicyView {
+    let settings = state.image_settings();
+    ImagePolicyView {
+        version: settings.version,
+        policy: settings.policy.as_deref().cloned(),
+    }
+}
+
+/// Get the image policy
+///
+/// Shows which images agents may name in `image`, and where their containers are created.
+#[utoipa::path(get, path = "/api/v1/image-policy", tag = "pools",
+    operation_id = "image_policy.get",
+    params(Fresh, UnlessKnown),
+    responses(
+        (status = 200, body = ImagePolicyView),
+        (status = 304, description = "The version matches `If-None-Match`"),
+    ))]
+pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    let unless = precondition::for_read(call.headers())?;
+    let view = app.view(&call.params(READ)?).await?;
+    let policy = policy_view(&view.state);
+    Ok(view.object(&unless, policy.version, &policy))
+}
+
+/// Set the image policy
+///
+/// Containers that the change affects are replaced one at a time. An image that is no longer allowed keeps its containers, but
+/// gets no new ones.
+#[utoipa::path(put, path = "/api/v1/image-policy", tag = "pools",
+    operation_id = "image_policy.set",
+    security(("token" = ["admin"])),
+    params(Expecting, Keyed),
+    request_body = ImagePolicy,
+    responses(
+        (status = 200, body = Changed),
+        (status = 409, description = "`busy`: there is no such engine"),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current policy"),
+        (status = 422, description = "`invalid_spec`: the policy is not valid"),
+    ))]
+pub(in crate::api) async fn set(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Admin).await?;
+    call.params(&[])?;
+    let condition = precondition::for_change(call.headers())?;
+    let (policy, body) = call.json::<Arc<ImagePolicy>>().await?;
+    policy.check()?;
+    let command = Command::Pool(PoolCommand::SetImagePolicy { policy, condition });
+    let current = |state: &state::State| Some((state.image_settings().version, json!(policy_view(state))));
+    let accepted = app.write(call.origin(&body)?, command, current).await?;
+    let revision = accepted.revision;
+    Ok(accepted.json(StatusCode::OK, &Changed { revision }))
+}

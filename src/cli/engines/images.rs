@@ -1,0 +1,125 @@
+//! `quorate pool images`: shows or changes the image policy.
+
+use clap::Args;
+
+use crate::{
+    cli::{
+        CliError, Context,
+        args::units::{cpu, seconds, size},
+        containers::container::{labels, pair},
+        output::{Row, or_dash},
+    },
+    client::{Condition, types::ImagePolicyView},
+    model::{ImagePolicy, Name, NetworkName},
+};
+
+/// The fields of the image policy to change.
+#[derive(Debug, Default, PartialEq, Args)]
+pub struct PolicyFields {
+    /// Docker Engine to create containers on (repeatable; replaces the list)
+    #[arg(long)]
+    engine: Vec<Name>,
+    /// Maximum number of containers, for all images together
+    #[arg(long, value_name = "COUNT")]
+    max: Option<u32>,
+    /// Allowed images, such as `python:*`, `registry.example/team/*` or `*` (repeatable; replaces the list)
+    #[arg(long, value_name = "PATTERN")]
+    allow: Vec<String>,
+    /// Allow no image; existing containers keep running
+    #[arg(long, conflicts_with = "allow")]
+    allow_none: bool,
+    /// Label for the containers, as `key=value` (repeatable; replaces the list)
+    #[arg(long, value_name = "KEY=VALUE", value_parser = pair, value_delimiter = ',')]
+    label: Vec<(String, String)>,
+    /// CPU per container, such as `500m` or `2cores`
+    #[arg(long, value_name = "CPU", value_parser = cpu)]
+    cpu: Option<u64>,
+    /// Memory per container, such as `4GiB`
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    memory: Option<u64>,
+    /// Time after which a container without agents is removed [default: 1m]
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    idle: Option<u64>,
+    /// Docker network for the containers; the managers must be reachable from it
+    #[arg(long)]
+    network: Option<NetworkName>,
+    /// Secret that contains `USER:PASSWORD`; it is sent to the registry of every allowed image
+    #[arg(long, value_name = "SECRET")]
+    registry_secret: Option<Name>,
+    /// Whether agents run as the image's user, often root, without isolation from the runner and from each other [default: false]
+    #[arg(long, value_name = "BOOL")]
+    as_image_user: Option<bool>,
+}
+
+impl PolicyFields {
+    /// The policy with the given fields in place of its own.
+    fn over(self, mut policy: ImagePolicy) -> Result<ImagePolicy, CliError> {
+        if !self.engine.is_empty() {
+            policy.engines = self.engine;
+        }
+        if !self.allow.is_empty() || self.allow_none {
+            policy.allow = self.allow;
+        }
+        if !self.label.is_empty() {
+            policy.labels = labels(self.label)?;
+        }
+        policy.resources.cpu_millis = self.cpu.unwrap_or(policy.resources.cpu_millis);
+        policy.resources.memory_bytes = self.memory.unwrap_or(policy.resources.memory_bytes);
+        let idle = self.idle.map(|idle| idle.try_into().unwrap_or(u32::MAX));
+        Ok(ImagePolicy {
+            max: self.max.unwrap_or(policy.max),
+            idle_seconds: idle.unwrap_or(policy.idle_seconds),
+            network: self.network.or(policy.network),
+            registry_secret: self.registry_secret.or(policy.registry_secret),
+            as_image_user: self.as_image_user.unwrap_or(policy.as_image_user),
+            ..policy
+        })
+    }
+}
+
+impl Row for ImagePolicyView {
+    fn head(_: bool) -> Vec<&'static str> {
+        vec!["ALLOW", "ENGINES", "MAX", "NETWORK", "USER"]
+    }
+
+    fn cells(&self, _: bool) -> Vec<String> {
+        let policy = self.policy.clone().unwrap_or_default();
+        let engines: Vec<_> = policy.engines.iter().map(Name::as_str).collect();
+        let listed = |list: String| or_dash(Some(list).filter(|list| !list.is_empty()));
+        vec![
+            listed(policy.allow.join(",")),
+            listed(engines.join(",")),
+            policy.max.to_string(),
+            or_dash(policy.network.as_ref()),
+            if policy.as_image_user { "image" } else { "isolated" }.into(),
+        ]
+    }
+}
+
+pub(super) async fn run(context: &Context, fields: PolicyFields) -> Result<(), CliError> {
+    let (client, output) = (&context.client, &context.output);
+    let known = client.image_policy().await?;
+    if fields == PolicyFields::default() {
+        return match known.policy {
+            Some(_) => output.one(&known),
+            None => output.print_result(
+                "no image is allowed: set a policy with `quorate pool images --engine ENGINE --max COUNT --allow PATTERN`",
+                &known,
+            ),
+        };
+    }
+    if known.policy.is_none() && (fields.engine.is_empty() || fields.max.is_none() || fields.allow.is_empty())
+    {
+        return Err(CliError::local(
+            "the cluster has no image policy to change",
+            "give `--engine`, `--max` and `--allow` to create one",
+        ));
+    }
+    let condition = known
+        .policy
+        .as_ref()
+        .map_or(Condition::Any, |_| Condition::Version(known.version));
+    let policy = fields.over(known.policy.unwrap_or_default())?;
+    let changed = client.set_image_policy(&policy, condition).await?;
+    output.changed("the image policy was updated", &changed)
+}

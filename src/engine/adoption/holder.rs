@@ -1,0 +1,64 @@
+//! Prepares the container of an image pool before its first start.
+//!
+//! Its first process is the `quorate` binary, which only waits, so the image needs no program of its own for that. The image's
+//! entry point is saved beside the binary, where the runner finds it. Copying both again is harmless.
+
+use bytes::Bytes;
+
+use super::{
+    archive::{self, Entry},
+    inside::{InsideError, RunningContainer},
+    program::Program,
+};
+use crate::{
+    engine::connection::calls::Connection,
+    model::{ENTRY_POINT_FILE, EntryPoint, text::sanitize},
+};
+
+/// Where the binary is. Adoption replaces this file with its own copy.
+pub(in crate::engine) const BINARY: &str = "/.quorate/quorate";
+
+/// Copies the binary and the entry point of `image` into a container that was created from it.
+///
+/// # Errors
+/// Why the container cannot be started, for a person to act on.
+pub(in crate::engine) async fn install(
+    connection: &Connection,
+    container: &str,
+    image: &str,
+    program: &Program,
+) -> Result<(), InsideError> {
+    let image = connection.inspect_image(image).await?;
+    let ours = program.machine();
+    if let Some(theirs) = image
+        .architecture
+        .filter(|theirs| !theirs.is_empty() && theirs != ours)
+    {
+        let theirs = sanitize(&theirs, 32);
+        return Err(InsideError::Failed(format!(
+            "the image is for {theirs}, but the managers' `adoption.binary` is for {ours}"
+        )));
+    }
+    let config = image.config.unwrap_or_default();
+    let entry_point = EntryPoint {
+        entrypoint: config.entrypoint.unwrap_or_default(),
+        cmd: config.cmd.unwrap_or_default(),
+    };
+    let mut json = serde_json::json!(entry_point).to_string().into_bytes();
+    let (length, (_, size)) = (json.len(), archive::open(program.path()).await?);
+    json.resize(length.next_multiple_of(archive::BLOCK), 0);
+    let header = |path: &str, entry, mode| archive::header(path.trim_start_matches('/'), entry, mode, 0);
+    let parts = [
+        header("/.quorate/", Entry::Directory, 0o755),
+        header(ENTRY_POINT_FILE, Entry::File(length as u64), 0o644),
+        Some(Bytes::from(json)),
+        header(BINARY, Entry::File(size), 0o755),
+    ];
+    let parts: Option<Vec<_>> = parts.into_iter().collect();
+    let parts = parts.ok_or_else(|| InsideError::Failed("the binary is too large".into()))?;
+    let inside = RunningContainer {
+        connection: connection.clone(),
+        container: container.to_owned(),
+    };
+    inside.upload("/", parts, program.path(), size).await
+}

@@ -1,0 +1,256 @@
+//! The image policy, image pools, and the replacement of a pool's containers, through both the planners and apply.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::{
+    command::{AgentCommand, AgentEdit, Command, PoolCommand, PoolStep, Precondition},
+    model::{
+        AgentId, Desired, EngineId, HostInfo, Labels, MAX_IMAGES, ObservedState, POOL_LABEL, Pool, PoolId,
+        PoolSpec,
+    },
+    plan::{demands, replacement},
+    state::{
+        State,
+        fixture::{Result, StateFixture, found},
+    },
+};
+
+const POOL: PoolId = PoolId(1_000);
+
+fn policy(allow: &str, max: u32) -> Command {
+    let policy = json!({"engines": ["e1"], "max": max, "allow": [allow]});
+    Command::Pool(PoolCommand::SetImagePolicy {
+        policy: serde_json::from_value(policy).unwrap(),
+        condition: Precondition::Any,
+    })
+}
+
+fn with_engine(version: u16) -> StateFixture {
+    let mut bench = StateFixture::default().at_version(version);
+    bench.engine(1).unwrap();
+    bench
+}
+
+fn deploy(bench: &mut StateFixture, id: u64, image: &str) -> Result {
+    bench.deploy(id, |spec| spec.image = Some(image.into()))
+}
+
+fn create(id: PoolId, image: &str) -> Command {
+    let image = image.into();
+    Command::Pool(PoolCommand::CreateForImage { id, image })
+}
+
+fn step(step: PoolStep) -> Command {
+    Command::Pool(PoolCommand::Step { id: POOL, step })
+}
+
+fn grow(count: usize) -> Command {
+    step(PoolStep::Grow {
+        first: 1,
+        engines: vec![EngineId(1); count],
+        reason: "why".into(),
+    })
+}
+
+fn add_successor(number: u64) -> Command {
+    let engine = EngineId(1);
+    step(PoolStep::AddSuccessor { number, engine })
+}
+
+fn pool(bench: &StateFixture) -> Arc<Pool> {
+    bench.state.pool(POOL).unwrap().clone()
+}
+
+/// Makes a member ready, with its number as its container's id.
+fn join(bench: &mut StateFixture, number: u64) {
+    let (pool, theirs, owner) = (pool(bench), format!("a{number}"), POOL.to_string());
+    let name = pool.member_name(number);
+    let mut one = found(&theirs, &name, ObservedState::Running);
+    let labels = pool.spec.labels.iter().chain([(POOL_LABEL, owner.as_str())]);
+    one.labels = Labels::lenient(labels.map(|(key, value)| (key.into(), value.into()))).0;
+    bench.register(number, &name).unwrap();
+    bench.observe_as_of(bench.revision, 1, one).unwrap();
+    bench.connect(number, 1, Some(&theirs)).unwrap();
+    let assessment = HostInfo {
+        number: 1,
+        cpus: 2,
+        memory_bytes: 1 << 30,
+        ..HostInfo::default()
+    };
+    bench.assess(number, 1, assessment).unwrap();
+}
+
+fn pool_spec(mut fields: Value) -> Arc<PoolSpec> {
+    (fields["name"], fields["engines"]) = (json!("p"), json!(["e1"]));
+    (fields["image"], fields["max"]) = (json!("image"), json!(2));
+    serde_json::from_value(fields).unwrap()
+}
+
+fn update(fields: Value) -> Command {
+    Command::Pool(PoolCommand::Update {
+        id: POOL,
+        spec: pool_spec(fields),
+        condition: Precondition::Any,
+    })
+}
+
+/// A pool at its maximum of two containers, with the label `zone=a`.
+fn with_full_pool(version: u16) -> StateFixture {
+    let (mut bench, spec) = (with_engine(version), pool_spec(json!({"labels": {"zone": "a"}})));
+    bench
+        .apply(Command::Pool(PoolCommand::Create { id: POOL, spec }))
+        .unwrap();
+    bench.apply(grow(2)).unwrap();
+    (1..=2).for_each(|number| join(&mut bench, number));
+    bench
+}
+
+#[test]
+fn new_commands_wait_for_version_2_and_keep_their_encoding() {
+    let volumes = update(json!({"volumes": [{"source": "v", "target": "/v", "read_only": true}]}));
+    for command in [
+        policy("*", 1),
+        create(POOL, "a"),
+        Command::Pool(PoolCommand::DeleteUnused(POOL)),
+        add_successor(1),
+        step(PoolStep::Replace(1)),
+        step(PoolStep::Blocked("why".into())),
+        volumes,
+    ] {
+        assert_eq!(command.since(), 2, "{command:?}");
+        let bytes = postcard::to_stdvec(&command).unwrap();
+        assert_eq!(postcard::from_bytes::<Command>(&bytes).unwrap(), command);
+    }
+    assert_eq!(update(json!({})).since(), 1);
+}
+
+#[test]
+fn only_allowed_images_are_accepted_and_only_so_many() {
+    let mut bench = with_engine(2);
+    let refusal = |result: Result| result.unwrap_err().to_string();
+    assert!(refusal(deploy(&mut bench, 1, "app:1")).contains("no image policy"));
+    bench.apply(policy("app:*", 2)).unwrap();
+    assert!(refusal(deploy(&mut bench, 1, "other")).contains("`other` is not allowed"));
+    for n in 1..=MAX_IMAGES as u64 {
+        deploy(&mut bench, n, &format!("app:{n}")).unwrap();
+    }
+    assert!(refusal(deploy(&mut bench, 99, "app:99")).contains("different images"));
+    deploy(&mut bench, 99, "app:1").unwrap();
+    let mut spec = (*bench.state.agent(AgentId(1)).unwrap().spec).clone();
+    spec.image = Some("other".into());
+    let change = Command::Agent(AgentCommand::Change {
+        id: AgentId(1),
+        change: AgentEdit::Update(spec.into()),
+        condition: Precondition::Any,
+    });
+    assert!(refusal(bench.apply(change)).contains("is not allowed"));
+    let mut snapshot = Vec::new();
+    bench.state.write_to(&mut snapshot).unwrap();
+    let back = State::read_from(&*snapshot).unwrap();
+    assert_eq!(back.image_settings(), bench.state.image_settings());
+    assert_eq!(back.images_without_pool().count(), MAX_IMAGES);
+}
+
+#[test]
+fn an_image_pool_takes_only_its_agents_and_lasts_as_long_as_they_do() {
+    let mut bench = with_engine(2);
+    bench.ready_with(9, "quorate.image=app", 1_000);
+    bench.apply(policy("*", 1)).unwrap();
+    bench.apply(create(POOL, "app")).unwrap_err();
+    deploy(&mut bench, 1, "app").unwrap();
+    deploy(&mut bench, 2, "other").unwrap();
+    bench.apply(create(POOL, "app")).unwrap();
+    bench.apply(create(PoolId(u64::MAX), "app")).unwrap_err();
+    bench.apply(create(PoolId(u64::MAX), "other")).unwrap();
+    assert_eq!(demands(&Arc::new(bench.state.clone()))[&POOL].containers, 1);
+    bench.apply(grow(1)).unwrap();
+    join(&mut bench, 1);
+    bench.deploy(3, |_| {}).unwrap();
+    assert!(!bench.place(1, 9) && !bench.place(2, 1) && !bench.place(3, 1));
+    assert!(bench.place(1, 1));
+    // The maximum is shared.
+    assert!(demands(&Arc::new(bench.state.clone())).is_empty());
+    assert!(
+        bench
+            .state
+            .image_obstacle("other")
+            .unwrap()
+            .contains("maximum of 1")
+    );
+    bench.apply(policy("app", 2)).unwrap();
+    assert_eq!(bench.state.pool_room(&pool(&bench)), 1);
+    assert_eq!(
+        bench.state.pool_room(bench.state.pool(PoolId(u64::MAX)).unwrap()),
+        0
+    );
+
+    let delete = Command::Pool(PoolCommand::DeleteUnused(POOL));
+    bench.apply(delete.clone()).unwrap_err();
+    bench.desire(1, Desired::Removed).unwrap();
+    bench.runners_report();
+    bench.apply(delete).unwrap();
+    assert!(pool(&bench).deleted);
+}
+
+#[test]
+fn only_changes_of_the_containers_outdate_them_and_only_from_version_2() {
+    for (version, fields, outdated) in [
+        (
+            2,
+            json!({"labels": {"zone": "a"}, "min": 1, "idle_seconds": 5}),
+            0,
+        ),
+        (2, json!({"labels": {"zone": "b"}}), 2),
+        (1, json!({"labels": {"zone": "b"}}), 0),
+    ] {
+        let mut bench = with_full_pool(version);
+        bench.apply(update(fields)).unwrap();
+        assert_eq!(pool(&bench).outdated().count(), outdated);
+    }
+}
+
+#[test]
+fn a_container_in_use_is_drained_only_after_its_successor_is_ready_and_one_at_a_time() {
+    let mut bench = with_full_pool(2);
+    bench.running_in(&[1, 2], 1, 100, json!({}));
+    bench.apply(add_successor(3)).unwrap_err();
+    bench.apply(update(json!({"env": {"A": "b"}}))).unwrap();
+    bench.apply(add_successor(3)).unwrap();
+    assert_eq!(replacement(&bench.state, &pool(&bench)), None);
+    bench.apply(add_successor(4)).unwrap_err();
+    bench.apply(step(PoolStep::Replace(1))).unwrap_err();
+    join(&mut bench, 3);
+    assert_eq!(
+        replacement(&bench.state, &pool(&bench)),
+        Some(PoolStep::Replace(1))
+    );
+    bench.apply(step(PoolStep::Replace(1))).unwrap();
+    bench.apply(step(PoolStep::Replace(2))).unwrap_err();
+    bench.apply(add_successor(4)).unwrap_err();
+
+    let deadline = |bench: &StateFixture| bench.container(1).drain.as_ref().unwrap().deadline;
+    let (before, condition) = (deadline(&bench), Precondition::Any);
+    bench
+        .apply(Command::Pool(PoolCommand::Delete { id: POOL, condition }))
+        .unwrap();
+    assert!(deadline(&bench) < before);
+}
+
+#[test]
+fn a_container_is_kept_while_its_replica_fits_nowhere_else() {
+    let mut bench = with_full_pool(2);
+    bench.running_in(&[1], 1, 100, json!({"constraints": "zone=a"}));
+    bench.apply(update(json!({"labels": {"zone": "b"}}))).unwrap();
+    let unused = replacement(&bench.state, &pool(&bench)).unwrap();
+    assert!(matches!(unused, PoolStep::Retire { number: 2, .. }));
+    bench.apply(step(unused)).unwrap();
+    bench.apply(add_successor(3)).unwrap();
+    join(&mut bench, 3);
+    let blocked = replacement(&bench.state, &pool(&bench)).unwrap();
+    bench.apply(step(blocked)).unwrap();
+    assert!(pool(&bench).reason.contains("a1/1 fits nowhere else"));
+    assert_eq!(replacement(&bench.state, &pool(&bench)), None);
+    assert!(bench.container(1).drain.is_none());
+}

@@ -1,0 +1,187 @@
+//! The image policy, and the pools of the images that agents name.
+//!
+//! A spec is checked against the policy when it gets its image. An image that is disallowed later keeps its containers and their
+//! agents, but gets no new containers. The leader proposes the creation and deletion of image pools, and apply checks them again.
+
+use std::sync::Arc;
+
+use crate::{
+    command::{Outcome, Precondition, Rejection},
+    model::{Agent, AgentSpec, ImagePolicy, ImageSettings, MAX_IMAGES, Pool, PoolId, image_pool_name},
+    state::{Decision, Index, State, cluster::quota::MAX_POOLS},
+};
+
+impl State {
+    pub(super) fn set_image_policy(
+        &mut self,
+        policy: &Arc<ImagePolicy>,
+        condition: &Precondition,
+    ) -> Decision {
+        condition.check(Some(self.images.version))?;
+        self.knows_engines(&policy.engines)?;
+        if self.images.policy.as_ref() == Some(policy) {
+            return Ok(Outcome::Done);
+        }
+        self.images = ImageSettings {
+            policy: Some(policy.clone()),
+            version: self.revision,
+        };
+        for pool in self.image_pools().cloned().collect::<Vec<_>>() {
+            let spec = policy.pool_spec(pool.spec.name.clone(), &pool.spec.image);
+            self.update_pool((*pool).clone(), Arc::new(spec));
+        }
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn create_image_pool(&mut self, id: PoolId, image: &str) -> Decision {
+        let is_needed = self.images_without_pool().any(|one| one == image);
+        let policy = self.images.policy.as_ref().filter(|_| is_needed);
+        let Some((policy, name)) = policy.zip(image_pool_name(id, image)) else {
+            return Err(Rejection::Busy(format!("image `{image}` needs no new pool")));
+        };
+        let spec = Arc::new(policy.pool_spec(name, image));
+        self.has_room_for_pool(id, &spec)?;
+        self.create_pool(id, &spec)
+    }
+
+    pub(super) fn delete_unused_pool(&mut self, id: PoolId) -> Decision {
+        let Some(pool) = self.unused_image_pools().find(|pool| pool.id == id).cloned() else {
+            return Err(Rejection::Busy(format!("pool {id} is not an unused image pool")));
+        };
+        self.delete_pool((*pool).clone(), "no agent uses its image");
+        Ok(Outcome::Done)
+    }
+
+    /// Checks the image of a new agent, or a changed image.
+    pub(in crate::state) fn check_image(&self, spec: &AgentSpec) -> Result<(), Rejection> {
+        let Some(image) = &spec.image else { return Ok(()) };
+        if let Some(why) = self.image_refusal(image) {
+            return Err(Rejection::Busy(why));
+        }
+        let users = &self.index.image_users;
+        if users.len() >= MAX_IMAGES && !users.contains_key(image) {
+            return Err(Rejection::Quota(format!(
+                "the cluster has reached its limit of {MAX_IMAGES} different images: remove the agents of one first"
+            )));
+        }
+        Ok(())
+    }
+
+    fn image_refusal(&self, image: &str) -> Option<String> {
+        match &self.images.policy {
+            Some(policy) if policy.allows(image) => None,
+            Some(_) => Some(format!(
+                "image `{image}` is not allowed: `quorate pool images` shows the allowed patterns, which an admin can change"
+            )),
+            None => Some(format!(
+                "image `{image}` is not allowed, because the cluster has no image policy: an admin can set one with \
+                 `quorate pool images --engine ENGINE --max COUNT --allow PATTERN`"
+            )),
+        }
+    }
+
+    /// The image policy, with its version.
+    pub fn image_settings(&self) -> &ImageSettings {
+        &self.images
+    }
+
+    /// The image pools that are not being deleted.
+    fn image_pools(&self) -> impl Iterator<Item = &Arc<Pool>> {
+        self.pools()
+            .filter(|pool| pool.spec.is_for_image() && !pool.deleted)
+    }
+
+    fn image_pool(&self, image: &str) -> Option<&Arc<Pool>> {
+        self.image_pools().find(|pool| pool.spec.image == image)
+    }
+
+    /// The allowed images that agents name and that have no pool yet, as far as the cluster has room for pools.
+    pub fn images_without_pool(&self) -> impl Iterator<Item = &str> {
+        let images = self.index.image_users.keys().map(String::as_str);
+        images
+            .filter(|image| self.image_pool(image).is_none() && self.image_refusal(image).is_none())
+            .take(MAX_POOLS.saturating_sub(self.pools.len()))
+    }
+
+    /// The image pools that no current spec names, and in which no replica of an earlier generation still runs.
+    pub fn unused_image_pools(&self) -> impl Iterator<Item = &Arc<Pool>> {
+        self.image_pools().filter(|pool| {
+            let mut containers = pool
+                .members
+                .keys()
+                .filter_map(|number| self.pool_container(pool, *number));
+            !self.index.image_users.contains_key(&pool.spec.image)
+                && containers.all(|one| self.is_idle(one.id))
+        })
+    }
+
+    /// Whether the policy lets a pool create containers. It does not restrict an admin's own pools.
+    pub fn may_create_containers(&self, pool: &Pool) -> bool {
+        !pool.spec.is_for_image() || self.image_refusal(&pool.spec.image).is_none()
+    }
+
+    /// How many containers a pool may add. Image pools share one maximum.
+    pub fn pool_room(&self, pool: &Pool) -> usize {
+        if !pool.spec.is_for_image() {
+            return pool.room();
+        }
+        if !self.may_create_containers(pool) {
+            return 0;
+        }
+        let taken: usize = self.image_pools().map(|pool| pool.staying().count()).sum();
+        pool.room().min((pool.spec.max as usize).saturating_sub(taken))
+    }
+
+    /// Why the agents of an image have no further container yet. It is `None` if the pool could simply add one.
+    pub fn image_obstacle(&self, image: &str) -> Option<String> {
+        if let Some(why) = self.image_refusal(image) {
+            return Some(why);
+        }
+        let Some(pool) = self.image_pool(image) else {
+            return Some(match self.pools.len() < MAX_POOLS {
+                true => format!("a pool is being created for image `{image}`"),
+                false => format!(
+                    "image `{image}` needs a pool, but the cluster is at its limit of {MAX_POOLS} pools"
+                ),
+            });
+        };
+        let is_awaited = |number| {
+            self.pool_container(pool, number)
+                .is_none_or(|one| one.waits_for_runner())
+        };
+        if let Some(why) = &pool.trouble {
+            Some(format!("cannot create a container for image `{image}`: {why}"))
+        } else if pool.staying().any(is_awaited) {
+            Some(format!("a container is being created for image `{image}`"))
+        } else {
+            let max = pool.spec.max;
+            (self.pool_room(pool) == 0).then(|| {
+                format!(
+                    "the image policy's maximum of {max} container(s) is reached (see `quorate pool images`)"
+                )
+            })
+        }
+    }
+}
+
+impl Index {
+    pub(in crate::state) fn note_image(&mut self, agent: &Agent) {
+        if let Some(image) = &agent.spec.image {
+            self.image_users
+                .entry(image.clone())
+                .or_default()
+                .insert(agent.id);
+        }
+    }
+
+    pub(in crate::state) fn forget_image(&mut self, agent: &Agent) {
+        if let Some(image) = &agent.spec.image
+            && let Some(users) = self.image_users.get_mut(image)
+        {
+            users.remove(&agent.id);
+            if users.is_empty() {
+                self.image_users.remove(image);
+            }
+        }
+    }
+}
