@@ -85,14 +85,24 @@ impl<'a> Operator<'a> {
         self.checkpoint.is_some() && ROUND.iter().all(|change| self.acknowledged.contains(change))
     }
 
+    /// Whether a change helps to have done enough. A rollback needs an earlier deploy.
+    fn still_needs(&self, change: Change) -> bool {
+        let lacks = |change| !self.acknowledged.contains(&change);
+        self.checkpoint.is_none() || lacks(change) || change == Change::Deploy && lacks(Change::Rollback)
+    }
+
     /// Makes changes until the run has ended and each kind was acknowledged.
     ///
     /// # Errors
     /// The harness cannot write its own files.
     pub async fn run(mut self) -> Result<()> {
         for change in ROUND.into_iter().cycle() {
-            if self.ctx.stop.is_cancelled() && self.has_done_enough() {
-                break;
+            if self.ctx.stop.is_cancelled() {
+                if self.has_done_enough() {
+                    break;
+                } else if !self.still_needs(change) {
+                    continue;
+                }
             }
             self.ctx.pace.turn().await;
             let (before, deadline) = (self.epoch, Instant::now() + SETTLES_WITHIN);
@@ -133,7 +143,7 @@ impl<'a> Operator<'a> {
                     .await
             }
             Change::Rollback => self.roll_back().await,
-            Change::Restart => self.restart().await,
+            Change::Restart => self.acknowledged.contains(&Change::Deploy) && self.restart().await,
         })
     }
 
@@ -225,11 +235,8 @@ impl<'a> Operator<'a> {
         let deadline = Instant::now() + SETTLES_WITHIN;
         let is_stopped = self.act("stop", Value::Null, AgentAction::Stop).await;
         while is_stopped && self.observe().await != Some(AgentState::Stopped) && Instant::now() < deadline {}
-        // A stop with an unknown outcome may have taken effect, too.
+        // A stop with an unknown outcome may have taken effect, too. A start is rejected until the stop is complete.
         while !self.act("start", Value::Null, AgentAction::Start).await {
-            if Instant::now() > deadline || self.workload.recent(self.agent).is_empty() {
-                return false;
-            }
             self.client.turn_to_next();
             sleep(POLL).await;
         }
