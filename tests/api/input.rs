@@ -25,6 +25,7 @@ async fn bad_input_is_refused_with_a_code_and_without_effect() {
         ("POST", "/api/v1/agents", &[("content-type", JSON)], "", 400, "malformed_json"),
         ("POST", "/api/v1/agents", &[("content-type", JSON)], &deep, 400, "invalid_field"),
         ("POST", "/api/v1/agents", &[("content-type", JSON)], "[]", 400, "invalid_field"),
+        ("POST", "/api/v1/agents", &[("content-type", JSON)], r#"{"name":"a"}"#, 400, "invalid_field"),
         ("POST", "/api/v1/agents", &[("content-type", JSON)], r#"{"name":"a","comand":"x"}"#, 400, "unknown_field"),
         ("POST", "/api/v1/agents", &[("content-type", JSON)], r#"{"name":"A","command":"x"}"#, 400, "invalid_field"),
         ("POST", "/api/v1/agents", &[("content-type", JSON)], &big_name, 400, "invalid_field"),

@@ -30,6 +30,8 @@ def goes_together(operation, body):
     """Whether the fields of a body that are fine by themselves are so beside each other."""
     if operation == "liveness.set":
         return has_ascending_windows(body)
+    if operation in ("agents.deploy", "agents.update"):
+        return "command" in body or body.get("image") is not None
     if operation in ("pools.create", "pools.update"):
         return body.get("min", 0) <= body["max"]
     if operation in ("dead_letters.resend", "dead_letters.purge"):

@@ -8,6 +8,7 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
+use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
@@ -46,7 +47,8 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
     responses(
         (status = 200, body = DryRun),
         (status = 201, body = Created),
-        (status = 409, description = "`already_exists`: the name is taken; `quota_exceeded`: there are too many agents"),
+        (status = 409, description = "`already_exists`: the name is taken; `busy`: a bundle is not uploaded, or the image is \
+            not allowed; `quota_exceeded`: there are too many agents"),
         (status = 422, description = "`invalid_spec`: the spec is not valid"),
     ))]
 pub(in crate::api) async fn deploy(State(app): State<App>, request: Request) -> Result<Response, Problem> {
@@ -76,8 +78,8 @@ pub(in crate::api) async fn deploy(State(app): State<App>, request: Request) -> 
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: the agent is being deleted, or the spec has a different name; `quota_exceeded`: \
-            a cluster-wide limit would be exceeded"),
+        (status = 409, description = "`busy`: the agent is being deleted, the spec has a different name, a bundle is not \
+            uploaded, or the image is not allowed; `quota_exceeded`: a cluster-wide limit would be exceeded"),
         (status = 422, description = "`invalid_spec`: the spec is not valid"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
@@ -267,6 +269,13 @@ async fn without_body(
     change.make(&body, command).await
 }
 
+/// A spec without `image` requires `command`. Its absence is `invalid_field`, as for any required field.
+#[derive(Deserialize)]
+struct HasCommand {
+    #[serde(rename = "command")]
+    _command: IgnoredAny,
+}
+
 /// A request for a change.
 struct Change {
     app: App,
@@ -294,6 +303,9 @@ impl Change {
         let read = self.call.json::<AgentSpec>().await;
         let (spec, body) =
             read.map_err(|problem| problem.recoded(Constraints::REFUSED, Code::InvalidSpec))?;
+        if spec.command.is_empty() && spec.image.is_none() {
+            body::parse::<HasCommand>(&body)?;
+        }
         spec.check()?;
         Ok((Arc::new(spec), body))
     }

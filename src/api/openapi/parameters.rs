@@ -66,6 +66,11 @@ parameters! {
         query("size", "the size of the whole checkpoint in bytes; requires `sha256`", revision()),
         query("offset", "the byte offset of this part; defaults to 0", revision())
     ];
+    /// Of a part of a bundle.
+    BundlePart = [
+        query("size", "the size of the whole bundle in bytes; defaults to the size of this part", revision()),
+        query("offset", "the byte offset of this part; defaults to 0", revision())
+    ];
     /// Of a plan of a rebalance.
     MaxMoves = [query("max_moves", "the maximum number of moves; defaults to 10", limit())];
     /// Of a call that sends messages.

@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(code(""), Code::MalformedJson);
         assert_eq!(code(r#"{"name":"a","comand":"x"}"#), Code::UnknownField);
         assert_eq!(code(r#"{"name":"A","command":"x"}"#), Code::InvalidField);
-        assert_eq!(code(r#"{"name":"a"}"#), Code::InvalidField);
+        assert_eq!(code(r#"{"command":"x"}"#), Code::InvalidField);
         assert_eq!(code(r#"{"name":"a","command":"x"} x"#), Code::MalformedJson);
         assert!(parse::<AgentSpec>(br#"{"name":"a","command":"x"}"#).is_ok());
     }
