@@ -34,7 +34,9 @@
 //! | event | a record of one change to an object, with the revision of that change |
 //! | config, secret | named, versioned values, together called *inputs*; a secret is sent only to the runners of agents that use it |
 //! | checkpoint | the saved state of a replica |
-//! | blob | the bytes of a checkpoint or a large message, which managers store as a file outside the log |
+//! | state directory | a directory of a replica that its runner saves as the checkpoint |
+//! | bundle | an immutable archive of an agent's code or dependencies, named by its SHA-256 |
+//! | blob | the bytes of a checkpoint, a bundle or a large message, which managers store as a file outside the log |
 //! | migration | a move of a replica to another container; it can be cancelled until its *cutover* |
 //! | drain, rebalance | migrations that empty a container, or that even out the load |
 //! | pool | a set of containers that Quorate creates for replicas that fit nowhere else |
@@ -44,7 +46,7 @@
 //! # Modules
 //!
 //! The top-level modules are layers. Within a layer, code is grouped by subject, and a subject has the same name in every layer:
-//! `agents`, `containers`, `engines`, `liveness`, `migrations`, `checkpoints`, `configs`, `cluster`, `access`, `hub` and `streams`.
+//! `agents`, `containers`, `engines`, `liveness`, `migrations`, `checkpoints`, `bundles`, `configs`, `cluster`, `access`, `hub` and `streams`.
 //! For example, a change to rollouts starts in `state/agents`, and its endpoint is in `api/agents`.
 //!
 //! `tests/layout.rs` checks the imports of each module against this table. Allow a further import only if the design requires it.
@@ -72,6 +74,7 @@
 //! | `legacy` | reads the data directories of release `0d13ebb`, with that release's state machine | `model` `command` `state` `security` `consensus` |
 //! | `blobs` | replicated file storage for data that is too large for the log | `task` `backoff` `model` `command` `state` `peers` `consensus` `telemetry` |
 //! | `hub` | the message broker: sends, receives and relays messages; the only user of async-nats | `task` `model` `command` `state` `peers` `consensus` `blobs` `telemetry` |
+//! | `archive` | writes and safely unpacks the tar archives of bundles and state directories | `model` |
 //! | `probe` | the handshake between a network scan and a runner that has not joined yet | `destinations` `model` `wire` `security` |
 //! | `engine` | the Docker Engine client; the only user of bollard | `task` `backoff` `rate_limit` `destinations` `model` `wire` `security` |
 //! | `cache` | the read cache in Redis; the only user of redis | `task` `backoff` `model` `command` `state` `consensus` `telemetry` |
@@ -81,9 +84,9 @@
 //! | `api_types` | the JSON request and response types, shared by `api` and `client` | `model` |
 //! | `api` | the handlers of the HTTP API; with `http`, the only user of axum | `task` `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` `api_types` |
 //! | `node` | assembles and runs a manager process | `task` `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `legacy` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `api` |
-//! | `runner` | the process that runs agents inside a container | `task` `backoff` `rate_limit` `machine` `model` `wire` `config` `probe` `security` `admission` `http` |
+//! | `runner` | the process that runs agents inside a container | `task` `backoff` `rate_limit` `machine` `model` `wire` `archive` `config` `probe` `security` `admission` `http` |
 //! | `client` | the typed HTTP client | `model` `api_types` |
-//! | `cli` | the commands of the command line | `model` `client` `security` |
+//! | `cli` | the commands of the command line | `model` `archive` `client` `security` |
 //! | `process` | the entry points of the manager and the runner: arguments, signals and exit codes | `task` `machine` `model` `config` `security` `telemetry` `consensus` `node` `runner` |
 //! | `dev` | `quorate dev` and `quorate demo`: a cluster on one machine | `task` `backoff` `model` `config` `security` `engine` `client` `process` |
 
@@ -115,6 +118,8 @@ pub mod admission;
 pub mod api;
 #[cfg(feature = "program")]
 pub mod api_types;
+#[cfg(feature = "program")]
+pub mod archive;
 #[cfg(feature = "program")]
 pub mod blobs;
 #[cfg(feature = "program")]

@@ -160,6 +160,12 @@ pub(crate) fn is_root_cgroup(dir: &Path) -> bool {
     has("release_agent") || has("cgroup.controllers") && !has("cgroup.type")
 }
 
+/// An id that changes when the machine restarts. Files that were not synced can be trusted only while it is the same.
+pub(crate) fn boot_id() -> String {
+    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    id.trim().to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

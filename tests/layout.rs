@@ -8,7 +8,10 @@ use std::{
 };
 
 /// Libraries with one user each.
-const OWNED: [(&str, &[&str]); 9] = [
+const OWNED: [(&str, &[&str]); 12] = [
+    ("flate2", &["archive"]),
+    ("tar", &["archive"]),
+    ("zstd", &["archive"]),
     ("hickory_resolver", &["model"]),
     ("age", &["security"]),
     ("openraft", &["consensus"]),
@@ -238,7 +241,8 @@ fn the_map_keeps_what_must_not_change() {
     assert_eq!(imports("plan"), ["command", "model", "state"]);
     assert_eq!(imports("client"), ["api_types", "model"]);
     assert_eq!(imports("api_types"), ["model"]);
-    assert_eq!(imports("cli"), ["client", "model", "security"]);
+    assert_eq!(imports("cli"), ["archive", "client", "model", "security"]);
+    assert_eq!(imports("archive"), ["model"]);
     assert_eq!(imports("http"), ["model"]);
     assert!(!map["consensus"].contains("api") && !map["consensus"].contains("control"));
     for module in ["security", "telemetry", "config", "engine", "runner"] {

@@ -146,7 +146,7 @@ pub struct PlacementExplanation {
     /// A human-readable explanation.
     pub verdict: String,
     /// The machine-readable explanation. Its `verdict` is `here`, `fits`, `not_ready`, `cordoned`, `drained`, `unhealthy`,
-    /// `mismatch`, `no_room`, `anti_affinity` or `port_taken`; the other fields are the values that were checked.
+    /// `mismatch`, `no_room`, `anti_affinity`, `port_taken` or `old_runner`; the other fields are the values that were checked.
     #[schema(value_type = Object)]
     pub why: serde_json::Value,
 }

@@ -4,6 +4,7 @@
 
 mod access;
 mod agents;
+mod bundles;
 mod cluster;
 mod configs;
 mod containers;
@@ -19,6 +20,7 @@ use utoipa::ToSchema;
 pub use access::audit::*;
 pub use access::token::*;
 pub use agents::*;
+pub use bundles::*;
 pub use cluster::event::*;
 pub use cluster::status::*;
 pub use cluster::topology::*;

@@ -12,6 +12,7 @@
 
 mod access;
 mod agents;
+mod bundles;
 mod checkpoints;
 mod cluster;
 mod configs;
@@ -34,8 +35,8 @@ use reqwest::header::HeaderMap;
 
 pub(crate) use self::request::originals;
 pub use self::{
-    agents::calls::*, checkpoints::Download, configs::ConfigRead, error::*, hub::*, request::options::*,
-    setup::*, streams::exec::*, watch::*,
+    agents::calls::*, bundles::UploadError, checkpoints::Download, configs::ConfigRead, error::*, hub::*,
+    request::options::*, setup::*, streams::exec::*, watch::*,
 };
 pub use crate::api_types as types;
 use crate::model::Revision;

@@ -9,7 +9,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    EngineTrips, LivenessTable, Rebalancing, Scanning, StateHandle, Unseal, agent_loops, containers,
+    EngineTrips, LivenessTable, Rebalancing, Scanning, StateHandle, Unseal, agent_loops, bundles, containers,
     engines::{
         adopt::{self, Adopter},
         adopt_sightings::Sightings,
@@ -85,6 +85,7 @@ async fn follow<R: StateHandle>(replica: R, deps: Deps) {
                 loops.spawn_boxed(one);
             }
             loops.spawn_boxed(containers::run(replica.clone(), deps.forget_stopped));
+            loops.spawn_boxed(bundles::run(replica.clone()));
             loops.spawn_boxed(migrations::run(replica.clone(), deps.rebalancing));
             let (access, adopter) = (deps.engines.clone(), deps.adopter.clone());
             loops.spawn_boxed(pool::run(replica.clone(), access, adopter, deps.unseal.clone()));

@@ -18,6 +18,8 @@ mod log_clock;
 mod state_handle;
 
 #[cfg(feature = "program")]
+mod bundles;
+#[cfg(feature = "program")]
 mod containers;
 #[cfg(feature = "program")]
 mod controller;

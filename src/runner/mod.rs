@@ -18,6 +18,7 @@
 
 mod access;
 mod agents;
+mod bundles;
 mod checkpoints;
 mod connection;
 mod containers;

@@ -1,15 +1,22 @@
 //! The whole life of agents, in real containers under three managers, driven by the command line.
 
+mod bundles;
 mod checkpoints;
 mod completion;
+mod compose;
 mod counting;
+mod dependencies;
+mod deploy;
 mod deployments;
+mod examples;
 mod host;
 mod hub;
+mod images;
 mod migrations;
 mod processes;
 mod python;
 mod stage;
+mod state_directories;
 mod streams;
 #[path = "../support/mod.rs"]
 mod support;

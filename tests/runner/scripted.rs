@@ -14,7 +14,7 @@ use quorate::{
     model::{
         AgentId, AgentSpec, AgentState, ContainerId, DisconnectPolicy, Generation, ManagerId, PlacementId,
         PlacementRole, ReplicaId, Revision,
-        session::{Assignment, FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL, PlacementReport},
+        session::{Assignment, FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PlacementReport},
     },
     runner::{RunnerError, run_with_shim},
     security::{self, Ca, JoinToken, PeerIdentity},
@@ -193,7 +193,8 @@ impl Manager {
             panic!("not a hello");
         };
         peer.send(FromManager::Welcome {
-            version: PROTOCOL.highest(),
+            // It plays a manager of the last release, to which a runner must not upload output.
+            version: 11,
             container: self.container,
             managers: vec![self.address.to_string()],
             fence_after_ms: fence_after.as_millis() as u64,

@@ -60,7 +60,7 @@ pub enum ControllerKind {
     Adopt,
     /// Scans networks.
     Scan,
-    /// Removes the records of containers that stopped long ago.
+    /// Removes the records of containers that stopped long ago, and unused bundles.
     Forget,
     /// Rotates the cluster's CA.
     Authority,

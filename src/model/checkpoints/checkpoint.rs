@@ -3,7 +3,19 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Blob, PlacementId, ProcessSignal, Revision, Timestamp, encoding::named::named};
+use crate::model::{Blob, BundleId, PlacementId, ProcessSignal, Revision, Timestamp, encoding::named::named};
+
+/// The most bytes that the files of a state directory may take.
+pub const MAX_STATE_DIR_BYTES: u64 = 1 << 30;
+
+/// The most chunks in the archive of a state directory.
+pub const MAX_CHUNKS: usize = 10_000;
+
+/// The largest chunk, in bytes.
+pub const MAX_CHUNK_BYTES: u32 = 2 << 20;
+
+/// The largest frame with the list of an archive's chunks, in bytes.
+pub const MAX_CHUNK_LIST_BYTES: usize = 40 * MAX_CHUNKS;
 
 /// One saved state of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -11,7 +23,7 @@ use crate::model::{Blob, PlacementId, ProcessSignal, Revision, Timestamp, encodi
 pub struct Checkpoint {
     /// The revision of the entry that took it.
     pub version: Revision,
-    /// Its bytes.
+    /// The SHA-256 and size of its bytes. Those of a state directory are stored as chunks, not under this name.
     pub blob: Blob,
     /// The epoch that it was written under; zero where an operator has put it.
     #[serde(default)]
@@ -32,17 +44,22 @@ pub struct CheckpointPolicy {
     /// When a new checkpoint is saved, checkpoints older than this many seconds are deleted; 0 means no age limit.
     #[schema(maximum = 31536000)]
     pub keep_seconds: u32,
-    /// The interval between checkpoint requests, in seconds; 0 disables periodic requests.
+    /// The interval between checkpoint requests, in seconds; 0 disables periodic requests. With `directory`, this is the
+    /// interval between saves, and 0 means 60.
     #[schema(maximum = 31536000)]
     pub every_seconds: u32,
     /// The signal that requests a checkpoint. Without one, the agent learns of requests only through `GET /v1/checkpoint/wanted`
     /// on the local API.
     pub signal: Option<ProcessSignal>,
+    /// Gives each replica a writable directory, named in `QUORATE_STATE_DIR`, of at most 1 GiB. The runner saves it as the
+    /// checkpoint, periodically and when the process exits, and restores it before the process starts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub directory: bool,
 }
 
 named!(
     CheckpointPolicy,
-    omit & ["keep_seconds", "every_seconds", "signal"]
+    omit & ["keep_seconds", "every_seconds", "signal", "directory"]
 );
 
 impl Default for CheckpointPolicy {
@@ -52,6 +69,7 @@ impl Default for CheckpointPolicy {
             keep_seconds: 0,
             every_seconds: 0,
             signal: None,
+            directory: false,
         }
     }
 }
@@ -83,6 +101,34 @@ pub enum RunnerCall {
     Hub,
     /// Carries one request of an agent to another one, after a [`ProxyCall`](crate::model::ProxyCall).
     Proxy,
+    /// Saves the archive of a state directory. A frame with the list of its chunks follows. The manager answers with
+    /// [`CallResponse::MissingChunks`], receives those chunks in order, and then answers once more.
+    PutDirectory {
+        /// The placement that writes it.
+        placement: PlacementId,
+        /// The placement's epoch.
+        epoch: Revision,
+        /// The SHA-256 and size of the whole archive.
+        blob: Blob,
+        /// The version that it follows.
+        after: Option<Revision>,
+    },
+    /// Reads a bundle that a placement in the container needs. Its bytes follow [`CallResponse::Bundle`].
+    GetBundle {
+        /// The bundle.
+        bundle: BundleId,
+        /// The number of bytes that the runner already has.
+        offset: u64,
+    },
+    /// Reports the result of a [`Prefetch`](crate::model::Prefetch). The answer is [`CallResponse::Recorded`].
+    Prefetched {
+        /// The placement that is to be replaced.
+        placement: PlacementId,
+        /// The revision at which the rollout started.
+        rollout: Revision,
+        /// Whether it failed. If so, a frame with the reason follows.
+        failed: bool,
+    },
 }
 
 /// A manager's response to a [`RunnerCall`].
@@ -103,6 +149,15 @@ pub enum CallResponse {
     Quota(String),
     /// The attempt failed, for this reason. A write may still take effect.
     Failed(String),
+    /// The chunks that the manager needs: bit `n % 8` of byte `n / 8` is set for chunk `n`.
+    MissingChunks(Vec<u8>),
+    /// The rest of a bundle is transferred next.
+    Bundle {
+        /// The size of the whole bundle.
+        bytes: u64,
+    },
+    /// The report is in the log.
+    Recorded,
 }
 
 /// The largest [`CallResponse`], in bytes.

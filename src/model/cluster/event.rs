@@ -256,7 +256,8 @@ pub enum EventType {
     Shrunk,
     /// A mailbox that had no dead letters now has one.
     DeadLetters,
-    /// No manager has an intact copy of a checkpoint or of a message's payload.
+    /// No manager has an intact copy of a checkpoint, a bundle or a message's payload, or a replica has ended without saving
+    /// its state directory.
     DataLost,
 }
 

@@ -86,6 +86,9 @@ pub fn sanitize(text: &str, most: usize) -> String {
 /// Precedes the output of a process or health check in a reason. Runners of all releases write it.
 pub const LAST_WORDS: &str = "; its last words: ";
 
+/// Starts the clause of a reason in which a runner reports that it could not save a state directory.
+pub const NOT_SAVED: &str = "its state directory was not saved: ";
+
 /// Replaces the output that a reason quotes with `(hidden)`. Only those who may read an agent's logs may see it.
 ///
 /// The quotation has no end marker, so everything after it is dropped, except for known advice at the end. Events are built

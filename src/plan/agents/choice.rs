@@ -23,6 +23,7 @@ pub(super) fn is_particular(agent: &Agent) -> bool {
     let spec = &agent.spec;
     matches!(spec.strategy, Strategy::Affinity | Strategy::Spread)
         || spec.spread.is_some()
+        || spec.needs_new_runner()
         || !(spec.affinity.is_empty() && spec.anti_affinity.is_empty() && spec.ports.is_empty())
         || agent.replicas.iter().any(|replica| replica.moves > 0)
 }
@@ -34,6 +35,7 @@ pub(in crate::plan) struct CandidateRank {
     /// The number of the agent's own replicas in the container's topology domain, and in the container itself.
     crowd: [usize; 2],
     friends: Reverse<usize>,
+    lacks_bundles: bool,
     score: Score,
 }
 
@@ -43,6 +45,8 @@ pub(in crate::plan) struct Choice<'a> {
     applicant: FeasibilityChecker<'a>,
     strategy: Strategy,
     crashed_in: Option<ContainerId>,
+    /// The container that the replica has just left, which has its bundles.
+    has_bundles: Option<ContainerId>,
     crowd: Option<[TopologyCounts<'a>; 2]>,
     friends: Vec<TopologyCounts<'a>>,
 }
@@ -64,6 +68,10 @@ impl<'a> Choice<'a> {
             applicant: FeasibilityChecker::of(state, agent),
             strategy: spec.strategy,
             crashed_in: crashed.map(|(_, container)| container),
+            has_bundles: replica
+                .filter(|_| spec.bundles.is_some())
+                .and_then(|replica| replica.previous)
+                .map(|(_, container)| container),
             crowd: spec
                 .spread
                 .as_deref()
@@ -85,6 +93,7 @@ impl<'a> Choice<'a> {
                 .as_ref()
                 .map_or([0; 2], |crowd| crowd.each_ref().map(near)),
             friends: Reverse(self.friends.iter().map(near).sum()),
+            lacks_bundles: self.has_bundles.is_some_and(|id| id != container.id),
             score: score(self.strategy, &Host::of(self.state, container)),
         })
     }

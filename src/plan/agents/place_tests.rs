@@ -356,7 +356,7 @@ fn all_that_keep_one_waiting_are_counted_in_the_order_of_the_filters() {
         Verdict::Refused(FilterFailure::Mismatch { .. }) => "constraints",
         Verdict::Refused(FilterFailure::NoRoom { .. }) => "room",
         Verdict::Refused(FilterFailure::AntiAffinity { .. } | FilterFailure::PortTaken { .. }) => "company",
-        Verdict::Here | Verdict::Fits { .. } => "none",
+        _ => "none",
     });
     let told: Vec<_> = told.collect();
     assert_eq!(told, ["room", "constraints", "room", "health", "cordon", "state"]);

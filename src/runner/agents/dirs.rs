@@ -1,8 +1,10 @@
 //! Where a runner keeps what belongs to its placements.
 //!
 //! ```text
-//! DATA/agents/PLACEMENT/    work/, checkpoint, run.json, ending        until the placement leaves
+//! DATA/agents/PLACEMENT/    work/, state/, checkpoint, run.json, ending  until the placement leaves
+//! DATA/agents/bundles/      the unpacked bundles, shared by all placements
 //! DATA/logs/PLACEMENT/      output.log, output.log.1                   for a while after that
+//! DATA/logs/.changed/       an empty file for each log that has grown since its last upload
 //! MEMORY/PLACEMENT/         keeper.sock, api.sock, listen/, configs/, secrets/  while it has a process
 //! MEMORY/lease
 //! ```
@@ -35,7 +37,7 @@ const MEMORY_ID: &str = "memory-id";
 #[derive(Debug, Clone)]
 pub(in crate::runner) struct Dirs {
     pub agents: PathBuf,
-    logs: PathBuf,
+    pub logs: PathBuf,
     memory: PathBuf,
     archive: Archive,
 }
@@ -137,7 +139,7 @@ impl Dirs {
 ///
 /// # Errors
 /// When it can't be made, or somebody else has put something in its place.
-pub(super) fn passable(dir: &Path) -> io::Result<()> {
+pub(in crate::runner) fn passable(dir: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}

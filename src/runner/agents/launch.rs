@@ -27,7 +27,7 @@ use crate::runner::{
 const COUNT: Duration = Duration::from_secs(1);
 
 impl ProcessEnd {
-    fn not_started(words: String) -> Self {
+    pub(super) fn not_started(words: String) -> Self {
         Self::Itself {
             code: exec::CANNOT_RUN as u8,
             words,
@@ -56,6 +56,9 @@ impl Actor {
             return ProcessEnd::not_started(format!(
                 "cannot give the agent access to its checkpoint: {error}"
             ));
+        }
+        if let Err(why) = self.restore_directory(order, setup.files.owner).await {
+            return ProcessEnd::not_started(why);
         }
         match self.context.facilities.spawner.spawn(launch, wiring).await {
             Ok(process) => {

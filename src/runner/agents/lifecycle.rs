@@ -124,6 +124,7 @@ impl Lifecycle<'_> {
         };
         let over = CancellationToken::new();
         let counted = actor.count_dropped(self.setup.dropped.take(), &over);
+        let saved = over.run_until_cancelled(actor.save_periodically(self.order.clone(), self.process.pid()));
         let watched = async {
             let _over = over.drop_guard_ref();
             facilities.launches().insert(actor.id, self.setup.launch.clone());
@@ -133,7 +134,7 @@ impl Lifecycle<'_> {
             facilities.launches().remove(&actor.id);
             end
         };
-        let (end, (), ()) = tokio::join!(watched, counted, api.serve(listener, over.clone()));
+        let (end, (), _, ()) = tokio::join!(watched, counted, saved, api.serve(listener, over.clone()));
         if !matches!(end, ProcessEnd::Itself { .. }) {
             let home = facilities.dirs.home(actor.id);
             blocking(move || Record::forget(&home)).await;
@@ -146,6 +147,7 @@ impl Lifecycle<'_> {
         let mut unwell = pin!(self.unwell(signs.clone(), healthy));
         let mut fenced = pin!(self.fenced());
         let mut provided = pin!(self.actor.checkpoint_provided(self.setup.record.restarts));
+        let mut unsaved = self.actor.checkpoint.unsaved.subscribe();
         let (mut orders, mut asked) = (self.actor.orders.clone(), Instant::now());
         loop {
             let latest = orders.borrow_and_update().clone();
@@ -172,6 +174,7 @@ impl Lifecycle<'_> {
                 biased;
                 () = &mut fenced => return self.end_fenced().await,
                 _ = orders.changed() => {}
+                _ = unsaved.changed() => {}
                 status = self.process.wait() => return self.ended(status.ok()).await,
                 (code, words) = &mut unwell, if acts => {
                     let exited = self.stop(&words, fenced).await;
@@ -339,7 +342,8 @@ impl Lifecycle<'_> {
             )
         };
         let (blame, hint) = blocking(diagnose).await;
-        let hint = hint.filter(|_| !killed && self.order.spec.working_dir.is_none());
+        let spec = &self.order.spec;
+        let hint = hint.filter(|_| !killed && spec.working_dir.is_none() && spec.bundles.is_none());
         let parts = [
             blame,
             Some(&words),
@@ -413,6 +417,7 @@ impl Lifecycle<'_> {
         words.extend((!healthy).then(|| "its health check has not passed yet".into()));
         words.extend(self.origin.words().map(str::to_owned));
         words.extend(self.setup.words());
+        words.extend(self.actor.checkpoint.unsaved.borrow().clone());
         self.report(
             if healthy {
                 AgentState::Running

@@ -270,6 +270,11 @@ impl AgentApi {
                 "this process is on standby: wait for `GET /v1/active` to return first",
             ));
         }
+        if self.orders.borrow().spec.has_state_dir() {
+            let detail =
+                "this agent's checkpoint is its state directory: write to `$QUORATE_STATE_DIR` instead";
+            return Err(Problem::new(Code::InvalidRequest, detail));
+        }
         http::body::expect_identity(request.headers())?;
         let length = request.headers().get(header::CONTENT_LENGTH);
         let announced = length.and_then(|length| length.to_str().ok()?.parse().ok());

@@ -1,7 +1,7 @@
 //! Runs the agents that are placed in this container: prepares, starts, health-checks and stops them, and serves their local API.
 
 pub(super) mod context;
-mod dirs;
+pub(super) mod dirs;
 pub(super) mod health;
 pub(super) mod inputs;
 mod launch;

@@ -7,7 +7,11 @@ use serde::{Deserialize, Serialize};
 use super::dirs::Dirs;
 use crate::{
     model::{ContainerId, PlacementId, ReplicaId, Revision},
-    runner::process::{handle::Process, stray::Mark},
+    runner::{
+        blocking,
+        checkpoints::directory,
+        process::{handle::Process, stray::Mark},
+    },
 };
 
 const FILE: &str = "run.json";
@@ -90,6 +94,10 @@ impl PreviousProcess {
         let record: Record = serde_json::from_slice(&text).ok()?;
         let mark = Mark::of_placement(record.container, id).with_users(record.own_user);
         let process = Process::take_up(&dirs.memory(id), mark).await;
+        if let Some(shim) = process.as_ref().map(Process::pid) {
+            let home = dirs.home(id);
+            blocking(move || directory::thaw(&home, shim)).await;
+        }
         Some(Self { record, process })
     }
 

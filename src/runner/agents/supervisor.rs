@@ -9,6 +9,7 @@ use std::{
 
 use futures::future::join_all;
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     context::AgentContext,
@@ -16,9 +17,10 @@ use super::{
     record::{PreviousProcess, Record},
 };
 use crate::{
-    model::{ContainerId, Handover, PlacementId, PlacementRole, ReplicaId, Revision},
+    model::{BundleId, ContainerId, Handover, PlacementId, PlacementRole, ReplicaId, Revision},
     runner::{
-        blocking, checkpoints::checkpoint::CheckpointFile, connection::list::Listed, process::handle::Process,
+        blocking, bundles::provide::prefetch, checkpoints::checkpoint::CheckpointFile,
+        connection::list::Listed, process::handle::Process,
     },
     task::spawn_boxed,
 };
@@ -32,6 +34,8 @@ pub(in crate::runner) struct Supervisor {
     ending: Vec<Departure>,
     /// Placements of which an earlier start has left a directory, until the first list.
     left: BTreeMap<PlacementId, Option<PreviousProcess>>,
+    /// The tasks that fetch and hold the bundles of placements' successors.
+    prefetches: BTreeMap<PlacementId, AbortOnDropHandle<()>>,
     /// The newest list that was taken.
     revision: Revision,
 }
@@ -79,6 +83,7 @@ impl Supervisor {
             context,
             placements: BTreeMap::new(),
             ending: Vec::new(),
+            prefetches: BTreeMap::new(),
             revision: 0,
         }
     }
@@ -136,7 +141,25 @@ impl Supervisor {
         for one in list {
             self.order(one);
         }
+        self.prefetches.retain(|id, _| listed.contains(id));
+        let services = self.context.facilities.clone();
+        if services.bundles.may_shrink() {
+            spawn_boxed(blocking(move || services.bundles.sweep()));
+        }
         true
+    }
+
+    /// Starts to fetch the bundles of a placement's successor, in place of any earlier ones.
+    pub(in crate::runner) fn prefetch(
+        &mut self,
+        placement: PlacementId,
+        rollout: Revision,
+        bundles: Vec<BundleId>,
+    ) {
+        let services = self.context.facilities.clone();
+        let holds = services.bundles.hold_all(bundles);
+        let task = spawn_boxed(prefetch(services, placement, rollout, holds));
+        self.prefetches.insert(placement, AbortOnDropHandle::new(task));
     }
 
     fn order(&mut self, (assignment, spec, inputs, checkpoint): Listed) {
@@ -165,6 +188,7 @@ impl Supervisor {
             });
             return;
         }
+        let bundles = self.context.facilities.bundles.hold_all(order.spec.bundle_ids());
         let (orders, receiver) = watch::channel(order);
         let before = self
             .ending
@@ -178,6 +202,7 @@ impl Supervisor {
                 receiver.clone(),
             )),
             orders: receiver,
+            _bundles: bundles,
             context: self.context.clone(),
         };
         let task = spawn_boxed(actor.run(

@@ -19,6 +19,7 @@ use std::{
 use super::download::{FetchError, download};
 use crate::{
     archive::{self, Kind},
+    machine::boot_id,
     model::{BundleId, digest, error_chain},
     runner::{
         agents::{dirs::passable, removal},
@@ -65,10 +66,6 @@ pub(in crate::runner) struct BundleCache {
     entries: Mutex<BTreeMap<BundleId, Arc<Entry>>>,
 }
 
-fn boot_id() -> Vec<u8> {
-    fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default()
-}
-
 /// Removes a file or a directory, if it exists. Blocks.
 fn remove(path: &Path) {
     let removed = if path.is_dir() {
@@ -87,7 +84,7 @@ fn remove(path: &Path) {
 impl BundleCache {
     /// Takes over the complete bundles in `dir`, unless the machine has restarted since they were written. Blocks.
     pub(in crate::runner) fn open(dir: PathBuf) -> Self {
-        let is_trusted = fs::read(dir.join(BOOT_ID)).is_ok_and(|written| written == boot_id());
+        let is_trusted = fs::read_to_string(dir.join(BOOT_ID)).is_ok_and(|written| written == boot_id());
         let cache = Self {
             dir,
             entries: Mutex::default(),
@@ -184,7 +181,7 @@ impl BundleCache {
 fn prepare(dir: &Path) -> io::Result<()> {
     dir.parent().map_or(Ok(()), fs::create_dir_all)?;
     passable(dir)?;
-    match fs::read(dir.join(BOOT_ID)) {
+    match fs::read_to_string(dir.join(BOOT_ID)) {
         Ok(written) if written == boot_id() => Ok(()),
         _ => fs::write(dir.join(BOOT_ID), boot_id()),
     }

@@ -226,7 +226,8 @@ impl CheckpointFile {
         self.commit(epoch, condition, blob, None).await
     }
 
-    /// Saves the archive of a state directory, unless the latest checkpoint is the same.
+    /// Saves the archive of a state directory, unless it is the latest checkpoint and `is_last` is false. The last save
+    /// always reaches the managers: it replaces any chunk that they have lost, and outdates any save that is still on its way.
     ///
     /// # Errors
     /// As [`Self::save`].
@@ -234,15 +235,26 @@ impl CheckpointFile {
         &self,
         epoch: Revision,
         snapshot: Snapshot,
+        is_last: bool,
     ) -> Result<Checkpoint, Problem> {
         let _turn = self.turn.lock().await;
-        if let Some(same) = self.latest().filter(|latest| latest.blob == snapshot.blob) {
+        if let Some(same) = self
+            .latest()
+            .filter(|latest| latest.blob == snapshot.blob && !is_last)
+        {
             return Ok(same);
         }
         let moved = tokio::fs::rename(&snapshot.path, self.path(SENT)).await;
         moved.map_err(|error| Problem::new(Code::NoRoom, error.to_string()))?;
         self.commit(epoch, &Precondition::Any, snapshot.blob, Some(&snapshot.chunks))
             .await
+    }
+
+    /// Deletes the archive of a save that failed, to make room for the next one.
+    pub(super) async fn discard_unsent(&self) {
+        let _turn = self.turn.lock().await;
+        // The next archive replaces it in any case.
+        let _ = self.clear(SENT).await;
     }
 
     /// Sends the spooled file to the managers, whole or as these chunks. The caller holds the turn.

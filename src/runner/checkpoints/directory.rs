@@ -2,7 +2,7 @@
 //!
 //! The directory may be newer than the latest checkpoint, for example when a save failed or the runner was killed. A marker
 //! file records which checkpoint it is based on, so that it is replaced only if another writer has saved a later one. Without
-//! the marker, the directory is incomplete and is never saved.
+//! the marker, the directory is incomplete and is never saved. Nothing is synced, so a marker is void after the machine restarts.
 
 use std::{
     fs::{self, File},
@@ -18,7 +18,8 @@ use super::{checkpoint, freeze::Frozen, snapshot::Snapshot};
 use crate::{
     archive::{self, Kind},
     http::Code,
-    model::{AgentState, Revision, error_chain},
+    machine::boot_id,
+    model::{AgentState, Revision, error_chain, text::NOT_SAVED},
     runner::{
         agents::{
             placement::{Actor, DesiredPlacement, TargetState},
@@ -39,8 +40,13 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a replica that is leaving keeps trying to save.
 const LAST_SAVE_WITHIN: Duration = Duration::from_secs(120);
 
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+/// How long a save may continue after the runner's shutdown has run out of time.
+const AFTER_DEADLINE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct Marker {
+    /// The machine's boot id.
+    boot: String,
     /// The epoch of the last process that had the directory.
     epoch: Revision,
     /// The version of the checkpoint that the directory was restored from, or last saved as.
@@ -50,22 +56,38 @@ struct Marker {
 }
 
 impl Marker {
-    fn read(home: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(home.join(MARKER)).ok()?).ok()
+    /// The marker, if the directory is at least as new as checkpoint `latest`.
+    fn read(home: &Path, epoch: Revision, latest: Option<Revision>) -> Option<Self> {
+        let marker: Self = serde_json::from_slice(&fs::read(home.join(MARKER)).ok()?).ok()?;
+        (marker.boot == boot_id() && (marker.epoch == epoch || marker.base == latest)).then_some(marker)
     }
 
-    fn write(self, home: &Path) -> io::Result<()> {
-        let new = home.join(MARKER).with_extension("new");
-        fs::write(&new, serde_json::to_vec(&self)?)?;
-        File::open(&new)?.sync_all()?;
+    fn write(home: &Path, epoch: Revision, base: Option<Revision>, dirty: bool) -> io::Result<()> {
+        let (new, boot) = (home.join(MARKER).with_extension("new"), boot_id());
+        fs::write(
+            &new,
+            serde_json::to_vec(&Self {
+                boot,
+                epoch,
+                base,
+                dirty,
+            })?,
+        )?;
         fs::rename(new, home.join(MARKER))
+    }
+}
+
+/// Continues the processes of a placement, which a runner that was killed during a copy has left stopped. Blocks.
+pub(in crate::runner) fn thaw(home: &Path, shim: i32) {
+    if home.join(MARKER).exists() {
+        Frozen::thaw(shim);
     }
 }
 
 /// Why a save failed.
 struct SaveError {
     reason: String,
-    may_pass: bool,
+    is_temporary: bool,
 }
 
 /// Makes the directory in `home` hold the state of checkpoint `latest` or a newer one. Blocks.
@@ -85,8 +107,7 @@ fn restore(home: &Path, epoch: Revision, latest: Option<Revision>, owner: Option
         }
     }
     let dir = home.join(DIR);
-    let is_current = Marker::read(home).is_some_and(|marker| marker.epoch == epoch || marker.base == latest);
-    if !is_current || !dir.is_dir() {
+    if Marker::read(home, epoch, latest).is_none() || !dir.is_dir() {
         ignore_absent(fs::remove_file(home.join(MARKER)))?;
         ignore_absent(removal::remove(&dir))?;
         let from: Box<dyn Read> = match latest {
@@ -96,17 +117,8 @@ fn restore(home: &Path, epoch: Revision, latest: Option<Revision>, owner: Option
         let owner = owner.map(|account| (account.user, account.group));
         archive::unpack(from, &dir, Kind::StateDirectory { owner })
             .map_err(|error| io::Error::other(error_chain(&error)))?;
-        if latest.is_some() {
-            // After a power failure, the marker must not vouch for files that never reached the disk.
-            rustix::fs::syncfs(File::open(home)?)?;
-        }
     }
-    let marker = Marker {
-        epoch,
-        base: latest,
-        dirty: true,
-    };
-    marker.write(home)
+    Marker::write(home, epoch, latest, true)
 }
 
 impl Actor {
@@ -140,7 +152,6 @@ impl Actor {
         if !order.spec.has_state_dir() {
             return;
         }
-        blocking(move || Frozen::thaw(shim)).await;
         let (mut orders, mut saved) = (self.orders.clone(), Instant::now());
         loop {
             let interval = match orders
@@ -167,10 +178,36 @@ impl Actor {
     pub(in crate::runner) async fn save_after_exit(&self, order: &DesiredPlacement) {
         let is_leaving = self.orders.borrow().want == TargetState::Leave;
         if order.spec.has_state_dir() && !is_leaving {
-            self.context
-                .hurry
-                .run_until_cancelled(self.save(order, None))
-                .await;
+            // A rollout must not count the replica as running during a long save.
+            let restarts = self
+                .context
+                .reports
+                .latest()
+                .get(&self.id)
+                .map_or(0, |report| report.restarts);
+            self.report(
+                order,
+                AgentState::Stopping,
+                "saving its state directory".into(),
+                restarts,
+            );
+            let _ = self.save_last(order).await;
+        }
+    }
+
+    /// Saves the directory of a process that has exited, unless the runner has to exit first.
+    async fn save_last(&self, order: &DesiredPlacement) -> Result<(), SaveError> {
+        let deadline = async {
+            self.context.hurry.cancelled().await;
+            sleep(AFTER_DEADLINE).await;
+        };
+        tokio::select! {
+            saved = self.save(order, None) => saved,
+            () = deadline => {
+                let reason = format!("{NOT_SAVED}the runner is shutting down");
+                tracing::warn!(replica = %self.replica, "{reason}");
+                Err(SaveError { reason, is_temporary: false })
+            }
         }
     }
 
@@ -186,21 +223,11 @@ impl Actor {
         }
         let (began, mut pauses) = (Instant::now(), checkpoint::PAUSES);
         loop {
-            let failure = match self
-                .context
-                .hurry
-                .run_until_cancelled(self.save(order, None))
-                .await
-            {
-                Some(Ok(())) => return reason,
-                Some(Err(failure)) => failure,
-                None => {
-                    return format!(
-                        "{reason}; its state directory was not saved: the runner is shutting down"
-                    );
-                }
+            let Err(failure) = self.save_last(order).await else {
+                return reason;
             };
-            if !failure.may_pass || began.elapsed() >= LAST_SAVE_WITHIN {
+            let is_leaving = self.orders.borrow().want == TargetState::Leave;
+            if !failure.is_temporary || is_leaving || began.elapsed() >= LAST_SAVE_WITHIN {
                 return format!("{reason}; {}", failure.reason);
             }
             self.report(
@@ -209,10 +236,7 @@ impl Actor {
                 format!("{}; trying again", failure.reason),
                 restarts,
             );
-            tokio::select! {
-                () = sleep(pauses.next_max_delay()) => {}
-                () = self.dismissed(order) => return format!("{reason}; {}", failure.reason),
-            }
+            sleep(pauses.next_max_delay()).await;
         }
     }
 
@@ -222,7 +246,7 @@ impl Actor {
             .try_save(order.epoch, shim)
             .await
             .map_err(|failure| SaveError {
-                reason: format!("its state directory was not saved: {}", failure.reason),
+                reason: format!("{NOT_SAVED}{}", failure.reason),
                 ..failure
             });
         let unsaved = result.as_ref().err().map(|failure| failure.reason.clone());
@@ -236,34 +260,32 @@ impl Actor {
     }
 
     async fn try_save(&self, epoch: Revision, shim: Option<i32>) -> Result<(), SaveError> {
+        self.checkpoint.discard_unsent().await;
         let (home, latest) = (self.home(), self.checkpoint.latest().map(|latest| latest.version));
         let taken = blocking(move || {
-            let marker = Marker::read(&home).filter(|marker| marker.epoch == epoch || marker.base == latest);
-            let is_dirty = marker.is_some_and(|marker| marker.dirty);
+            let is_dirty = Marker::read(&home, epoch, latest).is_some_and(|marker| marker.dirty);
             is_dirty
                 .then(|| Snapshot::take(&home.join(DIR), shim))
                 .transpose()
         });
         let permanent = |reason| SaveError {
             reason,
-            may_pass: false,
+            is_temporary: false,
         };
         let Some(snapshot) = taken.await.map_err(permanent)? else {
             return Ok(());
         };
-        let saved = self.checkpoint.save_snapshot(epoch, snapshot).await;
+        let saved = self
+            .checkpoint
+            .save_snapshot(epoch, snapshot, shim.is_none())
+            .await;
         let saved = saved.map_err(|problem| SaveError {
-            may_pass: !problem.is(Code::Fenced),
+            is_temporary: !problem.is(Code::Fenced),
             reason: problem.json()["detail"].as_str().unwrap_or_default().to_owned(),
         })?;
-        let marker = Marker {
-            epoch,
-            base: Some(saved.version),
-            dirty: shim.is_some(),
-        };
         let home = self.home();
         // With the old marker, the same directory is merely saved again.
-        let _ = blocking(move || marker.write(&home)).await;
+        let _ = blocking(move || Marker::write(&home, epoch, Some(saved.version), shim.is_some())).await;
         Ok(())
     }
 }
@@ -295,6 +317,10 @@ mod tests {
             "unsaved",
             "a new epoch, but no other writer"
         );
+        assert_eq!(restored(9, Some(8)), "saved");
+        fs::write(&file, "torn by a power failure").unwrap();
+        let marker = fs::read_to_string(home.join(MARKER)).unwrap();
+        fs::write(home.join(MARKER), marker.replace(&boot_id(), "an earlier boot")).unwrap();
         assert_eq!(restored(9, Some(8)), "saved");
     }
 }

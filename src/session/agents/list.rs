@@ -29,6 +29,8 @@ pub(in crate::session) struct Lists {
     inputs: BTreeMap<InputKey, Revision>,
     /// The versions of the checkpoints that the runner was told of.
     checkpoints: BTreeMap<PlacementId, Revision>,
+    /// The pending prefetches that the runner was told of, by placement and rollout.
+    prefetches: BTreeSet<(PlacementId, Revision)>,
     /// Whether a secret could not be read. The keys of a new CA reach a manager a moment after the state names them.
     pub lacks_key: bool,
     under_way: Option<UnderWay>,
@@ -84,6 +86,7 @@ impl Lists {
                 .filter_map(|key| self.news(state, key, keyring)),
         );
         ahead.extend(self.new_checkpoints(state, &list));
+        ahead.extend(self.new_prefetches(state, id));
         if self.told.as_ref() == Some(&list) && ahead.is_empty() {
             return;
         }
@@ -111,6 +114,33 @@ impl Lists {
                 frames.push(FromManager::Checkpoint {
                     placement,
                     checkpoint,
+                });
+            }
+        }
+        frames
+    }
+
+    /// The frames with those pending prefetches that the runner was not told of.
+    fn new_prefetches(&mut self, state: &State, id: ContainerId) -> Vec<FromManager> {
+        let (before, mut frames) = (std::mem::take(&mut self.prefetches), Vec::new());
+        // The runner may have been downgraded since it was asked.
+        let understands = state
+            .container(id)
+            .is_some_and(|one| !one.capabilities.has_old_runner());
+        for placement in state.placements_in(id).filter(|_| understands) {
+            let Some(asked) = placement
+                .prefetch
+                .as_deref()
+                .filter(|asked| asked.result.is_none())
+            else {
+                continue;
+            };
+            self.prefetches.insert((placement.id, asked.rollout));
+            if !before.contains(&(placement.id, asked.rollout)) {
+                frames.push(FromManager::Prefetch {
+                    placement: placement.id,
+                    rollout: asked.rollout,
+                    bundles: asked.bundles.clone(),
                 });
             }
         }

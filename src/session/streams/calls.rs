@@ -1,15 +1,17 @@
-//! What runners ask for on streams of their own: they save checkpoints, read them, and call the hub and other agents.
+//! What runners ask for on streams of their own: they save checkpoints, read them and bundles, and call the hub and other agents.
 //!
 //! A runner reaches only the checkpoints of the placements in its container. It always sends the bytes of one that it saves, also
 //! where they are here already: knowing the name of another agent's checkpoint must not be a way to read it.
 
-use std::{io::SeekFrom, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use futures::StreamExt;
 use tokio::{
-    io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt, BufReader, copy_buf},
+    io::{AsyncReadExt, AsyncWriteExt},
     time::timeout,
 };
 
+use super::{bundles, directory};
 use crate::{
     blobs::{PART, Upload, Uploader},
     command::{CheckpointCommand, Command, Outcome, Precondition, Rejection, Writer},
@@ -23,12 +25,12 @@ use crate::{
 };
 
 /// For a runner to send the next part of a checkpoint.
-const SILENT: Duration = Duration::from_secs(10);
+pub(super) const SILENT: Duration = Duration::from_secs(10);
 
 /// The result of a call: `Ok` if the response has been sent, or else the response that is still to be sent.
-type CallResult = Result<(), CallResponse>;
+pub(super) type CallResult = Result<(), CallResponse>;
 
-fn failed(error: impl std::error::Error + 'static) -> CallResponse {
+pub(super) fn failed(error: impl std::error::Error + 'static) -> CallResponse {
     CallResponse::Failed(sanitize(&error_chain(&error), 400))
 }
 
@@ -58,6 +60,27 @@ pub(in crate::session) async fn answer(
             version,
             offset,
         } => get(core, author, placement, (version, offset), &mut stream).await,
+        RunnerCall::PutDirectory {
+            placement,
+            epoch,
+            blob,
+            after,
+        } => {
+            let writer = Writer {
+                placement,
+                epoch,
+                boot: author.boot,
+            };
+            directory::put(core, author, writer, (blob, after), &mut stream).await
+        }
+        RunnerCall::GetBundle { bundle, offset } => {
+            bundles::get(core, author, bundle, offset, &mut stream).await
+        }
+        RunnerCall::Prefetched {
+            placement,
+            rollout,
+            failed,
+        } => bundles::prefetched(author, placement, rollout, failed, &mut stream).await,
         RunnerCall::Hub => return crate::session::hub::serve(core, author, stream).await,
         RunnerCall::Proxy => return super::proxy::serve(core, author, stream).await,
     };
@@ -73,14 +96,14 @@ pub(in crate::session) async fn answer(
     let _ = timeout(SILENT, last).await;
 }
 
-async fn say(stream: &mut Stream, answer: &CallResponse) -> CallResult {
+pub(super) async fn say(stream: &mut Stream, answer: &CallResponse) -> CallResult {
     wire::write_frame(stream, answer, MAX_CALL_ANSWER_BYTES)
         .await
         .map_err(failed)
 }
 
 /// The replica of a placement in the caller's container. This manager's state has all that the runner was told of.
-fn replica_of(
+pub(super) fn replica_of(
     state: &State,
     author: &RunnerProposer,
     placement: PlacementId,
@@ -92,7 +115,7 @@ fn replica_of(
     known.map(|one| one.replica).ok_or_else(gone)
 }
 
-fn refused(rejection: Rejection) -> CallResponse {
+pub(super) fn refused(rejection: Rejection) -> CallResponse {
     match rejection {
         Rejection::Refused(why) => CallResponse::Fenced(why),
         Rejection::Quota(why) => CallResponse::Quota(why),
@@ -151,10 +174,25 @@ async fn put(
         replica,
         writer: Some(writer),
         stored: core.blobs.store(upload).await.map_err(failed)?,
-        condition: after.map_or(Precondition::Absent, |version| {
-            Precondition::Version(vec![version])
-        }),
+        condition: following(after),
     };
+    commit(core, author, replica, put).await
+}
+
+/// The precondition that the latest checkpoint has this version.
+pub(super) fn following(version: Option<Revision>) -> Precondition {
+    version.map_or(Precondition::Absent, |version| {
+        Precondition::Version(vec![version])
+    })
+}
+
+/// Proposes the command that saves a checkpoint, and returns the last response.
+pub(super) async fn commit(
+    core: &Core,
+    author: &RunnerProposer,
+    replica: ReplicaId,
+    put: CheckpointCommand,
+) -> CallResult {
     let reply = author.propose(Command::Checkpoint(put)).await.map_err(failed)?;
     Err(match reply.result {
         Ok(Outcome::CheckpointSaved(saved)) => CallResponse::Saved(saved),
@@ -166,7 +204,7 @@ async fn put(
     })
 }
 
-async fn receive(stream: &mut Stream, upload: &mut Upload) -> CallResult {
+pub(super) async fn receive(stream: &mut Stream, upload: &mut Upload) -> CallResult {
     while upload.left() > 0 {
         let mut part = vec![0; upload.left().min(PART as u64) as usize];
         let read = timeout(SILENT, stream.read_exact(&mut part)).await;
@@ -184,23 +222,50 @@ async fn get(
     stream: &mut Stream,
 ) -> CallResult {
     let find = |state: &State| {
-        let all = state.checkpoints(replica_of(state, author, placement)?);
+        let replica = replica_of(state, author, placement)?;
+        let all = state.checkpoints(replica);
         let found = all.iter().find(|one| one.version == version);
-        found.copied().ok_or(CallResponse::Latest(all.last().copied()))
+        let found = found.ok_or(CallResponse::Latest(all.last().copied()))?;
+        Ok::<_, CallResponse>((found.blob.bytes, state.parts_of(replica, found)))
     };
     // This manager may not have applied a checkpoint that the runner has saved through another one.
     let here = find(&core.consensus.objects());
-    let checkpoint = match here {
+    let (bytes, parts) = match here {
         Ok(found) => found,
         Err(_) => find(&*core.consensus.read().await.map_err(failed)?)?,
     };
-    let mut file = core.blobs.read(checkpoint.blob).await.map_err(failed)?;
-    let offset = offset.min(checkpoint.blob.bytes);
-    file.seek(SeekFrom::Start(offset)).await.map_err(failed)?;
-    say(stream, &CallResponse::Bytes { offset }).await?;
+    let offset = offset.min(bytes);
+    send_parts(core, (parts, offset), &CallResponse::Bytes { offset }, stream).await
+}
+
+/// Sends `announcement`, and then the bytes of `parts` from `offset` on.
+pub(super) async fn send_parts(
+    core: &Core,
+    (parts, offset): (Vec<Blob>, u64),
+    announcement: &CallResponse,
+    stream: &mut Stream,
+) -> CallResult {
+    let mut bytes = core.blobs.read_parts(parts, offset).await.map_err(failed)?;
+    say(stream, announcement).await?;
     // From here on only bytes are sent. The runner sees by their number and their hash whether all have come.
-    if let Err(error) = copy_buf(&mut BufReader::with_capacity(PART, file), stream).await {
-        tracing::debug!(%placement, %error, "a checkpoint was only partly sent");
+    let sent = async {
+        while let Some(bytes) = bytes.next().await {
+            stream.write_all(&bytes?).await?;
+        }
+        Ok::<_, std::io::Error>(())
+    };
+    if let Err(error) = sent.await {
+        tracing::debug!(%error, "a checkpoint or bundle was only partly sent");
     }
     Ok(())
+}
+
+/// Reads the frame that follows a call's header.
+pub(super) async fn read_argument<T: serde::de::DeserializeOwned>(
+    stream: &mut Stream,
+    limit: usize,
+) -> Result<T, CallResponse> {
+    let frame = timeout(SILENT, wire::read_frame(stream, limit)).await;
+    let frame = frame.map_err(failed)?.map_err(failed)?;
+    frame.ok_or_else(|| CallResponse::Failed("the call is incomplete".into()))
 }

@@ -4,6 +4,7 @@
 mod agent;
 pub mod fit;
 pub(super) mod placement;
+mod prefetch;
 pub(super) mod replica;
 mod report;
 mod rollback;

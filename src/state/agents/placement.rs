@@ -73,6 +73,7 @@ impl State {
             running_since: None,
             leaving: false,
             displaced: None,
+            prefetch: None,
         });
         if acts {
             self.begin_epoch(replica);

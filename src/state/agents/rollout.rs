@@ -11,7 +11,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use super::update::scaled;
+use super::{prefetch::Progress, update::scaled};
 use crate::{
     model::{
         Agent, AgentId, AgentKind, AgentState, Desired, FailurePolicy, Migration, MigrationCause, Placement,
@@ -22,6 +22,8 @@ use crate::{
 
 /// What a roll-out does next.
 enum Step {
+    /// Asks the runners of these placements to fetch the new bundles.
+    Prefetch(Vec<Arc<Placement>>),
     Replace(Vec<Arc<Placement>>),
     /// The leader begins their migrations: see `state/migrations/eviction.rs`.
     HandOver(Vec<Arc<Placement>>),
@@ -190,6 +192,7 @@ impl State {
         }
         match step {
             Step::NoteObstacle(obstacle) => rollout.obstacle = obstacle,
+            Step::Prefetch(placements) => self.ask_to_prefetch(agent, &rollout, &placements),
             Step::Replace(placements) => placements.iter().for_each(|one| self.replace_outdated(one)),
             Step::HandOver(_) => return,
             Step::Finish if rolling => rollout.state = RolloutState::Done,
@@ -295,6 +298,16 @@ impl State {
         if unhealthy.is_empty() && old.is_empty() {
             return Some(Step::Finish);
         }
+        if let Some(step) = self.prefetch_step(agent, rollout) {
+            return Some(step);
+        }
+        let is_fetching =
+            |one: &Arc<Placement>| self.prefetch_progress(agent, rollout, one) != Progress::Ready;
+        let fetching = old.iter().find(|one| is_fetching(one)).map(|one| {
+            let name = self.container_name(one.container);
+            format!("container `{name}` has not fetched the new bundles")
+        });
+        old.retain(|one| !is_fetching(one));
         let spare = agent.spec.replicas.saturating_sub(policy.min_healthy).max(1);
         let at_once = spare.min(policy.max_parallel) as usize;
         let room = at_once.saturating_sub(unhealthy.len());
@@ -317,6 +330,23 @@ impl State {
         } else if !is_late(agent, rollout, now) {
             return None;
         }
-        why_late(deadline(agent, rollout), unhealthy.first(), obstacle).map(Step::Fail)
+        why_late(deadline(agent, rollout), unhealthy.first(), obstacle.or(fetching)).map(Step::Fail)
+    }
+
+    /// Starts the prefetches that are needed, or fails the rollout if one has failed.
+    fn prefetch_step(&self, agent: &Agent, rollout: &Rollout) -> Option<Step> {
+        agent.spec.bundles.as_ref()?;
+        let mut not_asked = Vec::new();
+        for placement in self.placements_of(agent.id) {
+            match self.prefetch_progress(agent, rollout, placement) {
+                Progress::NotAsked => not_asked.push(placement.clone()),
+                Progress::Failed(why) => {
+                    let name = self.container_name(placement.container);
+                    return Some(Step::Fail(format!("container `{name}`: {why}")));
+                }
+                Progress::Ready | Progress::Fetching => {}
+            }
+        }
+        (!not_asked.is_empty()).then_some(Step::Prefetch(not_asked))
     }
 }

@@ -7,8 +7,11 @@ use std::collections::BTreeSet;
 
 use crate::{
     command::{Outcome, Precondition, Rejection, Stored, Writer},
-    model::{Blob, Checkpoint, MAX_CHUNKS, MAX_STATE_DIR_BYTES, ReplicaId, Revision},
-    state::{Decision, State},
+    model::{
+        Agent, AgentSpec, Blob, Checkpoint, EventType, MAX_CHUNKS, MAX_STATE_DIR_BYTES, Placement, ReplicaId,
+        Revision, Subject, text::NOT_SAVED,
+    },
+    state::{Decision, State, cluster::quota::bounded},
 };
 
 /// The version under which the chunks of an unfinished save are retained. No checkpoint has it.
@@ -63,6 +66,43 @@ impl State {
             ));
         }
         Ok(self.add_checkpoint(replica, writer.epoch, blob, Some(chunks)))
+    }
+
+    /// Rejects a spec that would unpack, as a state directory, a checkpoint that the agent has saved through its local API.
+    pub(in crate::state) fn check_state_dir(&self, known: &Agent, spec: &AgentSpec) -> Result<(), Rejection> {
+        if !spec.has_state_dir() || known.spec.has_state_dir() {
+            return Ok(());
+        }
+        let mut latest = self
+            .checkpoints_of(known.id)
+            .filter_map(|(replica, all)| Some((replica, all.last()?)));
+        let plain = latest
+            .find(|(replica, one)| one.epoch != 0 && !self.chunks.contains_key(&(*replica, one.version)));
+        let name = &spec.name;
+        plain.map_or(Ok(()), |(_, one)| {
+            Err(Rejection::Busy(format!(
+                "checkpoint {} of agent `{name}` is not a state directory: run `quorate agent pause {name} --wait`, then delete \
+                 its checkpoints with `quorate agent checkpoint rm`, or upload a tar archive with `quorate agent checkpoint put`",
+                one.version
+            )))
+        })
+    }
+
+    /// Records an event if the last report of a placement says that its state directory was not saved.
+    pub(in crate::state) fn note_unsaved(&mut self, placement: &Placement, reason: &str) {
+        let spec = self.spec_of(placement).filter(|spec| spec.has_state_dir());
+        if let Some((spec, (_, why))) = spec.zip(reason.split_once(&format!("; {NOT_SAVED}"))) {
+            let (name, replica) = (spec.name.clone(), placement.replica);
+            let reason = bounded(&format!(
+                "replica {} has ended, and {NOT_SAVED}{why}",
+                replica.ordinal
+            ));
+            self.tell_of(
+                Subject::Agent(replica.agent),
+                Some(name),
+                (EventType::DataLost, reason),
+            );
+        }
     }
 
     /// The chunks of each version of a replica's checkpoint, and the staged ones.

@@ -59,7 +59,13 @@ pub(in crate::state) fn of_drain(
 pub(in crate::state) fn of_pool(old: Option<&Pool>, new: Option<&Pool>) -> Option<TypeAndReason> {
     let (Some(old), Some(new)) = (old, new) else {
         let what = new.map_or(EventType::Removed, |_| EventType::Added);
-        return Some((what, "by an operator".into()));
+        let is_for_image = old.or(new).is_some_and(|pool| pool.spec.is_for_image());
+        let reason = if is_for_image {
+            "for the agents that name its image"
+        } else {
+            "by an operator"
+        };
+        return Some((what, reason.into()));
     };
     if old.spec != new.spec {
         Some((EventType::Updated, "by an operator".into()))

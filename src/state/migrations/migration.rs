@@ -158,6 +158,11 @@ impl State {
             .map_err(|why| Rejection::Busy(format!("cannot move {name}/{}: {why}", replica.ordinal)))?;
         let target = self.add_placement(replica, agent.generation, wanted.to, PlacementRole::Incoming);
         let id = MigrationId(target.0);
+        // The two specs differ during a rollout. A state directory is saved after its process has exited, and that must precede
+        // the cutover.
+        let overlaps = [Some(&agent.spec), self.spec_of(&source)]
+            .into_iter()
+            .all(|spec| spec.is_some_and(|spec| spec.may_overlap() && !spec.has_state_dir()));
         self.put_migration(Migration {
             id,
             replica,
@@ -167,9 +172,7 @@ impl State {
             from: source.container,
             target,
             to: wanted.to,
-            // A roll-out may change that.
-            overlaps: agent.spec.may_overlap()
-                && self.spec_of(&source).is_some_and(|spec| spec.may_overlap()),
+            overlaps,
             step: MigrationStep::Prepare,
             failure: None,
             crowded_out: false,

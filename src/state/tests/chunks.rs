@@ -3,12 +3,12 @@
 use serde_json::json;
 
 use super::{
-    migration_fixture::{stored, writer},
+    migration_fixture::{changing, stored, writer},
     *,
 };
 use crate::{
-    command::{CheckpointCommand, Stored, Writer},
-    model::{Blob, BlobId, Desired},
+    command::{AgentEdit, CheckpointCommand, Stored, Writer},
+    model::{Blob, BlobId, Desired, EventType, text::NOT_SAVED},
 };
 
 fn running() -> StateFixture {
@@ -110,6 +110,51 @@ fn a_save_cannot_use_foreign_chunks_a_stale_epoch_or_more_than_the_quota() {
     );
     assert!(matches!(bench.apply(over), Err(Rejection::Quota(_))));
     assert_eq!(named(&bench), [1]);
+}
+
+#[test]
+fn a_replica_that_leaves_without_saving_causes_an_event() {
+    let mut bench = running();
+    bench.apply(changing(1, AgentEdit::Restart)).unwrap();
+    let report = PlacementReport {
+        reason: format!("stopped as requested; {NOT_SAVED}disk full"),
+        ..bench.seen(1, AgentState::Stopped)
+    };
+    bench.say(1, 1, report).unwrap();
+    let events = bench.state.events(None).unwrap();
+    let lost = events.iter().find(|event| event.what == EventType::DataLost);
+    assert!(lost.unwrap().reason.ends_with("was not saved: disk full"));
+}
+
+#[test]
+fn a_source_with_a_state_directory_stops_before_the_cutover() {
+    let mut bench = StateFixture::with_room(2);
+    bench.running_in(
+        &[1],
+        1,
+        0,
+        json!({"checkpoint": {"directory": true}, "on_disconnect": "at_least_once"}),
+    );
+    bench.apply(bench.moving(replica(1), 2)).unwrap();
+    assert!(!bench.state.last_migration(replica(1)).unwrap().overlaps);
+}
+
+#[test]
+fn a_checkpoint_of_the_local_api_cannot_become_a_state_directory() {
+    let mut bench = StateFixture::with_room(1);
+    bench.running_in(&[1], 1, 0, json!({}));
+    let put =
+        super::migration_fixture::saving(replica(1), Some(process(&bench, 1)), stored(1), Precondition::Any);
+    bench.apply(put).unwrap();
+    let mut spec = (*bench.state.agent(AgentId(1)).unwrap().spec).clone();
+    spec.checkpoint = serde_json::from_value(json!({"directory": true})).unwrap();
+    let refused = bench
+        .apply(changing(1, AgentEdit::Update(spec.into())))
+        .unwrap_err();
+    assert!(
+        refused.to_string().contains("is not a state directory"),
+        "{refused}"
+    );
 }
 
 #[test]

@@ -179,6 +179,7 @@ async fn other_languages_are_deployed_through_a_build() {
     stage.fails("deploy native", 1, "the build has failed").await;
 
     if !fs::exists("/usr/bin/node").unwrap() {
+        assert!(std::env::var_os("CI").is_none(), "/usr/bin/node is missing");
         eprintln!("skipped: there is no /usr/bin/node to mount into a container");
         return;
     }

@@ -308,6 +308,7 @@ impl Runner {
             FromManager::Lease { .. }
             | FromManager::RenewCertificate
             | FromManager::Checkpoint { .. }
+            | FromManager::Prefetch { .. }
             | FromManager::Prefer { .. } => Ok(()),
             other => Err(Failure::Unexpected(format!("{other:?}"))),
         }
