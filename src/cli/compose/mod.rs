@@ -110,7 +110,7 @@ impl ComposeArgs {
         }
         if translated.is_empty() {
             let line = "services: there is none to apply; define one, or select one with --profile";
-            report.findings.push((Severity::Warning, line.into()));
+            report.findings.push((Severity::Invalid, line.into()));
         }
         Ok(translated)
     }

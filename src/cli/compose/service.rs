@@ -8,7 +8,7 @@ use super::{
     env_file::{self, Syntax},
     keys::{
         Keys, NO_NETWORK, SERVICE,
-        Severity::{Invalid, Warning},
+        Severity::{Invalid, Unsupported, Warning},
         scalar,
     },
     values::{boolean, count, cpus, duration, list, pairs, port, words},
@@ -49,8 +49,8 @@ pub(super) fn translate(
 ) -> Result<Option<[Value; 2]>, CliError> {
     let replicas = keys.either(["scale", "deploy.replicas"], count);
     if replicas == Some(0) {
-        let text = "is 0, so the service is skipped; if its agent exists, stop it with `quorate agent stop`";
-        keys.note(Warning, "deploy.replicas", text);
+        let text = "is 0, but an existing agent would keep running; remove the service, and stop its agent with `quorate agent stop`";
+        keys.note(Unsupported, "deploy.replicas", text);
         return Ok(None);
     }
     let extension = keys.read(COMPOSE_EXTENSION, |mut fields| {

@@ -132,6 +132,8 @@ fn an_invalid_value_is_rejected_with_its_key() {
     for (keys, expected) in [
         ("scale: 2, deploy: {replicas: 3}", "web.scale: differs"),
         ("scale: -1", "web.scale: `-1` is not"),
+        ("deploy: {replicas: 0}", "quorate agent stop"),
+        ("profiles: [debug]", "there is none to apply"),
         ("command: a && b", "needs a shell"),
         ("entrypoint: []", "nothing to run"),
         ("stop_grace_period: 10", "is not a duration"),
@@ -203,7 +205,7 @@ fn a_later_file_overrides_an_earlier_one() {
 
 #[test]
 fn the_project_and_its_profiles_select_the_agents() {
-    let text = "services: {a: {image: x}, b: {image: x, profiles: [debug]}, c: {image: x, scale: 0}}";
+    let text = "services: {a: {image: x}, b: {image: x, profiles: [debug]}}";
     let names = |args: &ComposeArgs| {
         let all = agents(args, Path::new("/My App.v2"), &[text]).unwrap();
         Vec::from_iter(all.iter().map(|spec| spec.name.to_string()))
@@ -215,4 +217,5 @@ fn the_project_and_its_profiles_select_the_agents() {
         ignore_unsupported: false,
     };
     assert_eq!(names(&args), ["test-a", "test-b"]);
+    assert!(project(&["services: {a: {image: x}, b: {image: x, scale: 0}}"]).is_err());
 }

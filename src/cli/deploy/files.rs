@@ -31,6 +31,11 @@ const MARKERS: [&[&str]; 4] = [
 const CREDENTIALS: &str = ".env .env.* *.env !.env.example !.env.sample !.env.template .envrc .netrc .npmrc .pypirc \
     .git-credentials *.p12 *.pfx admin.token join.token";
 
+/// The files that are searched for a private key, besides those without an extension.
+const KEY_EXTENSIONS: [&str; 6] = ["pem", "key", "p8", "json", "bak", "txt"];
+
+const WILDCARDS: [char; 4] = ['*', '?', '[', '{'];
+
 /// How much of a file is searched for a private key, which may follow a chain of certificates.
 const KEY_SEARCH_BYTES: u64 = 32 << 10;
 
@@ -150,7 +155,7 @@ impl Include {
         for name in dir {
             match parts.next() {
                 Some("**") => return true,
-                Some(part) if name == part || part.contains(['*', '?', '[', '{']) => {}
+                Some(part) if name == part || part.contains(WILDCARDS) => {}
                 _ => return false,
             }
         }
@@ -311,15 +316,25 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Whether the user named this very entry, which overrides every rule.
-    fn is_listed(&mut self, path: &Path, is_dir: bool) -> bool {
-        let mut is_listed = matches!(self.scope, Some(Scope::Script(name)) if name == path);
+    /// Whether the user listed this very entry, and whether without wildcards. Only that overrides [`NEVER_NEEDED`] and the
+    /// rules for credentials.
+    fn is_listed(&mut self, path: &Path, is_dir: bool) -> (bool, bool) {
+        let is_script = matches!(self.scope, Some(Scope::Script(name)) if name == path);
+        let (mut is_listed, mut is_named) = (is_script, is_script);
+        let is_needed = || {
+            !self
+                .never_needed
+                .matched_path_or_any_parents(path, is_dir)
+                .is_ignore()
+        };
         for include in &mut self.includes {
-            if include.glob.matched(path, is_dir).is_ignore() {
+            let is_literal = !include.text.contains(WILDCARDS);
+            if include.glob.matched(path, is_dir).is_ignore() && (is_literal || is_needed()) {
                 (include.is_used, is_listed) = (true, true);
+                is_named |= is_literal;
             }
         }
-        is_listed
+        (is_listed, is_named)
     }
 
     fn entry(&mut self, path: PathBuf, parent: Parent) -> Result<(), CliError> {
@@ -329,7 +344,7 @@ impl<'a> Walk<'a> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             metadata => metadata.map_err(failed)?,
         };
-        let is_listed = self.is_listed(&path, metadata.is_dir() || metadata.is_symlink());
+        let (is_listed, is_named) = self.is_listed(&path, metadata.is_dir() || metadata.is_symlink());
         let is_selected = is_listed || !self.is_left_out(&path, &full, metadata.is_dir(), parent);
         let mut link = None;
         if is_selected && metadata.is_symlink() {
@@ -352,7 +367,7 @@ impl<'a> Walk<'a> {
         // Sockets, pipes and devices have no content to bundle.
         let kind = link.or_else(|| metadata.is_file().then(|| Kind::File(Stamp::of(&metadata))));
         match kind.filter(|_| is_selected) {
-            Some(kind) if !is_listed && self.is_credential(&path, &kind) => {
+            Some(kind) if !is_named && self.is_credential(&path, &kind) => {
                 self.listing.credentials.push(path)
             }
             Some(kind) => self.listing.entries.push(Entry { path, kind }),
@@ -394,17 +409,23 @@ impl<'a> Walk<'a> {
             && matches!(kind, Kind::File(_))
             && path
                 .extension()
-                .is_none_or(|extension| extension == "pem" || extension == "key");
+                .is_none_or(|extension| KEY_EXTENSIONS.iter().any(|known| extension == *known));
         self.credentials.matched(path, false).is_ignore()
             || may_be_key && has_private_key(&self.root.join(path))
     }
 }
 
-/// Whether a file has a private key in PEM format. An unreadable file is reported when it is packed.
+/// Whether a file has a private key in PEM format, also as `private_key` in JSON. An unreadable file is reported when it is packed.
 fn has_private_key(path: &Path) -> bool {
     let mut start = Vec::new();
     let read = File::open(path).and_then(|file| file.take(KEY_SEARCH_BYTES).read_to_end(&mut start));
     let is_header = |line: &str| line.starts_with("-----BEGIN ") && line.contains("PRIVATE KEY");
+    let is_key_value = |rest: &str| {
+        let value = rest.trim_start().strip_prefix(':');
+        value.is_some_and(|value| value.trim_start().starts_with("\"-----BEGIN"))
+    };
+    let text = String::from_utf8_lossy(&start);
+    let has_key = text.lines().any(is_header) || text.split("\"private_key\"").skip(1).any(is_key_value);
     // A program may contain such a header, but is not text.
-    read.is_ok() && !start.contains(&0) && String::from_utf8_lossy(&start).lines().any(is_header)
+    read.is_ok() && !start.contains(&0) && has_key
 }

@@ -183,35 +183,38 @@ impl Sources<'_> {
     }
 
     pub fn program(&self) -> Result<Program, CliError> {
+        self.find_program()?
+            .ok_or_else(|| undecided("there is no main.py, package.json or single script"))
+    }
+
+    /// `None` if there is no candidate at all.
+    pub fn find_program(&self) -> Result<Option<Program>, CliError> {
         if let Some(script) = &self.location.script {
-            return self.run_file(script);
+            return self.run_file(script).map(Some);
         }
         if let Some(app) = self.web_application()? {
-            return Ok(app);
+            return Ok(Some(app));
         }
         let manifest = self.python_manifest();
         let scripts = manifest["scripts"].as_object().into_iter().flatten();
         let scripts = scripts.map(|(name, _)| (name.clone(), name)).collect();
         if let Some(script) = only(scripts, "entries in [project.scripts]")? {
-            return Ok(Program::of(&[script]));
+            return Ok(Some(Program::of(&[script])));
         }
         if let Some(main) = PYTHON_MAINS.iter().find(|main| self.listing.has(main)) {
-            return self.run_file(Path::new(main));
+            return self.run_file(Path::new(main)).map(Some);
         }
         if let Some(program) = self.node_program()? {
-            return Ok(program);
+            return Ok(Some(program));
         }
         let is_program = |path: &&Path| {
             path.parent() == Some(Path::new("")) && has_extension(path, &["py", "js", "mjs", "cjs", "sh"])
         };
         let programs = self.own_files().filter(is_program);
-        match only(
-            programs.map(|path| (path.display().to_string(), path)).collect(),
-            "scripts",
-        )? {
-            Some(script) => self.run_file(script),
-            None => Err(undecided("there is no main.py, package.json or single script")),
-        }
+        let programs = programs.map(|path| (path.display().to_string(), path)).collect();
+        only(programs, "scripts")?
+            .map(|script| self.run_file(script))
+            .transpose()
     }
 
     fn web_application(&self) -> Result<Option<Program>, CliError> {

@@ -65,10 +65,7 @@ pub(super) fn drafts(
         let called = called.map_or_else(|| source.to_owned(), |name| format!("agent {name} of {source}"));
         let mut fields = overrides.flags.read_over(own.into(), called)?;
         if project.settings.agents.is_some() {
-            let shared = overrides
-                .flags
-                .read_over(project.spec.clone().into(), source.to_owned())?;
-            fields.patches.splice(..0, shared.patches);
+            inherit(&mut fields, project.spec.clone(), overrides.flags, source)?;
         }
         fields
             .patches
@@ -87,6 +84,32 @@ pub(super) fn drafts(
         drafts.push(draft);
     }
     Ok(drafts)
+}
+
+/// Puts the top-level fields under those of an entry of `agents`. The first patch of each is its document.
+fn inherit(
+    entry: &mut Fields,
+    mut shared: Map<String, Value>,
+    flags: &SpecArgs,
+    source: &str,
+) -> Result<(), CliError> {
+    let own = &mut entry.patches[0];
+    let (sets_command, sets_args) = (own.get("command").is_some(), own.get("args").is_some());
+    if sets_command {
+        shared.remove("command");
+    }
+    if sets_command || sets_args {
+        shared.remove("args");
+    }
+    let shared = flags.read_over(shared.into(), source.to_owned())?;
+    // If the entry has `args`, the shared ones are now only the words after the program in `command`.
+    if let Some(words) = shared.patches[0]["args"].as_array()
+        && let Some(args) = own.get_mut("args").and_then(Value::as_array_mut)
+    {
+        args.splice(..0, words.iter().cloned());
+    }
+    entry.patches.splice(..0, shared.patches);
+    Ok(())
 }
 
 /// The documents of the agents to deploy.
@@ -131,11 +154,17 @@ fn draft(
     }
     let port = given(patches, "ports").and_then(|ports| u16::try_from(ports[0].as_u64()?).ok());
     let (mut port, has_image) = (port, given(patches, "image").is_some());
-    let program = given(patches, "command").is_none().then(|| sources.program());
-    // An image has an entry point to fall back on.
-    let program = program
-        .filter(|program| program.is_ok() || !has_image)
-        .transpose()?;
+    let program = if given(patches, "command").is_some() {
+        None
+    } else if has_image {
+        let found = sources.find_program()?;
+        if found.is_none() {
+            inferred.push(("command", "none, so the image's entry point runs".to_owned()));
+        }
+        found
+    } else {
+        Some(sources.program()?)
+    };
     let mut words = Vec::new();
     if let Some(program) = program {
         if matches!(program, Program::Asgi(_)) {

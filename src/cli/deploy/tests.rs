@@ -122,6 +122,45 @@ fn ignore_files_caches_and_credentials_are_left_out() {
 }
 
 #[test]
+fn wildcards_include_no_credentials_and_no_files_of_tools() {
+    let tree = tree(&[
+        (".gitignore", "*"),
+        ("quorate.toml", "include = ['**', 'named.p8']"),
+        (".env", ""),
+        (".hg/store/data", ""),
+        ("__pycache__/x.pyc", ""),
+        (
+            "account.json",
+            r#"{"private_key": "-----BEGIN PRIVATE KEY-----\nAAAA"}"#,
+        ),
+        ("schema.json", r#"{"private_key": "string"}"#),
+        ("key.bak", KEY),
+        ("key.p8", KEY),
+        ("key.txt", KEY),
+        ("named.p8", KEY),
+    ]);
+    assert_eq!(bundled(&tree, "shop"), "named.p8 schema.json");
+}
+
+#[test]
+fn an_entry_point_runs_only_if_there_is_no_candidate() {
+    let line = "shop --image app";
+    assert!(specs_of(&[("notes.md", "")], line).unwrap()[0].command.is_empty());
+    assert_fails(specs_of(&[("a.py", ""), ("b.py", "")], line), "several scripts");
+}
+
+#[test]
+fn an_agent_replaces_the_shared_command_or_adds_arguments_to_it() {
+    let file = "command = ['sh', 'a.sh']\nargs = ['-q']\n\
+        agents = [{ name = 'a' }, { name = 'b', command = 'worker' }, { name = 'c', args = ['-v'] }]";
+    let specs = specs_of(&[("quorate.toml", file), ("a.sh", "")], "shop").unwrap();
+    let lines = specs
+        .iter()
+        .map(|spec| format!("{} {}", spec.command, spec.args.join(" ")));
+    assert_eq!(Vec::from_iter(lines), ["sh a.sh -q", "worker ", "sh a.sh -v"]);
+}
+
+#[test]
 fn the_same_files_give_the_same_bundle() {
     let files = [("a/b", "1"), ("a.txt", "2"), ("z", "3")];
     let reversed: Vec<_> = files.into_iter().rev().collect();

@@ -108,6 +108,11 @@ async fn an_edit_is_deployed_and_a_rollback_restores_the_old_code() {
 
     stage.ok("agent rollback greeter").await;
     prints(&stage, "greeter", "hello").await;
+
+    // The agent keeps its code, and the wait expects that.
+    let spec = b"{name: greeter, command: [sh, run.sh]}";
+    let applied = stage.fed("apply --wait -f -", spec).await;
+    assert!(applied.status.success(), "{applied:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -313,7 +313,11 @@ pub(in crate::cli) async fn apply(context: &Context, asked: Apply) -> Result<(),
             .output
             .print_result(&format!("{kind} {name} {tense} {result}"), &said)?;
         if let Object::Agent { spec, .. } = object {
-            let goal = Goal::of(AgentAction::Update(&spec), revision).running();
+            let written = match &found {
+                Some(found) => AgentAction::UpdateJson(&found.wanted),
+                None => AgentAction::Update(&spec),
+            };
+            let goal = Goal::of(written, revision).running();
             agents.push((spec.name, goal));
         }
     }

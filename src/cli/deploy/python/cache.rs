@@ -5,6 +5,7 @@
 use std::{
     cmp::Reverse,
     env,
+    ffi::OsString,
     fs::{self, File},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
@@ -147,7 +148,7 @@ fn stamp(path: &Path) -> Option<(u64, SystemTime)> {
 
 impl PythonProject {
     /// Hashes the inputs of the bundle. The project's code and its deploy settings are not among them.
-    pub(super) fn cache_key(&self, target: Option<&Target>, embeds: bool) -> String {
+    pub(super) fn cache_key(&self, target: Option<&Target>, embeds: bool, by_pip: bool) -> String {
         let mut hash = Sha256::new();
         let mut add = |bytes: &[u8]| {
             hash.update((bytes.len() as u64).to_le_bytes());
@@ -163,7 +164,8 @@ impl PythonProject {
             .as_ref()
             .map(|one| (&one.name, &one.version, &one.scripts));
         let declared = format!("{:?} {:?}", self.requirements, self.uv);
-        add(format!("{target:?} {embeds} {package:?} {declared}").as_bytes());
+        add(format!("{target:?} {embeds} {by_pip} {package:?} {declared}").as_bytes());
+        add(format!("{:?}", variables(&declared)).as_bytes());
         let mut files = self.referenced.clone();
         files.push(self.root.join("uv.toml"));
         files.extend(local_wheels(&declared, &self.root));
@@ -192,6 +194,12 @@ impl PythonProject {
         add(format!("{settings:?}").as_bytes());
         data_encoding::HEXLOWER.encode(&hash.finalize())
     }
+}
+
+/// The values of the `${NAME}` variables in a text, which the installer substitutes.
+pub(super) fn variables(text: &str) -> Vec<Option<OsString>> {
+    let names = text.split("${").skip(1).filter_map(|rest| rest.split_once('}'));
+    names.map(|(name, _)| env::var_os(name)).collect()
 }
 
 /// The wheel files that a text mentions. A file can be rebuilt without a change of its name.

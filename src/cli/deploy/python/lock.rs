@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::{
     embedded,
-    requirements::{name_of, parse_toml, read_text},
+    requirements::{name_of, normalized, parse_toml, read_text},
 };
 use crate::cli::CliError;
 
@@ -53,6 +53,7 @@ struct Metadata {
 #[serde(default)]
 struct LockedRequirement {
     name: String,
+    extras: BTreeSet<String>,
     specifier: String,
     marker: String,
 }
@@ -74,7 +75,9 @@ impl Lock {
             package.name == project && package.source.values().any(|place| dir.join(place) == root)
         };
         let stale = match packages.iter().find(is_here) {
-            Some(own) => own.metadata.first_difference(dependencies),
+            Some(own) => own
+                .metadata
+                .first_difference(dependencies, &with_sources([root, dir])),
             None if dir == root => Some(project.to_owned()),
             // The lock file belongs to an unrelated project in a parent directory.
             None => return Ok(None),
@@ -118,8 +121,8 @@ impl Lock {
 }
 
 impl Metadata {
-    /// The first package that was added, removed or given another version range since the project was locked.
-    fn first_difference(&self, dependencies: &[String]) -> Option<String> {
+    /// The first package that was added, removed or given other extras or another version range since the project was locked.
+    fn first_difference(&self, dependencies: &[String], with_sources: &BTreeSet<String>) -> Option<String> {
         let is_optional = |one: &&LockedRequirement| one.marker.contains("extra ==");
         let locked: Vec<_> = self
             .requires_dist
@@ -129,12 +132,17 @@ impl Metadata {
         let named = dependencies.iter().filter_map(|one| Some((name_of(one)?, one)));
         let declared: Vec<_> = named.collect();
         let is_locked = |name: &str, requirement: &str| {
-            // A package with an entry in `tool.uv.sources` may be locked without its range.
             let same_range = |one: &LockedRequirement| {
+                if one.specifier.is_empty() {
+                    // A package with an entry in `tool.uv.sources` may be locked without its range.
+                    return range(requirement).is_none() || with_sources.contains(name);
+                }
                 let ranges = clauses(requirement).zip(clauses(&one.specifier));
                 ranges.is_none_or(|(declared, locked)| declared == locked)
             };
-            locked.iter().any(|one| one.name == name && same_range(one))
+            locked
+                .iter()
+                .any(|one| one.name == name && one.extras == extras(requirement) && same_range(one))
         };
         let changed = declared.iter().filter(|(name, one)| !is_locked(name, one));
         let removed = locked.iter().map(|one| &one.name);
@@ -144,10 +152,34 @@ impl Metadata {
     }
 }
 
+/// The packages in `tool.uv.sources` of a project and of its workspace.
+fn with_sources(dirs: [&Path; 2]) -> BTreeSet<String> {
+    let names = |dir: &Path| {
+        let text = read_text(&dir.join("pyproject.toml")).ok()?;
+        let manifest: toml::Table = toml::from_str(&text).ok()?;
+        let sources = manifest.get("tool")?.get("uv")?.get("sources")?.as_table()?;
+        Some(Vec::from_iter(sources.keys().map(|name| normalized(name))))
+    };
+    dirs.into_iter().filter_map(names).flatten().collect()
+}
+
+/// The normalised extras of a requirement.
+fn extras(requirement: &str) -> BTreeSet<String> {
+    let before_marker = requirement.split([';', '@']).next().unwrap_or_default();
+    let listed = before_marker.split(['[', ']']).nth(1).unwrap_or_default();
+    let names = listed.split(',').map(|extra| normalized(extra.trim()));
+    names.filter(|name| !name.is_empty()).collect()
+}
+
+/// The version range of a requirement, if it has one.
+fn range(requirement: &str) -> Option<&str> {
+    let requirement = requirement.split([';', '@']).next()?;
+    Some(&requirement[requirement.find(['<', '>', '=', '!', '~'])?..])
+}
+
 /// The clauses of a requirement's version range. `None` without a range, or if uv may have respelled it (`1.0-beta`, `2024.01`).
 fn clauses(requirement: &str) -> Option<BTreeSet<String>> {
-    let requirement = requirement.split([';', '@']).next()?;
-    let range = requirement[requirement.find(['<', '>', '=', '!', '~'])?..].replace([' ', ')'], "");
+    let range = range(requirement)?.replace([' ', ')'], "");
     let is_padded = |number: &str| number.len() > 1 && number.starts_with('0');
     let is_plain =
         !range.contains(char::is_alphabetic) && !range.split(|c: char| !c.is_ascii_digit()).any(is_padded);

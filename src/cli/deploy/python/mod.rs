@@ -92,7 +92,7 @@ impl PythonProject {
         if !embeds && self.package.is_none() && !self.has_src {
             return Ok((None, constraints));
         }
-        let (cache, key) = (Cache::open()?, self.cache_key(None, embeds));
+        let (cache, key) = (Cache::open()?, self.cache_key(None, embeds, false));
         if let Some((archive, _)) = cache.get(&key) {
             return Ok((Some(archive), constraints));
         }
@@ -105,11 +105,22 @@ impl PythonProject {
     /// Prefers wheels for an old glibc, so that the bundle stays the same when the containers' distribution changes.
     async fn build_for(&self, exact: Target) -> Result<(Archive, Vec<String>), CliError> {
         let (cache, embeds, portable) = (Cache::open()?, self.uses_quorate(), exact.portable());
-        let key = |target: &Target| self.cache_key(Some(target), embeds);
-        if let Some(found) = cache.get(&key(&portable)).or_else(|| cache.get(&key(&exact))) {
+        let key = |target: &Target, by_pip: bool| self.cache_key(Some(target), embeds, by_pip);
+        let cached = |by_pip: bool| {
+            cache
+                .get(&key(&portable, by_pip))
+                .or_else(|| cache.get(&key(&exact, by_pip)))
+        };
+        if let Some(found) = cached(false) {
             return Ok(found);
         }
-        let tools = Tools::find(exact.python).await?;
+        // pip may have left out a conditional dependency, so its bundle is used only until uv is installed.
+        let uv = tools::find_uv().await;
+        let by_pip = uv.is_none();
+        if by_pip && let Some(found) = cached(true) {
+            return Ok(found);
+        }
+        let tools = Tools::find(exact.python, uv).await?;
         eprintln!(
             "installing the dependencies of {} for {portable}",
             self.source_name()
@@ -131,7 +142,9 @@ impl PythonProject {
                 target.python
             ),
         }
-        cache.put(&key(target), staging, target.constraints(&tags)).await
+        cache
+            .put(&key(target, by_pip), staging, target.constraints(&tags))
+            .await
     }
 }
 

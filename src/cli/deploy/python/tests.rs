@@ -3,7 +3,7 @@ use std::{fs, path::Path};
 use tempfile::TempDir;
 
 use super::{
-    PythonProject, embedded, install, layout,
+    PythonProject, cache, embedded, install, layout,
     project::Source,
     target::{Libc, Target, most_common},
     version::{Range, Version},
@@ -120,6 +120,28 @@ fn a_lock_file_must_match_its_project() {
 }
 
 #[test]
+fn other_extras_and_a_new_range_make_a_lock_file_stale() {
+    let lock = "[[package]]\nname = 'app'\nsource = { virtual = 'app' }\n\
+        metadata.requires-dist = [{ name = 'web', extras = ['a-b', 'c'] }]";
+    for (dependency, workspace, is_current) in [
+        ("web[c, A_b]", "", true),
+        ("web[c]", "", false),
+        ("web", "", false),
+        ("web[a-b,c]>=2", "", false),
+        ("web[a-b,c]>=2", "tool.uv.sources.Web.path = 'web'", true),
+    ] {
+        let manifest = format!("[project]\nname = 'app'\ndependencies = ['{dependency}']");
+        let dir = directory(&[
+            ("uv.lock", lock),
+            ("pyproject.toml", workspace),
+            ("app/pyproject.toml", &manifest),
+        ]);
+        let found = PythonProject::detect(&dir.path().join("app"), None);
+        assert_eq!(found.is_ok(), is_current, "{dependency} {workspace}");
+    }
+}
+
+#[test]
 fn imports_of_quorate_are_found() {
     for (code, expected) in [
         ("import os, quorate as q", true),
@@ -141,11 +163,17 @@ fn the_cache_key_changes_with_dependencies_but_not_with_code() {
     let script =
         |wheel: &str, code: &str| format!("# /// script\n# dependencies = ['./{wheel}']\n# ///\n{code}");
     let dir = directory(&[("a.py", &script("a.whl", "")), ("a.whl", "1")]);
-    let key = |minor| detect(dir.path()).cache_key(Some(&target(minor, Libc::Musl)), false);
+    let key = |minor| detect(dir.path()).cache_key(Some(&target(minor, Libc::Musl)), false, false);
     let first = key(12);
     fs::write(dir.path().join("a.py"), script("a.whl", "print()")).unwrap();
     assert_eq!(key(12), first);
     assert_ne!(key(13), first);
+    let by_pip = detect(dir.path()).cache_key(Some(&target(12, Libc::Musl)), false, true);
+    assert_ne!(by_pip, first);
+    assert_eq!(
+        cache::variables("a @ https://x/${PATH}/$HOME/${QUORATE_UNSET}/${}/${"),
+        [std::env::var_os("PATH"), None, None]
+    );
     fs::write(dir.path().join("a.whl"), "rebuilt").unwrap();
     assert_ne!(key(12), first);
 }

@@ -33,14 +33,7 @@ pub(super) struct Tools {
 }
 
 impl Tools {
-    pub(super) async fn find(version: Version) -> Result<Self, CliError> {
-        let mut uv = None;
-        for candidate in on_path("uv") {
-            if run(command(&candidate).arg("--version")).await.is_ok() {
-                uv = Some(candidate);
-                break;
-            }
-        }
+    pub(super) async fn find(version: Version, uv: Option<PathBuf>) -> Result<Self, CliError> {
         let mut candidates = on_path(&format!("python{version}"));
         candidates.extend(on_path("python3"));
         candidates.extend(of_pyenv(version));
@@ -66,6 +59,16 @@ impl Tools {
         }
         Ok(Self { uv, matching, python })
     }
+}
+
+/// The first uv on `PATH` that works.
+pub(super) async fn find_uv() -> Option<PathBuf> {
+    for candidate in on_path("uv") {
+        if run(command(&candidate).arg("--version")).await.is_ok() {
+            return Some(candidate);
+        }
+    }
+    None
 }
 
 /// The real path of the first candidate that works. A version manager's shim would depend on the working directory.
