@@ -69,8 +69,41 @@ impl SimulatedState {
     }
 }
 
-/// What the replicas that wait want of the pools. One in trouble is asked last. Each is counted for one pool only.
+/// What waiting replicas and blocked replacements want of the pools.
 pub fn demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
+    let mut demands = waiting_demands(state);
+    let unasked = state.pools().filter(|pool| !demands.contains_key(&pool.id));
+    let blocked: Vec<_> = unasked
+        .filter_map(|pool| Some((pool.id, replacement_demand(state, pool)?)))
+        .collect();
+    demands.extend(blocked);
+    demands
+}
+
+/// The fewest further containers with which a blocked replacement could go on.
+fn replacement_demand(state: &State, pool: &Pool) -> Option<Demand> {
+    let room = state.pool_room(pool).min(AT_ONCE);
+    let is_awaited = |number| {
+        state
+            .pool_container(pool, number)
+            .is_none_or(|one| is_coming(one))
+    };
+    if room == 0 || !state.has_ready_successor(pool) || pool.staying().any(is_awaited) {
+        return None;
+    }
+    let reason = next_to_replace(state, pool)?.err()?;
+    let (mut supposed, like) = (state.clone(), likeness(state, pool));
+    for (containers, number) in (1..=room).zip(pool.next..) {
+        supposed.suppose_ready(pool, number, like.clone());
+        if next_to_replace(&supposed, pool)?.is_ok() {
+            return Some(Demand { containers, reason });
+        }
+    }
+    None
+}
+
+/// What the replicas that wait want of the pools. One in trouble is asked last. Each is counted for one pool only.
+fn waiting_demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
     let mut demands = BTreeMap::new();
     let mut pools: Vec<_> = state.pools().filter(|pool| !pool.deleted).collect();
     pools.sort_by_key(|pool| pool.trouble.is_some());
@@ -122,8 +155,8 @@ pub fn demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
 
 /// The step that retires a pool's next outdated container, if one can go now.
 ///
-/// An unused container goes at once, down to `min`. Any other one needs a ready successor, and another container for each of its
-/// replicas. So a spec that does not work, or does not suit the agents, stops none of them.
+/// An unused container goes at once, down to `min`. Any other one needs a ready successor or a container beyond `max`, and room
+/// elsewhere for all of its replicas together. So a spec that does not work, or does not suit the agents, stops none of them.
 pub fn replacement(state: &State, pool: &Pool) -> Option<PoolStep> {
     if pool.deleted {
         return None;
@@ -141,25 +174,40 @@ pub fn replacement(state: &State, pool: &Pool) -> Option<PoolStep> {
             reason: format!("`{}` has an earlier spec", pool.member_name(number)),
         });
     }
-    if !state.has_ready_successor(pool) {
+    if !state.may_replace(pool) {
         return None;
     }
+    match next_to_replace(state, pool)? {
+        Ok(number) => Some(PoolStep::Replace(number)),
+        Err(why) => (why != pool.reason).then_some(PoolStep::Blocked(why)),
+    }
+}
+
+/// An outdated container whose replicas fit elsewhere, or what keeps the first one. It is `None` if none is outdated.
+fn next_to_replace(state: &State, pool: &Pool) -> Option<Result<u64, String>> {
     let mut first = None;
     for number in pool.outdated().take(AT_ONCE) {
         let Some(why) = immovable(state, pool, number) else {
-            return Some(PoolStep::Replace(number));
+            return Some(Ok(number));
         };
         first = first.or(Some(why));
     }
-    first.filter(|why| *why != pool.reason).map(PoolStep::Blocked)
+    first.map(Err)
 }
 
-/// Names a replica in one of a pool's containers that fits nowhere else, in the form that the state keeps.
+/// Names a replica in one of a pool's containers that fits nowhere else after those before it have moved, in the form that the state keeps.
 fn immovable(state: &State, pool: &Pool, number: u64) -> Option<String> {
     let container = state.pool_container(pool, number)?;
     let mut running = state.staying_in(container.id).filter(|one| !one.is_terminal());
+    let mut supposed = state.clone();
     running.find_map(|one| {
-        let why = target(state, one).err()?;
+        let why = match target(&supposed, one) {
+            Ok(to) => {
+                supposed.suppose_moved(one, to);
+                return None;
+            }
+            Err(why) => why,
+        };
         let (name, ordinal) = (&state.agent(one.replica.agent)?.spec.name, one.replica.ordinal);
         let words = format!(
             "cannot replace `{}`: {name}/{ordinal} fits nowhere else: {why}",
@@ -188,10 +236,10 @@ fn with_stranded_waiting(state: &Arc<State>) -> Arc<State> {
 
 /// Whether a replica waits for something that only a runner can find, and none has looked into the pool's image yet.
 fn is_worth_a_look(state: &State, pool: &Pool, (_, found): &ContainerTemplate) -> bool {
-    // Host information from before cluster version 2 has no platform.
+    // Host information from before cluster version 2 has no platform, and another look finds one only from that version on.
     let is_unknown = |term: &str| match found {
         None => HostInfo::decides(term),
-        Some(found) => found.platform.is_empty() && term.starts_with("platform/"),
+        Some(found) => state.is_v2() && found.platform.is_empty() && term.starts_with("platform/"),
     };
     let may_suit = |agent: &Agent| {
         let fact = |key: &str| pool.spec.labels.get(key).or_else(|| found.as_ref()?.fact(key));

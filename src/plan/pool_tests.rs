@@ -254,3 +254,85 @@ fn a_container_is_kept_while_its_replica_fits_nowhere_else() {
     assert_eq!(replacement(&bench.state, &pool(&bench)), None);
     assert!(bench.container(1).drain.is_none());
 }
+
+#[test]
+fn replicas_must_fit_elsewhere_together_and_the_pool_grows_for_them() {
+    let mut bench = with_full_pool(2);
+    let all = bench.container(1).capacity().cpu_millis;
+    bench.running_in(&[1], 1, all / 2, json!({}));
+    bench.running_in(&[1], 2, all / 2, json!({}));
+    bench.running_in(&[2], 3, all, json!({}));
+    bench.apply(update(json!({"env": {"A": "b"}}))).unwrap();
+    bench.apply(add_successor(3)).unwrap();
+    join(&mut bench, 3);
+    bench.running_in(&[3], 4, all / 2, json!({}));
+    let next = replacement(&bench.state, &pool(&bench));
+    assert!(matches!(next, Some(PoolStep::Blocked(_))), "{next:?}");
+    assert!(demands(&Arc::new(bench.state.clone())).is_empty());
+
+    let spec = Arc::new(PoolSpec {
+        max: 9,
+        ..(*pool(&bench).spec).clone()
+    });
+    let (id, condition) = (POOL, Precondition::Any);
+    bench
+        .apply(Command::Pool(PoolCommand::Update { id, spec, condition }))
+        .unwrap();
+    assert_eq!(demands(&Arc::new(bench.state.clone()))[&POOL].containers, 1);
+}
+
+#[test]
+fn a_second_update_leaves_the_extra_container_to_the_replacement() {
+    let mut bench = with_full_pool(2);
+    bench.running_in(&[1, 2], 1, 100, json!({}));
+    bench.apply(update(json!({"env": {"A": "b"}}))).unwrap();
+    bench.apply(add_successor(3)).unwrap();
+    join(&mut bench, 3);
+    bench.running_in(&[3], 2, 100, json!({}));
+    bench.apply(update(json!({"env": {"A": "c"}}))).unwrap();
+    assert_eq!((pool(&bench).successor, pool(&bench).ceiling()), (None, 3));
+    assert_eq!(
+        replacement(&bench.state, &pool(&bench)),
+        Some(PoolStep::Replace(1))
+    );
+    bench.apply(step(PoolStep::Replace(1))).unwrap();
+    bench.apply(step(PoolStep::Replace(2))).unwrap_err();
+}
+
+#[test]
+fn an_empty_pool_looks_for_its_platform_only_from_version_2() {
+    for version in [1, 2] {
+        let mut bench = with_full_pool(version);
+        for number in 1..=2 {
+            let (idle, reason) = (true, String::new());
+            bench
+                .apply(step(PoolStep::Retire { number, idle, reason }))
+                .unwrap();
+            bench.apply(step(PoolStep::Removed(number))).unwrap();
+        }
+        let constraints = serde_json::from_value(json!("platform/musl")).unwrap();
+        bench.deploy(1, |spec| spec.constraints = constraints).unwrap();
+        assert_eq!(demands(&Arc::new(bench.state.clone())).is_empty(), version == 1);
+    }
+}
+
+#[test]
+fn an_agent_that_exceeds_the_limits_of_the_policy_is_told_so() {
+    let mut bench = with_engine(2);
+    let limited = json!({"engines": ["e1"], "max": 1, "allow": ["*"], "resources": {"cpu_millis": 500}});
+    let (policy, condition) = (serde_json::from_value(limited).unwrap(), Precondition::Any);
+    bench
+        .apply(Command::Pool(PoolCommand::SetImagePolicy { policy, condition }))
+        .unwrap();
+    bench
+        .deploy(1, |spec| {
+            (spec.image, spec.resources.cpu_millis) = (Some("app".into()), 501)
+        })
+        .unwrap();
+    bench.apply(create(POOL, "app")).unwrap();
+    let why = bench.state.image_obstacle("app").unwrap();
+    assert!(
+        why.contains("`a1` needs more") && why.contains("500m CPU"),
+        "{why}"
+    );
+}

@@ -321,10 +321,7 @@ fn surplus(state: &State, pool: &Pool) -> impl Iterator<Item = PoolStep> {
     let mut staying: Vec<_> = pool.staying().rev().collect();
     let (most, reason) = match pool.deleted {
         true => (0, "the pool is deleted"),
-        false => (
-            pool.spec.max as usize + usize::from(pool.successor.is_some()),
-            "the pool has more containers than its `max`",
-        ),
+        false => (pool.ceiling(), "the pool has more containers than its `max`"),
     };
     staying.sort_by_cached_key(agents);
     staying.truncate(staying.len().saturating_sub(most));

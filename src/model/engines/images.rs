@@ -105,7 +105,8 @@ impl ImagePolicy {
     /// The spec of an image's pool.
     pub fn pool_spec(&self, name: Name, image: &str) -> PoolSpec {
         let labels = self.labels.iter().chain([(IMAGE_LABEL, image)]);
-        let unisolated = ("QUORATE_AGENTS_SEPARATION".to_owned(), "none".to_owned());
+        // Always set, because the runner would otherwise inherit it from the image's `ENV`.
+        let separation = if self.as_image_user { "none" } else { "users" };
         PoolSpec {
             engines: self.engines.clone(),
             image: image.to_owned(),
@@ -114,7 +115,7 @@ impl ImagePolicy {
             resources: self.resources,
             idle_seconds: self.idle_seconds,
             network: self.network.clone(),
-            env: BTreeMap::from_iter(self.as_image_user.then_some(unisolated)),
+            env: BTreeMap::from([("QUORATE_AGENTS_SEPARATION".to_owned(), separation.to_owned())]),
             registry_secret: self.registry_secret.clone(),
             ..PoolSpec::named(name)
         }
@@ -242,6 +243,18 @@ mod tests {
             ("*/app:1", "one/two/app:1", false),
         ] {
             assert_eq!(matches_reference(pattern, image), matches, "{pattern} {image}");
+        }
+    }
+
+    #[test]
+    fn the_policy_always_sets_the_isolation_level() {
+        for (as_image_user, level) in [(false, "users"), (true, "none")] {
+            let policy = ImagePolicy {
+                as_image_user,
+                ..ImagePolicy::default()
+            };
+            let spec = policy.pool_spec("p".parse().unwrap(), "app");
+            assert_eq!(spec.env["QUORATE_AGENTS_SEPARATION"], level);
         }
     }
 

@@ -230,6 +230,18 @@ impl Pool {
         self.members.get(&number).is_some_and(|member| member.outdated)
     }
 
+    /// How many containers it may keep: `max`, and one more during a replacement.
+    pub fn ceiling(&self) -> usize {
+        let is_replacing =
+            self.successor.is_some() || (self.spec.max > 0 && self.outdated().next().is_some());
+        self.spec.max as usize + usize::from(is_replacing)
+    }
+
+    /// Whether it exceeds `max` by one without having a successor, as it does when a second update has outdated the successor.
+    pub fn has_extra(&self) -> bool {
+        self.successor.is_none() && self.staying().count() == self.spec.max as usize + 1
+    }
+
     /// How many containers it may add. Those that an engine does not let go count, too, up to as many again.
     pub fn room(&self) -> usize {
         let most = if self.deleted { 0 } else { self.spec.max as usize };

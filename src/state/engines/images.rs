@@ -155,12 +155,31 @@ impl State {
             Some(format!("a container is being created for image `{image}`"))
         } else {
             let max = pool.spec.max;
-            (self.pool_room(pool) == 0).then(|| {
-                format!(
-                    "the image policy's maximum of {max} container(s) is reached (see `quorate pool images`)"
-                )
-            })
+            let full = (self.pool_room(pool) == 0)
+                .then(|| format!("the image policy's maximum of {max} container(s) is reached"));
+            let causes: Vec<_> = self.oversized_agent(pool).into_iter().chain(full).collect();
+            (!causes.is_empty()).then(|| format!("{} (see `quorate pool images`)", causes.join("; ")))
         }
+    }
+
+    /// Names an agent of an image pool that needs more than any of its containers may have, and that limit.
+    fn oversized_agent(&self, pool: &Pool) -> Option<String> {
+        let users = self.index.image_users.get(&pool.spec.image)?;
+        users.iter().find_map(|id| {
+            let spec = &self.agent(*id)?.spec;
+            let granted = spec.resources.at_most(pool.spec.resources);
+            let limit = if granted.cpu_millis < spec.resources.cpu_millis {
+                format!("{}m CPU", granted.cpu_millis)
+            } else if granted.memory_bytes < spec.resources.memory_bytes {
+                format!("{} MiB", granted.memory_bytes >> 20)
+            } else {
+                return None;
+            };
+            Some(format!(
+                "agent `{}` needs more than the image policy's limit of {limit} per container",
+                spec.name
+            ))
+        })
     }
 }
 

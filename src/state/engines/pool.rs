@@ -9,8 +9,8 @@ use crate::{
     command::{Outcome, PoolCommand, PoolStep, Precondition, Rejection},
     model::{
         Container, ContainerId, ContainerState, Engine, EngineId, EngineRef, EngineState, HostInfo, Labels,
-        Name, ObjectKind, ObservedContainer, OnDeadline, POOL_LABEL, Pool, PoolId, PoolMember, PoolSpec,
-        Resources,
+        Name, ObjectKind, ObservedContainer, OnDeadline, POOL_LABEL, Placement, PlacementRole, Pool, PoolId,
+        PoolMember, PoolSpec, Resources,
     },
     state::{
         Decision, State,
@@ -187,6 +187,11 @@ impl State {
         successor.is_some_and(|one| one.state == ContainerState::Ready && one.assessment.is_some())
     }
 
+    /// Whether a pool can do without one of its outdated containers.
+    pub fn may_replace(&self, pool: &Pool) -> bool {
+        self.has_ready_successor(pool) || pool.has_extra()
+    }
+
     pub(super) fn knows_engines(&self, engines: &[Name]) -> Result<(), Rejection> {
         let unknown = engines.iter().find(|name| self.find_engine(name).is_none());
         unknown.map_or(Ok(()), |name| {
@@ -241,12 +246,12 @@ impl State {
                 pool.reason = format!("replacing containers of an earlier spec: {left} left");
             }
             PoolStep::Replace(number) => {
-                holds(self.has_ready_successor(pool) && pool.outdated().any(|one| one == *number))?;
+                holds(self.may_replace(pool) && pool.outdated().any(|one| one == *number))?;
                 let reason = format!("`{}` has an earlier spec", pool.member_name(*number));
                 self.retire(pool, *number, &reason, REPLACED_WITHIN);
             }
             PoolStep::Blocked(why) => {
-                holds(pool.successor.is_some() && !pool.deleted)?;
+                holds((pool.successor.is_some() || pool.has_extra()) && !pool.deleted)?;
                 pool.reason = bounded(why);
             }
             PoolStep::Removed(number) => {
@@ -325,6 +330,14 @@ impl State {
             });
         (container.resources, container.assessment) = (resources, assessment);
         self.containers.insert(id, Arc::new(container));
+    }
+
+    /// Supposes that a replica has moved to another container. For plans, on a copy of the state.
+    pub fn suppose_moved(&mut self, source: &Arc<Placement>, to: ContainerId) {
+        self.end_placement(source, None);
+        if let Some(generation) = self.agent(source.replica.agent).map(|agent| agent.generation) {
+            self.add_placement(source.replica, generation, to, PlacementRole::Active);
+        }
     }
 
     /// The engine that a new container of a pool is made on. Those that are connected take turns.
