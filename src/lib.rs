@@ -39,7 +39,7 @@
 //! | blob | the bytes of a checkpoint, a bundle or a large message, which managers store as a file outside the log |
 //! | migration | a move of a replica to another container; it can be cancelled until its *cutover* |
 //! | drain, rebalance | migrations that empty a container, or that even out the load |
-//! | pool | a set of containers that Quorate creates for replicas that fit nowhere else |
+//! | pool | a set of containers that Quorate creates for replicas that fit nowhere else, or for the agents of one image |
 //! | hub | the message broker; it delivers to agents' *mailboxes* and operators' *inboxes* (see [`model::hub`]) |
 //! | circuit breaker | suspends failure detection while too many containers miss heartbeats at once |
 //!
