@@ -1,0 +1,66 @@
+// One agent: its header, its actions and its tabs.
+
+import { path } from "../../api/client.js";
+import { can } from "../../api/session.js";
+import { h } from "../../core/dom.js";
+import { href } from "../../core/router.js";
+import { actionButton, actionMenu } from "../../ui/action.js";
+import { badge } from "../../ui/badge.js";
+import { icon } from "../../ui/icons.js";
+import { card, loaded, pageHeader, tabs } from "../../ui/layout.js";
+import { reasonText } from "../../ui/text.js";
+import { chooseTab } from "../content/tabs.js";
+import { eventList } from "../history/event-list.js";
+import { migrate, pause, remove, restart, resume, rollBack, scale, start, stop } from "./actions.js";
+import { checkpointsTab } from "./checkpoints.js";
+import { generationsTab } from "./generations.js";
+import { outputTab } from "./output/tab.js";
+import { placementTab } from "./placement.js";
+import { replicasTab } from "./replicas.js";
+import { specTab } from "./spec/tab.js";
+import { terminalTab } from "./terminal/tab.js";
+
+/** @type {import("./types.js").Tab} */
+function eventsTab(page, name) {
+  const events = eventList(page, { kind: "agent", object: name });
+  return () => card({ flush: true }, events());
+}
+
+/** @type {import("../content/tabs.js").TabEntry<import("./types.js").Tab>[]} */
+const TABS = [
+  { id: "", label: "Replicas", open: replicasTab },
+  { id: "output", label: "Output", open: outputTab, role: "operator" },
+  { id: "terminal", label: "Terminal", open: terminalTab, role: "operator" },
+  { id: "events", label: "Events", open: eventsTab },
+  { id: "placement", label: "Placement", open: placementTab },
+  { id: "generations", label: "Generations", open: generationsTab },
+  { id: "checkpoints", label: "Checkpoints", open: checkpointsTab },
+  { id: "spec", label: "Spec", open: specTab },
+];
+
+/** @param {import("./types.js").Agent} agent */
+function header(agent) {
+  const isEditable = can("operator") && agent.desired !== "removed";
+  return pageHeader({
+    title: agent.name,
+    crumbs: [["Agents", href("/agents")]],
+    badge: [badge(agent.state), agent.desired === "removed" && badge("deleting")],
+    subtitle: reasonText(agent.reason),
+    actions: [
+      actionButton(resume(agent) || start(agent), { primary: true }),
+      actionButton(scale(agent, agent.spec.replicas)),
+      actionButton(restart(agent)),
+      isEditable && h("a.button", { href: href(path`/agents/${agent.name}/edit`) }, icon("edit"), "Edit"),
+      actionMenu("More actions", [pause(agent), migrate(agent), rollBack(agent), stop(agent), remove(agent)]),
+    ],
+  });
+}
+
+/** @type {import("../../core/page.js").View} */
+export default function agentView(page) {
+  const { name, tab } = page.params;
+  const agent = page.live(() => path`/agents/${name}`);
+  const { links, open } = chooseTab(TABS, path`/agents/${name}`, tab);
+  const content = open(page, name);
+  return () => loaded(agent, (current) => [header(current), tabs("Agent", links), content(current)]);
+}

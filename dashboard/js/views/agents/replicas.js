@@ -1,0 +1,101 @@
+// An agent's figures, its rollout and its replicas.
+
+import { path } from "../../api/client.js";
+import { can } from "../../api/session.js";
+import { h } from "../../core/dom.js";
+import { bytes, cores, count, plural } from "../../core/format.js";
+import { href } from "../../core/router.js";
+import { actionMenu } from "../../ui/action.js";
+import { badge } from "../../ui/badge.js";
+import { stat } from "../../ui/layout.js";
+import { filterSelect, pagedTable } from "../../ui/table.js";
+import { age, NONE, objectLink, reasonText } from "../../ui/text.js";
+import { cancelMigration, migrate } from "./actions.js";
+import { rolloutCard } from "./rollout.js";
+
+/** @typedef {import("./types.js").Agent} Agent */
+
+/**
+ * The choice of a replica, which is kept in the URL.
+ * @param {import("../../core/page.js").Page} page
+ * @param {Agent} agent
+ */
+export function replicaSelect(page, { replicas }) {
+  const options = replicas.map(({ ordinal, container_name: container }) => [
+    String(ordinal),
+    container ? `Replica ${ordinal} · ${container}` : `Replica ${ordinal}`,
+  ]);
+  return options.length > 0 && filterSelect(page, "replica", "Replica", options);
+}
+
+/** @param {import("../../core/page.js").Page} page */
+export function chosenReplica(page) {
+  return Number(page.query.get("replica")) || 1;
+}
+
+/** @param {Record<string, any>} spec */
+export function describeResources({ resources: { cpu_millis: cpu = 0, memory_bytes: memory = 0, gpus = 0 } = {} }) {
+  return [cpu && cores(cpu), memory && bytes(memory), gpus && plural(gpus, "GPU")].filter(Boolean).join(", ");
+}
+
+/** @param {Agent} agent */
+function figures({ name, counts, spec, generation, restarts, deployed_at: deployedAt }) {
+  const resources = describeResources(spec);
+  return h(
+    "div.stats",
+    stat({
+      label: "Ready",
+      value: [count(counts.running), h("small", ` of ${count(spec.replicas)}`)],
+      hint: resources ? `${resources} each` : "No resources reserved",
+    }),
+    stat({
+      label: "Generation",
+      value: generation,
+      hint: `${count(counts.updated)} placed with it`,
+      href: href(path`/agents/${name}/generations`),
+    }),
+    stat({ label: "Restarts", value: count(restarts), hint: "In the current placements" }),
+    stat({ label: "Deployed", value: age(deployedAt), hint: spec.kind === "job" ? "As a job" : "As a service" }),
+  );
+}
+
+/** @type {import("./types.js").Tab} */
+export function replicasTab(page, name) {
+  /** @type {Agent} */
+  let agent;
+  const output = (/** @type {number} */ replica) => href(path`/agents/${name}/output`, { replica });
+  /** @type {import("../../ui/table.js").Column<import("./types.js").Replica>[]} */
+  const columns = [
+    {
+      title: "Replica",
+      sort: "name",
+      cell: ({ ordinal }) =>
+        h(can("operator") ? "a.name" : "span", { href: can("operator") && output(ordinal) }, `${name}/${ordinal}`),
+    },
+    {
+      title: "State",
+      sort: "state",
+      cell: (row) => h("span.row", badge(row.state), row.migration && badge("migrating", { tone: "busy" })),
+    },
+    { title: "Container", cell: (row) => objectLink("container", row.container_name) },
+    { title: "Generation", sort: "generation", numeric: true, optional: true, cell: (row) => row.generation ?? NONE },
+    { title: "Restarts", sort: "restarts", numeric: true, optional: true, cell: (row) => count(row.restarts) },
+    { title: "Reason", wide: true, optional: true, cell: (row) => reasonText(row.reason) },
+    {
+      title: "",
+      cell: ({ ordinal, migration }) =>
+        actionMenu(`Actions for ${name}/${ordinal}`, [migration ? cancelMigration(migration) : migrate(agent, ordinal)]),
+    },
+  ];
+  const list = pagedTable(page, {
+    path: path`/tables/agents/${name}/replicas`,
+    label: "Replicas",
+    columns,
+    key: (row) => row.ordinal,
+    placeholder: "Replica or container",
+  });
+  return (current) => {
+    agent = current;
+    return [figures(agent), rolloutCard(agent), list.render()];
+  };
+}
