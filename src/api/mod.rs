@@ -48,7 +48,7 @@ use utoipa_axum::router::OpenApiRouter;
 
 pub use self::deprecated::*;
 use self::{
-    access::{auth::SharedRead, token_cache::TokenCache},
+    access::{auth::SharedRead, browser::codes::SignInCodes, token_cache::TokenCache},
     cluster::member_status::MemberStatusPoller,
     request::{metrics::ReadMetrics, quotas::Quotas},
 };
@@ -126,6 +126,9 @@ struct Shared {
     /// For those who ask how the cluster is; strangers with bad tokens must not be in their way.
     probe: SharedRead,
     verified: TokenCache,
+    sign_in_codes: SignInCodes,
+    /// Whether the API is served over TLS.
+    is_secure: bool,
     rates: Rates,
     keyring: Arc<Keyring>,
     credentials: Arc<Credentials>,
@@ -135,6 +138,7 @@ struct Shared {
     metrics: RenderMetrics,
     peer_queries: Arc<dyn PeerQueries>,
     roll_call: Arc<MemberStatusPoller>,
+    scanner: cluster::queries::Scanner,
     streams: Arc<Streams>,
     blobs: Arc<Blobs>,
     hub: Arc<Hub>,
@@ -142,6 +146,9 @@ struct Shared {
     limits: Limits,
     quotas: Quotas,
     proxied: streams::proxy::Proxied,
+    screens: streams::screen::ScreenScheduler,
+    activity: Arc<cluster::activity::ActivityRecorder>,
+    peers: Peers,
     stopping: CancellationToken,
 }
 
@@ -155,8 +162,13 @@ impl fmt::Debug for App {
 
 impl App {
     fn new(deps: Deps, limits: Limits, is_secure: bool, openapi: Bytes, stopping: CancellationToken) -> Self {
+        hub::traffic::answer_peers(&deps.peers, &deps.hub);
         Self(Arc::new(Shared {
+            activity: cluster::activity::ActivityRecorder::start(&deps, stopping.clone()),
             roll_call: MemberStatusPoller::start(deps.clone()),
+            sign_in_codes: SignInCodes::start(deps.peers.clone()),
+            is_secure,
+            scanner: cluster::queries::Scanner::default(),
             consensus: deps.consensus,
             cache: deps.cache,
             confirm: SharedRead::default(),
@@ -177,6 +189,8 @@ impl App {
             limits,
             quotas: Quotas::new(&limits),
             proxied: streams::proxy::Proxied::new(is_secure),
+            screens: streams::screen::ScreenScheduler::default(),
+            peers: deps.peers,
             stopping,
         }))
     }
@@ -207,6 +221,18 @@ impl App {
 
     fn proxied(&self) -> &streams::proxy::Proxied {
         &self.0.proxied
+    }
+
+    fn screens(&self) -> &streams::screen::ScreenScheduler {
+        &self.0.screens
+    }
+
+    fn activity(&self) -> &cluster::activity::ActivityRecorder {
+        &self.0.activity
+    }
+
+    fn peers(&self) -> &Peers {
+        &self.0.peers
     }
 
     fn prober(&self) -> &Prober {
@@ -249,6 +275,10 @@ impl App {
         &self.0.roll_call
     }
 
+    fn scanner(&self) -> &cluster::queries::Scanner {
+        &self.0.scanner
+    }
+
     fn streams(&self) -> &Streams {
         &self.0.streams
     }
@@ -275,12 +305,16 @@ impl App {
 fn routes() -> Routes {
     let routes = cluster::managers::routes(openapi::described());
     let routes = cluster::topology::routes(routes);
+    let routes = cluster::queries::routes(routes);
+    let routes = cluster::activity::routes(routes);
     let routes = access::audit::routes(routes);
     let routes = access::authority::routes(routes);
     let routes = liveness::breaker::routes(routes);
     let routes = liveness::timeouts::routes(routes);
     let routes = access::join_tokens::routes(routes);
     let routes = access::tokens::routes(routes);
+    let routes = access::browser::sign_in::routes(routes);
+    let routes = cluster::dashboard::routes(routes);
     let routes = configs::values::routes(routes);
     let routes = containers::registry::routes(routes);
     let routes = containers::stats::routes(routes);
@@ -289,6 +323,7 @@ fn routes() -> Routes {
     let routes = engines::discovery::routes(routes);
     let routes = agents::read::routes(routes);
     let routes = agents::write::routes(routes);
+    let routes = agents::emergency::routes(routes);
     let routes = bundles::routes(routes);
     let routes = checkpoints::routes(routes);
     let routes = migrations::migrate::routes(routes);
@@ -307,6 +342,8 @@ fn routes() -> Routes {
     let routes = hub::messages::routes(routes);
     let routes = hub::watch::routes(routes);
     let routes = hub::stats::routes(routes);
+    let routes = hub::traffic::routes(routes);
+    let routes = hub::keys::routes(routes);
     let routes = hub::dead_letters::routes(routes);
     cluster::ops::routes(routes)
 }

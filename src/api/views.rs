@@ -42,10 +42,24 @@ impl AgentView {
                 .fold(0, u32::saturating_add),
             counts: ReplicaCounts::of(agent, state, &replicas),
             rollout: agent.rollout.clone(),
+            schedule: crate::api_types::ScheduleView::of(agent),
             replicas,
             deployed_at: agent.deployed_at,
             spec: agent.spec.clone(),
         }
+    }
+}
+
+impl crate::api_types::ScheduleView {
+    fn of(agent: &Agent) -> Option<Self> {
+        let progress = agent.runs.as_ref()?;
+        let mut runs: Vec<_> = progress.past.iter().chain(&progress.current).copied().collect();
+        runs.sort_unstable_by_key(|run| std::cmp::Reverse(run.number));
+        let is_active = agent.desired == crate::model::Desired::Running;
+        Some(Self {
+            next_run: progress.next_run().filter(|_| is_active),
+            runs,
+        })
     }
 }
 
@@ -63,7 +77,7 @@ impl ReplicaView {
         }
     }
 
-    fn new(status: ReplicaStatus, state: &State) -> Self {
+    pub(super) fn new(status: ReplicaStatus, state: &State) -> Self {
         let container = status.container();
         let active = status.active.as_ref();
         Self {
@@ -100,7 +114,7 @@ impl ReplicaCounts {
 }
 
 /// Ranks states by their need for an operator's attention. Lower is more urgent.
-fn urgency(state: AgentState) -> u8 {
+pub(super) fn urgency(state: AgentState) -> u8 {
     use AgentState as S;
     match state {
         S::CrashLoop | S::Failed => 0,

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod access;
+mod activity;
 mod ahead;
 mod cli;
 mod configs;
@@ -13,6 +14,7 @@ mod input;
 mod manager;
 mod metrics;
 mod openapi;
+mod queries;
 mod reasons;
 mod registry;
 #[path = "../support/mod.rs"]

@@ -16,10 +16,10 @@ use axum::{
     response::Response,
 };
 
-use super::auth::bearer;
 use crate::{
     api::{
         App, Routes,
+        cluster::queries::filters::TextFilter,
         openapi::parameters::{Fresh, Paged},
         request::context::RequestContext,
     },
@@ -43,6 +43,7 @@ const ASKED: &[&str] = &[
     "token",
     "object",
     "operation",
+    "q",
 ];
 
 /// Refusals of one token that are logged in a second: those for who it is, and those for what it asked for. A program that
@@ -92,6 +93,8 @@ impl Operations {
         ("operation" = Option<String>, Query, description = "only this operation, such as `tokens.revoke`, or this group of \
             operations, such as `tokens`",
             pattern = "^[a-z_.]{1,64}$"),
+        ("q" = Option<String>, Query, description = "only records with this text in their operation, object, names or \
+            source address, ignoring case", max_length = 128),
         Fresh,
         Paged,
     ),
@@ -100,42 +103,93 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
     let call = app.admit(request, Action::Admin).await?;
     let params = call.params(ASKED)?;
     let paging = Paging::of(&params)?;
-    let token: Option<Name> = params.parse("token", "a name or an id")?;
-    let object: Option<Name> = params.parse("object", "a name or an id")?;
-    let operation: Option<Operations> = params.parse("operation", "an operation such as `tokens.revoke`")?;
+    let filter = AuditFilter {
+        token: params.parse("token", "a name or an id")?,
+        object: params.parse("object", "a name or an id")?,
+        operation: params.parse("operation", "an operation such as `tokens.revoke`")?,
+        text: TextFilter::of(&params)?,
+    };
     let before = paging.after::<Revision>()?;
     let view = app.view(&params).await?;
-    let alias = object.as_ref().and_then(|id| name_of(&view.state, id));
-    let wanted = |record: &AuditView| {
-        let same = |wanted: &Option<Name>, name: &Option<Name>, id: Option<&str>| {
-            wanted
-                .as_ref()
-                .is_none_or(|wanted| name.as_ref() == Some(wanted) || id == Some(wanted.as_str()))
-        };
-        let by = record.token.map(|id| id.to_string());
-        let runner = record.container.map(|id| id.to_string());
-        (same(&token, &record.token_name, by.as_deref())
-            || same(&token, &record.container_name, runner.as_deref()))
-            && object
-                .as_ref()
-                .is_none_or(|object| is_about(record, object, alias))
-            && operation
-                .as_ref()
-                .is_none_or(|wanted| wanted.has(&record.operation))
-    };
-    let show = |record: &Arc<AuditRecord>| AuditView::new(record, &view.state);
+    let response = app
+        .scanner()
+        .run(move || view.json(&page(&view.state, &filter, before, paging.limit)));
+    response.await
+}
+
+fn page(
+    state: &state::State,
+    filter: &AuditFilter,
+    before: Option<Revision>,
+    limit: usize,
+) -> List<AuditView> {
+    let alias = filter.object.as_ref().and_then(|id| name_of(state, id));
+    let show = |record: &Arc<AuditRecord>| AuditView::new(record, state);
     // One more than is shown tells whether there is another page.
-    let found = view.state.audit(before).map(show).filter(wanted);
-    let mut items: Vec<_> = found.take(paging.limit + 1).collect();
-    let more = items.len() > paging.limit;
-    items.truncate(paging.limit);
+    let found = state
+        .audit(before)
+        .map(show)
+        .filter(|record| filter.accepts(record, alias));
+    let mut items: Vec<_> = found.take(limit + 1).collect();
+    let more = items.len() > limit;
+    items.truncate(limit);
     let next = items.last().filter(|_| more);
     let next = next.map(|last| write_continue(&last.revision.to_string()));
-    Ok(view.json(&List {
+    List {
         items,
         next,
-        revision: view.state.revision(),
-    }))
+        revision: state.revision(),
+    }
+}
+
+/// Selects the records that a request returns.
+struct AuditFilter {
+    token: Option<Name>,
+    object: Option<Name>,
+    operation: Option<Operations>,
+    text: TextFilter,
+}
+
+impl AuditFilter {
+    /// `alias` is the name of the object, if the filter has its id.
+    fn accepts(&self, record: &AuditView, alias: Option<&Name>) -> bool {
+        self.token.as_ref().is_none_or(|token| is_by(record, token))
+            && self
+                .object
+                .as_ref()
+                .is_none_or(|object| is_about(record, object, alias))
+            && self
+                .operation
+                .as_ref()
+                .is_none_or(|wanted| wanted.has(&record.operation))
+            && (self.text.is_empty() || self.has_text(record))
+    }
+
+    fn has_text(&self, record: &AuditView) -> bool {
+        let from = record.from.map(|address| address.to_string());
+        let fields = [
+            Some(record.operation.as_str()),
+            record.object.as_deref(),
+            record.name.as_deref(),
+            record.token_name.as_deref(),
+            record.container_name.as_deref(),
+            from.as_deref(),
+        ];
+        fields.into_iter().flatten().any(|field| self.text.is_in(field))
+    }
+}
+
+/// Whether the token or the container with this name or id made the request.
+fn is_by(record: &AuditView, wanted: &Name) -> bool {
+    let ids = [
+        record.token.map(|id| id.to_string()),
+        record.container.map(|id| id.to_string()),
+    ];
+    [&record.token_name, &record.container_name]
+        .into_iter()
+        .flatten()
+        .any(|name| name == wanted)
+        || ids.into_iter().flatten().any(|id| id == wanted.as_str())
 }
 
 /// The name of the agent, container or engine with this id.
@@ -212,7 +266,7 @@ impl AuditedRequest {
     /// Who asked, if the token is one of this cluster. Some refusals come before anybody has looked at it.
     fn by(&self, app: &App) -> Option<(TokenId, Principal)> {
         let headers = HeaderMap::from_iter([(header::AUTHORIZATION, self.token.clone()?)]);
-        let shown = bearer(&headers).ok()?;
+        let shown = app.credential(&headers).ok()?.token;
         let id = TokenId(shown.id());
         let state = app.consensus().objects();
         let known = state.token(id).filter(|known| shown.verify(&known.hash))?;

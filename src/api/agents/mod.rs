@@ -1,5 +1,6 @@
 //! The `/api/v1/agents` endpoints: list, inspect, deploy, update and delete agents (the workloads that Quorate runs).
 
+pub(super) mod emergency;
 pub(super) mod read;
-mod reasons;
+pub(super) mod reasons;
 pub(super) mod write;

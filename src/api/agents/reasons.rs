@@ -2,6 +2,8 @@
 //!
 //! It depends on the containers, so neither the state nor Redis has it, and it changes without a new version.
 
+use std::slice;
+
 use crate::{
     api_types::{AgentView, ReplicaView},
     model::{Agent, AgentKind, AgentState, ContainerState, Desired, text::without_output},
@@ -33,15 +35,33 @@ impl<'a> Reasons<'a> {
         let Some(telling) = ReplicaView::telling(&view.replicas) else {
             return;
         };
+        view.reason = self.with_next_step(agent, telling, remedy);
+    }
+
+    /// Returns the reason of an agent, given only the replica that most needs attention.
+    pub(in crate::api) fn of_agent(&mut self, agent: &'a Agent, telling: &mut ReplicaView) -> String {
+        let remedy = self.tell_waiting(agent, slice::from_mut(telling));
+        self.with_next_step(agent, telling, remedy)
+    }
+
+    /// Gives a waiting replica its current reason.
+    pub(in crate::api) fn complete_replica(&mut self, agent: &'a Agent, replica: &mut ReplicaView) {
+        self.tell_waiting(agent, slice::from_mut(replica));
+    }
+
+    fn with_next_step(&self, agent: &Agent, telling: &ReplicaView, remedy: Option<&str>) -> String {
         let next = match telling.state {
             AgentState::Pending | AgentState::Unschedulable => remedy.map(str::to_owned),
             AgentState::Assigned | AgentState::Stopping => self.silent_runner(telling),
-            _ => way_out(agent, telling),
+            _ => self
+                .emergency_stop(agent, telling)
+                .or_else(|| way_out(agent, telling)),
         };
-        view.reason = telling.as_reason_of(view.replicas.len());
+        let mut reason = telling.as_reason_of(agent.replicas.len());
         if let Some(next) = next {
-            view.reason += &format!("; {next}");
+            reason += &format!("; {next}");
         }
+        reason
     }
 
     /// Says why of one replica that waits, and refers the others to it: there may be a thousand. Gives the remedy.
@@ -75,6 +95,16 @@ impl<'a> Reasons<'a> {
             };
         }
         remedy
+    }
+
+    /// Advice for an agent that an emergency stop covers, where the usual advice would be rejected or would bypass the stop.
+    fn emergency_stop(&self, agent: &Agent, replica: &ReplicaView) -> Option<String> {
+        let id = self.state.emergency_stop_of(agent.id)?.id.to_string();
+        Some(if replica.reason.contains(&id) {
+            format!("`quorate emergency resume {id}` ends the stop")
+        } else {
+            format!("emergency stop {id} blocks `start` and `restart`")
+        })
     }
 
     /// Why a replica gets no further, where its runner does not answer.

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use crate::{
     api::{
         App, Routes,
-        openapi::parameters::{Fresh, Kind, LastEvent, Paged},
+        cluster::queries::filters::{AnyOf, TextFilter},
+        openapi::parameters::{EventSearch, Fresh, Kind, LastEvent, Paged},
         released::Release,
         request::{
             read::View,
@@ -23,7 +24,7 @@ use crate::{
         Code, Problem,
         params::{Paging, Params, write_continue},
     },
-    model::{Event, EventId, Name, ObjectKind, Subject, Tables},
+    model::{Event, EventId, EventType, Name, ObjectKind, Subject, Tables, text::without_output},
     security::Action,
     state,
 };
@@ -35,9 +36,12 @@ const ASKED: &[&str] = &[
     "limit",
     "continue",
     "after",
+    "before",
     "newest",
     "kind",
     "object",
+    "event",
+    "q",
     "watch",
 ];
 
@@ -55,6 +59,8 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
 struct EventFilter {
     kind: Option<ObjectKind>,
     object: Option<Object>,
+    types: AnyOf<EventType>,
+    text: TextFilter,
     /// A released client gets only the events that it understands.
     release: Option<Release>,
 }
@@ -81,14 +87,18 @@ struct Object {
 impl EventFilter {
     fn of(params: &Params) -> Result<Self, Problem> {
         let name: Option<Name> = params.parse("object", "a name or an id")?;
-        let kind: Option<EventSubjectKind> =
-            params.parse("kind", "`container`, `agent`, `engine`, `breaker` or `pool`")?;
+        let kind: Option<EventSubjectKind> = params.parse(
+            "kind",
+            "`container`, `agent`, `engine`, `breaker`, `pool`, `mailbox` or `cluster`",
+        )?;
         Ok(Self {
             kind: kind.map(|EventSubjectKind(kind)| kind),
             object: name.map(|name| Object {
                 subject: subject(&name),
                 name,
             }),
+            types: AnyOf::of(params, "event")?,
+            text: TextFilter::of(params)?,
             release: None,
         })
     }
@@ -99,7 +109,15 @@ impl EventFilter {
         };
         self.kind.is_none_or(|kind| event.subject.kind() == kind)
             && self.object.as_ref().is_none_or(meant)
+            && self.types.accepts(&event.what)
+            && (self.text.is_empty() || self.has_text(event))
             && self.release.is_none_or(|release| release.understands(event))
+    }
+
+    /// Searches the reason as it is returned, so that a match reveals nothing about hidden output.
+    fn has_text(&self, event: &Event) -> bool {
+        event.name.as_ref().is_some_and(|name| self.text.is_in(name))
+            || self.text.is_in(&without_output(&event.reason))
     }
 }
 
@@ -107,7 +125,13 @@ fn subject(id: &str) -> Option<Subject> {
     let container = id.parse().map(Subject::Container);
     let agent = || id.parse().map(Subject::Agent);
     let engine = || id.parse().map(Subject::Engine);
-    container.or_else(|_| agent()).or_else(|_| engine()).ok()
+    let pool = || id.parse().map(Subject::Pool);
+    container
+        .or_else(|_| agent())
+        .or_else(|_| engine())
+        .or_else(|_| pool())
+        .or_else(|_| id.parse().map(Subject::EmergencyStop))
+        .ok()
 }
 
 /// List or watch events
@@ -119,9 +143,12 @@ fn subject(id: &str) -> Option<Subject> {
     operation_id = "events.list",
     params(
         ("after" = Option<EventId>, Query, description = "only events after this event id, or after all events of this revision"),
+        ("before" = Option<EventId>, Query, description = "only events before this event id; with `newest`, pass the first \
+            id of a page to get the previous page"),
         ("newest" = Option<bool>, Query, description = "return the newest `limit` events instead of the oldest; they are \
             still sorted oldest first"),
         Kind,
+        EventSearch,
         ("object" = Option<Name>, Query, description = "only events about objects with this name or id"),
         ("watch" = Option<bool>, Query, description = "stream events, starting after `Last-Event-ID` or `after`, or from now \
             if neither is set; `bookmark` events report the starting position, and the current position while idle"),
@@ -146,9 +173,12 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         let view = app.view(&params).await?;
         app.check_seen(&view, asked.after.unwrap_or_default().revision)
             .await?;
-        return page(&view, &asked, &wanted);
+        if wanted.text.is_empty() {
+            return page(&view, &asked, &wanted);
+        }
+        return app.scanner().run(move || page(&view, &asked, &wanted)).await?;
     }
-    if let Some(name) = ["limit", "continue", "newest"]
+    if let Some(name) = ["limit", "continue", "before", "newest"]
         .into_iter()
         .find(|name| params.get(name).is_some())
     {
@@ -180,6 +210,7 @@ fn gone(oldest: EventId) -> Problem {
 struct PageRequest {
     limit: usize,
     after: Option<EventId>,
+    before: Option<EventId>,
     newest: bool,
 }
 
@@ -196,13 +227,20 @@ impl PageRequest {
         Ok(Self {
             limit: paging.limit,
             after: paging.after()?.or(after),
+            before: params.parse("before", "an event's id or a revision")?,
             newest,
         })
     }
 }
 
 fn page(view: &View, asked: &PageRequest, wanted: &EventFilter) -> Result<Response, Problem> {
-    let all = view.state.events(asked.after).map_err(gone)?;
+    let mut all = view.state.events(asked.after).map_err(gone)?;
+    if let Some(before) = asked.before {
+        let (Ok(end) | Err(end)) = all.binary_search_by(|event| event.id.cmp(&before));
+        if end < all.len() {
+            all.truncate(end);
+        }
+    }
     let mut items: Vec<EventView> = Vec::new();
     let takes = |event: &&Arc<Event>| wanted.takes(event);
     let show = |event: &Arc<Event>| EventView::from(&**event);

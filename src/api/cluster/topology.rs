@@ -15,7 +15,8 @@ use crate::{
     api_types::{AgentNode, ContainerNode, EngineNode, ManagerEdge, ManagerNode, NetworkNode, Topology},
     consensus::Status,
     http::Problem,
-    model::{Container, ContainerId, Engine, EngineId, ManagerId, Neighbours, RoundTrip},
+    model::{Container, ContainerId, Engine, EngineId, ManagerId, Neighbours, Placement, RoundTrip},
+    peers::PeerResponses,
     security::Action,
     state,
 };
@@ -38,18 +39,29 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
 pub(in crate::api) async fn topology(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let view = app.view(&call.params(TOPOLOGY)?).await?;
-    let asking = app.peer_queries().neighbours_of_others();
-    let (others, (mut status, managers)) = tokio::join!(asking, app.roll_call().take());
+    let (neighbours, status) = tokio::join!(poll_neighbours(&app), polled_status(&app));
+    let topology = draw(&view.state, &status, neighbours.answered, neighbours.unanswered);
+    Ok(view.json(&topology))
+}
+
+/// Collects the round-trip times of all managers, including this one.
+pub(super) async fn poll_neighbours(app: &App) -> PeerResponses<Neighbours> {
+    let mut all = app.peer_queries().neighbours_of_others().await;
+    let here = app.peer_queries().neighbours_here();
+    all.answered.insert(app.consensus().id(), here);
+    all
+}
+
+/// Raft's status, with the health of each manager as it was polled just now.
+pub(super) async fn polled_status(app: &App) -> Status {
+    let (mut status, managers) = app.roll_call().take().await;
     for now in managers {
         status
             .managers
             .entry(now.id)
             .and_modify(|known| known.healthy = now.healthy);
     }
-    let mut neighbours = others.answered;
-    neighbours.insert(app.consensus().id(), app.peer_queries().neighbours_here());
-    let topology = draw(&view.state, &status, neighbours, others.unanswered);
-    Ok(view.json(&topology))
+    status
 }
 
 /// The graph as the state has it: sessions are where their records say, and nothing is measured.
@@ -64,59 +76,88 @@ pub(in crate::api) fn registered(state: &state::State, status: &Status) -> Topol
 /// Who sees it, and how far away.
 type Observer = (ManagerId, Option<RoundTrip>);
 
+/// The connections that the managers report, indexed by their other end.
+#[derive(Default)]
+pub(super) struct Links {
+    reaches: BTreeMap<ManagerId, Vec<ManagerEdge>>,
+    engines: BTreeMap<EngineId, Observer>,
+    sessions: BTreeMap<ContainerId, Observer>,
+}
+
+impl Links {
+    pub(super) fn new(
+        state: &state::State,
+        status: &Status,
+        neighbours: &BTreeMap<ManagerId, Neighbours>,
+    ) -> Self {
+        let mut links = Self::default();
+        for (&by, seen) in neighbours {
+            let edges = seen.managers.iter().map(|&(manager, trip)| ManagerEdge {
+                manager,
+                round_trip_micros: trip,
+            });
+            links.reaches.insert(by, edges.collect());
+            // A manager that was deposed a moment ago may still watch.
+            for &(id, trip) in &seen.engines {
+                if status.leader == Some(by) || !links.engines.contains_key(&id) {
+                    links.engines.insert(id, (by, Some(trip)));
+                }
+            }
+            // A session that moved may be with its former manager for a moment still; the record names the new one.
+            for &(id, trip) in &seen.sessions {
+                let holder = || state.container(id).and_then(|container| container.holder());
+                if !links.sessions.contains_key(&id) || holder() == Some(by) {
+                    links.sessions.insert(id, (by, trip));
+                }
+            }
+        }
+        links
+    }
+
+    pub(super) fn managers(&self, status: &Status) -> Vec<ManagerNode> {
+        let managers = status.managers.values().map(|manager| ManagerNode {
+            id: manager.id,
+            api: manager.info.api.clone(),
+            voter: manager.voter,
+            healthy: manager.healthy,
+            reaches: self.reaches.get(&manager.id).cloned().unwrap_or_default(),
+        });
+        managers.collect()
+    }
+
+    pub(super) fn engine(&self, id: EngineId) -> Option<Observer> {
+        self.engines.get(&id).copied()
+    }
+
+    pub(super) fn session(&self, id: ContainerId) -> Option<Observer> {
+        self.sessions.get(&id).copied()
+    }
+}
+
 fn draw(
     state: &state::State,
     status: &Status,
     neighbours: BTreeMap<ManagerId, Neighbours>,
     unanswered: Vec<ManagerId>,
 ) -> Topology {
-    let mut reaches: BTreeMap<ManagerId, Vec<ManagerEdge>> = BTreeMap::new();
-    let mut engines: BTreeMap<EngineId, Observer> = BTreeMap::new();
-    let mut sessions: BTreeMap<ContainerId, Observer> = BTreeMap::new();
-    for (by, seen) in neighbours {
-        let edges = seen.managers.into_iter().map(|(manager, trip)| ManagerEdge {
-            manager,
-            round_trip_micros: trip,
-        });
-        reaches.insert(by, edges.collect());
-        // A manager that was deposed a moment ago may still watch.
-        for (id, trip) in seen.engines {
-            if status.leader == Some(by) || !engines.contains_key(&id) {
-                engines.insert(id, (by, Some(trip)));
-            }
-        }
-        // A session that moved may be with its former manager for a moment still; the record names the new one.
-        for (id, trip) in seen.sessions {
-            let holder = state.container(id).and_then(|container| container.holder());
-            if holder == Some(by) || !sessions.contains_key(&id) {
-                sessions.insert(id, (by, trip));
-            }
-        }
-    }
-    let managers = status.managers.values().map(|manager| ManagerNode {
-        id: manager.id,
-        api: manager.info.api.clone(),
-        voter: manager.voter,
-        healthy: manager.healthy,
-        reaches: reaches.remove(&manager.id).unwrap_or_default(),
-    });
+    let links = Links::new(state, status, &neighbours);
     let mut networks = networks(state);
     Topology {
         revision: state.revision(),
         leader: status.leader,
-        managers: managers.collect(),
+        managers: links.managers(status),
         engines: state
             .engines()
             .map(|engine| {
                 let networks = networks.remove(&engine.id).unwrap_or_default();
-                engine_node(engine, engines.get(&engine.id), networks)
+                engine_node(engine, links.engines.get(&engine.id), networks)
             })
             .collect(),
         containers: state
             .containers(None)
             .map(|container| {
                 let silent = container.holder().filter(|holder| unanswered.contains(holder));
-                let session = sessions.remove(&container.id);
+                let session = links.session(container.id);
                 let session = session.or_else(|| silent.map(|holder| (holder, None)));
                 container_node(state, container, session)
             })
@@ -157,16 +198,19 @@ fn engine_node(engine: &Engine, seen: Option<&Observer>, networks: Vec<NetworkNo
     }
 }
 
+pub(super) fn agent_node(state: &state::State, placement: &Placement) -> Option<AgentNode> {
+    let agent = state.agent(placement.replica.agent)?;
+    Some(AgentNode {
+        id: agent.id,
+        name: agent.spec.name.clone(),
+        replica: placement.replica.ordinal,
+        state: placement.state,
+    })
+}
+
 fn container_node(state: &state::State, container: &Container, session: Option<Observer>) -> ContainerNode {
-    let agents = state.placements_in(container.id).filter_map(|placement| {
-        let agent = state.agent(placement.replica.agent)?;
-        Some(AgentNode {
-            id: agent.id,
-            name: agent.spec.name.clone(),
-            replica: placement.replica.ordinal,
-            state: placement.state,
-        })
-    });
+    let placements = state.placements_in(container.id);
+    let agents = placements.filter_map(|placement| agent_node(state, placement));
     ContainerNode {
         id: container.id,
         name: container.name.clone(),

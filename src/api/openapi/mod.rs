@@ -109,10 +109,10 @@ fn say_what_answers_are(operation: &mut Operation) {
 /// in clients that are generated.
 fn refer_to_items(schemas: &mut BTreeMap<String, RefOr<Schema>>) {
     let names: Vec<_> = schemas.keys().cloned().collect();
-    for (list, item) in names
-        .iter()
-        .filter_map(|list| Some((list, list.strip_prefix("List_")?)))
-    {
+    for list in &names {
+        let Some(("List" | "TablePage", item)) = list.split_once('_') else {
+            continue;
+        };
         if schemas.contains_key(item)
             && let Some(RefOr::T(Schema::Object(list))) = schemas.get_mut(list)
             && let Some(RefOr::T(Schema::Array(items))) = list.properties.get_mut("items")

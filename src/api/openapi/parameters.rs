@@ -9,9 +9,19 @@ use utoipa::{
 };
 
 use crate::{
-    api::request::context::MAX_KEY_BYTES,
+    api::{
+        cluster::queries::{
+            filters::{MAX_OFFSET, MAX_TEXT},
+            tables,
+        },
+        request::context::MAX_KEY_BYTES,
+    },
+    api_types::{MailboxState, SearchKind},
     http::params::{DEFAULT_LIMIT, MAX_LIMIT},
-    model::{EventId, Name, ObjectKind, Revision, Selector, Subject, hub::MAX_HUB_WAIT},
+    model::{
+        AgentState, ContainerState, EventId, EventType, Name, ObjectKind, Revision, Selector, Subject,
+        hub::MAX_HUB_WAIT,
+    },
 };
 
 macro_rules! parameters {
@@ -46,6 +56,25 @@ parameters! {
     ];
     /// Of a list of objects with labels.
     Selected = [query("selector", "only objects with these labels, such as `zone=a,!spot`", selector())];
+    /// The start of a page that is selected by position.
+    Offset = [query("offset", "the number of items to skip; defaults to 0", offset())];
+    /// The text filter of a table.
+    NameSearch = [query("q", "only rows whose name contains this text, ignoring case, or whose id starts with it", search_text())];
+    /// The state filter and the order of the table of agents.
+    AgentColumns = [states::<AgentState>(), sort(tables::agents::COLUMNS)];
+    /// The state filter and the order of the table of containers.
+    ContainerColumns = [states::<ContainerState>(), sort(tables::containers::COLUMNS)];
+    /// The state filter and the order of a table of replicas.
+    ReplicaColumns = [states::<AgentState>(), sort(tables::replicas::COLUMNS)];
+    /// The state filter and the order of the table of mailboxes.
+    MailboxColumns = [states::<MailboxState>(), sort(tables::mailboxes::COLUMNS)];
+    /// The kind filter of a search.
+    SearchKinds = [query("kind", "only these kinds of objects, separated by commas", any_of::<SearchKind>())];
+    /// The type and text filters of events.
+    EventSearch = [
+        query("event", "only events of these types, separated by commas", any_of::<EventType>()),
+        query("q", "only events with this text in their name or reason, ignoring case", search_text())
+    ];
     /// Of a list of events.
     Kind = [query("kind", "only events about this kind of object", one_of(&Subject::KINDS.map(ObjectKind::as_str)))];
     /// Of a stream of events.
@@ -79,6 +108,16 @@ parameters! {
     ReplyWithin = [query("timeout", "seconds to wait for the reply; defaults to 30", seconds_to_wait())];
     /// Of a list of mailboxes, or of their dead letters.
     OfOwner = [query("name", "only items of the agent or inbox with this name", Name::schema())];
+    /// The filters of a list of keys.
+    KeyFilters = [
+        query("prefix", "only keys that start with this text", text().into()),
+        query("lost", "only keys whose state no manager has", bool::schema())
+    ];
+    /// The owner of a state.
+    OfState = [
+        query("key", "the key", crate::model::hub::Key::schema()),
+        query("replica", "the replica number, instead of `key`; without either, replica 1", revision())
+    ];
     /// Of a read of one object.
     UnlessKnown = [header("If-None-Match", "`*` or a list of ETags; returns 304 if the version matches", tags())];
     /// Of a put of a config or a secret. The schema stays an enum, because generated clients have a type for it.
@@ -115,6 +154,39 @@ fn text() -> ObjectBuilder {
 
 fn one_of(words: &[&str]) -> RefOr<Schema> {
     text().enum_values(Some(words.iter().copied())).into()
+}
+
+/// A comma-separated list of the values of the enum `T`.
+fn any_of<T: PartialSchema>() -> RefOr<Schema> {
+    let schema = serde_json::json!(T::schema());
+    let values = schema["enum"].as_array().into_iter().flatten();
+    let value = Vec::from_iter(values.filter_map(|value| value.as_str())).join("|");
+    text().pattern(Some(format!("^({value})(,({value}))*$"))).into()
+}
+
+fn states<T: PartialSchema>() -> Parameter {
+    query(
+        "state",
+        "only rows in these states, separated by commas",
+        any_of::<T>(),
+    )
+}
+
+fn sort(columns: &[&str]) -> Parameter {
+    let about = "the column to sort by, with `-` in front for descending order; defaults to `name`, and `state` sorts worst first";
+    let orders = columns
+        .iter()
+        .flat_map(|column| [(*column).to_owned(), format!("-{column}")]);
+    query("sort", about, text().enum_values(Some(orders)).into())
+}
+
+fn search_text() -> RefOr<Schema> {
+    text().max_length(Some(MAX_TEXT)).into()
+}
+
+fn offset() -> RefOr<Schema> {
+    let number = ObjectBuilder::new().schema_type(Type::Integer);
+    number.minimum(Some(0)).maximum(Some(MAX_OFFSET)).into()
 }
 
 fn limit() -> RefOr<Schema> {

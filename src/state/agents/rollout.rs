@@ -143,20 +143,26 @@ impl State {
         self.change_agent(id, |agent| agent.rollout = Some(Arc::new(rollout)));
     }
 
+    /// The agents with a rollout in progress, by id.
+    pub fn rolling(&self) -> impl Iterator<Item = &Arc<Agent>> {
+        self.index.rolling.iter().filter_map(|id| self.agents.get(id))
+    }
+
     /// Whether some agent waits for time to pass.
     pub fn awaits_steps(&self) -> bool {
-        !self.index.rolling.is_empty() || !self.index.crashed.is_empty()
+        !self.index.rolling.is_empty() || !self.index.crashed.is_empty() || !self.index.due_holds.is_empty()
     }
 
     /// The agents for which `Advance` would do something at this time.
     pub fn steps_due(&self, now: Timestamp) -> BTreeSet<AgentId> {
-        let rolling = self.index.rolling.iter().filter_map(|id| self.agents.get(id));
+        let rolling = self.rolling();
         let rolling =
             rolling.filter(|agent| !matches!(self.step(agent, now), None | Some(Step::HandOver(_))));
         let crashed = self.index.crashed.iter().filter(|id| self.move_is_due(**id, now));
         rolling
             .map(|agent| agent.id)
             .chain(crashed.map(|id| id.agent))
+            .chain(self.index.due_holds.get_min().copied())
             .collect()
     }
 

@@ -64,6 +64,11 @@ impl FanOut {
 }
 
 impl State {
+    /// Whether the hub has only its reserve for nearly empty mailboxes left, within the size of one such mailbox.
+    pub fn is_hub_full(&self) -> bool {
+        self.hub_totals().bytes + SMALL_MAILBOX_BYTES + KEPT_FOR_SMALL > MAX_HUB_BYTES
+    }
+
     pub(super) fn fan_out(&self, recipients: &[MailboxId]) -> FanOut {
         if recipients.len() == 1 {
             return FanOut::ONE;

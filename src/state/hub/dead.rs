@@ -25,6 +25,10 @@ impl HubIndex {
         );
         *of_mailbox = *of_mailbox + usage;
         self.dead = self.dead + usage;
+        if dead.message.post.to.key().is_some() {
+            let keys = self.dead_of_keys.entry(dead.mailbox.clone()).or_default();
+            keys.add(dead.number, &dead.message);
+        }
     }
 
     fn forget_dead(&mut self, dead: &DeadLetter) {
@@ -37,6 +41,12 @@ impl HubIndex {
             self.dead_of.insert(dead.mailbox.clone(), before - usage);
         }
         self.dead = self.dead - usage;
+        if let Some(keys) = self.dead_of_keys.get_mut(&dead.mailbox) {
+            keys.remove(dead.number, &dead.message);
+            if keys.is_empty() {
+                self.dead_of_keys.remove(&dead.mailbox);
+            }
+        }
     }
 }
 
@@ -88,7 +98,9 @@ impl State {
     pub(super) fn resend(&mut self, numbers: &[u64]) -> Decision {
         let mut ways = Vec::new();
         for dead in numbers.iter().filter_map(|number| self.dead_letters.get(number)) {
-            let found = self.recipients(&dead.address);
+            // The agent may no longer be keyed.
+            let to = &dead.message.post.to;
+            let found = self.recipients(to.key().map_or(&dead.address, |_| to));
             let found = found.map_err(|why| {
                 Rejection::Busy(format!("dead letter {} cannot be resent: {why}", dead.number))
             })?;
@@ -163,6 +175,11 @@ impl State {
         self.dead_letters
             .range((from, Bound::Unbounded))
             .map(|(_, dead)| dead)
+    }
+
+    /// The mailboxes that have dead letters, including deleted ones, with the number and size of those letters.
+    pub fn dead_letter_usage(&self) -> impl Iterator<Item = (&MailboxId, &Usage)> {
+        self.index.hub.dead_of.iter()
     }
 
     /// What the dead letters of a mailbox take.

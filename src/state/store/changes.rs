@@ -60,6 +60,22 @@ impl State {
         differing(&older.containers, &self.containers)
     }
 
+    /// The agents that changed since `older`, including changes of their placements. The cost depends on the number of
+    /// changes, not of agents.
+    pub fn agents_since(&self, older: &Self) -> BTreeSet<AgentId> {
+        differing(&older.agents, &self.agents)
+    }
+
+    /// A state with only the records of these agents, to pass to [`Self::agents_since`] later.
+    #[must_use]
+    pub fn only_agents(&self) -> Self {
+        let agents = self.agents.clone();
+        Self {
+            agents,
+            ..Self::default()
+        }
+    }
+
     /// How many objects there are.
     pub fn counts(&self) -> Counts {
         Counts {

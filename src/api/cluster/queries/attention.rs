@@ -1,0 +1,279 @@
+//! Finds the problems that need an operator's attention.
+//!
+//! Every problem is counted, but only a few of each type are described. Thousands of lost containers therefore neither enlarge
+//! the response nor hide a problem of another type.
+
+use std::{collections::BTreeMap, fmt::Display};
+
+use super::{
+    digests::Digests,
+    ranking::json_name,
+    reasons::{Explainer, Output},
+    tables::mailboxes::is_full,
+};
+use crate::{
+    api_types::{Attention, AttentionItem, AttentionType as Type, Severity},
+    model::{
+        AgentState, Container, ContainerState, Desired, DrainState, EngineState, HealthStatus, ObjectKind,
+        POOL_LABEL, RolloutState, Timestamp, hub::MailboxId,
+    },
+    state::State,
+};
+
+/// Lists up to `per_problem` problems of each type.
+pub(super) fn attention(state: &State, digests: &Digests, output: Output, per_problem: usize) -> Attention {
+    let mut found = Findings {
+        per_problem,
+        by_type: BTreeMap::new(),
+    };
+    found.check_cluster(state);
+    for container in state.containers(None) {
+        found.check_container(container);
+        found.check_drain(container, output);
+    }
+    found.check_agents(state, digests, output);
+    found.check_rollouts(digests, output);
+    found.check_engines_and_pools(state);
+    found.check_mailboxes(state);
+    found.finish()
+}
+
+fn classify(problem: Type) -> (Severity, ObjectKind) {
+    use ObjectKind::{Agent, Breaker, Cluster, Container, Engine, Mailbox, Pool};
+    use Severity::{Critical, Info, Warning};
+    match problem {
+        Type::BreakerOpen => (Critical, Breaker),
+        Type::DataLost | Type::HubFull => (Critical, Cluster),
+        Type::ContainerLost | Type::ContainerCloned => (Critical, Container),
+        Type::AgentCrashLoop | Type::AgentFailed | Type::RolloutFailed => (Critical, Agent),
+        Type::MailboxFull => (Critical, Mailbox),
+        Type::EmergencyStop => (Warning, Cluster),
+        Type::EngineUnreachable => (Warning, Engine),
+        Type::PoolFailing => (Warning, Pool),
+        Type::AgentUnschedulable | Type::RolloutStalled => (Warning, Agent),
+        Type::ContainerSuspect | Type::ContainerUnhealthy | Type::DrainStuck => (Warning, Container),
+        Type::DeadLetters => (Warning, Mailbox),
+        Type::RolloutReverted => (Info, Agent),
+        Type::AwaitingApproval | Type::AwaitingRunner => (Info, Container),
+    }
+}
+
+/// The description of one problem.
+struct Detail {
+    name: Option<String>,
+    reason: String,
+    since: Option<Timestamp>,
+}
+
+impl Detail {
+    fn unnamed(reason: impl Into<String>) -> Self {
+        Self {
+            name: None,
+            reason: reason.into(),
+            since: None,
+        }
+    }
+
+    fn of(name: impl Display, reason: impl Into<String>) -> Self {
+        Self {
+            name: Some(name.to_string()),
+            ..Self::unnamed(reason)
+        }
+    }
+
+    fn since(self, since: Timestamp) -> Self {
+        let since = Some(since);
+        Self { since, ..self }
+    }
+}
+
+struct Findings {
+    per_problem: usize,
+    /// The number of problems of each type, and the descriptions of the first ones.
+    by_type: BTreeMap<Type, (usize, Vec<Detail>)>,
+}
+
+impl Findings {
+    /// Counts a problem. `describe` is called only if it will be listed.
+    fn add(&mut self, problem: Type, describe: impl FnOnce() -> Detail) {
+        let (count, listed) = self.by_type.entry(problem).or_default();
+        *count += 1;
+        if listed.len() < self.per_problem {
+            listed.push(describe());
+        }
+    }
+
+    fn finish(self) -> Attention {
+        let mut attention = Attention::default();
+        for (problem, (count, mut listed)) in self.by_type {
+            let (severity, kind) = classify(problem);
+            attention.total += count;
+            match severity {
+                Severity::Critical => attention.critical += count,
+                Severity::Warning => attention.warning += count,
+                Severity::Info => attention.info += count,
+            }
+            attention.problems.insert(json_name(problem), count);
+            listed.sort_by(|a, b| a.name.cmp(&b.name));
+            attention
+                .items
+                .extend(listed.into_iter().map(|detail| AttentionItem {
+                    severity,
+                    problem,
+                    kind,
+                    name: detail.name,
+                    reason: detail.reason,
+                    since: detail.since,
+                }));
+        }
+        attention
+    }
+
+    fn check_cluster(&mut self, state: &State) {
+        if let Some(open) = &state.breaker().open {
+            self.add(Type::BreakerOpen, || Detail::unnamed(&open.reason).since(open.at));
+        }
+        for stop in state.emergency_stops().filter(|stop| stop.is_active()) {
+            self.add(Type::EmergencyStop, || {
+                let reason = format!("{} paused {}: {}", stop.by, stop.scope(), stop.reason);
+                Detail::of(stop.id, reason).since(stop.at)
+            });
+        }
+        let lost = state.lost_blobs().filter(|id| state.names_blob(*id)).count();
+        if lost > 0 {
+            let reason = format!(
+                "no manager has an intact copy of {}; `quorate cluster health` names the affected objects",
+                quantity(lost as u64, "stored file")
+            );
+            self.add(Type::DataLost, || Detail::unnamed(reason));
+        }
+        if state.is_hub_full() {
+            let reason = "the hub accepts messages only for nearly empty mailboxes; `quorate hub mailbox` shows their usage";
+            self.add(Type::HubFull, || Detail::unnamed(reason));
+        }
+    }
+
+    fn check_container(&mut self, container: &Container) {
+        let name = &container.name;
+        let problem = match container.state {
+            ContainerState::Lost => Some(Type::ContainerLost),
+            ContainerState::Suspect => Some(Type::ContainerSuspect),
+            // An approved candidate is about to join, and a pool reports the failures of its own containers.
+            ContainerState::Candidate if container.invited.is_some() => None,
+            ContainerState::Candidate if container.labels.engine.get(POOL_LABEL).is_some() => None,
+            ContainerState::Candidate if container.fingerprint.is_some() => Some(Type::AwaitingApproval),
+            ContainerState::Candidate => Some(Type::AwaitingRunner),
+            ContainerState::Registered | ContainerState::Ready | ContainerState::Stopped => None,
+        };
+        if let Some(problem) = problem {
+            self.add(problem, || {
+                Detail::of(name, &container.reason).since(container.since)
+            });
+        }
+        if let Some(evidence) = &container.cloned {
+            self.add(Type::ContainerCloned, || Detail::of(name, evidence));
+        }
+        if container.state == ContainerState::Ready && container.health == HealthStatus::Unhealthy {
+            let reason = "the engine's health check fails, so the container gets no new agents";
+            self.add(Type::ContainerUnhealthy, || Detail::of(name, reason));
+        }
+    }
+
+    fn check_drain(&mut self, container: &Container, output: Output) {
+        let Some(drain) = &container.drain else { return };
+        let reason = match (drain.state, &drain.obstacle) {
+            (DrainState::Drained, _) | (DrainState::Draining, None) => return,
+            (DrainState::Draining, Some(obstacle)) => obstacle.clone(),
+            (DrainState::Paused, Some(obstacle)) => format!("the drain missed its deadline: {obstacle}"),
+            (DrainState::Paused, None) => "the drain missed its deadline".to_owned(),
+        };
+        self.add(Type::DrainStuck, || {
+            Detail::of(&container.name, output.filter(&reason))
+        });
+    }
+
+    fn check_agents(&mut self, state: &State, digests: &Digests, output: Output) {
+        let mut explainer = Explainer::new(state, output);
+        for digest in digests.agents() {
+            let problem = match digest.state {
+                AgentState::CrashLoop => Type::AgentCrashLoop,
+                AgentState::Failed => Type::AgentFailed,
+                AgentState::Unschedulable => Type::AgentUnschedulable,
+                _ => continue,
+            };
+            // An operator who stopped or paused the agent has dealt with it.
+            if digest.agent.desired == Desired::Running {
+                self.add(problem, || Detail::of(&digest.name, explainer.agent(digest)));
+            }
+        }
+    }
+
+    fn check_rollouts(&mut self, digests: &Digests, output: Output) {
+        for digest in digests.agents() {
+            let Some(rollout) = &digest.agent.rollout else {
+                continue;
+            };
+            let (problem, reason) = match (rollout.state, &rollout.obstacle) {
+                (RolloutState::Paused | RolloutState::Reverting, _) => (Type::RolloutFailed, &rollout.reason),
+                (RolloutState::Reverted, _) => (Type::RolloutReverted, &rollout.reason),
+                (RolloutState::Rolling, Some(obstacle)) => (Type::RolloutStalled, obstacle),
+                (RolloutState::Rolling | RolloutState::Done, _) => continue,
+            };
+            if digest.agent.desired == Desired::Running {
+                self.add(problem, || {
+                    Detail::of(&digest.name, output.filter(reason)).since(rollout.stepped_at)
+                });
+            }
+        }
+    }
+
+    fn check_engines_and_pools(&mut self, state: &State) {
+        for engine in state.engines() {
+            if engine.state == EngineState::Unreachable {
+                self.add(Type::EngineUnreachable, || {
+                    Detail::of(&engine.name, &engine.reason)
+                });
+            }
+        }
+        for pool in state.pools() {
+            if let Some(trouble) = &pool.trouble {
+                self.add(Type::PoolFailing, || Detail::of(&pool.spec.name, trouble));
+            }
+        }
+    }
+
+    fn check_mailboxes(&mut self, state: &State) {
+        let totals = state.hub_totals();
+        if totals.waiting.messages + totals.dead.messages == 0 {
+            return;
+        }
+        for (id, mailbox) in state.mailboxes(MailboxId::FIRST) {
+            let (used, policy) = (mailbox.usage() + state.dead_letters_of(id), mailbox.policy);
+            if is_full(used, &policy)
+                && let Some(address) = state.address_of(id)
+            {
+                self.add(Type::MailboxFull, || {
+                    let reason = format!(
+                        "it holds {} of {} messages and {} of {} bytes, including dead letters",
+                        used.messages, policy.max_messages, used.bytes, policy.max_bytes
+                    );
+                    Detail::of(address, reason)
+                });
+            }
+        }
+        // Dead letters outlive their mailbox, so they are not found through it.
+        for (id, dead) in state.dead_letter_usage() {
+            self.add(Type::DeadLetters, || {
+                let reason = quantity(dead.messages, "dead letter") + " to resend or purge";
+                match state.address_of(id) {
+                    Some(address) => Detail::of(address, reason),
+                    None => Detail::unnamed(reason + ", from the mailbox of a deleted agent"),
+                }
+            });
+        }
+    }
+}
+
+fn quantity(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
