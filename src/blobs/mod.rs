@@ -50,7 +50,7 @@ pub use crate::model::BlobCounts;
 use crate::{
     command::Stored,
     consensus::Consensus,
-    model::{Blob, BlobId},
+    model::{Blob, BlobId, hub::Extent},
     peers::Peers,
     state::State,
 };
@@ -173,6 +173,21 @@ impl Blobs {
         self.fetch(blob).await?;
         let file = self.store.verified(blob).await?;
         file.map(File::from_std).ok_or(BlobError::Missing(blob.id))
+    }
+
+    /// A part of a blob, verified by its own checksum. Only if that fails is the whole blob verified, and fetched if necessary.
+    ///
+    /// # Errors
+    /// `Missing`, `NoRoom`, `Io`.
+    pub async fn read_extent(&self, blob: Blob, extent: Extent) -> Result<Vec<u8>, BlobError> {
+        if let Ok(Some(bytes)) = self.store.extent(blob.id, extent).await {
+            return Ok(bytes);
+        }
+        self.read(blob).await?;
+        self.store
+            .extent(blob.id, extent)
+            .await?
+            .ok_or(BlobError::Missing(blob.id))
     }
 
     /// A copy of a state, whose blobs are not deleted here while it lives. There is one at a time: `None` if there is one already.

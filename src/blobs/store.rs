@@ -21,7 +21,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use super::{PART, upload::Uploads};
 use crate::{
-    model::{Blob, BlobId, Revision, digest},
+    model::{Blob, BlobId, Revision, digest, hub::Extent},
     task::run_blocking,
 };
 
@@ -238,6 +238,20 @@ impl Store {
                 .file(blob.id)?
                 .map(|file| file.read_exact_at(&mut part, offset));
             Ok(read.transpose()?.map(|()| part.into()))
+        })
+        .await
+    }
+
+    /// A part of a blob, if the blob is here and that part has the expected checksum.
+    pub(super) async fn extent(self: &Arc<Self>, id: BlobId, extent: Extent) -> io::Result<Option<Vec<u8>>> {
+        let store = self.clone();
+        blocking(move || {
+            let Some(file) = store.file(id)? else {
+                return Ok(None);
+            };
+            let mut bytes = vec![0; extent.bytes as usize];
+            file.read_exact_at(&mut bytes, extent.offset.into())?;
+            Ok((Extent::of(&bytes, extent.offset as usize) == extent).then_some(bytes))
         })
         .await
     }

@@ -3,11 +3,12 @@
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use super::{KeyCommand, Stored};
 use crate::model::{
     Name, PlacementId, Revision,
     hub::{
-        Address, Disposition, Fetch, HubCaller, HubError, HubResponse, MailboxId, MailboxPolicy, NatsReading,
-        OutgoingMessage, TopicPattern,
+        Address, Commit, Disposition, Fetch, HubCaller, HubError, HubResponse, MailboxId, MailboxPolicy,
+        NatsReading, OutgoingMessage, TopicPattern,
     },
 };
 
@@ -44,6 +45,8 @@ pub enum HubCommand {
     },
     /// Drops the messages of a replica, of an inbox, or of an agent and all its replicas.
     PurgeMailbox(Address),
+    /// Changes states or timers.
+    Keys(KeyCommand),
 }
 
 /// One hub operation in a batched log entry.
@@ -87,9 +90,25 @@ pub enum HubOp {
         /// Messages that are retried after a delay, in the order of the response.
         deferred: Vec<u64>,
     },
+    /// Applies a commit completely or not at all.
+    Commit {
+        /// The commit.
+        commit: Box<Commit>,
+        /// The blobs of its large state and payloads.
+        stored: Vec<Stored>,
+    },
 }
 
 impl HubOp {
+    /// Whether managers before cluster version 2 cannot decode it.
+    pub(super) fn needs_v2(&self) -> bool {
+        match self {
+            Self::Withdraw { .. } | Self::Commit { .. } => true,
+            Self::Send { posts, .. } => posts.iter().any(|post| post.to.key().is_some()),
+            _ => false,
+        }
+    }
+
     /// How many bytes it takes in the log, about.
     pub fn bytes(&self) -> usize {
         match self {

@@ -13,9 +13,11 @@ mod agents;
 mod deprecated;
 mod engines;
 mod hub;
+mod keys;
 pub mod liveness;
 mod log_clock;
 mod state_handle;
+mod timers;
 
 #[cfg(feature = "program")]
 mod bundles;
@@ -28,7 +30,10 @@ mod migrations;
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::{
+    FutureExt,
+    future::{BoxFuture, join, join3},
+};
 use tokio::time::Instant;
 
 pub use self::deprecated::*;
@@ -42,8 +47,8 @@ pub use self::{
 };
 pub use self::{liveness::LivenessTable, state_handle::StateHandle};
 
-/// The loops that keep agents running, for the leader of `term`: they place, roll out, end the deadlines of messages, and judge containers. They need
-/// nothing but the state and the heartbeats, so the simulation runs them, too.
+/// The loops that keep agents running, for the leader of `term`: they place, roll out, end the deadlines of messages,
+/// fire timers and judge containers. They need nothing but the state and the heartbeats, so the simulation runs them, too.
 pub fn agent_loops<R: StateHandle>(
     replica: &R,
     table: &Arc<LivenessTable>,
@@ -53,8 +58,21 @@ pub fn agent_loops<R: StateHandle>(
     table.grant(Instant::now());
     [
         Box::pin(agents::schedule::run(replica.clone())),
-        Box::pin(agents::rollout::run(replica.clone())),
-        Box::pin(hub::run(replica.clone())),
+        Box::pin(
+            join(
+                agents::rollout::run(replica.clone()),
+                timers::start_runs(replica.clone()),
+            )
+            .map(drop),
+        ),
+        Box::pin(
+            join3(
+                hub::run(replica.clone()),
+                timers::fire_timers(replica.clone()),
+                keys::expire_keys(replica.clone()),
+            )
+            .map(drop),
+        ),
         Box::pin(liveness::run(replica.clone(), table.clone(), term)),
     ]
 }

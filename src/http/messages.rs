@@ -11,10 +11,10 @@ use super::{
     request::{body, params::Params},
 };
 use crate::model::hub::{
-    AcceptedMessages, Disposition, Fetch, HubCall, HubError, HubErrorKind, HubResponse, MAX_HUB_WAIT,
-    MAX_PAYLOAD_BYTES, MessageKind, MessageNumbers, MessageRefusal, MessageView, NackRequest, NewMessage,
-    NewMessages, OutgoingMessage, ReceiveRequest, ReceivedMessages, SettledMessages, Subscriptions,
-    is_traceparent,
+    AcceptedMessages, CommitRequest, Committed, Disposition, Fetch, HubCall, HubError, HubErrorKind,
+    HubResponse, MAX_HUB_WAIT, MAX_PAYLOAD_BYTES, MessageKind, MessageNumbers, MessageRefusal, MessageView,
+    NackRequest, NewMessage, NewMessages, OutgoingMessage, ReceiveRequest, ReceivedMessages, SettledMessages,
+    StateView, Subscriptions, is_traceparent,
 };
 
 /// The largest body of a call, in bytes: the largest payload in Base64, and some more.
@@ -44,6 +44,10 @@ pub enum HubVerb {
     Subscribe,
     /// Ends subscriptions.
     Unsubscribe,
+    /// Applies a commit.
+    Commit,
+    /// Reads a state and its timers.
+    State,
 }
 
 fn code_of(kind: HubErrorKind) -> Code {
@@ -58,6 +62,8 @@ fn code_of(kind: HubErrorKind) -> Code {
         HubErrorKind::Quota => Code::QuotaExceeded,
         HubErrorKind::Unavailable => Code::NoQuorum,
         HubErrorKind::Unknown => Code::OutcomeUnknown,
+        HubErrorKind::VersionMismatch => Code::PreconditionFailed,
+        HubErrorKind::NotHeld => Code::NotHeld,
     }
 }
 
@@ -113,6 +119,8 @@ impl HubVerb {
                     },
                 )
             }
+            Self::Commit => commit(headers, body::parse(json)?)?,
+            Self::State => HubCall::ReadState(params.parse("key", "a key of 1 to 256 bytes")?),
             Self::Subscribe => HubCall::Subscribe {
                 add: topics()?,
                 remove: Vec::new(),
@@ -158,15 +166,31 @@ impl HubVerb {
             })
             .into_response(),
             HubResponse::Subscribed(topics) => Json(Subscriptions { topics }).into_response(),
+            HubResponse::Committed(result) => Json(Committed {
+                id: result.id,
+                version: result.version,
+                repeated: result.repeated,
+            })
+            .into_response(),
+            HubResponse::State(snapshot) => Json(StateView::from(&*snapshot)).into_response(),
         })
     }
 }
 
+fn idempotency_key(headers: &HeaderMap) -> Option<SmolStr> {
+    let key = headers.get("idempotency-key")?;
+    Some(String::from_utf8_lossy(key.as_bytes()).into())
+}
+
+/// A commit without an id gets one, so that the runner can retry it.
+fn commit(headers: &HeaderMap, mut request: CommitRequest) -> Result<HubCall, Problem> {
+    let id = idempotency_key(headers).unwrap_or_else(|| format_smolstr!("{:016x}", rand::random::<u64>()));
+    let send = posts(headers, std::mem::take(&mut request.send), None)?;
+    Ok(HubCall::Commit(Box::new(request.into_commit(id, send)?)))
+}
+
 fn one_post(headers: &HeaderMap, json: &[u8]) -> Result<OutgoingMessage, Problem> {
-    let key = headers
-        .get("idempotency-key")
-        .map(|key| String::from_utf8_lossy(key.as_bytes()).into());
-    let mut posts = posts(headers, vec![body::parse(json)?], key)?;
+    let mut posts = posts(headers, vec![body::parse(json)?], idempotency_key(headers))?;
     posts
         .pop()
         .ok_or_else(|| Problem::new(Code::Internal, "cannot parse the message"))

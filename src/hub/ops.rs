@@ -3,11 +3,12 @@
 use smol_str::SmolStr;
 
 use crate::{
-    command::HubOp,
+    command::{HubOp, Stored},
     model::{
         Revision,
         hub::{
-            Fetch, FetchResult, MailboxId, NatsReading, OutgoingMessage, SendResult, TopicPattern,
+            self, CommitResult, Fetch, FetchResult, MailboxId, NatsReading, OutgoingMessage, SendResult,
+            TopicPattern,
             request::{HubRequest, Settle, SettleResult},
         },
     },
@@ -25,6 +26,21 @@ impl HubRequest<HubOp> for SendDurable {
     fn encode(self) -> HubOp {
         let Self { posts, stored } = self;
         HubOp::Send { posts, stored }
+    }
+}
+
+/// Applies a commit.
+pub(super) struct Commit {
+    pub commit: Box<hub::Commit>,
+    pub stored: Vec<Stored>,
+}
+
+impl HubRequest<HubOp> for Commit {
+    type Response = CommitResult;
+
+    fn encode(self) -> HubOp {
+        let Self { commit, stored } = self;
+        HubOp::Commit { commit, stored }
     }
 }
 

@@ -18,8 +18,9 @@ use tokio::{
 use super::lock;
 use crate::{
     blobs::{BlobError, Blobs, Uploader},
+    command::Stored,
     model::{
-        Blob, BlobId, Revision, digest, error_chain,
+        Blob, BlobId, digest, error_chain,
         hub::{Delivery, HubError, HubErrorKind, MAX_PAYLOAD_BYTES, OutgoingMessage},
     },
     task::spawn_boxed,
@@ -86,9 +87,16 @@ impl Payloads {
         }
     }
 
-    /// Puts the payload on a quorum of disks, and its name into the post. Gives the revision as of which it is kept.
-    pub(super) async fn store(&self, post: &mut OutgoingMessage) -> Result<Revision, HubError> {
-        let bytes = post.payload.clone();
+    /// Puts the payload on a quorum of disks, and its name into the post.
+    pub(super) async fn store(&self, post: &mut OutgoingMessage) -> Result<Stored, HubError> {
+        let stored = self.store_bytes(post.payload.clone()).await?;
+        (post.payload, post.blob) = (Bytes::new(), Some(stored.blob));
+        Ok(stored)
+    }
+
+    /// Stores bytes as a blob on a quorum of disks.
+    pub(super) async fn store_bytes(&self, payload: Bytes) -> Result<Stored, HubError> {
+        let bytes = payload.clone();
         let blob = spawn_blocking(move || digest::of(&*bytes))
             .await
             .map_err(failed)?
@@ -99,11 +107,9 @@ impl Payloads {
             .await
             .map_err(failed)?;
         // No more than the payload has.
-        let rest = post.payload.slice(upload.received() as usize..);
+        let rest = payload.slice(upload.received() as usize..);
         upload.write(rest).await.map_err(failed)?;
-        let stored = self.blobs.store(upload).await.map_err(failed)?;
-        (post.payload, post.blob) = (Bytes::new(), Some(blob));
-        Ok(stored.as_of)
+        self.blobs.store(upload).await.map_err(failed)
     }
 
     /// Puts the payload back into a message that has a blob in its place.

@@ -1,6 +1,6 @@
 //! Receiving messages, and settling them.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
@@ -14,7 +14,7 @@ use crate::{
     consensus::DEADLINE,
     model::hub::{
         Address, Delivery, Disposition, FIRST_IN_NATS, Fetch, FetchResult, HubCaller, HubError, HubErrorKind,
-        OrderingKey, Sender, is_transient,
+        OrderingKey, Sender, StateValue, is_transient,
         request::{Settle, SettleResult},
     },
     state::ResolvedCaller,
@@ -50,7 +50,7 @@ impl Hub {
             if fetched
                 .deliveries
                 .iter()
-                .any(|one| one.message.post.blob.is_some())
+                .any(|one| one.message.post.blob.is_some() || has_packed_state(one))
             {
                 Box::pin(self.load_payloads(caller, &who, &mut fetched)).await?;
                 if fetched.deliveries.is_empty() && Instant::now() < deadline + DEADLINE {
@@ -111,7 +111,7 @@ impl Hub {
         let loads: Vec<_> = fetched
             .deliveries
             .iter_mut()
-            .map(|one| self.payloads.load(one, within))
+            .map(|one| self.load_delivery(one, within))
             .collect();
         let results = join_all(loads).await;
         let Some(error) = results.iter().find_map(|result| result.as_ref().err()) else {
@@ -151,6 +151,19 @@ impl Hub {
         Ok(())
     }
 
+    /// A message whose key's state is lost is deferred, not dead: it can be handled once an operator has replaced the state.
+    async fn load_delivery(&self, delivery: &mut Delivery, within: Duration) -> Result<(), LoadError> {
+        let began = Instant::now();
+        if has_packed_state(delivery)
+            && let Some(state) = &mut Arc::make_mut(&mut delivery.message).state
+        {
+            self.load_state_within(&mut state.value, within).await?;
+        }
+        self.payloads
+            .load(delivery, within.saturating_sub(began.elapsed()))
+            .await
+    }
+
     /// The acknowledgement deadline runs while payloads are loaded, so loading may use half of it at most.
     fn load_timeout(&self, who: &ResolvedCaller) -> Duration {
         let state = self.consensus.objects();
@@ -182,6 +195,11 @@ impl Hub {
         }
         Ok(settled)
     }
+}
+
+fn has_packed_state(delivery: &Delivery) -> bool {
+    let state = delivery.message.state.as_ref();
+    state.is_some_and(|state| matches!(state.value, StateValue::Packed(..)))
 }
 
 /// Messages of one answer must stay in order if they have the same series and come from the same mailbox.

@@ -14,6 +14,7 @@ mod deprecated;
 mod liveness;
 mod migrations;
 mod pool;
+mod timers;
 
 pub use self::{
     agents::{
@@ -33,6 +34,7 @@ pub use self::{
         rebalance::{RebalancePlan, imbalance, rebalance},
     },
     pool::{Demand, demands, replacement},
+    timers::{due_runs, firings},
 };
 
 #[cfg(test)]

@@ -69,7 +69,7 @@ impl SimulatedState {
     }
 }
 
-/// What waiting replicas and blocked replacements want of the pools.
+/// The demand on each pool from waiting replicas and blocked replacements.
 pub fn demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
     let mut demands = waiting_demands(state);
     let unasked = state.pools().filter(|pool| !demands.contains_key(&pool.id));
@@ -102,7 +102,7 @@ fn replacement_demand(state: &State, pool: &Pool) -> Option<Demand> {
     None
 }
 
-/// What the replicas that wait want of the pools. One in trouble is asked last. Each is counted for one pool only.
+/// The demand on each pool from waiting replicas. Failing pools are tried last, and each replica counts for only one pool.
 fn waiting_demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
     let mut demands = BTreeMap::new();
     let mut pools: Vec<_> = state.pools().filter(|pool| !pool.deleted).collect();

@@ -10,7 +10,7 @@ use futures::{
     future::{AbortHandle, abortable},
     stream::FuturesUnordered,
 };
-use smol_str::{SmolStr, ToSmolStr};
+use smol_str::SmolStr;
 use tokio::{
     io::split,
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -20,9 +20,12 @@ use tokio::{
 use super::{Core, access::proposer::RunnerProposer};
 use crate::{
     command::DenialReason,
-    model::hub::{
-        Address, HubCall, HubCaller, HubError, HubErrorKind, HubFrame, HubResponse, MAX_HUB_FRAME_BYTES,
-        ProcessIdentity, SendResult,
+    model::{
+        hub::{
+            Address, HubCall, HubCaller, HubError, HubErrorKind, HubFrame, HubResponse, MAX_HUB_FRAME_BYTES,
+            ProcessIdentity, SendResult,
+        },
+        text::sanitize,
     },
     wire::{FramedReader, FramedWriter, WireError, streams::Stream},
 };
@@ -105,6 +108,13 @@ async fn answer(
     let targets: Vec<Address> = match &call {
         HubCall::Send(posts) => posts.iter().map(|post| post.to.clone()).collect(),
         HubCall::Request(post, _) => vec![post.to.clone()],
+        HubCall::Commit(commit) => {
+            let state = core.consensus.objects();
+            let who = state.resolve_caller(&author.caller(stamp));
+            let targets = commit.send.iter().map(|post| &post.to);
+            let denied = targets.filter(|to| who.as_ref().is_ok_and(|who| who.may_send(to).is_err()));
+            denied.take(1).cloned().collect()
+        }
         _ => Vec::new(),
     };
     let answer = core
@@ -124,7 +134,7 @@ async fn answer(
             author,
             stamp,
             why,
-            targets.get(at).map(ToSmolStr::to_smolstr),
+            targets.get(at).map(|to| sanitize(&to.to_string(), 512).into()),
         )
         .await;
     }

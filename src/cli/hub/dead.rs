@@ -116,7 +116,11 @@ impl Row for Shown {
         let (dead, message) = (&self.0, &self.0.message);
         let mut cells = vec![
             dead.number.to_string(),
-            dead.mailbox.to_string(),
+            message
+                .to
+                .key()
+                .map_or(&dead.mailbox, |_| &message.to)
+                .to_string(),
             message.from.to_string(),
             word(&dead.reason),
             dead.attempts.to_string(),

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use super::{Topic, TopicError, as_text, shortened};
+use super::{InvalidKey, Key, Topic, TopicError, as_text, shortened};
 use crate::model::{MAX_REPLICAS, Name, NameError, encoding::schema::text_schema};
 
 /// Where a message is sent. Names are looked up when it is accepted.
@@ -22,13 +22,17 @@ pub enum Address {
     All,
     /// `reply:17`: it answers the request with this number.
     Reply(u64),
+    /// `x@alice`: one key of a keyed agent.
+    Key(Name, Key),
 }
 
 /// Why a text is no address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// It is of no known form.
-    #[error("`{0}` is not an address: use AGENT, AGENT/2, topic:TOPIC, container:NAME, inbox:NAME or all")]
+    #[error(
+        "`{0}` is not an address: use AGENT, AGENT/2, AGENT@KEY, topic:TOPIC, container:NAME, inbox:NAME or all"
+    )]
     Form(String),
     /// Its name is none.
     #[error(transparent)]
@@ -36,16 +40,29 @@ pub enum AddressError {
     /// Its topic is none.
     #[error(transparent)]
     Topic(#[from] TopicError),
+    /// The key is empty or too long.
+    #[error(transparent)]
+    Key(#[from] InvalidKey),
 }
 
 impl Address {
     /// The name of the agent, inbox or container in it.
     pub fn name(&self) -> Option<&Name> {
         match self {
-            Self::Agent(name) | Self::Replica(name, _) | Self::Inbox(name) | Self::Container(name) => {
-                Some(name)
-            }
+            Self::Agent(name)
+            | Self::Replica(name, _)
+            | Self::Key(name, _)
+            | Self::Inbox(name)
+            | Self::Container(name) => Some(name),
             Self::Topic(_) | Self::All | Self::Reply(_) => None,
+        }
+    }
+
+    /// The key, if this is the address of one.
+    pub fn key(&self) -> Option<&Key> {
+        match self {
+            Self::Key(_, key) => Some(key),
+            _ => None,
         }
     }
 
@@ -64,6 +81,10 @@ impl FromStr for Address {
             let plain = digits.bytes().all(|byte| byte.is_ascii_digit());
             digits.parse::<u64>().ok().filter(|_| plain).ok_or_else(malformed)
         };
+        if let Some((agent, key)) = text.split_once('@') {
+            let agent = agent.strip_prefix("agent:").unwrap_or(agent);
+            return Ok(Self::Key(agent.parse().map_err(|_| malformed())?, key.parse()?));
+        }
         if text.contains(['*', '>']) {
             return Err(TopicError::Wildcard(shortened(text)).into());
         }
@@ -92,6 +113,7 @@ impl fmt::Display for Address {
             Self::Agent(name) if name.as_str() == "all" => f.write_str("agent:all"),
             Self::Agent(name) => f.write_str(name),
             Self::Replica(name, ordinal) => write!(f, "{name}/{ordinal}"),
+            Self::Key(name, key) => write!(f, "{name}@{key}"),
             Self::Inbox(name) => write!(f, "inbox:{name}"),
             Self::Container(name) => write!(f, "container:{name}"),
             Self::Topic(topic) => write!(f, "topic:{topic}"),
@@ -105,10 +127,10 @@ as_text!(Address);
 
 text_schema!(
     Address,
-    "A message's destination: an agent (`x`), a replica (`x/2`), `topic:market.eur`, `container:NAME`, `inbox:NAME` or `all`. \
+    "A message's destination: an agent (`x`), a replica (`x/2`), a key (`x@alice`), `topic:market.eur`, `container:NAME`, `inbox:NAME` or `all`. \
      Use `reply:NUMBER` to reply to a request.",
-    r"^((agent:)?[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?(/([1-9][0-9]{0,2}|1000))?|(inbox|container):[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?|topic:([A-Za-z0-9_-]+\.){0,7}[A-Za-z0-9_-]+|reply:[0-9]{1,18})$",
-    261
+    r"^((agent:)?[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?(/([1-9][0-9]{0,2}|1000)|@[\s\S]{1,256})?|(inbox|container):[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?|topic:([A-Za-z0-9_-]+\.){0,7}[A-Za-z0-9_-]+|reply:[0-9]{1,18})$",
+    326
 );
 
 #[cfg(test)]
@@ -126,6 +148,8 @@ mod tests {
             "container:x",
             "topic:a.B",
             "reply:7",
+            "x@alice",
+            "all@a/b @c:*> ü\n",
         ] {
             assert_eq!(text.parse::<Address>().unwrap().to_string(), text);
         }
@@ -141,6 +165,11 @@ mod tests {
             "topic:",
             "reply:x",
             "inbox:x/1",
+            "x@",
+            "@alice",
+            "x/1@alice",
+            "inbox:x@alice",
+            &format!("x@{}", "ü".repeat(129)),
         ] {
             assert!(bad.parse::<Address>().is_err(), "{bad:?}");
         }

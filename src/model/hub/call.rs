@@ -7,8 +7,8 @@ use smol_str::SmolStr;
 use utoipa::ToSchema;
 
 use super::{
-    Address, MAX_BATCH, MAX_PAYLOAD_BYTES, MAX_SUBSCRIPTIONS, MAX_TTL_SECONDS, Message, OutgoingMessage,
-    TopicPattern, is_transient,
+    Address, Commit, CommitResult, Key, MAX_BATCH, MAX_PAYLOAD_BYTES, MAX_SUBSCRIPTIONS, MAX_TTL_SECONDS,
+    Message, OutgoingMessage, OwnerSnapshot, TopicPattern, is_transient,
 };
 use crate::model::{ContainerId, Name, PlacementId, Revision, TokenId, primitives::text::sanitize};
 
@@ -97,6 +97,10 @@ pub enum HubCall {
         /// What it does not subscribe to any more.
         remove: Vec<TopicPattern>,
     },
+    /// Applies a commit.
+    Commit(Box<Commit>),
+    /// Reads the state and the timers of a key, or of the calling replica.
+    ReadState(Option<Key>),
 }
 
 impl HubCall {
@@ -173,7 +177,18 @@ impl HubCall {
                     "a mailbox can have {MAX_SUBSCRIPTIONS} subscriptions at most: use wildcards"
                 )))
             }
-            Self::Subscribe { .. } => Ok(()),
+            Self::Commit(commit) => commit.check(),
+            Self::Subscribe { .. } | Self::ReadState(_) => Ok(()),
+        }
+    }
+
+    /// Whether it uses commits, state or keys, which managers before cluster version 2 cannot decode.
+    pub fn needs_v2(&self) -> bool {
+        match self {
+            Self::Commit(_) | Self::ReadState(_) => true,
+            Self::Send(posts) => posts.iter().any(|post| post.to.key().is_some()),
+            Self::Request(post, _) => post.to.key().is_some(),
+            Self::Receive(..) | Self::Settle(..) | Self::Subscribe { .. } => false,
         }
     }
 
@@ -181,7 +196,11 @@ impl HubCall {
     pub fn wait_mut(&mut self) -> Option<&mut Duration> {
         match self {
             Self::Request(_, wait) | Self::Receive(_, wait) => Some(wait),
-            Self::Send(_) | Self::Settle(..) | Self::Subscribe { .. } => None,
+            Self::Send(_)
+            | Self::Settle(..)
+            | Self::Subscribe { .. }
+            | Self::Commit(_)
+            | Self::ReadState(_) => None,
         }
     }
 
@@ -190,7 +209,11 @@ impl HubCall {
         match self {
             Self::Send(posts) => posts.iter().any(|post| post.transient),
             Self::Request(post, _) => post.transient,
-            Self::Receive(..) | Self::Settle(..) | Self::Subscribe { .. } => false,
+            Self::Receive(..)
+            | Self::Settle(..)
+            | Self::Subscribe { .. }
+            | Self::Commit(_)
+            | Self::ReadState(_) => false,
         }
     }
 }
@@ -266,6 +289,10 @@ pub enum HubResponse {
     Fetched(FetchResult),
     /// The response to [`HubCall::Subscribe`]: all subscriptions of the agent.
     Subscribed(Vec<TopicPattern>),
+    /// The response to [`HubCall::Commit`].
+    Committed(CommitResult),
+    /// The response to [`HubCall::ReadState`].
+    State(Box<OwnerSnapshot>),
 }
 
 /// Why the hub did not do what was asked. Variants are only added.
@@ -291,6 +318,10 @@ pub enum HubErrorKind {
     Unavailable,
     /// It may have been done.
     Unknown,
+    /// The state does not have the version that the commit expects.
+    VersionMismatch,
+    /// The commit acknowledges a message that the calling process does not hold.
+    NotHeld,
 }
 
 impl HubErrorKind {
@@ -316,6 +347,15 @@ pub struct HubError {
     pub kind: HubErrorKind,
     /// What is wrong, and what to do.
     pub detail: String,
+}
+
+impl HubError {
+    /// The error for a call that [needs cluster version 2](HubCall::needs_v2) in an older cluster.
+    pub fn not_finalized() -> Self {
+        HubErrorKind::Invalid.because(
+            "commits, state and keys need cluster version 2: upgrade all managers, then run `quorate cluster finalize`",
+        )
+    }
 }
 
 /// What a runner says on its stream to the hub. The manager says `(u64, Result<HubAnswer, HubError>)`. Variants are only added.

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use utoipa::ToSchema;
 
-use super::{Address, MailboxId, is_default};
-use crate::model::{Blob, BlobId, ReplicaId, Timestamp, TokenId, encoding::named::named};
+use super::{Address, Key, MailboxId, TimerFiring, VersionedState, is_default};
+use crate::model::{AgentId, Blob, BlobId, ReplicaId, Timestamp, TokenId, encoding::named::named};
 
 /// A larger payload is kept as a blob, and no transient message has one.
 pub const MAX_INLINE_BYTES: usize = 64 << 10;
@@ -85,6 +85,9 @@ pub enum MessageKind {
     Receipt,
     /// A cluster event.
     Event,
+    /// The firing of a timer.
+    // Only in `MessageView`. It is stored as `Message`, which older runners can decode.
+    Timer,
 }
 
 /// What the bytes of a payload are. A receiver gets them in the form in which they were sent.
@@ -183,6 +186,7 @@ impl OutgoingMessage {
         let texts = [Some(&self.id), self.key.as_ref(), self.traceparent.as_ref()];
         let address = match &self.to {
             Address::Topic(topic) => topic.as_str().len(),
+            Address::Key(name, key) => name.len() + key.as_str().len(),
             other => other.name().map_or(0, |name| name.len()),
         };
         64 + address
@@ -215,13 +219,17 @@ impl OutgoingMessage {
     }
 }
 
-/// Identifies the messages of a mailbox that are delivered in order: those with the same sender, priority and key.
+/// Identifies the messages of a mailbox that are delivered in order: those with the same sender, priority and ordering key, or
+/// all messages to one key of a keyed agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct OrderingKey(pub u64);
 
 impl OrderingKey {
     /// By FNV-1a. Two series that meet become one, which keeps both in order.
     pub fn of(sender: Sender, post: &OutgoingMessage) -> Self {
+        if let Some(key) = post.to.key() {
+            return Self::of_key(key);
+        }
         let (whose, which) = match sender {
             Sender::Cluster => (0, 0),
             Sender::Replica(replica) => (replica.agent.0, replica.ordinal),
@@ -229,10 +237,37 @@ impl OrderingKey {
         };
         let bytes = whose.to_be_bytes().into_iter().chain(which.to_be_bytes());
         let bytes = bytes.chain(post.key.as_deref().unwrap_or_default().bytes());
+        Self::hash(post.priority, bytes)
+    }
+
+    /// The series of all messages to a key, whoever sends them.
+    pub fn of_key(key: &Key) -> Self {
+        Self::hash(
+            MessagePriority::Normal,
+            [0xff].into_iter().chain(key.as_str().bytes()),
+        )
+    }
+
+    /// The series of the firings of one timer of a replica.
+    pub fn of_timer(name: &str) -> Self {
+        Self::hash(MessagePriority::Normal, [0xfe].into_iter().chain(name.bytes()))
+    }
+
+    /// The series of a message that a key sends. It is the same whichever replica commits for the key.
+    pub fn sent_by_key(agent: AgentId, key: &Key, post: &OutgoingMessage) -> Self {
+        if let Some(receiver) = post.to.key() {
+            return Self::of_key(receiver);
+        }
+        let sender = agent.0.to_be_bytes().into_iter().chain(key.as_str().bytes());
+        let ordering = post.key.as_deref().unwrap_or_default().bytes();
+        Self::hash(post.priority, sender.chain([0xff]).chain(ordering))
+    }
+
+    fn hash(priority: MessagePriority, bytes: impl Iterator<Item = u8>) -> Self {
         let hash = bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
         });
-        Self((u64::from(post.priority.rank()) << 62) | (hash >> 2))
+        Self((u64::from(priority.rank()) << 62) | (hash >> 2))
     }
 
     /// The rank of its priority.
@@ -249,7 +284,7 @@ pub struct Message {
     pub number: u64,
     /// Who has sent it.
     pub sender: Sender,
-    /// That sender in words: `x/1`, `operator:NAME` or `cluster`.
+    /// That sender in words: `x/1`, `x@alice`, `operator:NAME` or `cluster`.
     pub from: SmolStr,
     /// Log time at which it was accepted.
     pub at: Timestamp,
@@ -259,9 +294,13 @@ pub struct Message {
     pub receipts_to: Option<MailboxId>,
     /// What the sender has said.
     pub post: OutgoingMessage,
+    /// The firing, if a timer sent the message.
+    pub timer: Option<Box<TimerFiring>>,
+    /// The state of the receiving key. It is set only in the copy that is delivered.
+    pub state: Option<Box<VersionedState>>,
 }
 
-named!(Message, omit & ["receipts_to"]);
+named!(Message, omit & ["receipts_to", "timer", "state"]);
 
 impl Message {
     /// Stamps what a sender has said.
@@ -274,6 +313,8 @@ impl Message {
             series: OrderingKey::of(sender, &post),
             receipts_to: None,
             post,
+            timer: None,
+            state: None,
         }
     }
 

@@ -10,6 +10,7 @@ mod address;
 mod call;
 mod deprecated;
 mod jetstream;
+mod keys;
 mod mailbox;
 mod message;
 mod policy;
@@ -21,7 +22,8 @@ mod topic;
 
 pub use self::deprecated::*;
 pub use self::{
-    address::*, call::*, jetstream::*, mailbox::*, message::*, policy::*, rules::*, shapes::*, topic::*,
+    address::*, call::*, jetstream::*, keys::*, mailbox::*, message::*, policy::*, rules::*, shapes::*,
+    topic::*,
 };
 
 /// Gives a type the form of its text in data, and checks that text when it is read.

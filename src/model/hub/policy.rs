@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Address, CLUSTER_TOKEN, TopicPattern, as_text, shortened};
+use super::{Address, CLUSTER_TOKEN, Key, TopicPattern, as_text, shortened};
 use crate::model::{
     AgentSpec, Name, NamePattern, SpecError,
     agents::spec_validation,
@@ -18,7 +18,7 @@ pub const MAX_SUBSCRIPTIONS: usize = 256;
 /// Some addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AddressPattern {
-    /// `billing-*`: agents and their replicas.
+    /// `billing-*`: agents, with their replicas and keys.
     Agents(NamePattern),
     /// `inbox:ops-*`.
     Inboxes(NamePattern),
@@ -28,15 +28,24 @@ pub enum AddressPattern {
     Topics(TopicPattern),
     /// `all`: that one address.
     All,
+    /// `support@alice` or `support@eu/*`: one key, or with a final `*` all keys with that prefix.
+    Keys(NamePattern, Key),
 }
 
 impl AddressPattern {
     fn matches(&self, address: &Address) -> bool {
         match (self, address) {
-            (Self::Agents(pattern), Address::Agent(name) | Address::Replica(name, _))
+            (
+                Self::Agents(pattern),
+                Address::Agent(name) | Address::Replica(name, _) | Address::Key(name, _),
+            )
             | (Self::Inboxes(pattern), Address::Inbox(name))
             | (Self::Containers(pattern), Address::Container(name)) => pattern.matches(name),
             (Self::Topics(pattern), Address::Topic(topic)) => pattern.matches(topic),
+            (Self::Keys(agents, keys), Address::Key(name, key)) => {
+                let prefix = keys.as_str().strip_suffix('*');
+                agents.matches(name) && prefix.map_or(keys == key, |prefix| key.as_str().starts_with(prefix))
+            }
             (Self::All, Address::All) => true,
             _ => false,
         }
@@ -49,6 +58,10 @@ impl FromStr for AddressPattern {
     fn from_str(text: &str) -> Result<Self, String> {
         let parsed = match text.split_once(':').unwrap_or(("agent", text)) {
             _ if text == "all" => Some(Self::All),
+            _ if text.contains('@') => text.split_once('@').and_then(|(names, key)| {
+                let names = names.strip_prefix("agent:").unwrap_or(names);
+                Some(Self::Keys(names.parse().ok()?, key.parse().ok()?))
+            }),
             ("agent", names) => names.parse().ok().map(Self::Agents),
             ("inbox", names) => names.parse().ok().map(Self::Inboxes),
             ("container", names) => names.parse().ok().map(Self::Containers),
@@ -58,7 +71,7 @@ impl FromStr for AddressPattern {
         parsed.ok_or_else(|| {
             let text = shortened(text);
             format!(
-                "`{text}` is not an address pattern: use billing-*, topic:orders.>, container:*, inbox:NAME or all"
+                "`{text}` is not an address pattern: use billing-*, support@eu-*, topic:orders.>, container:*, inbox:NAME or all"
             )
         })
     }
@@ -68,6 +81,7 @@ impl fmt::Display for AddressPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Agents(names) => write!(f, "agent:{names}"),
+            Self::Keys(names, key) => write!(f, "agent:{names}@{key}"),
             Self::Inboxes(names) => write!(f, "inbox:{names}"),
             Self::Containers(names) => write!(f, "container:{names}"),
             Self::Topics(topics) => write!(f, "topic:{topics}"),
@@ -80,9 +94,9 @@ as_text!(AddressPattern);
 
 text_schema!(
     AddressPattern,
-    "An address pattern: `billing-*`, `topic:orders.>`, `container:*`, `inbox:NAME` or `all`.",
-    r"^((agent:|inbox:|container:)?([a-z0-9._-]{1,31}(\*[a-z0-9._-]{0,31})?|\*[a-z0-9._-]{0,62}|[a-z0-9._-]{1,63})|topic:(([A-Za-z0-9_-]+|\*)\.){0,7}([A-Za-z0-9_-]+|\*|>))$",
-    261
+    "An address pattern: `billing-*`, `support@eu-*`, `topic:orders.>`, `container:*`, `inbox:NAME` or `all`.",
+    r"^((agent:|inbox:|container:)?([a-z0-9._-]{1,31}(\*[a-z0-9._-]{0,31})?|\*[a-z0-9._-]{0,62}|[a-z0-9._-]{1,63})|(agent:)?[a-z0-9._-]{1,63}@[\s\S]{1,256}|(agent:)?[a-z0-9._-]{0,31}\*[a-z0-9._-]{0,31}@[\s\S]{1,256}|topic:(([A-Za-z0-9_-]+|\*)\.){0,7}([A-Za-z0-9_-]+|\*|>))$",
+    326
 );
 
 /// An agent's permissions in addition to the defaults. By default, an agent may send to and call agents with the same name prefix
@@ -157,7 +171,9 @@ impl AgentSpec {
     /// Whether it may send to an address. A reply needs no leave: only who got the request can send one.
     pub fn may_send(&self, to: &Address) -> bool {
         let is_its_own = match to {
-            Address::Agent(name) | Address::Replica(name, _) => prefix(name) == prefix(&self.name),
+            Address::Agent(name) | Address::Replica(name, _) | Address::Key(name, _) => {
+                prefix(name) == prefix(&self.name)
+            }
             Address::Topic(topic) => {
                 topic.root() == prefix(&self.name) || self.subscribe.iter().any(|one| one.matches(topic))
             }
@@ -179,6 +195,12 @@ impl AgentSpec {
         let opened = self.allow.iter().flat_map(|allow| &allow.read);
         topics.root() == prefix(&self.name) && topics.root() != CLUSTER_TOKEN
             || opened.chain(&self.subscribe).any(|one| one.covers(topics))
+    }
+
+    /// Whether it uses a field or an address pattern that came with keys.
+    pub(in crate::model) fn mentions_keys(&self) -> bool {
+        let mut allowed = self.allow.iter().flat_map(|allow| &allow.send);
+        self.keyed || self.keys.is_some() || allowed.any(|one| matches!(one, AddressPattern::Keys(..)))
     }
 
     /// About how many bytes of memory its subscriptions and its `allow` take.
@@ -209,7 +231,7 @@ mod tests {
 
     #[test]
     fn an_agent_reaches_its_prefix_its_subscriptions_and_what_was_opened() {
-        let allow = json!({"send": ["bill-*", "topic:log.*"], "call": ["db"], "read": ["news.>"]});
+        let allow = json!({"send": ["bill-*", "topic:log.*", "crm@eu/*", "crm@root"], "call": ["db"], "read": ["news.>"]});
         let spec = json!({"name": "shop-web", "command": "x", "subscribe": ["market.*"], "allow": allow});
         let spec: AgentSpec = serde_json::from_value(spec).unwrap();
         for (to, may) in [
@@ -217,6 +239,12 @@ mod tests {
             ("shop.db/2", true),
             ("shopper", false),
             ("bill-eu", true),
+            ("bill-eu@x", true),
+            ("shop-cart@x", true),
+            ("crm@eu/a", true),
+            ("crm@root", true),
+            ("crm@rooted", false),
+            ("crm", false),
             ("db", false),
             ("topic:shop.sold", true),
             ("topic:market.eur", true),

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use super::{
-    Disposition, Fetch, FetchResult, HubCall, HubError, HubErrorKind, HubResponse, SendResult, TopicPattern,
+    CommitResult, Disposition, Fetch, FetchResult, HubCall, HubError, HubErrorKind, HubResponse, SendResult,
+    TopicPattern,
 };
 
 /// A request that is encoded as a variant of `E`: `HubOp` in the log, or `HubCall` in a session.
@@ -59,6 +60,15 @@ impl FromHubResponse for FetchResult {
     fn decode(response: HubResponse) -> Result<Self, HubError> {
         match response {
             HubResponse::Fetched(fetched) => Ok(fetched),
+            _ => Err(unexpected()),
+        }
+    }
+}
+
+impl FromHubResponse for CommitResult {
+    fn decode(response: HubResponse) -> Result<Self, HubError> {
+        match response {
+            HubResponse::Committed(result) => Ok(result),
             _ => Err(unexpected()),
         }
     }

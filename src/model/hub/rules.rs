@@ -4,7 +4,7 @@ use serde::de::IgnoredAny;
 
 use super::{
     Address, HubError, HubErrorKind, MAX_INLINE_BYTES, MAX_PAYLOAD_BYTES, MAX_TTL_SECONDS, MessageKind,
-    OutgoingMessage, PayloadForm,
+    MessagePriority, OutgoingMessage, PayloadForm,
 };
 use crate::model::primitives::text::is_plain;
 
@@ -79,6 +79,11 @@ impl OutgoingMessage {
             !(self.transient && waits),
             "a transient message cannot have `receipts` or `delay_seconds`",
         )?;
+        let reorders = self.key.is_some() || self.priority != MessagePriority::Normal;
+        rule(
+            self.to.key().is_none() || !(self.transient || reorders),
+            "a key handles its messages durably and in order: omit `transient`, `priority` and `key` in a message to AGENT@KEY",
+        )?;
         let kind_fits = match self.to {
             Address::Reply(_) => self.kind == MessageKind::Reply && !waits,
             _ => matches!(self.kind, MessageKind::Message | MessageKind::Request),
@@ -109,7 +114,7 @@ impl OutgoingMessage {
 }
 
 /// Whether common parsers take this JSON. One message that a receiver's parser refuses would spoil each answer that it is in.
-fn is_readable_everywhere(json: &[u8]) -> bool {
+pub(super) fn is_readable_everywhere(json: &[u8]) -> bool {
     let (mut depth, mut digits, mut in_text, mut escaped) = (0, 0, false, false);
     json.iter().all(|byte| {
         digits = if !in_text && byte.is_ascii_digit() {

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use super::{
     Address, Delivery, HubError, HubErrorKind, MessageKind, MessagePriority, OutgoingMessage, PayloadForm,
-    SendAck, TopicPattern, is_default,
+    SendAck, TimerFiring, TopicPattern, is_default,
 };
 use crate::model::Timestamp;
 
@@ -73,7 +73,7 @@ pub struct NewMessage {
 }
 
 /// Reads `"json": null` as the payload `null`, where serde would read it as an absent field.
-fn even_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
+pub(super) fn even_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Box::<RawValue>::deserialize(from).map(Some)
 }
 
@@ -182,7 +182,7 @@ pub struct MessageView {
     /// The sender's id for the message.
     #[schema(value_type = String)]
     pub id: SmolStr,
-    /// The sender, as authenticated by the cluster: a replica such as `x/1`, `operator:NAME` or `cluster`.
+    /// The sender, as authenticated by the cluster: a replica such as `x/1`, a key such as `x@alice`, `operator:NAME` or `cluster`.
     #[schema(value_type = String)]
     pub from: SmolStr,
     /// The address that the message was sent to.
@@ -225,10 +225,24 @@ pub struct MessageView {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub traceparent: Option<SmolStr>,
-    /// The ordering key that the sender set.
+    /// The receiving key of a message to `AGENT@KEY`. For other messages, the ordering key that the sender set.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub key: Option<SmolStr>,
+    /// The version of the receiving key's state. Present only when a message to `AGENT@KEY` is delivered to the agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    /// The receiving key's state, or null if it has none. Present together with `version`.
+    #[serde(
+        default,
+        deserialize_with = "even_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schema(value_type = Option<serde_json::Value>)]
+    pub state: Option<Box<RawValue>>,
+    /// The firing that a message of kind `timer` reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timer: Option<TimerFiring>,
 }
 
 impl MessageView {
@@ -249,7 +263,7 @@ impl From<&Delivery> for MessageView {
             id: post.id.clone(),
             from: message.from.clone(),
             to: post.to.clone(),
-            kind: post.kind,
+            kind: message.timer.as_ref().map_or(post.kind, |_| MessageKind::Timer),
             at: message.at,
             series: format!("{:016x}", message.series.0),
             attempt: delivery.attempts + 1,
@@ -265,7 +279,14 @@ impl From<&Delivery> for MessageView {
                 .then(|| BASE64.encode(&post.payload)),
             headers: post.headers.clone(),
             traceparent: post.traceparent.clone(),
-            key: post.key.clone(),
+            key: post
+                .to
+                .key()
+                .map(|key| key.as_str().into())
+                .or_else(|| post.key.clone()),
+            version: message.state.as_ref().map(|state| state.version),
+            state: message.state.as_ref().and_then(|state| state.value.to_json()),
+            timer: message.timer.as_deref().cloned(),
         }
     }
 }

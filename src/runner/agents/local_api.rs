@@ -160,7 +160,7 @@ impl AgentApi {
             ("GET", "/v1/checkpoint") => return self.read_checkpoint().await,
             ("GET", "/v1/checkpoint/wanted") => return Ok(self.until_wanted().await),
             ("PUT", "/v1/checkpoint") => return self.save_checkpoint(&request, body).await,
-            (_, path) if path.starts_with(hub::PATH) => {
+            (_, path) if hub::serves(path) => {
                 return self.hub.answer(&request, body, &self.orders).await;
             }
             ("GET", path) if path.starts_with(CONFIGS) => {

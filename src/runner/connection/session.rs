@@ -136,6 +136,7 @@ impl<'a> Session<'a> {
             tls: tls.clone(),
             trusted: identity.trust.fingerprint(),
         };
+        runner.facilities.uplink.set_protocol(version);
         runner.admitted(container, start).await;
         runner.lease.open();
         let renew_at = (Instant::now() + identity.renew_in()).max(runner.renew_not_before);

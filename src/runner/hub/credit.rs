@@ -43,7 +43,13 @@ impl Settlement {
                 });
                 (requests.collect(), Disposition::Ack)
             }
-            HubCall::Request(..) | HubCall::Subscribe { .. } => (Vec::new(), Disposition::Ack),
+            HubCall::Commit(commit) => (
+                commit.ack.iter().copied().chain(commit.replied()).collect(),
+                Disposition::Ack,
+            ),
+            HubCall::Request(..) | HubCall::Subscribe { .. } | HubCall::ReadState(_) => {
+                (Vec::new(), Disposition::Ack)
+            }
         };
         Self {
             numbers,

@@ -17,6 +17,7 @@ use crate::{
     model::{
         RunnerCall,
         hub::{HubCall, HubError, HubErrorKind, HubFrame, HubResponse, MAX_HUB_FRAME_BYTES, ProcessIdentity},
+        session::COMMITS_VERSION,
     },
     runner::streams::uplink::Uplink,
     task::spawn_boxed,
@@ -76,6 +77,10 @@ impl HubLink {
             self.frames(uplink).await?,
             self.calls.fetch_add(1, Ordering::Relaxed),
         );
+        // An older manager would close the stream, which all agents of this runner share.
+        if call.needs_v2() && uplink.protocol() < COMMITS_VERSION {
+            return Err(HubError::not_finalized());
+        }
         let ended =
             || HubErrorKind::Unavailable.because("the connection to the manager was closed; try again");
         let place = self.places.clone().acquire_owned().await.map_err(|_| ended())?;

@@ -1,4 +1,5 @@
-//! The endpoints of the hub (the message broker) in the runner's local API for agents, under `/v1/hub/`. See `docs/hub.md`.
+//! The endpoints of the hub (the message broker) in the runner's local API for agents, under `/v1/hub/`, and those for
+//! commits and state. See `docs/hub.md` and `docs/keys.md`.
 //!
 //! The runner adds the caller's placement (its assignment to this container) and epoch (that assignment's fencing token) to each
 //! call, retries the call while it switches managers, and tracks which messages have reached the agent's process.
@@ -39,7 +40,14 @@ use crate::{
     rate_limit::{RateLimit, TokenBucket},
 };
 
-pub(super) const PATH: &str = "/v1/hub/";
+const PATH: &str = "/v1/hub/";
+const COMMIT: &str = "/v1/commit";
+const STATE: &str = "/v1/state";
+
+/// Whether [`AgentHub::answer`] handles this path.
+pub(super) fn serves(path: &str) -> bool {
+    path.starts_with(PATH) || path == COMMIT || path == STATE
+}
 
 /// For how long a call is made again, beyond what it waits for by itself.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -135,8 +143,10 @@ impl AgentHub {
         let (uri, headers) = (request.uri(), request.headers());
         let verb = match (
             request.method().as_str(),
-            uri.path().strip_prefix(PATH).unwrap_or_default(),
+            uri.path().strip_prefix(PATH).unwrap_or(uri.path()),
         ) {
+            ("POST", COMMIT) => HubVerb::Commit,
+            ("GET", STATE) => HubVerb::State,
             ("POST", "send") => HubVerb::Send,
             ("POST", "batch") => HubVerb::Batch,
             ("POST", "request") => HubVerb::Request,
@@ -160,10 +170,10 @@ impl AgentHub {
         };
         let params = Params::of(
             uri,
-            if verb == HubVerb::Request {
-                &["timeout"]
-            } else {
-                &[]
+            match verb {
+                HubVerb::Request => &["timeout"],
+                HubVerb::State => &["key"],
+                _ => &[],
             },
         )?;
         let mut room = self.bodies.share(TokenId(0), Role::Admin);
@@ -173,7 +183,7 @@ impl AgentHub {
         let mut call = verb.call(headers, &params, &json)?;
         drop(json);
         call.check()?;
-        if matches!(&call, HubCall::Settle(..))
+        if matches!(&call, HubCall::Settle(..) | HubCall::Commit(_))
             || matches!(&call, HubCall::Receive(fetch, _) if !fetch.ack.is_empty())
         {
             self.signs.send_modify(|signs| signs.settled += 1);

@@ -1,7 +1,10 @@
 //! The way of the runner's own calls to its manager: streams on the second connection, which is asked for when there is none.
 
 use std::{
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU16, Ordering},
+    },
     time::Duration,
 };
 
@@ -31,6 +34,7 @@ pub(in crate::runner) struct Uplink {
     connection: watch::Sender<Weak<Mux>>,
     wanted: Notify,
     places: Semaphore,
+    protocol: AtomicU16,
 }
 
 impl Default for Uplink {
@@ -39,11 +43,22 @@ impl Default for Uplink {
             connection: watch::Sender::default(),
             wanted: Notify::new(),
             places: Semaphore::new(CALLS),
+            protocol: AtomicU16::new(0),
         }
     }
 }
 
 impl Uplink {
+    /// Records the protocol version of a new session.
+    pub(in crate::runner) fn set_protocol(&self, version: u16) {
+        self.protocol.store(version, Ordering::Relaxed);
+    }
+
+    /// The protocol version of the current or last session.
+    pub(in crate::runner) fn protocol(&self) -> u16 {
+        self.protocol.load(Ordering::Relaxed)
+    }
+
     /// The second connection is open.
     pub(super) fn offer(&self, mux: &Arc<Mux>) {
         self.connection.send_replace(Arc::downgrade(mux));

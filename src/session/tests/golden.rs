@@ -274,6 +274,8 @@ fn frames_of_the_hub_stay_as_they_were_written() {
         call(HubCall::Receive(fetch, wait)),
         call(HubCall::Settle(vec![300], nack)),
         call(HubCall::Subscribe { add, remove }),
+        call(HubCall::Commit(Box::new(commit()))),
+        call(HubCall::ReadState(commit().key)),
         HubFrame::Cancel(300),
         HubFrame::ForeignToken(stamp),
     ];
@@ -283,6 +285,8 @@ fn frames_of_the_hub_stay_as_they_were_written() {
         HubFrame::Call(_, _, HubCall::Receive(..)) => "receive",
         HubFrame::Call(_, _, HubCall::Settle(..)) => "settle",
         HubFrame::Call(_, _, HubCall::Subscribe { .. }) => "subscribe",
+        HubFrame::Call(_, _, HubCall::Commit(_)) => "commit",
+        HubFrame::Call(_, _, HubCall::ReadState(_)) => "read-state",
         HubFrame::Cancel(_) => "cancel",
         HubFrame::ForeignToken(_) => "foreign-token",
     };
@@ -291,6 +295,15 @@ fn frames_of_the_hub_stay_as_they_were_written() {
         frames.map(|frame| (name(&frame), frame)),
     );
     stays("session/tests/golden/calls.txt", [("hub", RunnerCall::Hub)]);
+}
+
+fn commit() -> crate::model::hub::Commit {
+    let timers =
+        r#"{"set": [{"name": "a", "after_seconds": 1, "every_seconds": 2, "json": 3}], "cancel": ["b"]}"#;
+    let json = format!(r#"{{"key": "k", "if_version": 7, "state": [1], "ack": [300], "timers": {timers}}}"#);
+    let request: crate::model::hub::CommitRequest = serde_json::from_str(&json).unwrap();
+    let send = vec![OutgoingMessage::new("2", "x@k".parse().unwrap(), "")];
+    request.into_commit("1".into(), send).unwrap()
 }
 
 #[test]
@@ -316,6 +329,19 @@ fn answers_of_the_hub_stay_as_they_were_written() {
             unknown: vec![7],
         })),
         Ok(HubResponse::Subscribed(vec!["a.>".parse().unwrap()])),
+        Ok(HubResponse::Committed(crate::model::hub::CommitResult {
+            id: "1".into(),
+            version: 300,
+            repeated: true,
+            sent: Vec::new(),
+        })),
+        Ok(HubResponse::State(Box::new(crate::model::hub::OwnerSnapshot {
+            state: crate::model::hub::VersionedState {
+                version: 300,
+                value: commit().state.unwrap(),
+            },
+            timers: Vec::new(),
+        }))),
         Err(HubErrorKind::Unknown.because("why")),
     ];
     let name = |answer: &Result<HubResponse, HubError>| match answer {
@@ -323,6 +349,8 @@ fn answers_of_the_hub_stay_as_they_were_written() {
         Ok(HubResponse::Replied(_)) => "replied",
         Ok(HubResponse::Fetched(_)) => "fetched",
         Ok(HubResponse::Subscribed(_)) => "subscribed",
+        Ok(HubResponse::Committed(_)) => "committed",
+        Ok(HubResponse::State(_)) => "state",
         Err(_) => "refused",
     };
     stays(

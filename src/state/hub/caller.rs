@@ -8,13 +8,13 @@ use smol_str::{SmolStr, format_smolstr};
 use crate::{
     model::{
         Agent, AgentSpec, Desired, Name, PlacementRole, ReplicaId, Revision,
-        hub::{Address, CLUSTER_TOKEN, HubCaller, HubError, HubErrorKind, MailboxId, Sender},
+        hub::{Address, CLUSTER_TOKEN, HubCaller, HubError, HubErrorKind, Key, MailboxId, Sender},
     },
     state::State,
 };
 
 /// The mailboxes that one message reaches at most.
-const MAX_RECIPIENTS: usize = 10_000;
+pub(super) const MAX_RECIPIENTS: usize = 10_000;
 
 /// A process that takes letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +61,8 @@ pub struct ResolvedCaller {
     /// Whether the caller gets new messages. A replica that is being stopped or moved only settles those that it holds.
     pub receives: bool,
     pub(super) holder: Holder,
+    /// The key on whose behalf the caller sends, within a commit.
+    pub(super) key: Option<Key>,
 }
 
 impl ResolvedCaller {
@@ -87,7 +89,14 @@ fn absent(what: &str, name: &Name) -> HubError {
     HubErrorKind::NotFound.because(format!("there is no {what} `{name}`"))
 }
 
-fn listens(agent: &Agent) -> bool {
+pub(super) fn not_keyed(agent: &Agent) -> HubError {
+    let name = &agent.spec.name;
+    HubErrorKind::Invalid.because(format!(
+        "agent `{name}` has no keys: set `keyed = true` in its spec"
+    ))
+}
+
+pub(super) fn listens(agent: &Agent) -> bool {
     matches!(agent.desired, Desired::Running | Desired::Paused)
 }
 
@@ -124,7 +133,10 @@ impl State {
                     from: format_smolstr!("{}/{}", agent.spec.name, replica.ordinal),
                     spec: Some(agent.spec.clone()),
                     mailboxes: vec![MailboxId::Replica(replica), MailboxId::Agent(agent.id)],
-                    receives: self.shall_run(placement),
+                    // A process from before the agent became keyed would not understand messages to keys.
+                    receives: self.shall_run(placement)
+                        && (!agent.spec.keyed || self.spec_of(placement).is_some_and(|spec| spec.keyed)),
+                    key: None,
                     holder: Holder {
                         who: sender,
                         epoch: stamp.epoch,
@@ -148,6 +160,7 @@ impl State {
                         .map(|name| self.inbox(name))
                         .collect::<Result<_, _>>()?,
                     receives: true,
+                    key: None,
                     holder: Holder {
                         who: sender,
                         epoch: 0,
@@ -174,7 +187,7 @@ impl State {
     }
 
     /// An agent that takes messages. It is found by its name only: a policy goes by names, and an id would get around it.
-    fn listener(&self, name: &Name) -> Result<&Arc<Agent>, HubError> {
+    pub(super) fn listener(&self, name: &Name) -> Result<&Arc<Agent>, HubError> {
         let agent = self.index.agent_names.get(name).and_then(|id| self.agent(*id));
         match agent.ok_or_else(|| absent("agent", name))? {
             agent if listens(agent) => Ok(agent),
@@ -201,6 +214,10 @@ impl State {
                 let agent = agent.id;
                 vec![MailboxId::Replica(ReplicaId { agent, ordinal })]
             }
+            Address::Key(name, _) => match self.listener(name)? {
+                agent if agent.spec.keyed => vec![MailboxId::Agent(agent.id)],
+                agent => return Err(not_keyed(agent)),
+            },
             Address::Inbox(name) => vec![self.inbox(name)?],
             Address::Container(name) => {
                 let container = self.index.container_names.get(name);

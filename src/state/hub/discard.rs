@@ -17,7 +17,7 @@ use crate::{
     command::{Outcome, Rejection},
     model::{
         AgentId, Name, ObjectKind, ReplicaId,
-        hub::{Address, DeadReason, MailboxId},
+        hub::{Address, DeadReason, Key, MailboxId, OrderingKey},
     },
     state::{Decision, Index, State, store::table},
 };
@@ -90,7 +90,7 @@ impl State {
         self.change_mailbox(id, |mailbox, _| mailbox.positions.clear());
         // Its own receipts may come back to it.
         while self.mailbox(id).is_some_and(|one| one.usage().messages > 0) {
-            let batch = self.detach(id, Cause::Removed);
+            let batch = self.detach(id, None, Cause::Removed);
             self.dispose(batch, work);
         }
         self.mailboxes.remove(id);
@@ -103,7 +103,10 @@ impl State {
         })?;
         ids.retain(|id| self.mailbox(id).is_some_and(|one| one.usage().messages > 0));
         // All are detached first, so that no receipt for this purge is purged.
-        let batches: Vec<_> = ids.iter().map(|id| self.detach(id, Cause::Purged)).collect();
+        let batches: Vec<_> = ids
+            .iter()
+            .map(|id| self.detach(id, address.key(), Cause::Purged))
+            .collect();
         let (mut total, work) = (0, &mut Work(PER_ENTRY));
         for batch in batches {
             let count = batch.letters.len() as u64;
@@ -126,6 +129,7 @@ impl State {
             (Address::Agent(_), Some(agent)) => {
                 return Some(self.mailboxes_of(agent.id).map(|(id, _)| id.clone()).collect());
             }
+            (Address::Key(..), Some(agent)) => (MailboxId::Agent(agent.id), agent.spec.keyed),
             (&Address::Replica(_, ordinal), Some(agent)) => {
                 let replica = ReplicaId {
                     agent: agent.id,
@@ -139,9 +143,21 @@ impl State {
         (is_known || self.mailbox(&id).is_some()).then(|| vec![id])
     }
 
-    fn detach(&mut self, id: &MailboxId, cause: Cause) -> Discarded {
-        let (usage, letters) =
-            self.change_mailbox(id, |mailbox, _| (mailbox.usage(), mailbox.take_letters()));
+    /// Detaches the letters of a mailbox, or only those for one key.
+    fn detach(&mut self, id: &MailboxId, key: Option<&Key>, cause: Cause) -> Discarded {
+        let (usage, letters) = self.change_mailbox(id, |mailbox, _| {
+            let before = mailbox.usage();
+            let Some(key) = key else {
+                return (before, mailbox.take_letters());
+            };
+            mailbox.set_hold(OrderingKey::of_key(key), None);
+            let numbers: Vec<_> = mailbox.keys().numbers(key).collect();
+            let letters = numbers
+                .into_iter()
+                .filter_map(|number| Some((number, mailbox.take_out(number)?)));
+            let letters: OrdMap<u64, MailboxEntry> = letters.collect();
+            (before - mailbox.usage(), letters)
+        });
         let total = self.index.hub.total_for(cause);
         *total = *total + usage;
         Discarded {

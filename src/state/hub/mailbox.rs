@@ -6,7 +6,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smol_str::SmolStr;
 
-use super::{Position, Usage, caller::Holder};
+use super::{Position, Usage, caller::Holder, keys::KeyBacklogs};
 use crate::{
     model::{
         Revision, Timestamp,
@@ -106,6 +106,7 @@ struct Index {
     timers: OrdSet<(Timestamp, Timer)>,
     usage: Usage,
     taken: u64,
+    keys: KeyBacklogs,
 }
 
 /// The letters that wait for one receiver, or for the replicas of one agent.
@@ -205,6 +206,10 @@ impl Mailbox {
             .min()
     }
 
+    pub(super) fn keys(&self) -> &KeyBacklogs {
+        &self.index.keys
+    }
+
     pub(super) fn letter(&self, number: u64) -> Option<&MailboxEntry> {
         self.letters.get(&number)
     }
@@ -280,6 +285,7 @@ impl Mailbox {
     pub(super) fn put(&mut self, number: u64, letter: MailboxEntry) {
         let series = letter.message.series;
         self.index.usage = self.index.usage + Usage::of(&letter.message);
+        self.index.keys.add(number, &letter.message);
         self.index.taken += u64::from(letter.stage == Stage::Taken);
         self.index
             .timers
@@ -292,10 +298,11 @@ impl Mailbox {
         self.letters.insert(number, letter);
     }
 
-    fn take_out(&mut self, number: u64) -> Option<MailboxEntry> {
+    pub(super) fn take_out(&mut self, number: u64) -> Option<MailboxEntry> {
         let letter = self.letters.remove(&number)?;
         let series = letter.message.series;
         self.index.usage = self.index.usage - Usage::of(&letter.message);
+        self.index.keys.remove(number, &letter.message);
         self.index.taken -= u64::from(letter.stage == Stage::Taken);
         letter
             .timer()

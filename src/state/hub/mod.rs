@@ -26,6 +26,7 @@ mod capacity;
 mod dead;
 mod deduplication;
 mod discard;
+mod keys;
 mod mailbox;
 mod position;
 mod receive;
@@ -45,6 +46,7 @@ use self::mailbox::{EntryEvent, MailboxEntry};
 pub use self::{
     caller::ResolvedCaller,
     capacity::Usage,
+    keys::{KeyStore, KeyUsage, MAX_KEY_MEMORY, PackUsage, Record},
     mailbox::Mailbox,
     position::{Position, Unsettled},
 };
@@ -83,11 +85,23 @@ pub(super) struct HubHead {
     term: u64,
     #[serde(default)]
     term_since: Timestamp,
+    /// The numbers of commits and of timer messages so far.
+    #[serde(default)]
+    commits: u64,
+    #[serde(default)]
+    firings: u64,
 }
 
 named!(
     HubHead,
-    omit & ["recovered_number", "recovered_at", "term", "term_since"]
+    omit & [
+        "recovered_number",
+        "recovered_at",
+        "term",
+        "term_since",
+        "commits",
+        "firings"
+    ]
 );
 
 /// What can be computed from the hub's tables.
@@ -107,6 +121,8 @@ pub(super) struct HubIndex {
     purged: Usage,
     dead: Usage,
     dead_of: OrdMap<MailboxId, Usage>,
+    dead_of_keys: OrdMap<MailboxId, keys::KeyBacklogs>,
+    keys: keys::KeyIndex,
 }
 
 /// What the hub holds.
@@ -165,6 +181,7 @@ impl State {
             HubCommand::Resend(numbers) => self.resend(numbers),
             HubCommand::Purge(numbers) => Ok(self.purge(numbers)),
             HubCommand::PurgeMailbox(address) => self.purge_mailbox(address),
+            HubCommand::Keys(command) => self.decide_keys(command, work),
             // The audit has it from the proposal.
             HubCommand::NoteRefusal { .. } => Ok(Outcome::Done),
         }
@@ -205,6 +222,9 @@ impl State {
                 self.withdraw(&who, *cursor, lost, deferred);
                 Ok(HubResponse::Fetched(Default::default()))
             }
+            HubOp::Commit { commit, stored } => self
+                .commit(&who, commit, stored, work)
+                .map(HubResponse::Committed),
             HubOp::Subscribe { add, remove } => {
                 work.spend(add.len() + remove.len());
                 // All of them are indexed anew.
@@ -369,6 +389,7 @@ impl State {
             let blobs = mailbox.messages().filter_map(|message| message.post.blob);
             blobs.for_each(|blob| index.name_blob(blob));
         }
+        self.index_keys(index);
         self.discarded.values().for_each(|batch| batch.add_to(index));
         for dead in self.dead_letters.values() {
             index.hub.note_dead(dead);
@@ -395,6 +416,9 @@ impl State {
             || counts.dead_lettered != dead.messages + counts.resent + counts.purged
         {
             return Some(format!("the letters do not add up: {:?}", self.hub_totals()));
+        }
+        if let Some(violation) = self.key_violation() {
+            return Some(violation);
         }
         let is_wrong = |id: &MailboxId, mailbox: &Mailbox| {
             !mailbox.is_sound() || !matches!(id, MailboxId::Replies(_)) && self.address_of(id).is_none()

@@ -48,6 +48,12 @@ impl Mailbox {
             |(_, letter): &(u64, &MailboxEntry)| planted!(RedeliveredOutOfOrder) && letter.deliveries > 0;
         let has_fresh = self.queue(series).any(|one| !overtaken(&one));
         let wanted = self.queue(series).filter(|one| !(has_fresh && overtaken(one)));
+        // Each message to a key is delivered with the state that the one before it has left.
+        let is_for_key = self
+            .queue(series)
+            .next()
+            .is_some_and(|(_, first)| first.message.post.to.key().is_some());
+        let wanted = wanted.take(if is_for_key { 1 } else { usize::MAX });
         let wanted = wanted.take_while(|(_, letter)| taking.admits(letter));
         let numbers: Vec<u64> = wanted.map(|(number, _)| number).collect();
         if numbers.is_empty() {
@@ -194,7 +200,13 @@ impl State {
                 .filter_map(|id| Some((self.mailbox(id)?.next()?, id)))
                 .min()
         {
+            let before = taking.deliveries.len();
             self.change_mailbox(id, |mailbox, fates| mailbox.take(series, &mut taking, fates));
+            for delivery in &mut taking.deliveries[before..] {
+                let bytes = self.attach_state(id, delivery);
+                taking.bytes += bytes;
+                work.spend(bytes as usize / 1024);
+            }
         }
         let inline: usize = taking
             .deliveries

@@ -16,7 +16,7 @@ use crate::{
         Event, Revision, Timestamp,
         hub::{
             Address, DEFAULT_TTL_SECONDS, DeadReason, HubCaller, HubError, HubErrorKind, MailboxId, Message,
-            MessageKind, OutgoingMessage, PayloadForm, SendAck, SendResult, Sender,
+            MessageKind, OrderingKey, OutgoingMessage, PayloadForm, SendAck, SendResult, Sender,
         },
     },
     state::State,
@@ -77,7 +77,7 @@ impl State {
                 Ok(accepted) => sent.accepted.push(accepted),
                 Err(refusal) => {
                     // Finding that the recipients are too many has taken that long.
-                    work.spend(if refusal.kind == HubErrorKind::Quota {
+                    work.spend(if refusal.kind == HubErrorKind::Quota && post.to.fans_out() {
                         Work::ENTRY
                     } else {
                         0
@@ -107,6 +107,7 @@ impl State {
             self.recipients(&post.to)?,
             Message::of_cluster(0, self.now, post.clone()),
         );
+        self.admit_to_key(&message)?;
         let fan_out = self.fan_out(&recipients);
         match recipients.first() {
             Some(first) if !recipients.iter().any(|id| self.has_room(id, &message, fan_out)) => {
@@ -116,7 +117,7 @@ impl State {
         }
     }
 
-    fn accept(
+    pub(super) fn accept(
         &mut self,
         who: &ResolvedCaller,
         post: &OutgoingMessage,
@@ -132,14 +133,22 @@ impl State {
             );
         }
         let number = self.next_number();
-        let message = Message {
+        let mut message = Message {
             receipts_to,
             ..Message::new(number, (who.sender, who.from.clone()), self.now, post.clone())
         };
+        if let (Sender::Replica(replica), Some(key)) = (who.sender, &who.key) {
+            message.series = OrderingKey::sent_by_key(replica.agent, key, post);
+        }
+        self.admit_to_key(&message)?;
         let (taken, refused) = match post.to {
             Address::Reply(request) => self.accept_reply(who, request, message).map(|()| (1, 0))?,
             _ => self.distribute(&Arc::new(message), &recipients)?,
         };
+        recipients
+            .first()
+            .into_iter()
+            .for_each(|id| self.create_key(id, &post.to));
         Ok(SendAck {
             id: post.id.clone(),
             number,
@@ -150,7 +159,7 @@ impl State {
     }
 
     /// Puts a message into each mailbox that has room. Gives how many have taken it, and how many have not.
-    fn distribute(
+    pub(super) fn distribute(
         &mut self,
         message: &Arc<Message>,
         recipients: &[MailboxId],

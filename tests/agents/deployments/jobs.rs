@@ -188,3 +188,61 @@ async fn what_has_ended_is_started_by_policy_or_by_verb_and_a_run_outlives_its_m
         "{output:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scheduled_job_runs_at_its_times_and_by_hand() {
+    use quorate::model::RunResult;
+    let Some(stage) = Stage::with(&["box"]).await else {
+        return;
+    };
+    stage
+        .fails("agent deploy --name bad --schedule often -- true", 2, "cron expression")
+        .await;
+    stage
+        .fails(
+            "agent deploy --name bad --schedule @daily --timezone Mars -- true",
+            2,
+            "time zone",
+        )
+        .await;
+    let script = "echo ran >> /tmp/runs; chmod 666 /tmp/runs";
+    stage
+        .deploy(
+            "report",
+            script,
+            serde_json::json!({"kind": "job", "schedule": "0 0 29 2 *"}),
+        )
+        .await;
+    assert!(stage.ok("agent get report").await.contains("-02-29T00:00:00"));
+    assert_eq!(stage.inside("box", "cat /tmp/runs 2>/dev/null; true"), "");
+    stage.ok("agent start report --wait").await;
+    assert_eq!(stage.inside("box", "cat /tmp/runs"), "ran");
+    assert!(stage.ok("agent get report").await.contains("by hand"));
+
+    stage
+        .deploy(
+            "report",
+            script,
+            serde_json::json!({"kind": "job", "schedule": "*/2 * * * * *"}),
+        )
+        .await;
+    let on_time = |run: &&quorate::model::JobRun| {
+        run.result == RunResult::Succeeded
+            && run
+                .due
+                .is_some_and(|due| due.0 % 2000 == 0 && due <= run.started_at)
+    };
+    stage
+        .until("report", |agent| {
+            agent
+                .schedule
+                .as_ref()
+                .unwrap()
+                .runs
+                .iter()
+                .filter(on_time)
+                .count()
+                >= 2
+        })
+        .await;
+}

@@ -1,5 +1,6 @@
 //! Messages between agents.
 
+mod keys;
 mod mailboxes;
 mod messages;
 mod messages_faults;

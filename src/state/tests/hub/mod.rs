@@ -3,6 +3,7 @@
 mod discard;
 mod endings;
 pub(super) mod fixture;
+mod keys;
 mod outages;
 mod property;
 mod room;

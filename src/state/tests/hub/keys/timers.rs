@@ -1,0 +1,160 @@
+//! Tests of timers, with the leader's planner.
+
+use super::*;
+use crate::{model::hub::MessageKind, plan};
+
+impl StateFixture {
+    /// Lets time pass, and then acts as the leader's loop does.
+    fn fire_after(&mut self, seconds: u64) {
+        self.tick_after(seconds);
+        while self.state.timers_due().is_some_and(|due| due <= self.state.now()) {
+            self.keys_command(KeyCommand::Fire(plan::firings(&self.state)))
+                .unwrap();
+        }
+    }
+
+    fn set_timer(&mut self, caller: &HubCaller, timer: Value) {
+        self.commit_as(caller, json!({"key": "k", "timers": {"set": [timer]}}))
+            .unwrap();
+    }
+
+    /// Handles all messages, and returns the name and the missed count of each firing.
+    fn firings(&mut self, caller: &HubCaller) -> String {
+        let all = self
+            .consume(caller)
+            .into_iter()
+            .filter_map(|one| one.message.timer.clone());
+        Vec::from_iter(all.map(|one| format!("{}+{}", one.name, one.missed))).join(" ")
+    }
+}
+
+#[test]
+fn a_timer_fires_once_and_never_early() {
+    let (mut bench, one, _) = keyed(json!({}));
+    bench.set_timer(&one, json!({"name": "t", "after_seconds": 10, "json": {"n": 1}}));
+    let due = bench.state.timers_due().unwrap();
+    let early = plan::firings(&bench.state.at(due));
+    bench.fire_after(9);
+    bench.keys_command(KeyCommand::Fire(early.clone())).unwrap();
+    assert_eq!(bench.take(&one, 9), "");
+
+    bench.through_snapshot();
+    bench.fire_after(1);
+    bench.keys_command(KeyCommand::Fire(early)).unwrap();
+    let got = bench.receive(&one);
+    assert_eq!(
+        (got[0].kind, got[0].timer.as_ref().unwrap().due),
+        (MessageKind::Timer, due)
+    );
+    assert_eq!(
+        (got[0].json.as_ref().unwrap().get(), got[0].key.as_deref()),
+        (r#"{"n":1}"#, Some("k"))
+    );
+    assert_eq!(
+        (
+            bench.state.hub_totals().waiting.messages,
+            bench.state.key_usage().timers
+        ),
+        (1, 0)
+    );
+}
+
+#[test]
+fn a_plan_for_a_replaced_timer_is_ignored() {
+    let (mut bench, one, _) = keyed(json!({}));
+    bench.set_timer(&one, json!({"name": "t", "at": 1}));
+    let outdated = plan::firings(&bench.state);
+    bench.set_timer(&one, json!({"name": "t", "at": 1, "every_seconds": 60}));
+    bench.keys_command(KeyCommand::Fire(outdated)).unwrap();
+    assert_eq!(
+        (
+            bench.state.hub_totals().waiting.messages,
+            bench.state.key_usage().timers
+        ),
+        (0, 1)
+    );
+}
+
+#[test]
+fn cancelling_replacing_or_deleting_withdraws_a_waiting_firing() {
+    let later = json!({"set": [{"name": "t", "after_seconds": 3600}]});
+    for (field, value) in [
+        ("timers", json!({"cancel": ["t"]})),
+        ("timers", later),
+        ("delete", json!(true)),
+    ] {
+        let (mut bench, one, _) = keyed(json!({}));
+        bench.set_timer(&one, json!({"name": "t", "after_seconds": 1}));
+        let [number] = bench.mail("a2@k", ["paid"]);
+        bench.take(&one, 1);
+        bench.fire_after(2);
+        assert_eq!(bench.state.hub_totals().waiting.messages, 2);
+        bench
+            .commit_as(&one, json!({"key": "k", "ack": [number], field: value}))
+            .unwrap();
+        assert_eq!(bench.firings(&one), "", "{field}");
+    }
+}
+
+#[test]
+fn the_firings_that_a_stopped_agent_has_missed_follow_the_policy() {
+    for (missed, expected) in [("merge", "t+2"), ("all", "t+0 t+0 t+0"), ("skip", "")] {
+        let (mut bench, one, _) = keyed(json!({}));
+        bench.set_timer(
+            &one,
+            json!({"name": "t", "every_seconds": 1000, "missed": missed}),
+        );
+        bench.have(2, Desired::Stopped);
+        bench.fire_after(3500);
+        assert_eq!(bench.state.hub_totals().waiting.messages, 0);
+        bench.have(2, Desired::Running);
+        bench.fire_after(0);
+        assert_eq!(bench.firings(&bench.process(2, 1)), expected, "{missed}");
+    }
+}
+
+#[test]
+fn firings_do_not_pile_up_behind_a_slow_handler() {
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
+    let one = bench.process(2, 1);
+    let body = json!({"timers": {"set": [{"name": "t", "every_seconds": 10}]}});
+    bench.commit_as(&one, body.clone()).unwrap();
+    (0..3).for_each(|_| bench.fire_after(10));
+    assert_eq!(bench.firings(&one), "t+0");
+    bench.fire_after(5);
+    // Setting it again does not restart it.
+    bench.commit_as(&one, body).unwrap();
+    bench.fire_after(5);
+    assert_eq!(bench.firings(&one), "t+2");
+}
+
+#[test]
+fn the_leader_computes_the_times_of_a_cron_timer() {
+    let (mut bench, one, _) = keyed(json!({}));
+    bench.set_timer(
+        &one,
+        json!({"name": "t", "cron": "0 6 * * *", "timezone": "Asia/Kolkata"}),
+    );
+    bench.fire_after(0);
+    assert_eq!(bench.state.timers_due(), Some(Timestamp(1_800_000)));
+    assert_eq!(bench.firings(&one), "");
+    bench.fire_after(1800);
+    assert_eq!(bench.firings(&one), "t+0");
+    assert_eq!(bench.state.timers_due(), Some(Timestamp(1_800_000 + 86_400_000)));
+}
+
+#[test]
+fn a_timer_waits_for_room_in_a_full_mailbox() {
+    for fields in [
+        json!({"mailbox": {"max_messages": 1}}),
+        json!({"keys": {"max_backlog": 1}}),
+    ] {
+        let (mut bench, one, _) = keyed(fields);
+        bench.set_timer(&one, json!({"name": "t", "after_seconds": 1}));
+        bench.mail("a2@k", ["m"]);
+        bench.fire_after(2);
+        assert_eq!(bench.firings(&one), "");
+        bench.fire_after(2);
+        assert_eq!(bench.firings(&one), "t+0");
+    }
+}
