@@ -7,7 +7,7 @@ use crate::machine::Machine;
 use crate::nemesis::{BLOB_ALL, Plan, RESPAWN, RESTORE};
 use crate::options::{MatrixOptions, RunOptions};
 use crate::run::{Outcome, run};
-use crate::workload::{BACKLOG, BUNDLES, CHECKPOINTS, MOVES, ROLLOUTS};
+use crate::workload::{BACKLOG, BANK, BUNDLES, CHECKPOINTS, MOVES, ROLLOUTS};
 
 /// The fault sets: a name, its faults, and whether it belongs to the quick matrix.
 const SETS: [(&str, &[&str], bool); 36] = [
@@ -107,6 +107,29 @@ const BUNDLE_SETS: [(&str, &[&str], bool); 4] = [
     ("bundles, power all", &["power-all", "power-all-torn"], false),
 ];
 
+/// The fault sets of `bank`.
+const BANK_SETS: [(&str, &[&str], bool); 7] = [
+    ("bank, leader killed", &["kill-leader"], true),
+    ("bank, all killed", &["kill-all"], false),
+    (
+        "bank, leader silent",
+        &["partition-leader", "pause-leader"],
+        false,
+    ),
+    (
+        "bank, runners lost",
+        &["runner-kill", "runner-partition", RESPAWN],
+        false,
+    ),
+    ("bank, power all", &["power-all", "power-all-torn"], false),
+    ("bank, clocks", &["clock"], false),
+    (
+        "bank, members",
+        &["member-add", "member-replace", "member-remove-leader"],
+        false,
+    ),
+];
+
 /// The same of `backlog` together with `checkpoints`.
 const BLOB_SETS: [(&str, &[&str], bool); 2] = [
     ("blobs lost on one manager", &["blob-one"], false),
@@ -123,6 +146,7 @@ fn sets() -> impl Iterator<Item = (&'static str, (&'static str, &'static [&'stat
         .chain(CHECKPOINT_SETS.map(|set| (CHECKPOINTS, set)))
         .chain(MOVE_SETS.map(|set| (MOVES, set)))
         .chain(BUNDLE_SETS.map(|set| (BUNDLES, set)))
+        .chain(BANK_SETS.map(|set| (BANK, set)))
         .chain(BLOB_SETS.map(|set| ("backlog,checkpoints", set)))
         .chain(RESTORE_SETS.map(|set| (BACKLOG, set)))
 }

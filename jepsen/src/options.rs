@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::machine::{Choice, Machine};
-use crate::{beat, matrix, nemesis, replica, report, run, stateful, workload};
+use crate::{beat, matrix, nemesis, replica, report, run, stateful, teller, workload};
 
 /// Breaks a cluster of real managers under load, and judges what clients were told.
 ///
@@ -51,7 +51,7 @@ pub enum Verb {
         #[arg(long)]
         broken: bool,
     },
-    /// What agents of the workload `bundles` run
+    /// The program that agents of the `bundles` workload run
     #[command(hide = true)]
     Stateful {
         /// The file in which they record their starts and stops
@@ -59,6 +59,9 @@ pub enum Verb {
         /// The number of the agent's spec
         edition: u64,
     },
+    /// The program that the agent of the `bank` workload runs
+    #[command(hide = true)]
+    Teller,
 }
 
 /// What one run is made of.
@@ -164,6 +167,7 @@ pub fn act(options: &Options) -> Result<bool> {
             edition,
             broken,
         } => return replica::act(lives, *edition, *broken).map(|()| true),
+        Verb::Teller => return teller::act().map(|()| true),
         Verb::Stateful { evidence, edition } => return stateful::act(evidence, *edition).map(|()| true),
         _ => {}
     }
@@ -196,7 +200,7 @@ async fn dispatch(verb: &Verb) -> Result<bool> {
         }
         Verb::Check { history } => check(history),
         // It was done before.
-        Verb::Beat { .. } | Verb::Replica { .. } | Verb::Stateful { .. } => Ok(true),
+        Verb::Beat { .. } | Verb::Replica { .. } | Verb::Stateful { .. } | Verb::Teller => Ok(true),
     }
 }
 

@@ -110,6 +110,7 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         workload::ROLLOUTS,
         workload::MOVES,
         workload::BUNDLES,
+        workload::BANK,
         workload::BACKLOG,
     ]
     .into_iter()

@@ -35,14 +35,14 @@ pub struct Line {
     pub agent: String,
     /// The machine's monotonic clock, in nanoseconds.
     pub at: u64,
-    /// What happened.
+    /// The recorded event.
     pub event: Event,
 }
 
 /// The result of [`inspect`]: the counter, or the inconsistency.
 pub type Count = Result<u64, String>;
 
-/// What a line records.
+/// The event that a line records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {

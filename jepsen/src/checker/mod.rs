@@ -6,6 +6,7 @@
 
 pub mod append;
 pub mod backlog;
+pub mod bank;
 pub mod bundles;
 pub mod checkpoints;
 pub mod containers;

@@ -6,6 +6,7 @@
 
 mod append;
 mod attempt;
+mod bank;
 mod bundles;
 mod checkpoints;
 mod client;
@@ -31,6 +32,7 @@ use quorate::model::AgentSpec;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+pub use self::bank::NAME as BANK;
 pub use self::bundles::NAME as BUNDLES;
 pub use self::checkpoints::NAME as CHECKPOINTS;
 pub use self::containers::NAME as CONTAINERS;
@@ -123,6 +125,7 @@ pub fn known() -> Vec<Arc<dyn Workload>> {
     known.push(Arc::new(checkpoints::Checkpoints::default()));
     known.push(Arc::new(moves::Moves::default()));
     known.push(Arc::new(bundles::Bundles::default()));
+    known.push(Arc::new(bank::Bank::default()));
     known.push(Arc::new(messages::Messages::backlog()));
     known
 }

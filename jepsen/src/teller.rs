@@ -1,0 +1,162 @@
+//! The keyed agent of the workload `bank`. Each key is an account.
+//!
+//! Its handlers are non-deterministic: a second attempt at a message chooses another amount, receiver and id. Only an atomic commit
+//! keeps the accounts consistent. Each account's state lists everything that has happened to it, for the checker.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use futures::future::join_all;
+use quorate::model::hub::{MessageView, ReceivedMessages};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::beat;
+
+/// The agent's name.
+pub const AGENT: &str = "bank";
+
+/// The number of accounts.
+pub const ACCOUNTS: u32 = 1000;
+
+/// The key of an account.
+pub fn account(number: u32) -> String {
+    format!("account @/{number}")
+}
+
+/// A transfer, as both of its accounts record it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Transfer {
+    /// A random id.
+    pub id: u64,
+    /// The key that receives it.
+    pub to: String,
+    /// The amount.
+    pub amount: i64,
+}
+
+/// A moment by the cluster's clock and by the machine's monotonic clock, both in milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Moment {
+    /// The cluster's clock.
+    pub cluster: u64,
+    /// The machine's clock.
+    pub machine: u64,
+}
+
+/// The state of a key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Account {
+    /// The balance, which starts at 0 and may be negative.
+    pub balance: i64,
+    /// The ids of the clients' orders that were handled.
+    pub orders: Vec<String>,
+    /// The transfers that were sent.
+    pub debits: Vec<Transfer>,
+    /// The transfers that were received.
+    pub credits: Vec<Transfer>,
+    /// The timers that were set, each with its earliest allowed firing.
+    pub timers: Vec<(String, Moment)>,
+    /// The firings that were handled.
+    pub firings: Vec<(String, Moment)>,
+}
+
+/// Handles a message, and returns its commit.
+fn handle(message: &MessageView) -> Result<Value> {
+    let state = message.state.as_ref().context("the message has no state")?;
+    let mut account = serde_json::from_str::<Option<Account>>(state.get())?.unwrap_or_default();
+    let now = Moment {
+        cluster: message.at.0,
+        machine: beat::now()? / 1_000_000,
+    };
+    let (mut send, mut timers) = (Vec::new(), Vec::new());
+    if let Some(credit) = &message.json {
+        let transfer: Transfer = serde_json::from_str(credit.get())?;
+        account.balance += transfer.amount;
+        account.credits.push(transfer);
+    } else {
+        match &message.timer {
+            Some(timer) => account.firings.push((timer.name.to_string(), now)),
+            None => account.orders.push(message.id.to_string()),
+        }
+        let transfer = Transfer {
+            id: rand::random::<u64>() >> 11,
+            to: self::account(rand::random_range(0..ACCOUNTS)),
+            amount: rand::random_range(1..100),
+        };
+        send.push(json!({"to": format!("{AGENT}@{}", transfer.to), "json": transfer}));
+        account.balance -= transfer.amount;
+        account.debits.push(transfer);
+    }
+    if message.timer.is_none() && rand::random_bool(0.2) {
+        let (name, delay) = (
+            format!("{:x}", rand::random::<u64>()),
+            rand::random_range(0..2000_u32),
+        );
+        timers.push(json!({"name": name, "after_seconds": f64::from(delay) / 1000.0}));
+        let (cluster, machine) = (now.cluster + u64::from(delay), now.machine + u64::from(delay));
+        account.timers.push((name, Moment { cluster, machine }));
+    }
+    Ok(json!({
+        "key": message.key, "if_version": message.version, "state": account, "ack": [message.number],
+        "send": send, "timers": {"set": timers},
+    }))
+}
+
+struct LocalApi {
+    http: reqwest::Client,
+    url: String,
+    token: String,
+}
+
+impl LocalApi {
+    async fn post(&self, path: &str, body: &Value) -> Result<reqwest::Response> {
+        let request = self.http.post(format!("{}/v1/{path}", self.url));
+        let response = request.bearer_auth(&self.token).json(body).send().await?;
+        if !response.status().is_success() {
+            bail!("{path}: {}", response.text().await?);
+        }
+        Ok(response)
+    }
+
+    /// A commit that fails, or whose outcome is unknown, is not repeated: its message returns unless it took effect.
+    async fn serve_batch(&self) -> Result<()> {
+        let received = self
+            .post("hub/receive", &json!({"max": 16, "wait_seconds": 5}))
+            .await?;
+        let received: ReceivedMessages = received.json().await?;
+        let commits = received
+            .messages
+            .iter()
+            .map(|message| async { self.post("commit", &handle(message)?).await });
+        join_all(commits)
+            .await
+            .into_iter()
+            .try_for_each(|done| done.map(drop))
+    }
+}
+
+/// Runs the agent until it is killed.
+///
+/// # Errors
+/// The process is not an agent with a loopback API.
+pub fn act() -> Result<()> {
+    let api = LocalApi {
+        http: reqwest::Client::builder().no_proxy().build()?,
+        url: beat::own("QUORATE_API_URL")?,
+        token: beat::own("QUORATE_API_TOKEN")?,
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(async {
+        loop {
+            if let Err(error) = api.serve_batch().await {
+                eprintln!("{error:#}");
+                sleep(Duration::from_millis(100)).await;
+            }
+        }
+    })
+}
