@@ -62,7 +62,8 @@ function start(identity) {
   if (identity.expires_at < identity.renewable_until) renewal = setTimeout(renew, identity.expires_in_seconds * 500);
 }
 
-function renew() {
+/** Replaces the browser token with one that has its full lifetime. */
+export function renew() {
   return update(issue);
 }
 

@@ -61,6 +61,9 @@ class ActionDialog {
       return await send({ key, ...request });
     } catch (error) {
       if (error instanceof ApiError && error.unknown) this.#unresolved = { request: text, key };
+      if (error instanceof ApiError && error.status === 412 && request.headers?.["If-None-Match"]) {
+        throw new Error("An object with this name already exists. Choose another name, or edit that one.");
+      }
       throw error;
     }
   }

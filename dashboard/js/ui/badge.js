@@ -31,6 +31,15 @@ export function toneOf(state) {
 }
 
 /**
+ * Returns each state with its count, worst first.
+ * @param {Record<string, number>} states
+ */
+export function worstFirst(states) {
+  const rank = (/** @type {string} */ state) => ["bad", "warn", "busy", "ok", "paused", "idle"].indexOf(toneOf(state));
+  return Object.entries(states).sort(([a], [b]) => rank(a) - rank(b));
+}
+
+/**
  * @param {string} state
  * @param {{label?: string, tone?: Tone, title?: string}} [options]
  */

@@ -1,4 +1,4 @@
-// Time series, as line charts and sparklines.
+// Time series, as line charts.
 
 import { h, render } from "../core/dom.js";
 import { clock, decimal } from "../core/format.js";
@@ -113,7 +113,8 @@ class LineChart extends HTMLElement {
 
   /** @param {PointerEvent} event */
   #point(event) {
-    const distance = (/** @type {number} */ time) => Math.abs(this.#x(time) + this.getBoundingClientRect().left - event.clientX);
+    const x = event.clientX - this.getBoundingClientRect().left;
+    const distance = (/** @type {number} */ time) => Math.abs(this.#x(time) - x);
     this.#select(this.#times.toSorted((a, b) => distance(a) - distance(b))[0]);
   }
 
@@ -218,22 +219,4 @@ export function seriesOf(samples, maxStep) {
 /** @param {Chart} chart */
 export function lineChart(chart) {
   return h("line-chart", { ".chart": chart });
-}
-
-/**
- * @param {number[]} values
- * @param {string} label
- */
-export function sparkline(values, label) {
-  const [width, height] = [96, 24];
-  const top = Math.max(...values) || 1;
-  const step = width / Math.max(1, values.length - 1);
-  return h(
-    "svg.sparkline.series-1",
-    { width, height, role: "img", "aria-label": label },
-    shapes(
-      values.map((value, index) => [index * step, height - 1 - (value / top) * (height - 2)]),
-      height,
-    ),
-  );
 }

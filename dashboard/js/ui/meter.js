@@ -2,7 +2,7 @@
 
 import { h } from "../core/dom.js";
 import { count, percent, words } from "../core/format.js";
-import { toneOf } from "./badge.js";
+import { toneOf, worstFirst } from "./badge.js";
 
 /** @typedef {{value: number, max: number, label: string, text?: string, tone?: string}} Bar */
 /** @typedef {{total: number, states: Record<string, number>}} Counts */
@@ -41,7 +41,7 @@ export function progress(work) {
  * @param {Counts} counts
  */
 export function presentStates(counts) {
-  return Object.entries(counts.states).filter(([, number]) => number > 0);
+  return worstFirst(counts.states).filter(([, number]) => number > 0);
 }
 
 /** @param {Counts} counts */

@@ -3,7 +3,7 @@
 import { h } from "../core/dom.js";
 import { count, words } from "../core/format.js";
 import { hrefWith, withQuery } from "../core/router.js";
-import { toneOf } from "./badge.js";
+import { toneOf, worstFirst } from "./badge.js";
 import { icon } from "./icons.js";
 import { card, empty, loaded } from "./layout.js";
 import { iconButton } from "./text.js";
@@ -127,7 +127,7 @@ export function selectorInput(page) {
   const apply = (/** @type {any} */ event) => page.setQuery({ selector: event.target.value.trim(), page: null });
   const input = h("input.input", {
     type: "search",
-    placeholder: "Labels, such as zone=a",
+    placeholder: "Labels: zone=a",
     "aria-label": "Label selector",
     spellcheck: "false",
     value: page.query.get("selector") ?? "",
@@ -143,7 +143,7 @@ export function selectorInput(page) {
  */
 function stateChips(page, counts) {
   const chosen = page.query.get("state")?.split(",") ?? [];
-  const chips = Object.entries(counts.states).map(([state, number]) => {
+  const chips = worstFirst(counts.states).map(([state, number]) => {
     const isChosen = chosen.includes(state);
     const next = isChosen ? chosen.filter((other) => other !== state) : [...chosen, state];
     const onclick = () => page.setQuery({ state: next.join(","), page: null }, { push: true });
@@ -180,27 +180,6 @@ export function pager(page, size, total) {
     iconButton("left", "Previous page", { disabled: current === 1, onclick: to(Math.min(last, current - 1)) }),
     iconButton("right", "Next page", { disabled: current >= last, onclick: to(current + 1) }),
   );
-}
-
-/**
- * A live table in a card, for a list of the API that is paged with `continue`.
- * @template Row
- * @param {Page} page
- * @param {Table<Row> & {path: string}} options
- */
-export function listTable(page, options) {
-  const resource = page.live(() => withQuery(options.path, { limit: PAGE_SIZE, continue: page.query.get("after") }));
-  const to = (/** @type {string | null} */ after) => () => page.setQuery({ after }, { push: true });
-  const content = (/** @type {{items: Row[], continue: string | null}} */ list) => [
-    table({ ...options, rows: list.items }),
-    (list.continue || page.query.has("after")) &&
-      h(
-        "div.pager",
-        iconButton("left", "First page", { disabled: !page.query.has("after"), onclick: to(null) }),
-        iconButton("right", "Next page", { disabled: !list.continue, onclick: to(list.continue) }),
-      ),
-  ];
-  return () => card({ flush: true }, loaded(resource, content));
 }
 
 /**

@@ -37,7 +37,7 @@ export function labelList(labels, limit = Infinity) {
   return h(
     "span.tags",
     pairs.slice(0, limit).map((pair) => h("span.tag", { title: pair }, pair)),
-    pairs.length > limit && h("span.tag", { title: pairs.slice(limit).join("\n") }, `+${pairs.length - limit}`),
+    pairs.length > limit && h("span.tag.more", { title: pairs.slice(limit).join("\n") }, `+${pairs.length - limit}`),
   );
 }
 

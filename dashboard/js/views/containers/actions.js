@@ -76,7 +76,7 @@ export function approve({ id, name, state, address, fingerprint }) {
     request: () => ({ method: "POST", path: path`/containers/${id}/approve`, body: { fingerprint } }),
     done({ trouble }) {
       if (trouble) throw new Error(`The runner did not receive its join token: ${trouble}. Approve it again.`);
-      // The container drops the suffix that marked it as a candidate, so its URL changes.
+      // The container may be renamed when its runner joins, but it keeps its id.
       if (currentPath().startsWith(`/containers/${name}`)) navigate(href(`/containers/${id}`), { replace: true });
       return `Approved ${name}`;
     },

@@ -6,12 +6,13 @@ import { count, plural } from "../../core/format.js";
 import { href } from "../../core/router.js";
 import { actionButton, actionMenu } from "../../ui/action.js";
 import { badge } from "../../ui/badge.js";
-import { card, empty, loaded, notice, pageHeader, tabs } from "../../ui/layout.js";
+import { empty, loaded, notice, pageHeader, tabs } from "../../ui/layout.js";
 import { progress } from "../../ui/meter.js";
 import { pagedTable } from "../../ui/table.js";
 import { age, objectLink, reasonText } from "../../ui/text.js";
-import { eventList } from "../history/event-list.js";
+import { chooseTab } from "../content/tabs.js";
 import { approve, cordon, drain, editLabels, remove, undrain } from "./actions.js";
+import { eventsTab } from "./events-tab.js";
 import { summary } from "./summary.js";
 import { stateBadges } from "./table.js";
 
@@ -65,15 +66,20 @@ function warnings({ cordoned, cloned, cut_off: cutOff, engine_claim: claim }) {
   ];
 }
 
+/** @type {import("../content/tabs.js").TabEntry<(...args: Parameters<typeof summary>) => () => import("../../core/dom.js").Child>[]} */
+const TABS = [
+  { id: "", label: "Overview", open: summary },
+  { id: "agents", label: "Agents", open: replicaTable },
+  eventsTab("container"),
+];
+
 /** @type {import("../../core/page.js").View} */
 export default function containerView(page) {
   const { name, tab } = page.params;
   const container = page.live(() => path`/containers/${name}`);
   const draining = drainProgress();
-  const events = tab === "events" && eventList(page, { kind: "container", object: name });
-  const replicas = tab === "agents" && replicaTable(page);
-  const content = events ? () => card({ flush: true }, events()) : replicas || summary(page, container);
-  const url = href(path`/containers/${name}`);
+  const { links, open } = chooseTab(TABS, path`/containers/${name}`, tab);
+  const content = open(page, container);
   return () =>
     loaded(container, (data) => [
       pageHeader({
@@ -89,11 +95,7 @@ export default function containerView(page) {
       }),
       warnings(data),
       draining(data),
-      tabs("Container", [
-        { label: "Overview", href: url, current: !events && !replicas },
-        { label: "Agents", href: `${url}/agents`, current: Boolean(replicas), count: count(data.agents) },
-        { label: "Events", href: `${url}/events`, current: Boolean(events) },
-      ]),
+      tabs("Container", links),
       content(),
     ]);
 }

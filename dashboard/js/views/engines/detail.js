@@ -8,8 +8,9 @@ import { badge } from "../../ui/badge.js";
 import { card, empty, loaded, notice, pageHeader, tabs } from "../../ui/layout.js";
 import { table } from "../../ui/table.js";
 import { NONE, reasonText } from "../../ui/text.js";
+import { eventsTab } from "../containers/events-tab.js";
 import { containerTable } from "../containers/table.js";
-import { eventList } from "../history/event-list.js";
+import { chooseTab } from "../content/tabs.js";
 import { engineActions } from "./actions.js";
 
 /** @typedef {import("../../core/page.js").Page} Page */
@@ -39,23 +40,28 @@ function networks(page) {
 }
 
 /** @param {Page} page */
-function contentOf(page) {
-  const { name, tab } = page.params;
-  if (tab === "networks") return networks(page);
-  if (tab === "events") {
-    const events = eventList(page, { kind: "engine", object: name });
-    return () => card({ flush: true }, events());
-  }
+function containers(page) {
   const text = "Start a container with the label quorate.enable=true on this engine, or create a pool.";
-  return containerTable(page, { engine: name }, empty({ icon: "container", title: "No containers on this engine", text }));
+  return containerTable(
+    page,
+    { engine: page.params.name },
+    empty({ icon: "container", title: "No containers on this engine", text }),
+  );
 }
+
+/** @type {import("../content/tabs.js").TabEntry<import("../../core/page.js").View>[]} */
+const TABS = [
+  { id: "", label: "Containers", open: containers },
+  { id: "networks", label: "Networks", open: networks },
+  eventsTab("engine"),
+];
 
 /** @type {import("../../core/page.js").View} */
 export default function engineView(page) {
   const { name, tab } = page.params;
   const engine = page.live(() => path`/engines/${name}`);
-  const content = contentOf(page);
-  const url = href(path`/engines/${name}`);
+  const { links, open } = chooseTab(TABS, path`/engines/${name}`, tab);
+  const content = open(page);
   return () =>
     loaded(engine, (data) => [
       pageHeader({
@@ -66,11 +72,7 @@ export default function engineView(page) {
         actions: engineActions(data).map((action) => actionButton(action)),
       }),
       data.warning && notice("warn", reasonText(data.warning)),
-      tabs("Engine", [
-        { label: "Containers", href: url, current: tab !== "networks" && tab !== "events" },
-        { label: "Networks", href: `${url}/networks`, current: tab === "networks" },
-        { label: "Events", href: `${url}/events`, current: tab === "events" },
-      ]),
+      tabs("Engine", links),
       content(),
     ]);
 }

@@ -25,6 +25,9 @@ import { age, reasonText } from "../../ui/text.js";
 /** @type {Record<string, import("../../ui/badge.js").Tone>} */
 const TONES = { critical: "bad", warning: "warn", info: "busy" };
 
+/** The kinds of objects that have a view of their own. */
+const OWN_VIEW = ["agent", "container", "engine", "pool"];
+
 /** The rows that are shown until the list is expanded. */
 const FOLDED_ROWS = 6;
 
@@ -41,6 +44,7 @@ const LISTS = {
   agent_failed: "/agents?state=failed",
   agent_unschedulable: "/agents?state=unschedulable",
   dead_letters: "/messages/dead-letters",
+  emergency_stop: "/stops",
   hub_full: "/messages",
   mailbox_full: "/messages?state=full",
 };
@@ -61,7 +65,7 @@ function listOf({ problem, kind }) {
   if (problem in LISTS) return href(LISTS[problem]);
   if (kind === "manager") return href("/topology");
   if (kind === "breaker") return href("/containers", { state: "suspect" });
-  return href(["agent", "container", "engine", "pool"].includes(kind) ? `/${kind}s` : "/events");
+  return href(OWN_VIEW.includes(kind) ? `/${kind}s` : "/events");
 }
 
 /**
@@ -70,7 +74,7 @@ function listOf({ problem, kind }) {
  */
 function row(item, unlisted) {
   const { severity, problem, kind, name, reason, since } = item;
-  const url = name && kind !== "mailbox" ? objectHref(kind, name) : listOf(item);
+  const url = name && OWN_VIEW.includes(kind) ? objectHref(kind, name) : listOf(item);
   return h(
     "li",
     { key: `${problem} ${name ?? reason}` },

@@ -9,9 +9,12 @@ import { actionButton } from "../../ui/action.js";
 import { badge } from "../../ui/badge.js";
 import { card, empty, keyValues, loaded, pageHeader, tabs } from "../../ui/layout.js";
 import { age, labelList, NONE, objectLink, reasonText } from "../../ui/text.js";
+import { eventsTab } from "../containers/events-tab.js";
 import { containerTable } from "../containers/table.js";
-import { eventList } from "../history/event-list.js";
+import { chooseTab } from "../content/tabs.js";
 import { poolActions } from "./actions.js";
+
+/** @typedef {import("../../core/page.js").Page} Page */
 
 /** @param {any} pool */
 function specOf({ spec, digest, created_at: createdAt }) {
@@ -40,27 +43,29 @@ function specOf({ spec, digest, created_at: createdAt }) {
   ]);
 }
 
-/**
- * @param {import("../../core/page.js").Page} page
- * @returns {(pool: any) => import("../../core/dom.js").Child}
- */
-function contentOf(page) {
-  const { name, tab } = page.params;
-  if (tab === "spec") return (pool) => card({}, specOf(pool));
-  if (tab === "events") {
-    const events = eventList(page, { kind: "pool", object: name });
-    return () => card({ flush: true }, events());
-  }
+/** @param {Page} page */
+function containers(page) {
   const text = "The pool creates one when a replica fits nowhere else, or when you raise its minimum.";
-  return containerTable(page, { pool: name }, empty({ icon: "container", title: "No containers in this pool", text }));
+  return containerTable(
+    page,
+    { pool: page.params.name },
+    empty({ icon: "container", title: "No containers in this pool", text }),
+  );
 }
+
+/** @type {import("../content/tabs.js").TabEntry<(page: Page) => (pool: any) => import("../../core/dom.js").Child>[]} */
+const TABS = [
+  { id: "", label: "Containers", open: containers },
+  { id: "spec", label: "Spec", open: () => (pool) => card({}, specOf(pool)) },
+  eventsTab("pool"),
+];
 
 /** @type {import("../../core/page.js").View} */
 export default function poolView(page) {
   const { name, tab } = page.params;
   const pool = page.live(() => path`/pools/${name}`);
-  const content = contentOf(page);
-  const url = href(path`/pools/${name}`);
+  const { links, open } = chooseTab(TABS, path`/pools/${name}`, tab);
+  const content = open(page);
   return () =>
     loaded(pool, (data) => [
       pageHeader({
@@ -73,11 +78,7 @@ export default function poolView(page) {
         ],
         actions: poolActions(data).map((action) => actionButton(action)),
       }),
-      tabs("Pool", [
-        { label: "Containers", href: url, current: tab !== "spec" && tab !== "events", count: data.size },
-        { label: "Spec", href: `${url}/spec`, current: tab === "spec" },
-        { label: "Events", href: `${url}/events`, current: tab === "events" },
-      ]),
+      tabs("Pool", links),
       content(data),
     ]);
 }

@@ -1,7 +1,6 @@
 // Failovers and moves, found by comparing each topology with the one before it.
 
 const MAX_CHANGES = 8;
-/** How long a replica is marked after it has moved. */
 const MARK_TIME = 10_000;
 
 /** @typedef {{id: number, at: number, icon: string, text: string, replica?: string}} Change */
@@ -33,9 +32,9 @@ export class ChangeLog {
     this.#previous = topology;
   }
 
-  /** @param {string} replica */
-  hasJustMoved(replica) {
-    return this.changes.some((change) => change.replica === replica && Date.now() - change.at < MARK_TIME);
+  /** Returns the changes that are still marked on the map. */
+  recent() {
+    return this.changes.filter((change) => Date.now() - change.at < MARK_TIME);
   }
 
   /** @param {import("./layout.js").Group[]} groups */

@@ -40,8 +40,9 @@ function pathOf(page) {
 /**
  * @param {Page} page
  * @param {any} topology
+ * @param {import("./changes.js").Change | undefined} change Repeated here, because the list below may be out of sight.
  */
-function controls(page, topology) {
+function controls(page, topology, change) {
   const set = (/** @type {string} */ name) => (/** @type {any} */ event) =>
     page.setQuery({ [name]: event.target.value.trim(), group: null, page: null });
   const by = page.query.get("by") ?? "engine";
@@ -57,6 +58,7 @@ function controls(page, topology) {
       ? h("a.button", { href: hrefWith({ group: null, page: null }) }, icon("left"), "All groups")
       : topology?.total_containers <= PAGE_SIZE && toggle,
     h("span.spacer"),
+    change && h("span.badge.tone-info.optional", { "aria-hidden": true }, icon(change.icon), change.text),
     topology &&
       h("span.help", `${plural(topology.managers.length, "manager")} · ${plural(topology.total_containers, "container")}`),
   );
@@ -87,9 +89,9 @@ function changeList(migrations, { changes }) {
         moving,
         migrations.length > moving.length && h("li.muted", `and ${count(migrations.length - moving.length)} more`),
         past,
+        !moving.length && !past.length && h("li.muted", "Failovers and moves of replicas are listed here while the map is open."),
       ),
     ),
-    !moving.length && !past.length && h("p.muted", "Failovers and moves of replicas are listed here while the map is open."),
   );
 }
 
@@ -121,7 +123,6 @@ export default function topologyView(page) {
   };
 
   const map = (/** @type {any} */ data) => {
-    log.observe(data);
     const isOneGroup = page.query.has("group");
     const layout = layOut(data, isOneGroup || (data.total_containers <= PAGE_SIZE && !page.query.has("closed")), width);
     const rows = layout.frames.flatMap((frame) => frame.rows ?? []);
@@ -130,7 +131,10 @@ export default function topologyView(page) {
       edges(data, layout, highlighted),
       managerNodes(data, layout, highlight),
       layout.frames.map((frame) => groupNode(frame, data.engines, groupByOf(page))),
-      rows.flatMap((row) => [containerNode(row), ...replicaNodes(row, (name) => migrating.has(name) || log.hasJustMoved(name))]),
+      rows.flatMap((row) => [
+        containerNode(row),
+        ...replicaNodes(row, (name) => migrating.has(name) || log.recent().some((change) => change.replica === name)),
+      ]),
     ];
     return [
       h("div.map", { role: "group", "aria-label": "Map", style: { height: `${layout.height}px` } }, nodes),
@@ -138,9 +142,16 @@ export default function topologyView(page) {
       pager(page, PAGE_SIZE, isOneGroup ? (data.groups[0]?.containers.total ?? 0) : data.total_groups),
     ];
   };
-  return () => [
-    pageHeader({ title: "Topology", subtitle: "Which manager each runner is connected to, and where each replica runs." }),
-    card({ flush: true }, controls(page, topology.data), h("div", { ref: measure }, width > 0 && loaded(topology, map))),
-    changeList(topology.data?.migrations ?? [], log),
-  ];
+  return () => {
+    if (topology.data) log.observe(topology.data);
+    return [
+      pageHeader({ title: "Topology", subtitle: "Which manager each runner is connected to, and where each replica runs." }),
+      card(
+        { flush: true },
+        controls(page, topology.data, log.recent()[0]),
+        h("div", { ref: measure }, width > 0 && loaded(topology, map)),
+      ),
+      changeList(topology.data?.migrations ?? [], log),
+    ];
+  };
 }

@@ -57,7 +57,10 @@ function placeRow(member, x, y, width) {
     width: room / columns - PILL.gap,
     height: PILL.height,
   });
-  const replicas = member.replicas.slice(0, shown).map((replica, index) => ({ replica, box: slot(index) }));
+  const replicas = member.replicas
+    .slice(0, shown)
+    .sort((a, b) => a.name.localeCompare(b.name) || a.replica - b.replica)
+    .map((replica, index) => ({ replica, box: slot(index) }));
   const rest = shown < member.total_replicas ? slot(shown) : null;
   const last = rest ?? replicas.at(-1)?.box;
   return { member, box: { x, y, width, height: last ? last.y + PILL.height + 12 - y : CONTAINER.height }, replicas, rest };

@@ -5,7 +5,7 @@ import { count, micros, plural, words } from "../../core/format.js";
 import { href, hrefWith, objectHref } from "../../core/router.js";
 import { badge, toneOf } from "../../ui/badge.js";
 import { icon } from "../../ui/icons.js";
-import { describeStates, stateBar } from "../../ui/meter.js";
+import { describeStates, presentStates, stateBar } from "../../ui/meter.js";
 import { roleOf } from "../overview/managers.js";
 import { roundTrip } from "./edges.js";
 
@@ -80,7 +80,8 @@ export function groupNode({ group, box, rows }, engines, groupBy) {
   const url = rows ? engine && objectHref("engine", key) : hrefWith({ group: key || UNGROUPED, page: null });
   const engineTime = engine?.round_trip_micros ? `engine ${micros(engine.round_trip_micros)}` : null;
   const facts = [plural(containers.total, "container"), plural(replicas.total, "replica"), engineTime];
-  const states = describeStates(containers) + (median === null ? "" : ` · median ${micros(median)}`);
+  const states = [describeStates(containers), median !== null && `median ${micros(median)}`].filter(Boolean).join(" · ");
+  const failing = presentStates(replicas).reduce((sum, [state, number]) => sum + (toneOf(state) === "bad" ? number : 0), 0);
   return h(
     "div.node.group",
     { key, class: !rows && "closed", style: place(box) },
@@ -89,6 +90,7 @@ export function groupNode({ group, box, rows }, engines, groupBy) {
       icon(groupBy.split(":")[0]),
       url ? h("a.name", { href: url }, title) : h("strong", title),
       engine && badge(engine.state),
+      !rows && failing > 0 && badge("failed", { label: plural(failing, "failed replica") }),
       h("span.muted.facts", facts.filter(Boolean).join(" · ")),
     ),
     !rows && [stateBar(containers), h("p.muted", states)],
