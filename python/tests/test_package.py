@@ -298,6 +298,17 @@ class Operators(unittest.TestCase):
         self.assertEqual(inbox.receive(), [])
         self.assertRaises(quorate.NotFound, client.purge_mailbox, "inbox:py-absent")
 
+    def test_an_emergency_stop_pauses_and_resumes_an_agent(self) -> None:
+        client.deploy({"name": "py-halted", "command": "sleep", "args": ["1000"], "labels": {"drill": "py"}})
+        self.addCleanup(client.remove, "py-halted")
+        self.assertEqual(client.emergency_stop("", selector="drill=py", dry_run=True)["names"], ["py-halted"])
+        self.assertEqual(client.emergency_stops(), [])
+        stop = client.emergency_stop("a drill", selector="drill=py")["id"]
+        self.assertEqual(client.agent("py-halted")["desired"], "paused")
+        self.assertEqual([(one["id"], one["reason"]) for one in client.emergency_stops()], [(stop, "a drill")])
+        self.assertEqual(client.resume_emergency_stop(stop), 1)
+        self.assertEqual(client.agent("py-halted")["desired"], "running")
+
     def test_an_update_that_fits_nowhere_fails(self) -> None:
         spec = {"name": "py-stuck", "command": "sleep", "args": ["1000"], "update": {"settle_seconds": 0}}
         client.deploy(spec, wait=PATIENCE)

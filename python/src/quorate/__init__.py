@@ -2,11 +2,13 @@
 
 The logic is written once, and blocks: `_http` makes and repeats calls, `_hub` has what agents and operators both do with
 messages, `_local` is the local API, `_worker` the life of an agent, and `_client` the public API. `_aio` runs the same
-code on threads for asyncio. `_deploy` transfers bundles. `quorate.testing` is for unit tests, and is not imported here.
+code on threads for asyncio. `_deploy` transfers bundles. `_keyed` has the base class of keys, `_typed` converts their states,
+and `_host` runs and commits their handlers. `quorate.testing` is for unit tests, and is not imported here.
 """
 
 from ._aio import AsyncAgent, AsyncClient, AsyncInbox
 from ._client import Client, Inbox
+from ._commit import Committed, StoredState, StoredTimer, Timer
 from ._errors import (
     DeployFailed,
     Dropped,
@@ -16,6 +18,7 @@ from ._errors import (
     MailboxFull,
     NoReply,
     NotFound,
+    NotHeld,
     NotListening,
     OutcomeUnknown,
     PreconditionFailed,
@@ -28,8 +31,9 @@ from ._errors import (
     Unavailable,
 )
 from ._http import Response
+from ._keyed import Entity, on_timer
 from ._local import Identity, Versioned
-from ._message import Accepted, Message, Outgoing, current_trace, trace
+from ._message import Accepted, Firing, Message, Outgoing, current_trace, trace
 from ._stream import Stream
 from ._worker import Agent
 
@@ -42,9 +46,12 @@ __all__ = [
     "AsyncClient",
     "AsyncInbox",
     "Client",
+    "Committed",
     "DeployFailed",
     "Dropped",
+    "Entity",
     "Fenced",
+    "Firing",
     "Forbidden",
     "Identity",
     "Inbox",
@@ -53,6 +60,7 @@ __all__ = [
     "Message",
     "NoReply",
     "NotFound",
+    "NotHeld",
     "NotListening",
     "OutcomeUnknown",
     "Outgoing",
@@ -62,11 +70,15 @@ __all__ = [
     "Reject",
     "Response",
     "RolloutFailed",
+    "StoredState",
+    "StoredTimer",
     "Stream",
+    "Timer",
     "TooLarge",
     "Unauthenticated",
     "Unavailable",
     "Versioned",
     "current_trace",
+    "on_timer",
     "trace",
 ]

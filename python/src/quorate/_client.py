@@ -21,6 +21,7 @@ from ._wait import Deployment
 
 API = "/api/v1/"
 HUB = API + "hub/"
+KEYS_PAGE = 500
 
 Object = dict[str, Any]
 
@@ -66,6 +67,18 @@ def _once() -> dict[str, str]:
     return {"Idempotency-Key": secrets.token_hex(16)}
 
 
+def _state_call(method: str, address: str, if_version: int | None = None, body: bytes | None = None) -> Call:
+    name, is_key, owner = address.removeprefix("agent:").partition("@")
+    if not is_key:
+        name, _, owner = name.partition("/")
+    if not name or not owner:
+        raise ValueError(f"`{address}` has no state: use the address of a key (AGENT@KEY) or of a replica (AGENT/1)")
+    headers = {} if method == "GET" else {**_once(), **(JSON if body else {})}
+    if if_version is not None:
+        headers["If-Match"] = f'"{if_version}"'
+    return Call(method, f"{API}agents/{segment(name)}/state", {"key" if is_key else "replica": owner}, body, headers)
+
+
 class Client(Sender):
     """A cluster, as the holder of a token sees it. A manager that does not answer is passed over. Threads may share it."""
 
@@ -103,13 +116,13 @@ class Client(Sender):
             body, headers = encode(body), {**headers, **JSON}
         return self._transport.call(Call(method, API + path, query, body, headers)).json()
 
-    def _all(self, path: str, **query: object) -> list[Object]:
+    def _all(self, path: str, at_most: int | None = None, **query: object) -> list[Object]:
         items: list[Object] = []
         while True:
             page = self.api("GET", path, **query)
             items += page["items"]
-            if not page["continue"]:
-                return items
+            if not page["continue"] or at_most is not None and len(items) >= at_most:
+                return items[:at_most]
             query["continue"] = page["continue"]
 
     def agents(self) -> list[Object]:
@@ -207,6 +220,23 @@ class Client(Sender):
         """Stops an agent, and forgets it with its checkpoints."""
         self.api("DELETE", f"agents/{segment(name)}")
 
+    def emergency_stop(self, reason: str, *, selector: str = "", all: bool = False, dry_run: bool = False) -> Object:
+        """Pauses the agents that match `selector`, or `all` agents. It returns before their processes have stopped.
+
+        The result has the stop's `id`. With `dry_run` nothing changes, and the result counts and names the matching agents.
+        """
+        body = {"selector": selector, "all": all, "reason": reason}
+        result: Object = self.api("POST", "emergency-stops", body, dry_run=dry_run)
+        return result
+
+    def emergency_stops(self) -> list[Object]:
+        """Returns the active emergency stops, newest first."""
+        return self._all("emergency-stops")
+
+    def resume_emergency_stop(self, id: str) -> int:
+        """Resumes the agents that an emergency stop paused, and returns their number."""
+        return int(self.api("POST", f"emergency-stops/{segment(id)}/resume")["resumed"])
+
     def put_config(self, name: str, value: str | bytes) -> None:
         """Makes a config, or gives it another value."""
         self.api("PUT", f"configs/{segment(name)}", value.encode() if isinstance(value, str) else value)
@@ -244,6 +274,25 @@ class Client(Sender):
         policy = {**known.get("policy", {}), **(mailbox or {})}
         self.api("PUT", f"hub/inboxes/{segment(name)}", {"subscribe": topics, "mailbox": policy})
         return Inbox(self._transport, name)
+
+    def keys(self, name: str, *, prefix: str = "", limit: int | None = None) -> list[Object]:
+        """The keys of an agent that start with `prefix`, in order and without their states: all, or the first `limit`."""
+        if limit is not None and limit < 1:
+            raise ValueError("`limit` must be at least 1: omit it to list all keys")
+        return self._all(f"agents/{segment(name)}/keys", limit, prefix=prefix or None, limit=min(limit or KEYS_PAGE, KEYS_PAGE))
+
+    def read_state(self, address: str) -> Object:
+        """The `state`, `version`, `timers` and first waiting `messages` of a key (`x@alice`) or a replica (`x/2`)."""
+        return dict(self._transport.call(_state_call("GET", address)).json())
+
+    def put_state(self, address: str, state: object, *, if_version: int | None = None) -> int:
+        """Replaces or creates the state of a key or a replica, and returns its new version. Its timers stay."""
+        call = _state_call("PUT", address, if_version, encode({"state": state}))
+        return int(self._transport.call(call).json()["version"])
+
+    def delete_state(self, address: str, *, if_version: int | None = None) -> None:
+        """Deletes the state and the timers of a key or a replica. Waiting messages stay."""
+        self._transport.call(_state_call("DELETE", address, if_version))
 
     def mailboxes(self, name: str | None = None) -> list[Object]:
         """What waits in each mailbox, or in those of one agent or inbox."""

@@ -67,6 +67,10 @@ class PreconditionFailed(QuorateError):
     """The object is not at the expected version."""
 
 
+class NotHeld(QuorateError):
+    """A commit names a message that this process no longer holds. It was settled, or will be delivered again."""
+
+
 class Unavailable(QuorateError):
     """Nobody could do it in time, and nothing was done."""
 
@@ -104,6 +108,7 @@ _BY_CODE: dict[str, type[QuorateError]] = {
     "mailbox_full": MailboxFull,
     "no_quorum": Unavailable,
     "no_reply": NoReply,
+    "not_held": NotHeld,
     "not_listening": NotListening,
     "outcome_unknown": OutcomeUnknown,
     "quota_exceeded": QuotaExceeded,

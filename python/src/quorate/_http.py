@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
+from datetime import datetime, timezone
 from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPResponse, HTTPSConnection
 from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
@@ -131,6 +132,10 @@ class Transport:
     def now(self) -> float:
         """The clock of timeouts, in seconds. `quorate.testing` simulates it."""
         return time.monotonic()
+
+    def utc_now(self) -> datetime:
+        """The wall clock. `quorate.testing` simulates it."""
+        return datetime.now(timezone.utc)
 
     def call(self, call: Call) -> Response:
         """Makes a call, and reads its answer."""

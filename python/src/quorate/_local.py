@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+import secrets
+from collections.abc import Iterable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any
 
+from ._commit import Committed, Keep, StoredState, Timer
 from ._errors import NotFound
 from ._http import JSON, Call, Response, Transport, encode, segment
 from ._hub import Sender
-from ._message import from_json, trace_to_send
+from ._message import Message, Outgoing, from_json, trace_to_send
 
 HUB = "/v1/hub/"
 
@@ -103,6 +105,39 @@ class LocalApi(Sender):
     def save_checkpoint(self, data: bytes) -> int:
         """Saves 1 byte to 64 MiB, and gives their version once a quorum has them. An agent with `state` uses `save`."""
         return int(self._transport.call(Call("PUT", "/v1/checkpoint", body=data)).json()["version"])
+
+    def commit(
+        self,
+        *,
+        key: str | None = None,
+        if_version: int | None = None,
+        state: object = Keep.STATE,
+        delete: bool = False,
+        ack: Iterable[Message] = (),
+        send: Iterable[Outgoing] = (),
+        set_timers: Iterable[Timer] = (),
+        cancel_timers: Iterable[str] = (),
+        id: str | None = None,
+    ) -> Committed:
+        """Applies all of these changes or none, to a key or else to this replica. A second commit with the `id` has no effect.
+
+        Raises `PreconditionFailed` if the state's version is not `if_version`, and `NotHeld` if this process no longer holds
+        a message in `ack`. To reply to a request, send to `reply:NUMBER`. After `OutcomeUnknown`, repeat it with the same `id`.
+        """
+        if isinstance(cancel_timers, str):
+            raise TypeError(f'`cancel_timers` is a list of names, such as ["{cancel_timers}"]')
+        fields: dict[str, object] = {"id": id or secrets.token_hex(16), "key": key, "if_version": if_version, "delete": delete}
+        fields["ack"] = [message.number for message in ack if not message.transient]
+        if state is not Keep.STATE:
+            fields["state"] = state
+        messages, timers = b",".join(one.json for one in send), b",".join(one.json for one in set_timers)
+        parts = (encode(fields)[1:-1], messages, timers, encode(list(cancel_timers)))
+        body = b'{%b,"send":[%b],"timers":{"set":[%b],"cancel":%b}}' % parts
+        return from_json(Committed, self._transport.call(Call("POST", "/v1/commit", body=body, headers=JSON)).json())
+
+    def read_state(self, key: str | None = None) -> StoredState:
+        """Returns the committed state and the timers of a key, or else of this replica."""
+        return StoredState.of(self._transport.call(Call("GET", "/v1/state", {"key": key})).json())
 
     def subscriptions(self) -> list[str]:
         """The topics that the agent subscribes to."""

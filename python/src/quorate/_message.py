@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, fields
+from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar
 
 from ._errors import TooLarge
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 D = TypeVar("D", bound="DataclassInstance")
 
 MAX_PAYLOAD_BYTES = 8 << 20
+UNIX_EPOCH = datetime.fromtimestamp(0, timezone.utc)
 
 Priority = Literal["low", "normal", "high", "critical"]
 
@@ -54,6 +56,11 @@ def trace(traceparent: str | None = None) -> Iterator[str]:
 def from_json(kind: type[D], view: Mapping[str, Any]) -> D:
     """Passes over the fields that a later version of the cluster has added."""
     return kind(**{field.name: view.get(field.name) for field in fields(kind)})
+
+
+def time_of(millis: int) -> datetime:
+    """Converts a timestamp of the cluster."""
+    return UNIX_EPOCH + timedelta(milliseconds=millis)
 
 
 class Options(TypedDict, total=False):
@@ -117,6 +124,17 @@ class Accepted:
 
 
 @dataclass(frozen=True)
+class Firing:
+    """The firing of a timer."""
+
+    name: str
+    due: datetime
+    """The time for which it was scheduled."""
+    missed: int
+    """The number of firings that were merged or skipped since the timer's previous message."""
+
+
+@dataclass(frozen=True)
 class Message:
     """A message as it is received. docs/hub.md has the fields; `sender` is its `from`."""
 
@@ -124,7 +142,7 @@ class Message:
     id: str
     sender: str
     to: str
-    kind: Literal["message", "request", "reply", "receipt", "event"]
+    kind: Literal["message", "request", "reply", "receipt", "event", "timer"]
     payload: Any
     """A `str`, `bytes` or JSON, as it was sent; `None` when it has none."""
     headers: Mapping[str, str]
@@ -136,11 +154,19 @@ class Message:
     priority: Priority
     key: str | None
     traceparent: str | None
+    version: int | None = None
+    """The version of the receiving key's state. Only a message to `AGENT@KEY` has one."""
+    state: Any = None
+    """The receiving key's state as JSON."""
+    timer: Firing | None = None
+    """The firing, if `kind` is `timer`."""
 
     @classmethod
     def of(cls, view: Mapping[str, Any]) -> Message:
         """From the JSON of the hub."""
-        return from_json(cls, {"headers": {}, **view, "sender": view["from"], "payload": payload_of(view)})
+        timer = view.get("timer")
+        firing = timer and Firing(timer["name"], time_of(timer["due"]), timer["missed"])
+        return from_json(cls, {"headers": {}, **view, "sender": view["from"], "payload": payload_of(view), "timer": firing})
 
     @property
     def topic(self) -> str | None:

@@ -4,6 +4,8 @@ One thread runs all of the agent's own functions, one at a time, so a checkpoint
 Other threads wait for messages and for the runner's requests, and hand them to that one. The signs of life have threads of
 their own, too: a busy handler or a blocked event loop does not hold them up.
 
+The handlers of keys are the exception: they share no state, so `_host` runs them on further threads.
+
 `quorate.testing` replaces those threads: it calls `_activate`, `_start`, `_handle_all` and `_fire` itself.
 """
 
@@ -23,8 +25,10 @@ from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 
 from ._errors import Fenced, NotFound, QuorateError, Reject, TooLarge
+from ._host import Committer, KeyHost
 from ._http import Call
-from ._hub import Mailbox
+from ._hub import BATCH_MESSAGES, Mailbox
+from ._keyed import Entity, check_class
 from ._local import HUB, LocalApi, long_poll, to_runner
 from ._message import Message, covers, payload_field, trace
 from ._state import Ledger
@@ -33,6 +37,7 @@ from ._threads import Job, pause
 Handler = Callable[[Message], object]
 H = TypeVar("H", bound=Handler)
 F = TypeVar("F", bound=Callable[[], object])
+E = TypeVar("E", bound=type[Entity[Any]])
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 LONGEST_DELAY = 300
@@ -78,6 +83,9 @@ class Worker:
         self._ledger = Ledger(self.state)
         self._by_topic: list[tuple[str, Handler]] = []
         self._by_kind: dict[str, Handler] = {}
+        self._committer = Committer(self)
+        self._key_host: KeyHost | None = None
+        self._replica_class: type[Entity[Any]] | None = None
         self._starts: list[Callable[[], object]] = []
         self._timers: list[_Timer] = []
         self._snapshot: Callable[[], object] | None = None
@@ -105,6 +113,29 @@ class Worker:
         """Decorates the handler of all that no other one takes. What it returns for a request is the reply."""
         self._by_kind["message"] = handler
         return handler
+
+    def keyed(self, *, concurrency: int = 32) -> Callable[[E], E]:
+        """Decorates the `Entity` class that handles messages to `AGENT@KEY`. The agent's spec needs `keyed = true`.
+
+        This process handles up to `concurrency` keys at once, and each key handles one message at a time.
+        """
+
+        def register(kind: E) -> E:
+            check_class(kind)
+            if self._key_host:
+                raise ValueError(f"the keys of this agent are already handled by {self._key_host.kind.__name__}")
+            self._key_host = KeyHost(self, kind, concurrency)
+            return kind
+
+        return register
+
+    def replica(self, kind: E) -> E:
+        """Decorates an `Entity` class that handles all messages that no function takes, with the replica's committed state."""
+        check_class(kind)
+        if self._replica_class:
+            raise ValueError(f"the replica's state is already handled by {self._replica_class.__name__}")
+        self._replica_class = kind
+        return kind
 
     def on_start(self, function: F) -> F:
         """Decorates what runs once the process is the replica and has its state, before any message."""
@@ -177,6 +208,8 @@ class Worker:
     def _release(self) -> None:
         for job in self._jobs:
             job.abort()
+        if self._key_host:
+            self._key_host.abort()
         for number, handler in self._signals_before.items():
             signal.signal(number, handler)
         self._runner.close()
@@ -215,11 +248,19 @@ class Worker:
         self._start()
         if self._has_state or self._snapshot:
             self._wait_for_checkpoint_request()
-        if self._by_topic or self._by_kind:
+        if self._receives():
             self._then(self._keep_extending, lambda _: None)
-            self._wait_for_messages()
+            if self._key_host:
+                self._then(self._key_host.receive, lambda _: None)
+            else:
+                self._wait_for_messages()
         while not self.stopping:
             self._step()
+        if self._key_host:
+            self._key_host.drain()
+
+    def _receives(self) -> bool:
+        return bool(self._by_topic or self._by_kind or self._key_host or self._replica_class)
 
     def _step(self) -> None:
         """Runs the timer that is due, and one chore. So neither kind starves the other."""
@@ -261,7 +302,9 @@ class Worker:
         while True:
             # A change of the spec's `mailbox` restarts nothing, so it is read anew each time.
             pause(min(self._api.identity().ack_seconds / 3, LONGEST_UNEXTENDED))
-            self._mailbox.extend(*self._held)
+            held = self._key_host.held() if self._key_host else self._held
+            for start in range(0, len(held), BATCH_MESSAGES):
+                self._mailbox.extend(*held[start : start + BATCH_MESSAGES])
 
     def _work(self, messages: list[Message]) -> None:
         self._handle_all(messages)
@@ -275,6 +318,11 @@ class Worker:
         for message in messages:
             # What is left at a stop stays as it is: a refusal would cost it an attempt.
             if self.stopping or message.series in given_back and not message.transient:
+                continue
+            if kind := self._entity_class(message):
+                self._commit(done)
+                if not self._committer.handle(kind, message) and not message.transient:
+                    given_back.add(message.series)
                 continue
             try:
                 self._handle(message)
@@ -298,9 +346,17 @@ class Worker:
             reply = payload_field(result if message.kind == "request" else None)
         self._ledger.remember(message, reply)
 
-    def _handler(self, message: Message) -> Handler:
+    def _entity_class(self, message: Message) -> type[Entity[Any]] | None:
+        if message.version is not None:
+            return self._key_host.kind if self._key_host else None
+        return None if self._function(message) else self._replica_class
+
+    def _function(self, message: Message) -> Handler | None:
         fitting = (handler for topics, handler in self._by_topic if message.topic and covers(topics, message.topic))
-        handler = next(fitting, None) or self._by_kind.get(message.kind) or self._by_kind.get("message")
+        return next(fitting, None) or self._by_kind.get(message.kind) or self._by_kind.get("message")
+
+    def _handler(self, message: Message) -> Handler:
+        handler = self._function(message)
         if handler is None:
             raise Reject(f"the agent has no handler for a {message.kind} to `{message.to}`")
         return handler
