@@ -1,12 +1,17 @@
 """One suite that runs against `quorate.testing` and against a real cluster, so that the two behave alike."""
 
+import calendar
 import itertools
 import logging
 import os
 import signal
 import sys
+import time
 import unittest
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from datetime import datetime, timezone
+from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 from unittest.mock import patch
 
@@ -15,10 +20,13 @@ from cluster import PACKAGE, PATIENCE, Cluster, until
 import quorate
 from quorate import Client, Inbox, Message, Outgoing
 from quorate.testing import FakeAgent, FakeCluster
+from quorate.testing._cron import Cron
 
 T = TypeVar("T")
 
 PROGRAM = PACKAGE / "tests/contract_agent.py"
+KEYED_PROGRAM = PACKAGE / "tests/keyed_agent.py"
+ODD_KEYS = ["a@b.example", "eu/../a b", "grüße 你好", "+&=?#%2F", "x:*>", "line\nbreak", "ü" * 128]
 
 numbers = itertools.count()
 
@@ -34,7 +42,7 @@ class Contract(Base):
 
     client: Client
 
-    def launch(self, name: str, env: dict[str, str], spec: dict[str, Any]) -> None:
+    def launch(self, name: str, env: dict[str, str], spec: dict[str, Any], program: Path = PROGRAM) -> None:
         raise NotImplementedError
 
     def end(self, name: str, how: str) -> None:
@@ -207,7 +215,168 @@ class Contract(Base):
         self.assertGreater(self.ask(name, "invoke", ["config", "version", "ct-config"]), version)
 
 
-class Fake(Contract, unittest.TestCase):
+class KeyContract(Contract):
+    """Adds the rules of commits, keys and timers. keyed_agent.py has the steps that `do` sends."""
+
+    def start_keyed(self, **spec: Any) -> str:
+        name = f"ct-{next(numbers)}"
+        self.launch(name, {}, {"keyed": True, **spec}, KEYED_PROGRAM)
+        self.do(name)
+        return name
+
+    def do(self, to: str, *steps: Sequence[object]) -> Any:
+        return self.client.request(to, steps, timeout=PATIENCE).payload
+
+    def state(self, address: str) -> Any:
+        return self.client.read_state(address)["state"]
+
+    def noted(self, address: str, length: int) -> Any:
+        return self.until("it is noted", lambda: len(log := (self.state(address) or {}).get("log", [])) >= length and log)
+
+    def timers(self, address: str) -> dict[str, Any]:
+        return {timer["name"]: timer for timer in self.client.read_state(address)["timers"]}
+
+    def has_repeated(self, address: str, timer: str) -> bool:
+        return [line[0] for line in self.state(address)["log"]].count(timer) > 1
+
+    def test_each_key_has_its_own_state_whatever_its_name(self) -> None:
+        name = self.start_keyed()
+        for amount, key in enumerate(ODD_KEYS):
+            self.assertEqual(self.do(f"{name}@{key}", ["add", amount], ["whoami"])["key"], key)
+        for amount, key in enumerate(ODD_KEYS):
+            self.assertEqual(self.do(f"agent:{name}@{key}", ["add", 10]), amount + 10)
+            self.assertEqual(self.state(f"{name}@{key}")["total"], amount + 10)
+            self.assertEqual(self.do(name, ["read", key])["state"]["total"], amount + 10)
+        self.assertEqual([one["key"] for one in self.client.keys(name)], sorted(ODD_KEYS))
+        self.assertEqual([one["key"] for one in self.client.keys(name, limit=2)], sorted(ODD_KEYS)[:2])
+        self.assertEqual([one["key"] for one in self.client.keys(name, prefix="eu/../a ")], ["eu/../a b"])
+
+    def test_bad_messages_to_keys_are_refused(self) -> None:
+        name, plain = self.start_keyed(keys={"max_keys": 1, "max_backlog": 2}), self.start()
+        for to in (f"{name}@", f"{name}@{'ü' * 129}", f"{name}/1@a", f"{plain}@a"):
+            self.assertRaises(quorate.Invalid, self.client.send, to)
+        self.assertRaises(quorate.Invalid, self.client.send, f"{name}@a", priority="high")
+        self.assertRaises(quorate.Invalid, self.client.send, name, key="a")
+        self.client.batch(Outgoing(f"{name}@a", delay_seconds=3600) for _ in range(2))
+        self.assertRaises(quorate.MailboxFull, self.client.send, f"{name}@a")
+        self.assertRaises(quorate.QuotaExceeded, self.client.send, f"{name}@b")
+        [key] = self.client.keys(name)
+        self.assertEqual([key[field] for field in ("key", "version", "bytes", "waiting", "dead_letters")], ["a", 0, 0, 2, 0])
+
+    def test_a_failed_handler_commits_nothing_and_keeps_the_order_of_its_key(self) -> None:
+        to, inbox = self.inbox()
+        key = self.start_keyed(allow={"send": [to]}) + "@a"
+        for how in ("error", "exit", "reject"):
+            self.client.send(key, [["note", how], ["send", to, how], ["timer", how, {"after": 3600}], ["fail", how, 2]])
+        self.assertEqual(self.do(key, ["add", 1]), 1)
+        self.assertEqual([line[:2] for line in self.state(key)["log"]], [["error", 2], ["exit", 2]])
+        self.assertEqual([(one.sender, one.payload) for one in inbox.receive(10)], [(key, "error"), (key, "exit")])
+        self.assertEqual(list(self.timers(key)), ["error", "exit"])
+        self.assertEqual(self.client.read_state(key)["dead_letters"], 1)
+
+    def test_a_refused_commit_changes_nothing(self) -> None:
+        to, inbox = self.inbox()
+        name = self.start_keyed(allow={"send": [to, "crm@eu/*"]}, mailbox={"max_attempts": 1}, keys={"max_timers": 1})
+        refusals: list[tuple[str, list[object]]] = [
+            ("NotFound", ["send", "ct-nobody"]),
+            ("NotFound", ["send", "crm@eu/a"]),
+            ("Forbidden", ["send", "crm@us/a"]),
+            ("Invalid", ["timer", "t", {"cron": "61 * * * *"}]),
+            ("Invalid", ["timer", "t", {"cron": "0 0 30 2 *"}]),
+            ("Invalid", ["timer", "t", {"cron": "* * * * *", "timezone": "Mars/Olympus"}]),
+            ("Invalid", ["timer", "t", {"every": 0.5}]),
+            ("Invalid", ["timer", "t", {"after": -1}]),
+            ("Invalid", ["timer", "t", {}]),
+            ("QuotaExceeded", ["timer", "second", {"after": 0}]),
+            ("TooLarge", ["grow", 1 << 20]),
+        ]
+        for _, step in refusals:
+            self.client.send(f"{name}@a", [["add", 1], ["send", to], ["timer", "t", {"after": 0}], step])
+        self.assertEqual(self.do(f"{name}@a", ["add", 0]), 0)
+        self.assertEqual([one["detail"].partition(":")[0] for one in self.dead(name)], [error for error, _ in refusals])
+        self.assertEqual((inbox.receive(), self.timers(f"{name}@a"), self.state(f"{name}@a")["log"]), ([], {}, []))
+
+    def test_a_commit_is_conditional_and_has_one_effect(self) -> None:
+        (to, inbox), (full, _) = self.inbox(), self.inbox(mailbox={"max_messages": 1})
+        name = self.start_keyed(allow={"send": [to, full]})
+
+        def commit(**fields: object) -> Any:
+            return self.do(name, ["commit", {"key": "k", **fields}])
+
+        first, again = (commit(id="one", if_version=0, state=[n], send=[[to, n]]) for n in (1, 2))
+        self.assertEqual((first["repeated"], again), (False, {**first, "repeated": True}))
+        self.assertEqual(commit(if_version=0, state=3), "PreconditionFailed")
+        self.assertEqual(commit(ack=[1 << 40], state=3), "NotHeld")
+        self.assertEqual(commit(state=3, send=[[to, 3], [full], [full]]), "MailboxFull")
+        self.assertEqual(commit(state=3, delete=True), "Invalid")
+        self.assertEqual(self.do(name, ["read", "k"]), {"version": first["version"], "state": [1], "timers": {}})
+        self.assertEqual([one.payload for one in inbox.receive(10)], [1])
+        self.assertGreater(commit(if_version=first["version"], send=[[full]])["version"], first["version"])
+        self.assertEqual(self.state(f"{name}@k"), [1])
+        self.assertEqual((commit(delete=True)["version"], self.client.keys(name)), (0, []))
+
+    def test_a_handler_runs_again_if_its_state_or_its_message_was_taken_away(self) -> None:
+        name = self.start_keyed()
+        for address in (f"{name}@a", f"{name}/1"):
+            self.assertEqual(self.do(address, ["interfere", 2], ["note", "conflict"], ["add", 1]), 201)
+            self.assertEqual(self.do(address, ["interfere", 3], ["note", "conflicts"], ["add", 1]), 301)
+            self.assertEqual(self.do(address, ["give_back"], ["note", "lost"], ["add", 1]), 302)
+            conflicts, lost = self.state(address)["log"]
+            self.assertEqual(conflicts, ["conflicts", 2, 4])
+            # The first run commits if the message has returned to its process by then.
+            self.assertIn(lost, (["lost", 2, 2], ["lost", 1, 1]))
+
+    def test_an_operator_replaces_and_deletes_a_state(self) -> None:
+        key = self.start_keyed() + "@a"
+        self.assertRaises(quorate.NotFound, self.client.read_state, key)
+        version = self.client.put_state(key, {"total": 5, "newer": True})
+        self.assertEqual(self.do(key, ["timer", "t", {"after": 3600}], ["add", 1]), 6)
+        self.assertRaises(quorate.PreconditionFailed, self.client.put_state, key, {}, if_version=version)
+        self.assertRaises(quorate.PreconditionFailed, self.client.delete_state, key, if_version=version)
+        found = self.client.read_state(key)
+        self.assertEqual((found["address"], found["state"]), (key, {"total": 6, "log": [], "newer": True}))
+        self.client.delete_state(key, if_version=found["version"])
+        self.assertRaises(quorate.NotFound, self.client.delete_state, key)
+        self.assertEqual((self.do(key, ["add", 1]), self.timers(key)), (1, {}))
+        self.assertEqual(self.do(key, ["add", 1], ["delete"], ["add", 0]), 2)
+        self.assertRaises(quorate.NotFound, self.client.read_state, key)
+
+    def test_timers_fire_for_keys_and_replicas(self) -> None:
+        name = self.start_keyed()
+        for address in (f"{name}@a", f"{name}/1"):
+            self.do(address, ["timer", "t-once", {"after": 0.2}, [["add", 7]]], ["timer", "t-never", {"after": 3600}])
+            self.assertEqual(self.noted(address, 1), [["t-once", 0, True]])
+            self.assertEqual((self.state(address)["total"], list(self.timers(address))), (7, ["t-never"]))
+        self.do(f"{name}@b", ["timer", "t-every", {"every": 1}], ["timer", "t-cron", {"cron": "* * * * * *"}])
+        for timer in ("t-every", "t-cron"):
+            self.until("it repeats", partial(self.has_repeated, f"{name}@b", timer))
+
+    def test_setting_or_cancelling_a_timer_withdraws_its_waiting_firing(self) -> None:
+        key = self.start_keyed() + "@a"
+        # The first firing fails once, so the others are waiting behind it when it commits.
+        steps = [["fail", "error", 2], ["cancel_timer", "t2"], ["timer", "t3", {"after": 3600}]]
+        self.do(key, ["timer", "t1", {"after": 0}, steps], *(["timer", f"t{n}", {"after": 0.001 * n}] for n in (2, 3, 4)))
+        self.assertEqual([line[0] for line in self.noted(key, 2)], ["t1", "t4"])
+
+    def test_an_identical_repeating_timer_keeps_its_schedule(self) -> None:
+        key = self.start_keyed() + "@a"
+        self.do(key, ["timer", "t", {"after": 7200, "every": 3600}])
+        before = self.timers(key)["t"]
+        self.do(key, ["timer", "t", {"every": 3600}])
+        self.assertEqual(self.timers(key), {"t": {**before, "every_seconds": 3600, "cron": None, "missed": "merge"}})
+        self.do(key, ["cancel_timer", "t"], ["timer", "t", {"every": 3600}])
+        self.assertLess(self.timers(key)["t"]["due"], before["due"])
+        self.do(key, ["timer", "t", {"every": 3600}], ["cancel_timer", "t"])
+        self.assertEqual(self.timers(key), {})
+
+    def test_keys_ask_each_other_and_a_function_routes_a_topic_to_them(self) -> None:
+        name = self.start_keyed()
+        self.assertEqual(self.do(f"{name}@a", ["ask", f"{name}@b", [["ask", f"{name}@c", [["add", 3]]]]]), 3)
+        self.client.send("topic:ct.route", "c")
+        self.until("it is routed", lambda: self.state(f"{name}@c")["total"] == 4)
+
+
+class Fake(KeyContract, unittest.TestCase):
     client: FakeCluster
 
     def setUp(self) -> None:
@@ -218,9 +387,9 @@ class Fake(Contract, unittest.TestCase):
             patcher.start()
             self.addCleanup(patcher.stop)
 
-    def launch(self, name: str, env: dict[str, str], spec: dict[str, Any]) -> None:
+    def launch(self, name: str, env: dict[str, str], spec: dict[str, Any], program: Path = PROGRAM) -> None:
         os.environ.update(env)
-        self.agents[name] = self.client.start(name, PROGRAM, **spec)
+        self.agents[name] = self.client.start(name, program, **spec)
 
     def end(self, name: str, how: str) -> None:
         getattr(self.agents[name], how)()
@@ -233,20 +402,22 @@ class Fake(Contract, unittest.TestCase):
         self.fail(f"not within {PATIENCE} simulated seconds: {what}")
 
 
-class Real(Contract, unittest.TestCase):
+class Real(KeyContract, unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
-        # A loop over an inbox would wait for ever for a message that does not come.
-        signal.signal(signal.SIGALRM, lambda *_: sys.exit("the suite takes too long"))
-        signal.alarm(4 * PATIENCE)
-        cls.addClassCleanup(signal.alarm, 0)
         cluster = Cluster("--no-adopt")
         cls.addClassCleanup(cluster.close)
         cls.client = cluster.client
 
-    def launch(self, name: str, env: dict[str, str], spec: dict[str, Any]) -> None:
+    def setUp(self) -> None:
+        # A loop over an inbox would wait for ever for a message that does not come.
+        signal.signal(signal.SIGALRM, lambda *_: sys.exit("the test takes too long"))
+        signal.alarm(4 * PATIENCE)
+        self.addCleanup(signal.alarm, 0)
+
+    def launch(self, name: str, env: dict[str, str], spec: dict[str, Any], program: Path = PROGRAM) -> None:
         inputs = {kind: [{"name": one} for one in spec.get(kind, [])] for kind in ("configs", "secrets")}
-        process = {"command": sys.executable, "args": ["-B", str(PROGRAM)], "env": {**env, "PYTHONPATH": str(PACKAGE / "src")}}
+        process = {"command": sys.executable, "args": ["-B", str(program)], "env": {**env, "PYTHONPATH": str(PACKAGE / "src")}}
         self.client.deploy({"name": name, **process, **spec, **inputs})
         self.addCleanup(self.client.remove, name)
 
@@ -258,3 +429,19 @@ class Real(Contract, unittest.TestCase):
 
     def until(self, what: str, look: Callable[[], T | None]) -> T:
         return until(what, look)
+
+    def test_the_fake_computes_the_same_cron_times(self) -> None:
+        key, year = self.start_keyed() + "@a", datetime.now(timezone.utc).year + 1
+        # The clocks of Berlin change on the last Sundays of March and October.
+        march, october = (max(week[calendar.SUNDAY] for week in calendar.monthcalendar(year, month)) for month in (3, 10))
+        expressions = ["30 9 * * MON-FRI", "*/7 3-9/2 1,15 * *", "0 0 13 * fri", "0 0 29 FEB *", "15 0 12 * * 7", "@weekly"]
+        expressions += ["0 8 * * SAT-SUN", "0 0 */10 * 1", f"30 2 {march} 3 *", f"*/20 2 {march} 3 *", f"30 2 {october} 10 *"]
+        schedules = [{"cron": one, "timezone": zone} for one in expressions for zone in ("Europe/Berlin", "Asia/Kathmandu")]
+        before = int(1000 * time.time())
+        self.do(key, *(["timer", str(index), schedule] for index, schedule in enumerate(schedules)))
+        found = self.client.read_state(key)
+        for timer in found["timers"]:
+            fake = Cron(timer["cron"], timer["timezone"]).after
+            # A timer may have fired since it was set.
+            self.assertIn(timer["due"], (fake(before), fake(int(1000 * time.time()))), timer)
+        self.assertEqual(len(found["timers"]), len(schedules))

@@ -7,7 +7,8 @@
         assert cluster.request("shop-counter").payload == 2
 
 The agents and the client are the package's real classes. Only the other end of their connections is replaced: `_hub` has the
-mailboxes, `_routes` answers calls, `_agent` runs one agent, and `_scheduler` decides what runs next on a simulated clock.
+mailboxes, `_keys` applies commits and fires timers, `_routes` answers calls, `_agent` runs one agent, and `_scheduler` decides
+what runs next on a simulated clock.
 """
 
 from ._agent import FakeAgent

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import importlib.util
+import json
 import math
 import sys
 import threading
@@ -15,7 +16,9 @@ from typing import TYPE_CHECKING, Any
 
 from .._aio import AsyncAgent
 from .._connect import File
+from .._http import encode
 from .._local import fake_runner
+from .._message import Message
 from .._worker import Agent, Worker
 from ._hub import Mailbox
 from ._policy import Policy
@@ -189,8 +192,10 @@ class FakeAgent:
     def _step(self) -> bool:
         """Runs the timers that are due and one delivery. Returns whether there was anything to do."""
         worker = self._worker
-        if worker is None or self._is_busy:
+        if worker is None:
             return False
+        if self._is_busy:
+            return self._serve_awaited_key(worker)
         try:
             with self._busy():
                 has_worked = self._work(worker)
@@ -204,6 +209,17 @@ class FakeAgent:
         self._launch()
         return True
 
+    def _serve_awaited_key(self, worker: Worker) -> bool:
+        """Keys run concurrently in production, so a handler may wait for another key of the same agent."""
+        name, _, key = self._scheduler.awaited[-1].partition("@") if self._scheduler.awaited else ("", "", "")
+        if name != self.name or not key or not worker._key_host:
+            return False
+        with self._scheduler.lock:
+            views = json.loads(encode(self._scheduler.hub.take(self._mailbox, 1, key)))
+        for view in views:
+            worker._committer.handle(worker._key_host.kind, Message.of(view))
+        return bool(views)
+
     def _work(self, worker: Worker) -> bool:
         hub = self._scheduler.hub
         due = [timer for timer in worker._timers if timer.due <= hub.now]
@@ -211,8 +227,9 @@ class FakeAgent:
             if not worker.stopping:
                 timer.due = hub.now + max(1, round(1000 * timer.seconds))
                 worker._fire(timer)
-        receives = (worker._by_topic or worker._by_kind) and not worker.stopping
-        messages = worker._mailbox.receive(worker._prefetch) if receives else []
+        receives = worker._receives() and not worker.stopping
+        # A key that was taken together with another one could not answer that one's requests.
+        messages = worker._mailbox.receive(1 if worker._key_host else worker._prefetch) if receives else []
         if messages:
             worker._handle_all(messages)
         return bool(due or messages)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
+from datetime import datetime, timezone
 
 from .._client import HUB, Client
 from .._hub import Sender
@@ -12,6 +13,7 @@ from ._hub import Mailbox
 from ._policy import NAME, Policy, check, check_keys, check_topics
 from ._routes import FakeManager
 from ._scheduler import Scheduler
+from ._store import Store
 
 
 class FakeCluster(Client):
@@ -21,12 +23,19 @@ class FakeCluster(Client):
     only in `advance`, and while a request or an inbox waits. A call that is not simulated raises `NotImplementedError`.
     """
 
-    def __init__(self) -> None:
-        self._scheduler = Scheduler()
+    def __init__(self, *, now: datetime | None = None) -> None:
+        """The simulated clock starts at `now`, which needs a time zone, or else at the real time."""
+        if now and now.utcoffset() is None:
+            raise TypeError("`now` must have a time zone, such as `tzinfo=timezone.utc`")
+        self._scheduler = Scheduler(int(1000 * (now or datetime.now(timezone.utc)).timestamp()))
         Sender.__init__(self, FakeManager(self._scheduler), HUB)
 
     def __enter__(self) -> FakeCluster:  # noqa: PYI034 - `typing.Self` needs Python 3.11
         return self
+
+    def now(self) -> datetime:
+        """The simulated time in UTC."""
+        return self._transport.utc_now()
 
     def close(self) -> None:
         """Ends all agents."""
@@ -43,6 +52,8 @@ class FakeCluster(Client):
         mailbox: Mapping[str, int] | None = None,
         configs: Sequence[str] = (),
         secrets: Sequence[str] = (),
+        keyed: bool = False,
+        keys: Mapping[str, int] | None = None,
     ) -> FakeAgent:
         """Starts an agent. The keyword arguments are the fields of its spec; `configs` and `secrets` list names.
 
@@ -56,7 +67,7 @@ class FakeCluster(Client):
         if any(isinstance(one, str) for one in (configs, secrets, *(allow or {}).values())):
             raise TypeError("`configs`, `secrets` and the fields of `allow` are lists of strings")
         policy = Policy(name, check_topics(subscribe), allow or {}, configs, secrets)
-        own = Mailbox(name, topics=set(policy.subscribe))
+        own = Mailbox(name, topics=set(policy.subscribe), store=Store(name, keyed, keys))
         own.limit(mailbox or {})
         agent = FakeAgent(self._scheduler, program, policy, own)
         self._scheduler.agents[name], self._scheduler.hub.mailboxes[name] = agent, own
@@ -69,7 +80,7 @@ class FakeCluster(Client):
         return agent
 
     def advance(self, seconds: float) -> None:
-        """Lets simulated time pass: `every` functions run, failed messages are retried, and delayed ones arrive."""
+        """Lets simulated time pass: timers fire, `every` functions run, and failed and delayed messages arrive."""
         if not 0 <= seconds < math.inf:
             raise ValueError("`seconds` must be finite, and not negative")
         self._scheduler.wait(seconds, lambda: False)

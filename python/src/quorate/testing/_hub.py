@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import itertools
 import math
-import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from .._errors import Forbidden, Invalid, MailboxFull, NotFound, NotListening
+from .._errors import Forbidden, Invalid, MailboxFull, NotFound, NotListening, QuorateError
 from .._message import covers
-from ._policy import ADDRESS, Policy, check, check_keys, split
+from ._policy import ADDRESS, Policy, check, check_keys, invalid, split, unsupported
+from ._store import Owner, Record, Store
 
 Json = dict[str, Any]
 
@@ -22,8 +23,9 @@ DEFAULT_TTL_SECONDS = 7 * 24 * 3600
 ID_RETENTION_SECONDS = 3600
 
 
-def unsupported(what: str) -> NotImplementedError:
-    return NotImplementedError(f"quorate.testing does not simulate {what}: use a mock, or test with `quorate dev`")
+def series_of(key: str) -> str:
+    """All messages to a key are one series, whoever sends them."""
+    return f"@{key}"
 
 
 @dataclass
@@ -37,6 +39,11 @@ class Entry:
     attempts: int = 0
     failure: str = ""
     is_held: bool = False
+
+    @property
+    def key(self) -> str | None:
+        """The key that the message is addressed to."""
+        return self.message["to"].partition("@")[2] or None
 
     def view(self, attempt: int) -> Json:
         return {**self.message, "attempt": attempt, "duplicate": self.deliveries > 1}
@@ -53,6 +60,10 @@ class Mailbox:
     entries: dict[int, Entry] = field(default_factory=dict)
     blocked: dict[str, float] = field(default_factory=dict)
     """The series that are held or delayed, and until when."""
+    store: Store = field(default_factory=Store)
+
+    def addressed_to(self, address: str) -> list[Entry]:
+        return [entry for entry in self.entries.values() if entry.message["to"] == address]
 
     def limit(self, limits: Mapping[str, int]) -> None:
         check_keys(limits, [*MAILBOX_DEFAULTS, "max_bytes"], "mailbox")
@@ -66,15 +77,47 @@ class Mailbox:
 class Hub:
     """All messages of a fake cluster."""
 
-    def __init__(self) -> None:
+    def __init__(self, epoch: int) -> None:
         self.now = 0
         """The simulated clock, in milliseconds."""
+        self.epoch = epoch
+        """The time at which that clock started, in milliseconds since the Unix epoch."""
         self.mailboxes: dict[str, Mailbox] = {}
         self.dead: dict[int, tuple[Entry, Json]] = {}
         self.replies: dict[int, Json] = {}
-        self._epoch = int(time.time() * 1000)
         self._numbers = itertools.count(1)
         self._accepted: dict[tuple[str, str], tuple[int, Json]] = {}
+
+    @property
+    def time(self) -> int:
+        """The simulated time, in milliseconds since the Unix epoch."""
+        return self.epoch + self.now
+
+    def next_number(self) -> int:
+        return next(self._numbers)
+
+    def new_message(self, sender: str, kind: str) -> Json:
+        message: Json = {"number": self.next_number(), "from": sender, "kind": kind, "at": self.time}
+        return message | {"transient": False, "priority": "normal"}
+
+    @contextmanager
+    def atomically(self, policy: Policy, posts: Sequence[Json]) -> Iterator[None]:
+        """Undoes a commit of this agent if it is refused."""
+        mailboxes = self.mailboxes.values() if posts else [self.mailboxes[policy.name]]
+        before = [(one, dict(one.entries), dict(one.blocked), dict(one.store.records)) for one in mailboxes]
+        ids = [(f"{policy.name}/1", post["id"]) for post in posts]
+        accepted, replies = {one: self._accepted[one] for one in ids if one in self._accepted}, len(self.replies)
+        try:
+            yield
+        except (QuorateError, NotImplementedError):
+            for mailbox, entries, blocked, records in before:
+                mailbox.entries, mailbox.blocked, mailbox.store.records = entries, blocked, records
+            for one in ids:
+                self._accepted.pop(one, None)
+            self._accepted |= accepted
+            while len(self.replies) > replies:
+                self.replies.popitem()
+            raise
 
     def recipients(self, to: str) -> list[Mailbox]:
         kind, target = split(to)
@@ -85,7 +128,7 @@ class Hub:
             return [one for one in listening if not one.address.startswith("inbox:")]
         if kind == "container":
             raise unsupported("containers")
-        name, _, replica = target.partition("/")
+        name, _, replica = target.partition("@")[0].partition("/")
         mailbox = self.mailboxes.get(to if kind == "inbox" else name)
         if mailbox is None:
             raise NotFound("not_found", f"there is no {kind} `{name}`")
@@ -95,18 +138,22 @@ class Hub:
             raise NotFound("not_found", f"agent `{name}` has no replica {replica}")
         return [mailbox]
 
-    def send(self, policy: Policy | None, own: Mailbox | None, post: Json, kind: str = "message") -> Json:
-        """Accepts a message from an agent, or from the operator if there is no `policy`. `own` is the sender's mailbox."""
+    def send(self, policy: Policy | None, own: Mailbox | None, post: Json, kind: str = "message", owner: Owner = None) -> Json:
+        """Accepts a message from an agent, or from the operator if there is no `policy`.
+
+        `own` is the sender's mailbox, and `owner` is the key whose commit sends the message.
+        """
         sender = f"{policy.name}/1" if policy else "operator:admin"
         to = self._check(policy, post)
         when, first = self._accepted.get((sender, post["id"]), (0, None))
         if first and self.now - when < 1000 * ID_RETENTION_SECONDS:
             return {**first, "repeated": True}
-        series = f"{sender} {post.get('key', '')}"
-        message: Json = {"number": next(self._numbers), "from": sender, "kind": kind, "at": self._epoch + self.now}
-        message |= {"series": series, "transient": False, "priority": "normal"}
+        message = self.new_message(own.store.address(owner) if own and owner else sender, kind)
+        message["series"] = f"{message['from']} {post.get('key', '')}"
         message |= {name: post[name] for name in COPIED_FIELDS if name in post and (name, post[name]) != ("base64", "")}
         message["to"] = to if to == "agent:all" else to.removeprefix("agent:")
+        if key := to.partition("@")[2]:
+            message |= {"series": series_of(key), "key": key}
         taken, refused = 1, 0
         if to.startswith("reply:"):
             self._reply(own, int(split(to)[1]), message)
@@ -122,12 +169,14 @@ class Hub:
         check_keys(post, [*COPIED_FIELDS, "ttl_seconds", "delay_seconds", "transient", "receipts"], "a message")
         if post.get("transient") or post.get("receipts"):
             raise unsupported("transient messages and receipts")
-        to = check(post["to"], ADDRESS, "an address: use AGENT, AGENT/2, topic:TOPIC, inbox:NAME or all")
+        to = check(post["to"], ADDRESS, "an address: use AGENT, AGENT/2, AGENT@KEY, topic:TOPIC, inbox:NAME or all")
         check(post.get("priority", "normal"), "|".join(PRIORITIES), "a priority: use low, normal, high or critical")
         if not all(isinstance(one, str) for one in (post["id"], post.get("key", ""), *post.get("headers", {}).values())):
             raise Invalid("invalid_request", "`id`, `key` and the values of `headers` must be strings")
         if not all(isinstance(one := post.get(name, 0), int) and one >= 0 for name in ("ttl_seconds", "delay_seconds")):
             raise Invalid("invalid_request", "`ttl_seconds` and `delay_seconds` must be whole numbers, and not negative")
+        if "@" in to and ("key" in post or post.get("priority", "normal") != "normal"):
+            raise invalid("a key handles its messages in order: omit `priority` and `key` in a message to AGENT@KEY")
         if to.partition(".")[0] == "topic:cluster":
             raise Forbidden("forbidden", "topics below `cluster` are reserved for the cluster: use another topic")
         if policy and not policy.may_send(to):
@@ -136,15 +185,33 @@ class Hub:
 
     def _distribute(self, message: Json, due: int, ttl: int) -> tuple[int, int]:
         recipients = self.recipients(message["to"])
-        with_room = [one for one in recipients if self._size(one) < one.limits["max_messages"]]
+        kind, target = split(message["to"])
+        key = target.partition("@")[2]
+        if key:
+            recipients[0].store.check_room(key)
+            if not self.has_room_for_key(recipients[0], key):
+                raise MailboxFull("mailbox_full", f"this key of `{recipients[0].address}` has reached `keys.max_backlog`")
+        elif kind == "agent" and "/" not in target and "key" in message and recipients[0].store.keyed:
+            raise invalid(f"agent `{target}` is keyed: address the message to `{target}@KEY` instead of setting `key`")
+        with_room = [one for one in recipients if self.has_room(one)]
         if recipients and not with_room:
             raise MailboxFull("mailbox_full", f"the mailbox of `{recipients[0].address}` has reached `max_messages`")
         for mailbox in with_room:
             mailbox.entries[message["number"]] = Entry(message, due, ttl)
+            if key:
+                mailbox.store.records.setdefault(key, Record(updated_at=self.time))
         return len(with_room), len(recipients) - len(with_room)
 
-    def _size(self, mailbox: Mailbox) -> int:
-        return len(mailbox.entries) + sum(letter["mailbox"] == mailbox.address for _, letter in self.dead.values())
+    def has_room(self, mailbox: Mailbox) -> bool:
+        dead = sum(letter["mailbox"] == mailbox.address for _, letter in self.dead.values())
+        return len(mailbox.entries) + dead < mailbox.limits["max_messages"]
+
+    def has_room_for_key(self, mailbox: Mailbox, key: str) -> bool:
+        address = mailbox.store.address(key)
+        return len(mailbox.addressed_to(address)) + self.count_dead(address) < mailbox.store.limits["max_backlog"]
+
+    def count_dead(self, address: str) -> int:
+        return sum(entry.message["to"] == address for entry, _ in self.dead.values())
 
     def _reply(self, own: Mailbox | None, number: int, reply: Json) -> None:
         request = own.entries.get(number) if own else None
@@ -153,14 +220,15 @@ class Hub:
         self.replies.setdefault(number, {**reply, "kind": "reply", "attempt": 1, "duplicate": False})
         self.ack(own, [number])
 
-    def take(self, mailbox: Mailbox, limit: int) -> list[Json]:
-        """Delivers up to `limit` messages. One that has failed before is delivered on its own."""
+    def take(self, mailbox: Mailbox, limit: int, only_key: str | None = None) -> list[Json]:
+        """Delivers up to `limit` messages, and one at most to each key. One that has failed before is delivered on its own."""
         self.expire(mailbox)
         ready = [one for one in mailbox.entries.values() if one.due <= self.now and one.message["series"] not in mailbox.blocked]
         ready.sort(key=lambda one: (PRIORITIES.index(one.message["priority"]), one.message["number"]))
         by_series: dict[str, list[Entry]] = {}
         for entry in ready:
-            by_series.setdefault(entry.message["series"], []).append(entry)
+            if only_key in (None, entry.key) and not (entry.key and entry.message["series"] in by_series):
+                by_series.setdefault(entry.message["series"], []).append(entry)
         taken: list[Entry] = []
         for entry in itertools.chain(*by_series.values()):
             if len(taken) == limit or (taken and (entry.attempts or taken[0].attempts)):
@@ -168,7 +236,12 @@ class Hub:
             entry.is_held, entry.deliveries = True, entry.deliveries + 1
             taken.append(entry)
         self.extend(mailbox, [entry.message["number"] for entry in taken])
-        return [entry.view(entry.attempts + 1) for entry in taken]
+        views = [entry.view(entry.attempts + 1) for entry in taken]
+        for entry, view in zip(taken, views, strict=True):
+            if entry.key:
+                record = mailbox.store.get(entry.key)
+                view |= {"version": record.version, "state": record.state}
+        return views
 
     def _held(self, mailbox: Mailbox, numbers: Sequence[int]) -> list[Entry]:
         return [entry for number in numbers if (entry := mailbox.entries.get(number)) and entry.is_held]
@@ -216,8 +289,8 @@ class Hub:
 
     def _bury(self, mailbox: Mailbox, entry: Entry, reason: str) -> None:
         del mailbox.entries[entry.message["number"]]
-        letter: Json = {"number": next(self._numbers), "mailbox": mailbox.address, "reason": reason, "detail": entry.failure}
-        letter |= {"attempts": entry.attempts, "died_at": self._epoch + self.now, "message": entry.view(max(entry.attempts, 1))}
+        letter: Json = {"number": self.next_number(), "mailbox": mailbox.address, "reason": reason, "detail": entry.failure}
+        letter |= {"attempts": entry.attempts, "died_at": self.time, "message": entry.view(max(entry.attempts, 1))}
         self.dead[letter["number"]] = (entry, letter)
 
     def resend(self, number: int) -> None:

@@ -12,8 +12,17 @@ from .._message import covers
 
 NAME = r"[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?"
 TOKEN = r"[A-Za-z0-9_-]+"
-ADDRESS = rf"(agent:)?{NAME}(/([1-9][0-9]{{0,2}}|1000))?|(inbox|container):{NAME}|topic:({TOKEN}\.){{0,7}}{TOKEN}|reply:[0-9]+"
+AGENT = rf"(agent:)?{NAME}(/([1-9][0-9]{{0,2}}|1000)|@[\s\S]+)?"
+ADDRESS = rf"{AGENT}|(inbox|container):{NAME}|topic:({TOKEN}\.){{0,7}}{TOKEN}|reply:[0-9]+"
 TOPICS = rf"(({TOKEN}|\*)\.){{0,7}}({TOKEN}|\*|>)"
+
+
+def unsupported(what: str) -> NotImplementedError:
+    return NotImplementedError(f"quorate.testing does not simulate {what}: use a mock, or test with `quorate dev`")
+
+
+def invalid(detail: str) -> Invalid:
+    return Invalid("invalid_request", detail)
 
 
 def check(text: str, pattern: str, what: str) -> str:
@@ -38,12 +47,20 @@ def split(address: str) -> tuple[str, str]:
     """The kind of an address or address pattern, and the rest of it."""
     if address == "all":
         return "all", ""
+    if "@" in address:
+        return "agent", address.removeprefix("agent:")
     kind, _, rest = address.rpartition(":")
     return kind or "agent", rest
 
 
 def _prefix(name: str) -> str:
     return re.split("[-.]", name)[0]
+
+
+def _allows(pattern: str, name: str, key: str) -> bool:
+    names, _, keys = pattern.partition("@")
+    has_key = not keys or key == keys or bool(key and keys.endswith("*") and key.startswith(keys[:-1]))
+    return has_key and fnmatchcase(name, names)
 
 
 @dataclass(frozen=True)
@@ -62,9 +79,10 @@ class Policy:
         if kind == "topic":
             is_own = target.partition(".")[0] == _prefix(self.name)
             return is_own or any(covers(pattern, target) for pattern in (*allowed, *self.subscribe))
-        name = target.partition("/")[0]
+        name, _, key = target.partition("@")
+        name = name.partition("/")[0]
         is_own = kind == "reply" or (kind == "agent" and _prefix(name) == _prefix(self.name))
-        return is_own or any(fnmatchcase(name, pattern) for pattern in allowed)
+        return is_own or any(_allows(pattern, name, key) for pattern in allowed)
 
     def may_read(self, topics: str) -> bool:
         is_own = topics.partition(".")[0] == _prefix(self.name) != "cluster"

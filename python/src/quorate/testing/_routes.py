@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import json
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from datetime import datetime
 from http.client import HTTPMessage
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import unquote
 from weakref import WeakSet
 
 from .._errors import Forbidden, Invalid, NoReply, NotFound, QuorateError, TooLarge
 from .._http import Call, Response, Transport, Wire, encode
 from .._local import Versioned
-from ._hub import Json, Mailbox, unsupported
-from ._policy import NAME, Policy, check, check_topics
+from .._message import time_of
+from ._hub import Json, Mailbox
+from ._policy import NAME, Policy, check, check_topics, unsupported
 
 if TYPE_CHECKING:
     from ._scheduler import Scheduler
@@ -21,6 +26,8 @@ if TYPE_CHECKING:
 MAX_CHECKPOINT_BYTES = 64 << 20
 # A loop over an inbox never ends by itself, so it fails after this much simulated time without a message.
 MAX_IDLE_SECONDS = 3600
+
+_nested_turn: ContextVar[threading.Lock | None] = ContextVar("quorate_nested_turn", default=None)
 
 
 class RunCalled(BaseException):
@@ -38,6 +45,9 @@ class _Fake(Transport):
 
     def now(self) -> float:
         return self.hub.now / 1000
+
+    def utc_now(self) -> datetime:
+        return time_of(self.hub.time)
 
     def access(self) -> tuple[list[str], str, bytes]:
         raise unsupported("`deploy`")
@@ -114,13 +124,25 @@ class FakeRunner(_Fake):
     def route(self, call: Call, path: list[str], body: Json) -> object:
         try:
             if path == ["hub", "request"]:
-                with self._requesting:
+                with self._turn(body["to"]):
                     return self.request(self.mailbox, body, call.query["timeout"])
             with self.scheduler.lock:
                 return self._answer(call, path, body)
         except NotImplementedError as error:
             self.scheduler.unsupported = error
             raise
+
+    @contextmanager
+    def _turn(self, to: str) -> Iterator[None]:
+        """The receiver may be a key of this agent, whose own requests must not wait for this one."""
+        with _nested_turn.get() or self._requesting:
+            token = _nested_turn.set(threading.Lock())
+            self.scheduler.awaited.append(to.removeprefix("agent:"))
+            try:
+                yield
+            finally:
+                self.scheduler.awaited.pop()
+                _nested_turn.reset(token)
 
     def _answer(self, call: Call, path: list[str], body: Json) -> object:
         match path:
@@ -137,6 +159,10 @@ class FakeRunner(_Fake):
                 if self._checkpoint is None:
                     raise NotFound("not_found", "this replica has no checkpoint")
                 return self._checkpoint
+            case ["commit"]:
+                return self.scheduler.keys.commit(self.policy, self.mailbox, body)
+            case ["state"]:
+                return self.scheduler.keys.read(self.mailbox, cast(str | None, call.query["key"]))
             case ["configs" | "secrets" as kind, name]:
                 return self._value(kind, name, call.query["after"])
             case ["hub", "subscriptions" | "subscribe" | "unsubscribe" as verb]:
@@ -220,7 +246,18 @@ class FakeManager(_Fake):
                 return {"count": len(letters)}
             case ["POST", "hub", verb]:
                 return self.hub_call(verb, own, body)
+            case [_, "agents", name, "keys" | "state" as verb]:
+                return self._keys(call, name, verb, body)
         raise unsupported(f"the call {call.method} {call.path}")
+
+    def _keys(self, call: Call, name: str, verb: str, body: Json) -> Json:
+        if name not in self.scheduler.agents or str(call.query.get("replica", 1)) != "1":
+            raise NotFound("not_found", f"there is no agent `{name}`, or it has no such replica")
+        keys, mailbox = self.scheduler.keys, self.hub.mailboxes[name]
+        if verb == "keys":
+            return {"items": keys.listing(mailbox, str(call.query.get("prefix") or "")), "continue": None}
+        if_version = int(call.headers["If-Match"].strip('"')) if "If-Match" in call.headers else None
+        return keys.operate(call.method, mailbox, cast(str | None, call.query.get("key")), if_version, body.get("state"))
 
     def _dead_letters(self, name: object) -> list[Json]:
         return [letter for _, letter in self.hub.dead.values() if _is_named(letter["mailbox"], name)]

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from .._local import Versioned
 from ._hub import Hub
+from ._keys import Keys
 
 if TYPE_CHECKING:
     from ._agent import FakeAgent
@@ -19,8 +20,11 @@ MAX_ROUNDS = 20_000
 class Scheduler:
     """The contents of a fake cluster."""
 
-    def __init__(self) -> None:
-        self.hub = Hub()
+    def __init__(self, epoch: int) -> None:
+        self.hub = Hub(epoch)
+        self.keys = Keys(self.hub)
+        self.awaited: list[str] = []
+        """The addresses of the requests that agents are waiting for, innermost last."""
         self.agents: dict[str, FakeAgent] = {}
         self.values: dict[str, Versioned] = {}
         """The configs and secrets, as `configs/NAME` and `secrets/NAME`."""
@@ -38,6 +42,7 @@ class Scheduler:
             with self.lock:
                 for mailbox in self.hub.mailboxes.values():
                     self.hub.expire(mailbox)
+                self.keys.fire()
             busy = [agent.name for agent in self._chosen(only) if agent._step()]
             if only is None and self.unsupported:
                 error, self.unsupported = self.unsupported, None
@@ -57,4 +62,4 @@ class Scheduler:
                 if self.hub.now >= deadline:
                     return False
                 timers = [agent._next_timer() for agent in self._chosen(only)]
-                self.hub.now = max(self.hub.now, int(min(deadline, self.hub.next_deadline(), *timers)))
+                self.hub.now = max(self.hub.now, int(min(deadline, self.hub.next_deadline(), self.keys.next_deadline(), *timers)))
