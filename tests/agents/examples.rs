@@ -24,6 +24,13 @@ fn the_unit_tests_of_the_desk_pass() {
 }
 
 #[test]
+fn the_unit_tests_of_the_assistant_pass() {
+    if has_python() {
+        passes(from_source().arg("discover").arg(at("examples/assistant/tests")));
+    }
+}
+
+#[test]
 fn three_agents_talk_through_the_death_of_a_manager_and_of_a_container() {
     let program = at("target/static/quorate");
     let lacks = (!program.exists()).then(|| "there is no static binary: run `make static`".to_owned());
