@@ -1,0 +1,100 @@
+"""The overview, the topology and the search box."""
+
+import re
+
+from actions import ActionTest
+from harness import expect
+
+
+class Overview(ActionTest):
+    def test_problems_come_with_a_reason_and_a_link(self) -> None:
+        page = self.open("/?problems=all", role="operator")
+        problem = page.get_by_role("listitem").filter(has_text="Agent failed").filter(has_text="import")
+        expect(problem).to_contain_text("unknown column")
+        expect(page.get_by_role("listitem").filter(has_text=self.cluster.candidate)).to_contain_text("Awaiting approval")
+        problem.get_by_role("link", name="import").click()
+        expect(page).to_have_url(self.cluster.url("/agents/import"))
+
+    def test_counts_are_live_and_link_to_their_lists(self) -> None:
+        page = self.open(role="viewer")
+        expect(page.get_by_role("region", name="Managers")).to_contain_text("3 of 3 healthy")
+        expect(page.get_by_role("button", name="Make leader")).to_have_count(0)
+        containers = page.get_by_role("region", name="Containers")
+        expect(containers).to_contain_text("1 registered")
+        self.client.api("POST", "containers", {"name": "db-2"})
+        self.addCleanup(self.client.api, "DELETE", "containers/db-2")
+        containers.get_by_role("link", name="2 registered").click()
+        expect(page.locator("tbody td:first-child")).to_have_text(["db-1", "db-2"])
+
+    def test_charts_can_be_read_with_the_keyboard(self) -> None:
+        page = self.open()
+        chart = page.get_by_role("img", name=re.compile(r"^Messages\. Sent: latest [\d.]+\/s, highest (?!0\/s)"))
+        chart.focus()
+        page.keyboard.press("Home")
+        first = self.client.api("GET", "cluster/activity")["points"][0]["at"]
+        time = page.evaluate("(at) => new Date(at).toLocaleTimeString('en', {hourCycle: 'h23'})", first)
+        expect(page.locator("line-chart time")).to_have_text(time)
+
+    def test_the_map_shows_a_change_of_leader(self) -> None:
+        # Reads may fail during the election.
+        self.expect_status(503)
+        old = self.cluster.leader()
+        new = old % 3 + 1
+        topology = self.open("/topology")
+        expect(topology.get_by_role("group", name=f"Manager {old}")).to_contain_text("Leader")
+        page = self.open()
+        page.get_by_role("row").filter(has_text=f"Manager {new}").get_by_role("button", name="Make leader").click()
+        self.submit(page, "Make leader", f"quorate cluster transfer --to {new}")
+        expect(topology.get_by_role("group", name=f"Manager {new}")).to_contain_text("Leader")
+        expect(topology.get_by_role("log")).to_contain_text(f"Manager {new} took over from manager {old}")
+
+    def test_the_map_shows_a_migration(self) -> None:
+        self.cluster.deploy("mover")
+        self.addCleanup(self.cluster.cli, "agent", "rm", "mover", "--yes")
+        page = self.open("/topology")
+        expect(page.get_by_role("group", name="runner-1, Ready")).to_contain_text(re.compile(r"manager \d · [\d.]+ (µs|ms|s)"))
+        replica = page.get_by_role("link", name=re.compile(r"^mover\/"))
+        source = replica.get_attribute("aria-label").split()[2].rstrip(",")
+        target = next(runner for runner in self.cluster.runners if runner != source)
+        self.cluster.cli("agent", "migrate", "mover", "--to", target)
+        expect(page.get_by_role("link", name=re.compile(rf"^mover\/\d in {target}, Running"))).to_be_visible()
+        expect(page.get_by_role("log")).to_contain_text(f"moved from {source} to {target}")
+
+    def test_a_large_cluster_is_grouped(self) -> None:
+        for number in range(10, 40):
+            self.client.api("POST", "containers", {"name": f"rack-{number}", "labels": {"zone": "d"}})
+            self.addCleanup(self.client.api, "DELETE", f"containers/rack-{number}")
+        page = self.open("/topology")
+        page.get_by_label("Group by").select_option("label")
+        page.get_by_label("Label key").fill("zone")
+        page.keyboard.press("Enter")
+        links = page.get_by_role("group", name="Map").get_by_role("link")
+        expect(links).to_have_text(["zone=a", "zone=b", "zone=c", "zone=d", "No label zone"])
+        page.get_by_role("link", name="zone=d").press("Enter")
+        expect(links).to_have_count(24)
+        page.get_by_role("button", name="Next page").click()
+        expect(links).to_have_text([f"rack-{number}" for number in range(34, 40)])
+        page.get_by_role("link", name="All groups").click()
+        page.get_by_role("link", name="No label zone").click()
+        expect(links).to_have_text(["db-1", self.cluster.candidate])
+
+    def test_search_opens_objects_and_views(self) -> None:
+        page = self.open(role="viewer")
+        for text, path in (("shop-wor", "/agents/shop-worker"), ("runner-2", "/containers/runner-2"), ("pools", "/pools")):
+            page.keyboard.press("/")
+            page.get_by_role("combobox", name="Search").fill(text)
+            page.keyboard.press("Enter")
+            expect(page).to_have_url(self.cluster.url(path))
+        page.keyboard.press("Control+k")
+        page.get_by_role("combobox", name="Search").fill("audit")
+        expect(page.get_by_text("Nothing has this name or id.")).to_be_visible()
+
+    def test_lift_the_circuit_breaker(self) -> None:
+        page = self.open("/?problems=all", role="operator")
+        for runner in self.cluster.runners:
+            self.addCleanup(self.cluster.wait_for_container, runner)
+            self.addCleanup(self.cluster.start, runner)
+            self.cluster.kill(runner)
+        page.get_by_role("button", name="Lift").click()
+        self.submit(page, "Lift", "quorate cluster breaker lift")
+        expect(page.get_by_role("region", name="Containers")).to_contain_text("3 lost")
