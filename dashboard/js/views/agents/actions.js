@@ -75,6 +75,13 @@ export function start({ name, desired, state }) {
   return applies && plainAction(name, "start", { label: "Start", icon: "play", description }, "Starting");
 }
 
+/** @param {Agent} agent */
+export function runNow({ name, desired, schedule }) {
+  const description = "Starts a run outside the schedule.";
+  const applies = desired === "running" && schedule !== undefined;
+  return applies && plainAction(name, "start", { label: "Run now", icon: "play", description }, "Starting a run of");
+}
+
 /**
  * @param {Status} agent
  * @returns {Action | false}

@@ -3,6 +3,7 @@
 import { path } from "../../api/client.js";
 import { can } from "../../api/session.js";
 import { h } from "../../core/dom.js";
+import { count, plural } from "../../core/format.js";
 import { href } from "../../core/router.js";
 import { actionButton, actionMenu } from "../../ui/action.js";
 import { badge } from "../../ui/badge.js";
@@ -11,9 +12,10 @@ import { card, loaded, pageHeader, tabs } from "../../ui/layout.js";
 import { reasonText } from "../../ui/text.js";
 import { chooseTab } from "../content/tabs.js";
 import { eventList } from "../history/event-list.js";
-import { migrate, pause, remove, restart, resume, rollBack, scale, start, stop } from "./actions.js";
+import { migrate, pause, remove, restart, resume, rollBack, runNow, scale, start, stop } from "./actions.js";
 import { checkpointsTab } from "./checkpoints.js";
 import { generationsTab } from "./generations.js";
+import { keysTab } from "./keys.js";
 import { outputTab } from "./output/tab.js";
 import { placementTab } from "./placement.js";
 import { replicasTab } from "./replicas.js";
@@ -34,9 +36,18 @@ const TABS = [
   { id: "events", label: "Events", open: eventsTab },
   { id: "placement", label: "Placement", open: placementTab },
   { id: "generations", label: "Generations", open: generationsTab },
+  { id: "keys", label: "Keys", open: keysTab, role: "operator" },
   { id: "checkpoints", label: "Checkpoints", open: checkpointsTab },
   { id: "spec", label: "Spec", open: specTab },
 ];
+
+/**
+ * The reason of a running agent is only that of its first replica, which the table of replicas has.
+ * @param {import("./types.js").Agent} agent
+ */
+function summary({ state, reason, counts, spec }) {
+  return state === "running" ? `${count(counts.running)} of ${plural(spec.replicas, "replica")} running` : reasonText(reason);
+}
 
 /** @param {import("./types.js").Agent} agent */
 function header(agent) {
@@ -45,9 +56,9 @@ function header(agent) {
     title: agent.name,
     crumbs: [["Agents", href("/agents")]],
     badge: [badge(agent.state), agent.desired === "removed" && badge("deleting")],
-    subtitle: reasonText(agent.reason),
+    subtitle: summary(agent),
     actions: [
-      actionButton(resume(agent) || start(agent), { primary: true }),
+      actionButton(resume(agent) || runNow(agent) || start(agent), { primary: agent.desired !== "running" }),
       actionButton(scale(agent, agent.spec.replicas)),
       actionButton(restart(agent)),
       isEditable && h("a.button", { href: href(path`/agents/${agent.name}/edit`) }, icon("edit"), "Edit"),
@@ -62,5 +73,7 @@ export default function agentView(page) {
   const agent = page.live(() => path`/agents/${name}`);
   const { links, open } = chooseTab(TABS, path`/agents/${name}`, tab);
   const content = open(page, name);
-  return () => loaded(agent, (current) => [header(current), tabs("Agent", links), content(current)]);
+  const linksFor = (/** @type {import("./types.js").Agent} */ { spec }) =>
+    links.filter(({ label, current }) => label !== "Keys" || spec.keyed || current);
+  return () => loaded(agent, (current) => [header(current), tabs("Agent", linksFor(current)), content(current)]);
 }

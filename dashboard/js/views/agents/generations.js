@@ -3,7 +3,7 @@
 import { path } from "../../api/client.js";
 import { can } from "../../api/session.js";
 import { h } from "../../core/dom.js";
-import { count } from "../../core/format.js";
+import { plural } from "../../core/format.js";
 import { hrefWith } from "../../core/router.js";
 import { actionButton } from "../../ui/action.js";
 import { badge } from "../../ui/badge.js";
@@ -40,7 +40,10 @@ function comparison(page, history, chosen) {
   const base = others.find(({ generation }) => String(generation) === page.query.get("base")) ?? others[0];
   const options = others.map(({ generation }) => [String(generation), `Compared with ${generation}`]);
   return card(
-    { title: `Generation ${chosen.generation}`, actions: base && filterSelect(page, "base", "Compare with", options) },
+    {
+      title: [`Generation ${chosen.generation}`, chosen.placed > 0 && h("span.tag", plural(chosen.placed, "replica"))],
+      actions: base && filterSelect(page, "base", "Compare with", options),
+    },
     base ? diffView(pretty(base.spec), pretty(chosen.spec)) : valueView("Spec", pretty(chosen.spec), { json: true }),
     !can("operator") && h("p.help", "The values of environment variables are hidden from viewers, and so are their changes."),
   );
@@ -65,7 +68,6 @@ function historyTable(agent, history, chosen) {
     columns: [
       { title: "Generation", cell: link },
       { title: "Changed", wide: true, optional: true, cell: (row) => changedFields(row, history[history.indexOf(row) + 1]) },
-      { title: "Replicas", numeric: true, optional: true, cell: (row) => count(row.placed) },
       { title: "Replaced", cell: (row) => (row.until === null ? badge("current", { tone: "ok" }) : age(row.until)) },
       { title: "", cell: (row) => row.until !== null && actionButton(rollBack(agent, row.generation), { small: true }) },
     ],

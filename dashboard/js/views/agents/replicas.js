@@ -12,6 +12,7 @@ import { filterSelect, pagedTable } from "../../ui/table.js";
 import { age, NONE, objectLink, reasonText } from "../../ui/text.js";
 import { cancelMigration, migrate } from "./actions.js";
 import { rolloutCard } from "./rollout.js";
+import { scheduleCard } from "./schedule.js";
 
 /** @typedef {import("./types.js").Agent} Agent */
 
@@ -96,6 +97,6 @@ export function replicasTab(page, name) {
   });
   return (current) => {
     agent = current;
-    return [figures(agent), rolloutCard(agent), list.render()];
+    return [figures(agent), rolloutCard(agent), scheduleCard(agent), list.render()];
   };
 }

@@ -13,6 +13,10 @@
  * @property {string | null} [migration]
  */
 /**
+ * @typedef {{number: number, due: number | null, started_at: number, ended_at: number | null, result: string,
+ *   exit_code: number | null}} Run
+ */
+/**
  * @typedef {object} Agent
  * @property {string} id
  * @property {string} name
@@ -25,6 +29,7 @@
  * @property {{running: number, updated: number}} counts
  * @property {Rollout | null} rollout
  * @property {Replica[]} replicas
+ * @property {{next_run: number | null, runs: Run[]}} [schedule]
  * @property {number} deployed_at
  * @property {Record<string, any>} spec
  */

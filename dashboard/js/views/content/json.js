@@ -16,6 +16,18 @@ export function parseExact(text) {
 }
 
 /**
+ * Parses JSON that the user typed, and throws an error that can be shown.
+ * @param {string} text
+ */
+export function parseInput(text) {
+  try {
+    return parseExact(text);
+  } catch (error) {
+    throw new Error(`The text is not valid JSON: ${/** @type {Error} */ (error).message}.`);
+  }
+}
+
+/**
  * @param {string} path
  * @param {AbortSignal} [signal]
  */

@@ -44,14 +44,8 @@ function exportRecords(filters) {
     name: "audit",
     noun: "audit record",
     columns: ["revision", "at", "token", "token_name", "role", "container_name", "from", "operation", "object", "name"],
-    command: [
-      "cluster",
-      "audit",
-      option("--by", token),
-      option("--object", object),
-      option("--operation", operation),
-      option("--search", q),
-    ],
+    command: ["cluster", "audit", option("--by", token), option("--object", object), option("--operation", operation)],
+    apiPath: q && withQuery("/audit", filters),
     async read(position, limit) {
       const { items, continue: next } = await get(withQuery("/audit", { ...filters, limit, continue: position }));
       return { rows: items, next };

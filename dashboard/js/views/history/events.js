@@ -65,7 +65,8 @@ function exportEvents(filters) {
     name: "events",
     noun: "event",
     columns: ["id", "at", "kind", "name", "object", "event", "reason"],
-    command: ["events", option("--kind", kind), option("--object", object), option("--event", event), option("--search", q)],
+    command: ["events", option("--kind", kind), option("--object", object)],
+    apiPath: (event || q) && withQuery("/events", { ...filters, newest: true }),
     async read(before, limit) {
       const { items } = await get(newest(filters, before, limit));
       return { rows: items.toReversed(), next: olderPage(items, limit) };
@@ -96,7 +97,7 @@ export default function eventsView(page) {
     card(
       { flush: true },
       toolbar(
-        filterInput(page, "q", "Search names and reasons"),
+        filterInput(page, "q", "Name or reason"),
         exactFilter(page, "object", "Exact name or ID", "label"),
         filterSelect(page, "kind", "Kind of object", KINDS),
         filterSelect(page, "event", "Type of event", TYPES),

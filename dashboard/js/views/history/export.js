@@ -1,6 +1,8 @@
 // Exports the newest events or audit records that match the filters, as a file.
 
+import { h } from "../../core/dom.js";
 import { count, plural } from "../../core/format.js";
+import { notice } from "../../ui/layout.js";
 import { saveFile } from "../content/files.js";
 import { toCsv, toJsonLines } from "./formats.js";
 
@@ -11,6 +13,7 @@ import { toCsv, toJsonLines } from "./formats.js";
  * @property {string} noun
  * @property {string[]} columns Of the CSV file.
  * @property {import("../../core/command.js").Arguments} command
+ * @property {string | null} [apiPath] The request, if it has a filter that the command line lacks.
  * @property {(position: string | null, limit: number) => Promise<{rows: Row[], next: string | null}>} read Newest first.
  */
 
@@ -36,7 +39,7 @@ async function readNewest(read) {
  * @param {Export} source
  * @returns {import("../../ui/action.js").Action}
  */
-export function exportAction({ name, noun, columns, command, read }) {
+export function exportAction({ name, noun, columns, command, apiPath, read }) {
   const options = [
     ["jsonl", "JSON lines"],
     ["csv", "CSV"],
@@ -49,6 +52,9 @@ export function exportAction({ name, noun, columns, command, read }) {
     title: `Export ${noun}s`,
     description: `Saves the newest ${count(MAX_RECORDS)} ${noun}s that match the filters, newest first. The command below saves the newest ${count(PAGE_SIZE)} as JSON lines.`,
     fields: [{ name: "format", label: "Format", type: "select", options, help }],
+    extra: () =>
+      apiPath &&
+      notice("info", "The command line lacks some of these filters. The API has all: ", h("code", `GET /api/v1${apiPath}`)),
     command: () => [command, "-n", PAGE_SIZE, "-o", "jsonl", { raw: `> ${name}.jsonl` }],
     async run({ format }) {
       const rows = await readNewest(read);

@@ -2,6 +2,7 @@
 
 import { option } from "../../core/command.js";
 import { contentArguments, withinLimit } from "../content/files.js";
+import { parseInput } from "../content/json.js";
 import { decodeText } from "../content/value.js";
 
 /** @typedef {import("../../ui/form.js").Values} Values */
@@ -15,7 +16,7 @@ export const FIELDS = {
     label: "To",
     required: true,
     placeholder: "shop-worker",
-    help: "An agent, agent/2, topic:NAME, inbox:NAME, container:NAME or all.",
+    help: "An agent, agent/2, agent@KEY, topic:NAME, inbox:NAME, container:NAME or all.",
   },
   mode: {
     name: "mode",
@@ -23,7 +24,7 @@ export const FIELDS = {
     type: "select",
     options: [
       ["send", "Message"],
-      ["request", "Request, with a reply"],
+      ["request", "Request"],
     ],
   },
   format: {
@@ -118,14 +119,8 @@ async function payloadMember({ format, text, file }) {
     return decoded === null ? `"base64":"${toBase64(data)}"` : `"text":${JSON.stringify(decoded)}`;
   }
   if (format === "text") return `"text":${JSON.stringify(text)}`;
-  try {
-    JSON.parse(text);
-  } catch (error) {
-    throw new Error(
-      `The payload is not valid JSON: ${/** @type {Error} */ (error).message}. Correct it, or choose the format Text.`,
-    );
-  }
-  // The text is sent as typed, because parsing would round large numbers.
+  parseInput(text);
+  // Valid JSON is sent as typed, with its keys in their order.
   return `"json":${text}`;
 }
 

@@ -99,7 +99,10 @@ function columns(page) {
     actionMenu(`Actions for dead letter ${number}`, [change(page, "resend", number), change(page, "purge", number)]);
   return [
     { title: "Number", cell: link },
-    { title: "Mailbox", cell: (row) => addressView(row.mailbox) },
+    {
+      title: "Mailbox",
+      cell: ({ mailbox, message }) => h("span.address", addressView(message.to.includes("@") ? message.to : mailbox)),
+    },
     !chosen && { title: "From", optional: true, cell: (row) => addressView(row.message.from) },
     { title: "Reason", cell: reasonBadge },
     !chosen && {
@@ -153,7 +156,7 @@ export function deadLettersTab(page) {
           "div.sticky",
           card(
             { title: `Dead letter ${chosen()}`, actions: close },
-            loaded(letter, (current) => details(page, current)),
+            loaded(letter, (current) => !letter.loading && details(page, current)),
           ),
         ),
     );

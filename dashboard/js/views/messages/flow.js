@@ -27,7 +27,7 @@ export function partyName({ kind, name }) {
 
 /** @param {number} perSecond */
 export function rate(perSecond) {
-  return perSecond < 1 ? `${decimal(perSecond * 60)}/min` : `${decimal(perSecond)}/s`;
+  return perSecond < 0.01 ? "<0.01/s" : `${decimal(Math.round(perSecond * 100) / 100)}/s`;
 }
 
 /**

@@ -1,4 +1,4 @@
-// The hub: its figures and its tabs.
+// The hub: mailboxes, traffic, topics, dead letters and sending.
 
 import { count } from "../../core/format.js";
 import { pageHeader, tabs } from "../../ui/layout.js";

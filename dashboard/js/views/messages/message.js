@@ -18,11 +18,11 @@ import { valueView } from "../content/value.js";
 const SUMMARY_LENGTH = 200;
 
 /**
- * Links an agent's or a replica's address to the agent. Other addresses are text.
+ * Links the address of an agent, a replica or a key to the agent. Other addresses are text.
  * @param {string} address
  */
 export function addressView(address) {
-  const name = /^([a-z0-9._-]+)(\/\d+)?$/.exec(address)?.[1];
+  const name = /^([a-z0-9._-]+)(\/\d+$|@|$)/.exec(address)?.[1];
   return name && name !== "cluster" && name !== "all" ? objectLink("agent", name, address) : address;
 }
 

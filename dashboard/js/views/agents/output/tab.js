@@ -16,6 +16,7 @@ import { Pane } from "./pane.js";
 /** @typedef {import("../../../core/page.js").Page} Page */
 
 const INITIAL_LINES = 1000;
+const LIMITS = `Starts with the last ${count(INITIAL_LINES)} lines, and keeps up to ${count(MAX_LINES)}. Scroll up to pause.`;
 const PLACEMENTS = [
   ["", "Current placement"],
   ["true", "Previous placement"],
@@ -44,8 +45,7 @@ function searchControls(page, pane) {
 
 /** @param {Pane} pane */
 function pauseButton(pane) {
-  if (!pane.paused)
-    return h("button.button.small", { type: "button", onclick: () => pane.pause() }, icon("pause"), "Pause output");
+  if (!pane.paused) return iconButton("pause", "Pause output", { onclick: () => pane.pause() });
   const unseen = pane.log.total - pane.paused.total;
   const label = unseen ? `Follow (${count(unseen)} new)` : "Follow";
   return h("button.button.small", { type: "button", class: "primary", onclick: () => pane.resume() }, icon("down"), label);
@@ -89,19 +89,17 @@ export function outputTab(page, name) {
         replicaSelect(page, agent),
         filterSelect(page, "previous", "Placement", PLACEMENTS),
         searchControls(page, pane),
-        h("span.spacer"),
-        streamBadge(log.state, Boolean(pane.paused)),
-        log.state !== "ended" && pauseButton(pane),
-        iconButton("download", "Download these lines", { disabled: !lines.length, onclick: save }),
+        h(
+          "span.row.at-end",
+          log.state !== "ended" && pauseButton(pane),
+          iconButton("download", "Download these lines", { disabled: !lines.length, onclick: save }),
+        ),
       ),
       log.error && notice(log.state === "failed" ? "bad" : "warn", reasonText(log.error.message)),
       lines.length ? pane.view({ search: page.query.get("q") ?? "", onlyMatches: page.query.has("only") }) : placeholder(log),
       h(
         "div.pane-footer",
-        h(
-          "span.help",
-          `Starts with the last ${count(INITIAL_LINES)} lines, and keeps up to ${count(MAX_LINES)}. Scroll up to pause.`,
-        ),
+        h("span.row", streamBadge(log.state, Boolean(pane.paused)), h("span.help", LIMITS)),
         commandLine(["agent", "logs", name, "--replica", replica, `--${mode}`]),
       ),
     );

@@ -54,7 +54,11 @@ function managerProblem(text, error) {
   if (!error) return null;
   const isOtherFormat = error.code === "malformed_json" && !text.trimStart().startsWith("{");
   const hint = isOtherFormat ? ". This editor takes JSON; deploy TOML or YAML with `quorate agent deploy -f FILE`." : "";
-  return { message: error.message + hint, line: error.problem.line };
+  // The list of all fields would bury the suggestion that follows it.
+  const message = error.message.includes("did you mean")
+    ? error.message.replace(/, expected one of .*` at line/, " at line")
+    : error.message;
+  return { message: message + hint, line: error.problem.line };
 }
 
 /**

@@ -9,6 +9,8 @@ import { downloadButton } from "../../content/files.js";
 import { pretty } from "../../content/json.js";
 import { valueView } from "../../content/value.js";
 
+const MAX_COMMAND_LENGTH = 300;
+
 /**
  * @param {string} kind
  * @param {{name: string}[]} inputs
@@ -25,7 +27,7 @@ function summary({ id, version, spec }) {
   return keyValues([
     ["Kind", words(spec.kind)],
     spec.image && ["Image", h("code", spec.image)],
-    spec.command && ["Command", h("code", spec.command)],
+    spec.command && ["Command", h("code", [spec.command, ...spec.args].join(" ").slice(0, MAX_COMMAND_LENGTH))],
     spec.bundles && ["Code", "Uploaded with quorate deploy"],
     ["Labels", labelList(spec.labels)],
     spec.configs.length && ["Configs", links("config", spec.configs)],
