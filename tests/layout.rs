@@ -347,6 +347,32 @@ fn files_are_short_documented_and_say_what_they_are() {
     complain(wrong);
 }
 
+#[test]
+fn files_of_the_dashboard_are_short() {
+    let (mut wrong, mut count) = (Vec::new(), 0);
+    let mut pending = vec![
+        (root().join("dashboard"), LONGEST_FILE),
+        (root().join("tests/dashboard"), LONGEST_TEST_FILE),
+    ];
+    while let Some((path, longest)) = pending.pop() {
+        if path.is_dir() {
+            let entries = fs::read_dir(path).unwrap();
+            pending.extend(entries.map(|entry| (entry.unwrap().path(), longest)));
+        } else if path
+            .extension()
+            .is_some_and(|end| end == "js" || end == "css" || end == "py")
+        {
+            let lines = fs::read_to_string(&path).unwrap().lines().count();
+            count += 1;
+            if lines > longest {
+                wrong.push(format!("{}: {lines} lines, at most {longest}", path.display()));
+            }
+        }
+    }
+    assert!(count > 20, "the dashboard's files were not found");
+    complain(wrong);
+}
+
 /// `src` itself is exempt: its entries are the public modules.
 #[test]
 fn folders_are_small_enough_to_scan() {

@@ -5,6 +5,7 @@ mod checkpoints;
 mod completion;
 mod compose;
 mod counting;
+mod dashboard;
 mod dependencies;
 mod deploy;
 mod deployments;
