@@ -26,7 +26,7 @@ SIMULATION_FLAGS = --profile simulation --package quorate --no-default-features 
 SIMULATE = SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) $(SIMULATION_CARGO) test $(SIMULATION_FLAGS) -- --nocapture $(ARGS)
 
 .PHONY: demo quick test lint inspected real simulated static short planted faults simulation jepsen soak measure bench scale \
-	build release install fmt image compat cgroup2 dist dist-check
+	build release install fmt image compat cgroup2 dist dist-check screenshots
 
 ## A cluster that outlives its leader and a container; ARGS=--once to end by itself.
 demo: quick
@@ -50,11 +50,12 @@ lint:
 	$(TEST_CARGO) clippy $(TEST_FLAGS) --all-targets -- -D warnings
 	$(SIMULATION_CARGO) clippy $(SIMULATION_FLAGS) -- -D warnings
 
-# The tools of the tests, the licences and the Python lints. They mostly download, and so they run beside clippy.
+# The tools of the tests, the licences, and the Python and JavaScript lints. They mostly download, and so they run beside clippy.
 inspected:
 	@.ci/prepare test
 	.ci/deny
 	.ci/lint-python
+	.ci/lint-js
 
 # What runs in real time. The tests that catch planted bugs have just passed without them.
 real: static
@@ -120,10 +121,16 @@ bench:
 	$(CARGO) build --release --locked --package quorate --package quorate-bench --bins
 	target/release/quorate-bench $(ARGS)
 
-## What 5,000 runner sessions cost three managers, and how long changes take then; ARGS=--help says more.
+## What 5,000 runner sessions cost three managers, and how long changes and the dashboard take then; ARGS=--help says more.
 scale:
+	@.ci/prepare browser
 	$(CARGO) build --release --locked --package quorate --package quorate-bench --bins
 	target/release/quorate-bench scale $(ARGS)
+
+## docs/images/dashboard.png, and every view of the dashboard in both themes in target/screenshots.
+screenshots: quick
+	@.ci/prepare browser
+	QUORATE_PROGRAM=$(CURDIR)/target/quick/quorate tests/dashboard/run screenshots.py $(ARGS)
 
 ## Every fault set with every workload against real managers, and a table. Linux, best as root: see jepsen/README.md.
 jepsen: build static

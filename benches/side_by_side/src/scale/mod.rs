@@ -14,10 +14,12 @@
 //! | `container`, `placements`, `ledger` | what a runner says of its container; its list; who was given what, and when |
 //! | `steady`, `kill`, `silence` | the measures of sessions |
 //! | `agents` | the measures of agents |
+//! | `dashboard` | the dashboard in a browser |
 //! | `times`, `report`, `rows` | how long it took how many; the tables and the JSON file |
 
 mod agents;
 mod container;
+mod dashboard;
 mod fleet;
 mod kill;
 mod ledger;
@@ -54,6 +56,9 @@ use crate::progress::Progress;
 /// have to be.
 pub async fn run(options: &Options) -> Result<()> {
     options.check()?;
+    if options.has(Measure::Dashboard) {
+        dashboard::check_tools()?;
+    }
     if options.needs_runners() {
         limits::make_room(options.sessions)?;
     }
@@ -106,6 +111,7 @@ async fn measure(
             }
             Measure::Deploy => report.deploy = Some(deploy::run(stage, &options.agents, progress).await?),
             Measure::Recovery => report.recovery = Some(recovery::run(stage, options, progress).await?),
+            Measure::Dashboard => report.dashboard = Some(dashboard::run(stage, options, progress).await?),
             Measure::Million => report.million = Some(million::run(stage, &options.agents, progress).await?),
         }
     }

@@ -38,6 +38,8 @@ const DYING: usize = 50;
 ///   deploy    many replicas are deployed → assigned to runners → running at a follower's
 ///             API; then single replicas, one after the other
 ///   recovery  some containers die → their replicas run elsewhere; the API meanwhile
+///   dashboard many replicas run → Chromium shows the first view and each other view; its
+///             JS heap while the cluster changes. It needs `.ci/prepare browser`
 ///   million   very many agents are deployed: memory, a snapshot, and the restart of a
 ///             follower. It is measured only where --only names it
 ///
@@ -55,6 +57,9 @@ pub struct Options {
     /// Seconds for which idle sessions are measured
     #[arg(long, value_name = "SECONDS", default_value_t = 60.0, value_parser = positive_seconds)]
     pub idle: f64,
+    /// Seconds for which the dashboard stays open while the cluster changes
+    #[arg(long, value_name = "SECONDS", default_value_t = 30.0, value_parser = positive_seconds)]
+    pub live: f64,
     /// Containers that are silenced or closed at once [default: a tenth]
     #[arg(long, value_name = "N")]
     silenced: Option<usize>,
@@ -89,6 +94,7 @@ Examples:
   quorate-bench scale --sessions 1000 --idle 30 --only idle
   quorate-bench scale --silenced 1500 --only silence      over a fifth: the breaker opens and nobody is lost
   quorate-bench scale --only deploy,recovery --crowded
+  quorate-bench scale --only dashboard
   quorate-bench scale --only million --agents 200000 --quorate OLD_BINARY
   quorate-bench scale --json scale.json --keep";
 
@@ -103,12 +109,13 @@ pub enum Measure {
     Closed,
     Deploy,
     Recovery,
+    Dashboard,
     Million,
 }
 
 impl Measure {
     /// All but `million`, in their order.
-    const USUAL: [Self; 7] = [
+    const USUAL: [Self; 8] = [
         Self::Idle,
         Self::Follower,
         Self::Leader,
@@ -116,6 +123,7 @@ impl Measure {
         Self::Closed,
         Self::Deploy,
         Self::Recovery,
+        Self::Dashboard,
     ];
 }
 

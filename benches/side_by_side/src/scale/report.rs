@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::{
     agents::{self, deploy::Deploy, million::Million, recovery::Recovery},
+    dashboard::{self, Dashboard},
     kill::Kill,
     options::Options,
     rows::{attached, heartbeats, joined, kill, mebibytes, reopened, silent},
@@ -41,6 +42,7 @@ pub struct Report {
     pub silences: Vec<Silence>,
     pub deploy: Option<Deploy>,
     pub recovery: Option<Recovery>,
+    pub dashboard: Option<Dashboard>,
     pub million: Option<Million>,
 }
 
@@ -74,6 +76,7 @@ impl Report {
             silences: Vec::new(),
             deploy: None,
             recovery: None,
+            dashboard: None,
             million: None,
         }
     }
@@ -191,6 +194,7 @@ impl Report {
                 .iter()
                 .flat_map(|recovery| agents::rows::recovery(recovery, self.sessions)),
         );
+        rows.extend(self.dashboard.iter().flat_map(dashboard::rows));
         rows.extend(self.million.iter().flat_map(agents::rows::million));
         for (what, figure) in rows {
             table.add_row([what, figure]);

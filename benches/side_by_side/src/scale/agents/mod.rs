@@ -12,9 +12,9 @@
 //! | `probe`, `snapshot` | the API's latency beside a measure; a manager's snapshot as a file |
 //! | `rows` | each measure as rows of the table |
 
-mod calls;
+pub mod calls;
 pub mod deploy;
-mod group;
+pub mod group;
 pub mod million;
 mod options;
 mod probe;

@@ -11,7 +11,7 @@ const MOST: usize = 2_000_000;
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Agents")]
 pub struct AgentOptions {
-    /// deploy: replicas that are deployed at once, as agents of up to 1,000
+    /// deploy, dashboard: replicas that are deployed at once, as agents of up to 1,000
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = count)]
     pub replicas: usize,
     /// deploy: agents of one replica that are then deployed one after the other
