@@ -81,3 +81,17 @@ fn the_fake_cluster_behaves_like_a_real_one() {
         }
     }
 }
+
+#[test]
+fn keyed_agents_survive_crashes_and_do_not_delay_each_other() {
+    if has_python() {
+        unittest(&mut from_source(), "test_keys", Path::new(QUORATE));
+    }
+}
+
+#[test]
+fn classes_of_keys_work_without_a_cluster() {
+    if has_python() {
+        unittest(&mut from_source(), "test_keyed_classes", Path::new(QUORATE));
+    }
+}
