@@ -41,7 +41,7 @@ pub enum ArchiveError {
     Entry {
         /// The entry's path in the archive.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         problem: &'static str,
     },
     /// The data is not a valid archive.

@@ -23,7 +23,7 @@ const MAX_HEADER_BYTES: u64 = 64 << 10;
 /// The largest zstd window, as a power of two: 32 MiB. It bounds the decompressor's memory.
 const MAX_WINDOW_LOG: u32 = 25;
 
-/// What an archive holds, which decides its limits and the permissions of its files.
+/// The kind of content in an archive, which determines its limits and the permissions of its files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A bundle. Everything is read-only for all users, and links must stay inside.

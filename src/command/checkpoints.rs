@@ -16,7 +16,7 @@ pub enum CheckpointCommand {
         writer: Option<Writer>,
         /// Its bytes.
         stored: Stored,
-        /// What must hold of the latest checkpoint before.
+        /// The precondition on the latest checkpoint.
         condition: Precondition,
     },
     /// An operator removes a checkpoint.
@@ -57,7 +57,7 @@ pub enum CheckpointCommand {
         blob: Blob,
         /// The archive's bytes, in order. Each chunk is staged, or is part of an earlier checkpoint of the replica.
         chunks: Vec<Blob>,
-        /// What must hold of the latest checkpoint before.
+        /// The precondition on the latest checkpoint.
         condition: Precondition,
     },
 }

@@ -174,7 +174,7 @@ struct LogSource {
     failing_since: Option<Instant>,
 }
 
-/// What the managers' retained tail added to a log.
+/// The part of a log that the managers' retained tail supplied.
 #[derive(Debug, PartialEq, Eq)]
 enum Retained {
     Nothing,

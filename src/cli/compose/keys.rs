@@ -9,7 +9,7 @@ use crate::{
     model::{nearest, text::escaped},
 };
 
-/// What happens to a file with a key that Quorate cannot honour.
+/// The consequence of a key that Quorate cannot honour.
 #[derive(Clone, Copy)]
 pub(super) enum Severity {
     /// The file is applied, with a warning.
@@ -209,7 +209,7 @@ impl Report {
 /// The keys of a project or a service that have not been read yet. A key is a path such as `deploy.replicas`.
 pub(super) struct Keys<'a> {
     unread: Value,
-    /// What precedes a key in a finding, such as `services.web.`.
+    /// The prefix of keys in findings, such as `services.web.`.
     prefix: String,
     /// The keys that were asked for, as suggestions for a misspelled one.
     known: Vec<&'static str>,

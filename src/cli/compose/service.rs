@@ -32,7 +32,7 @@ const CHECK_SECONDS: u64 = 30;
 /// The most ports of a service, as in an agent's spec.
 const MAX_PORTS: usize = 32;
 
-/// What the services of a project share.
+/// The context that all services of a project share.
 pub(super) struct Project<'a> {
     pub name: String,
     /// Relative paths start here.

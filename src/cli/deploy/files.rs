@@ -16,7 +16,7 @@ use crate::{archive::link_stays_inside, cli::CliError, model::MAX_ARCHIVE_ENTRIE
 /// Later files override earlier ones.
 const IGNORE_FILES: [&str; 2] = [".gitignore", ".quorateignore"];
 
-/// What no agent needs. `quorate.toml` is here so that a change of `replicas` restarts nothing.
+/// Files that no agent needs. `quorate.toml` is here so that a change of `replicas` restarts nothing.
 const NEVER_NEEDED: &str = ".git .hg .svn .jj .gitignore .quorateignore /quorate.toml __pycache__/ .mypy_cache/ \
     .pytest_cache/ .ruff_cache/ .tox/ .nox/ .DS_Store .*.sw[a-p] *~ .#*";
 

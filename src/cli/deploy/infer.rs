@@ -34,7 +34,7 @@ const NODE_MAINS: [&str; 6] = [
 /// How much of a file is read.
 const MAX_SOURCE_BYTES: u64 = 1 << 20;
 
-/// What a project runs.
+/// The command that runs a project.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Program {
     /// An ASGI application, as `module:variable`.

@@ -24,7 +24,7 @@ pub(super) const DEFAULT_PORT: u16 = 8000;
 const SETTLE_SECONDS: u32 = 2;
 const SETTLE_SECONDS_WITH_CHECK: u32 = 1;
 
-/// What the command line says about the specs.
+/// The command-line options that override the specs.
 pub(super) struct Overrides<'a> {
     pub name: Option<&'a Name>,
     pub port: Option<u16>,

@@ -46,7 +46,7 @@ pub enum PoolCommand {
     SetImagePolicy {
         /// The policy.
         policy: Arc<ImagePolicy>,
-        /// What must hold before.
+        /// The precondition on the current policy.
         condition: Precondition,
     },
     /// Creates the pool of an image that agents name. It is rejected if the image needs none.

@@ -227,7 +227,7 @@ pub(in crate::engine) struct Image {
     pub config: Option<ImageConfig>,
 }
 
-/// What an image runs by default.
+/// The default command of an image.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(in crate::engine) struct ImageConfig {

@@ -84,7 +84,7 @@ pub struct HostInfo {
     /// How agents are isolated from the runner and from each other.
     #[serde(default)]
     pub separation: Isolation,
-    /// What native code must be built for: `arch` is the architecture, such as `x86_64`, and `glibc` or `musl` is the version of
+    /// The platform for native code: `arch` is the architecture, such as `x86_64`, and `glibc` or `musl` is the version of
     /// the C library, if there is one. Empty for a runner before version 0.2, and until the cluster is finalized at version 2.
     #[serde(default)]
     pub platform: BTreeMap<String, String>,
@@ -123,7 +123,7 @@ impl HostInfo {
         moved <= self.disk_bytes / DISK_STEPS && alike(self) == alike(other)
     }
 
-    /// What constraints may ask for under `key`: `capability/gpu`, `interpreter/python3`, `platform/glibc`.
+    /// The value that constraints see for `key`, such as `capability/gpu`, `interpreter/python3`, `platform/glibc`.
     pub fn fact(&self, key: &str) -> Option<&str> {
         if let Some(name) = key.strip_prefix(PLATFORM) {
             return self.platform.get(name).map(String::as_str);

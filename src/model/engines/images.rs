@@ -204,7 +204,7 @@ impl Container {
     }
 }
 
-/// What an image runs by default.
+/// The default command of an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EntryPoint {

@@ -277,7 +277,7 @@ impl State {
         self.index.blobs.contains_key(&id)
     }
 
-    /// What all checkpoints and bundles take of the quota, in bytes.
+    /// The number of bytes that checkpoints and bundles count towards the quota.
     pub fn blob_bytes(&self) -> u64 {
         self.index.blob_bytes
     }

@@ -46,7 +46,7 @@ pub struct Options {
     pub json: Option<PathBuf>,
 }
 
-/// What can be measured.
+/// The available measurements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Measurement {
     /// The time of a deploy, with and without a change

@@ -38,7 +38,7 @@ pub(super) struct Wanted<'a> {
     pub python: Option<&'a str>,
 }
 
-/// What a Python project adds to its agent's spec.
+/// A Python project's additions to its agent's spec.
 pub(super) struct Dependencies {
     /// `None` if the project needs nothing but its code. The file belongs to the cache.
     pub archive: Option<Archive>,

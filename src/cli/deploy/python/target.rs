@@ -231,7 +231,7 @@ fn can_host(container: &ContainerView, wanted: &Wanted<'_>) -> bool {
 }
 
 /// Whether a new container of the pool may match an agent without an image.
-/// What its runner will report is not known yet.
+/// The facts that its runner will report are not known yet.
 fn may_host(pool: &PoolView, wanted: &Wanted<'_>) -> bool {
     let failing = wanted.constraints.failing(|key| pool.spec.labels.get(key));
     pool.spec.max > 0
