@@ -41,20 +41,18 @@ pub(in crate::session) async fn answer(
     call: RunnerCall,
     mut stream: Stream,
 ) {
+    let writer = |placement, epoch| Writer {
+        placement,
+        epoch,
+        boot: author.boot,
+    };
     let answered = match call {
         RunnerCall::PutCheckpoint {
             placement,
             epoch,
             blob,
             after,
-        } => {
-            let writer = Writer {
-                placement,
-                epoch,
-                boot: author.boot,
-            };
-            put(core, author, writer, (blob, after), &mut stream).await
-        }
+        } => put(core, author, writer(placement, epoch), (blob, after), &mut stream).await,
         RunnerCall::GetCheckpoint {
             placement,
             version,
@@ -65,14 +63,7 @@ pub(in crate::session) async fn answer(
             epoch,
             blob,
             after,
-        } => {
-            let writer = Writer {
-                placement,
-                epoch,
-                boot: author.boot,
-            };
-            directory::put(core, author, writer, (blob, after), &mut stream).await
-        }
+        } => directory::put(core, author, writer(placement, epoch), (blob, after), &mut stream).await,
         RunnerCall::GetBundle { bundle, offset } => {
             bundles::get(core, author, bundle, offset, &mut stream).await
         }
