@@ -25,7 +25,7 @@ use crate::{
 /// The subcommands of `quorate cluster snapshot`.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Back up the cluster's keys, state and checkpoints to one encrypted file (requires the admin role)
+    /// Back up the cluster's keys, state, checkpoints and bundles to one encrypted file (requires the admin role)
     Save(Save),
     /// Verify a backup file and summarize its contents; needs no cluster
     Inspect(Sealed),
@@ -178,8 +178,12 @@ fn show(manifest: &Manifest, output: &Output) -> Result<(), CliError> {
         ("containers", manifest.containers.to_string()),
         ("agents", manifest.agents.to_string()),
         (
-            "checkpoints",
-            format!("{} ({})", manifest.blobs, bytes(manifest.blob_bytes)),
+            "blobs",
+            format!(
+                "{} ({}) of checkpoints, bundles and large messages",
+                manifest.blobs,
+                bytes(manifest.blob_bytes)
+            ),
         ),
     ];
     print(aligned(rows.map(|(what, value)| vec![what.to_owned(), value])).as_bytes())
