@@ -147,19 +147,19 @@ class Projects(InDirectory):
 class Examples(InDirectory):
     def test_fastapi_answers_is_updated_and_is_rolled_back(self) -> None:
         def greeting() -> Any:
-            return client.api("POST", "agents/greeter/proxy/greet", {"name": "Ada"})["text"]
+            return client.api("POST", "agents/hello-api/proxy/greet", {"name": "Ada"})["text"]
 
         project = shutil.copytree(EXAMPLES / "fastapi", self.dir / "fastapi")
         run("deploy", project)
-        self.addCleanup(client.remove, "greeter")
+        self.addCleanup(client.remove, "hello-api")
         self.assertEqual(greeting(), "Hello, Ada!")
-        first = client.agent("greeter")["spec"]["bundles"]
+        first = client.agent("hello-api")["spec"]["bundles"]
         (project / "main.py").write_text((project / "main.py").read_text().replace("Hello", "Welcome"))
         [second] = client.deploy(project, wait=DEPLOY_SECONDS, program=cluster.program)["agents"]
         self.assertEqual(greeting(), "Welcome, Ada!")
         self.assertEqual((second["generation"], second["bundles"]["dependencies"]), (2, first["dependencies"]))
         self.assertLess(second["uploaded_bytes"], 10_000)
-        run("agent", "rollback", "greeter", "--wait")
+        run("agent", "rollback", "hello-api", "--wait")
         self.assertEqual(greeting(), "Hello, Ada!")
 
     def test_langgraph_keeps_its_conversations_through_a_migration(self) -> None:
