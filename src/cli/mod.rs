@@ -116,6 +116,9 @@ pub enum CliCommand {
     /// Use the message broker: send and receive messages, and manage mailboxes and dead letters (undeliverable messages)
     #[command(subcommand)]
     Hub(hub::HubCommand),
+    /// Inspect and change the keys of keyed agents: their state, timers and waiting messages
+    #[command(subcommand, visible_alias = "keys")]
+    Key(hub::keys::KeyCommand),
     /// Create or update agents and configs from spec files or a Compose file
     Apply(agents::apply::Apply),
     /// Show what `apply` would change, field by field; exits with 1 if anything differs
@@ -146,6 +149,12 @@ pub enum CliCommand {
     Man(args::help::Manual),
     /// Show the version of this program and of each manager
     Version(cluster::version::VersionArgs),
+    /// Pause many agents at once in an emergency, and later resume exactly those agents
+    #[command(subcommand)]
+    Emergency(agents::emergency::EmergencyCommand),
+    /// Open the dashboard in a browser, signed in
+    #[command(visible_alias = "ui")]
+    Dashboard(access::dashboard::DashboardArgs),
 }
 
 /// The verbs that work on a manager's data, and so are not for [`run`].
@@ -184,6 +193,8 @@ impl CliCommand {
             Self::Discovery(_) => "discovery status",
             Self::Agent(agents::AgentCommand::Checkpoint(_)) => "agent checkpoint ls AGENT",
             Self::Agent(_) => "agent ls",
+            Self::Emergency(_) => "emergency ls",
+            Self::Key(_) => "key ls AGENT",
             Self::Migration(_) => "migration ls",
             Self::Pool(_) => "pool ls",
             Self::Hub(hub::HubCommand::DeadLetters(_)) => "hub dead-letters ls",
@@ -259,9 +270,11 @@ async fn ask(context: &Context, noun: CliCommand) -> Result<(), CliError> {
         CliCommand::Container(verb) => containers::container::run(context, verb).await,
         CliCommand::Discovery(verb) => engines::discovery::run(context, verb).await,
         CliCommand::Agent(verb) => agents::run(context, verb).await,
+        CliCommand::Emergency(verb) => agents::emergency::run(context, verb).await,
         CliCommand::Migration(verb) => migrations::migration::run(context, verb).await,
         CliCommand::Pool(verb) => engines::pool::run(context, verb).await,
         CliCommand::Hub(verb) => hub::run(context, verb).await,
+        CliCommand::Key(verb) => hub::keys::run(context, verb).await,
         CliCommand::Deploy(asked) => Box::pin(deploy::run(context, &asked)).await,
         CliCommand::Apply(asked) => agents::apply::apply(context, asked).await,
         CliCommand::Diff(files) => agents::apply::diff(context, files).await,
@@ -269,6 +282,7 @@ async fn ask(context: &Context, noun: CliCommand) -> Result<(), CliError> {
         CliCommand::Engine(verb) => engines::engine::run(context, verb).await,
         CliCommand::Events(asked) => cluster::events::run(context, asked).await,
         CliCommand::Token(verb) => access::token::run(context, verb).await,
+        CliCommand::Dashboard(asked) => Box::pin(access::dashboard::run(context, &asked)).await,
         // They are done before a client is made.
         CliCommand::AgentApi
         | CliCommand::Init(_)

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Precondition;
 use crate::model::{
-    AgentId, AgentSpec, ContainerId, Desired, Generation, PlacementId, ReplicaId, Revision,
-    session::PlacementReport,
+    AgentId, AgentSpec, Constraints, ContainerId, Desired, EmergencyStopId, Generation, Name, PlacementId,
+    ReplicaId, Revision, Timestamp, hub::Occurrence, session::PlacementReport,
 };
 
 /// A change of an agent.
@@ -50,7 +50,7 @@ pub enum AgentCommand {
         condition: Precondition,
     },
     /// Takes the steps that are due for these agents: of their roll-outs, and moves of replicas that crash. Like any
-    /// entry it lets log time pass for migrations and drains.
+    /// entry it lets log time pass for migrations and drains. It also applies the next batch of a large emergency stop.
     Advance(Vec<AgentId>),
     /// Places a replica in the room of less important ones. All of it happens, or nothing.
     Preempt(Preemption),
@@ -61,6 +61,46 @@ pub enum AgentCommand {
         /// What the filters said.
         reason: String,
     },
+    /// Requests or resumes an emergency stop.
+    Emergency(EmergencyCommand),
+    /// Starts or skips the due runs of scheduled jobs. An empty list only advances log time.
+    Run(Vec<DueRun>),
+}
+
+/// A change of an emergency stop.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EmergencyCommand {
+    /// Pauses the agents that match. If an active stop has the same selector and reason, it is extended to those agents.
+    Stop {
+        /// The id for a new stop.
+        id: EmergencyStopId,
+        /// The label selector. An empty selector matches all agents.
+        selector: Constraints,
+        /// The operator's reason, as one plain line.
+        reason: String,
+        /// The name of the operator's token.
+        by: Name,
+    },
+    /// Ends a stop, and resumes the agents that it paused and that no other stop covers.
+    Resume {
+        /// The stop's id.
+        id: EmergencyStopId,
+        /// The name of the operator's token.
+        by: Name,
+    },
+}
+
+/// The leader's decision about a job whose schedule is due. It is ignored if the spec or the schedule's progress has changed since.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DueRun {
+    /// The job.
+    pub agent: AgentId,
+    /// The generation of its spec when the decision was made.
+    pub generation: Generation,
+    /// The schedule's `due` when the decision was made.
+    pub seen: Timestamp,
+    /// The run and the next due time.
+    pub occurrence: Occurrence,
 }
 
 /// What an operator changes of an agent.

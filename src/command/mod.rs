@@ -14,6 +14,7 @@ mod containers;
 mod deprecated;
 mod engines;
 mod hub;
+mod keys;
 mod migrations;
 mod precondition;
 
@@ -33,12 +34,13 @@ pub use engines::discovery::*;
 pub use engines::engine::*;
 pub use engines::pool::*;
 pub use hub::*;
+pub use keys::*;
 pub use migrations::*;
 
 pub use crate::model::Precondition;
 use crate::model::{
-    AgentId, Checkpoint, ContainerId, EngineId, JoinTokenId, ManagerId, MigrationId, ObjectKind, PoolId,
-    Revision, ScanId, Timestamp, TokenId,
+    AgentId, Checkpoint, ContainerId, EmergencyStopId, EngineId, JoinTokenId, ManagerId, MigrationId,
+    ObjectKind, PoolId, Revision, ScanId, Timestamp, TokenId,
 };
 
 /// One change, as it stands in the log.
@@ -136,12 +138,15 @@ impl Command {
     /// Whether it adds what somebody outside wants to be kept. Where there is no room it is refused; all else goes on.
     pub fn adds(&self) -> bool {
         if let Self::Hub(HubCommand::Batch(ops)) = self {
-            return ops.iter().any(|(_, op)| matches!(op, HubOp::Send { .. }));
+            return ops
+                .iter()
+                .any(|(_, op)| matches!(op, HubOp::Send { .. } | HubOp::Commit { .. }));
         }
         matches!(
             self,
             Self::Config(ConfigCommand::Put { .. })
                 | Self::Secret(SecretCommand::Put { .. })
+                | Self::Hub(HubCommand::Keys(KeyCommand::Put { .. }))
                 | Self::Agent(
                     AgentCommand::Deploy { .. }
                         | AgentCommand::Change {
@@ -164,6 +169,7 @@ impl Command {
                 | CheckpointCommand::StageChunks { .. }
                 | CheckpointCommand::PutDirectory { .. },
             )
+            | Self::Agent(AgentCommand::Emergency(_) | AgentCommand::Run(_))
             | Self::Bundle(_) => 2,
             Self::Agent(
                 AgentCommand::Deploy { spec, .. }
@@ -178,12 +184,8 @@ impl Command {
                 2
             }
             Self::Pool(command) => command.since(),
-            Self::Hub(HubCommand::PurgeMailbox(_)) => 2,
-            Self::Hub(HubCommand::Batch(ops))
-                if ops.iter().any(|(_, op)| matches!(op, HubOp::Withdraw { .. })) =>
-            {
-                2
-            }
+            Self::Hub(HubCommand::PurgeMailbox(_) | HubCommand::Keys(_)) => 2,
+            Self::Hub(HubCommand::Batch(ops)) if ops.iter().any(|(_, op)| op.needs_v2()) => 2,
             #[cfg(feature = "planted")]
             Self::Cluster(ClusterCommand::Newer(_)) => crate::model::next::SINCE,
             _ => 1,
@@ -259,6 +261,29 @@ pub enum Outcome {
     DeadLetters(u32),
     /// The number of messages that a purge has dropped.
     MailboxPurged(u64),
+    /// An emergency stop was created or extended.
+    EmergencyStopped {
+        /// The stop's id.
+        id: EmergencyStopId,
+        /// The number of agents that match.
+        matched: u32,
+        /// The number of those agents that were running.
+        paused: u32,
+    },
+    /// An emergency stop was resumed.
+    EmergencyResumed {
+        /// The number of agents that are resumed.
+        resumed: u32,
+        /// The number of its agents that another stop covers.
+        still_covered: u32,
+    },
+    /// An operator has replaced the state of a key or a replica.
+    StatePut {
+        /// The state's new version.
+        version: u64,
+        /// Whether the key did not exist before.
+        created: bool,
+    },
 }
 
 /// Why a command had no effect.

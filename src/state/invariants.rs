@@ -76,6 +76,8 @@ impl State {
             &|| "a checkpoint has outlived its agent".into(),
         )?;
         self.hub_violation().map_or(Ok(()), |what| self.violated(what))?;
+        self.emergency_violation()
+            .map_or(Ok(()), |what| self.violated(what))?;
         self.check_discovery()?;
         self.containers.values().try_for_each(|c| self.check_container(c))
     }

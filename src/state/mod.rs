@@ -31,7 +31,7 @@ use imbl::OrdMap;
 
 use self::{
     access::audit::Audit,
-    agents::placement::Placements,
+    agents::{emergency::Hold, placement::Placements},
     cluster::events::Events,
     hub::{Discarded, HubHead, RecentMessageIds},
     store::{
@@ -44,9 +44,10 @@ use crate::{
     command::{Command, IdempotencyKey, Outcome, Proposal, Rejection, Reply},
     model::{
         Agent, AgentId, Authority, Blob, BlobId, Breaker, Bundle, BundleId, Checkpoint, Config, Container,
-        ContainerId, Engine, EngineId, Finding, ImageSettings, JoinToken, JoinTokenId, Liveness, ManagerId,
-        ManagerPin, Migration, MigrationId, Name, ObjectKind, PlacementId, Pool, PoolId, Rebalance,
-        ReplicaId, Revision, RunnerPin, Scan, ScanId, Secret, Tables, Timestamp, Token, TokenId,
+        ContainerId, EmergencyStop, EmergencyStopId, Engine, EngineId, Finding, ImageSettings, JoinToken,
+        JoinTokenId, Liveness, ManagerId, ManagerPin, Migration, MigrationId, Name, ObjectKind, PlacementId,
+        Pool, PoolId, Rebalance, ReplicaId, Revision, RunnerPin, Scan, ScanId, Secret, Tables, Timestamp,
+        Token, TokenId,
         hub::{DeadLetter, MailboxId, Sender},
     },
 };
@@ -68,7 +69,10 @@ pub use self::{
         discovery::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY},
         pool::is_retired,
     },
-    hub::{HubTotals, MAX_HUB_BYTES, Mailbox, Position, ResolvedCaller, Unsettled, Usage},
+    hub::{
+        HubTotals, KeyStore, KeyUsage, MAX_HUB_BYTES, MAX_KEY_MEMORY, Mailbox, PackUsage, Position, Record,
+        ResolvedCaller, Unsettled, Usage,
+    },
     migrations::{disruption_budget::SETTLED, migration::MAX_MOVING},
     store::{
         changes::{Changes, Counts},
@@ -133,6 +137,11 @@ pub struct State {
     /// The chunks of the checkpoints that are state directories, by version. Version 0 holds those of an unfinished save.
     chunks: OrdMap<(ReplicaId, Revision), Arc<[Blob]>>,
     images: ImageSettings,
+    emergency_stops: OrdMap<EmergencyStopId, Arc<EmergencyStop>>,
+    /// The agents that emergency stops cover.
+    holds: OrdMap<AgentId, Hold>,
+    /// The states and timers of each agent's keys and replicas.
+    key_stores: OrdMap<AgentId, Arc<KeyStore>>,
     index: Index,
 }
 
@@ -173,6 +182,9 @@ const PARTS: &[Part] = &[
     part!(bundles, table "bundles", Checkpoint),
     part!(chunks, table "chunks", Checkpoint),
     part!(images, value "images", Pool),
+    part!(emergency_stops, table "emergency-stops", Agent),
+    part!(holds, table "holds", Agent),
+    part!(key_stores, table "keys"),
 ];
 
 impl State {

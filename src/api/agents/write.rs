@@ -154,7 +154,7 @@ pub(super) async fn rollback(State(app): State<App>, request: Request) -> Result
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: the agent is still stopping or is being deleted"),
+        (status = 409, description = "`busy`: the agent is still stopping, is being deleted, or is covered by an emergency stop"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn restart(State(app): State<App>, request: Request) -> Result<Response, Problem> {
@@ -163,7 +163,7 @@ pub(super) async fn restart(State(app): State<App>, request: Request) -> Result<
 
 /// Start an agent
 ///
-/// Starts a stopped agent, or those of its replicas that have exited.
+/// Starts a stopped agent, or those of its replicas that have exited. For a scheduled job that is not stopped, starts a run.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/start", tag = "agents",
     operation_id = "agents.start",
     params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
@@ -171,7 +171,7 @@ pub(super) async fn restart(State(app): State<App>, request: Request) -> Result<
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: the agent is still stopping or is being deleted"),
+        (status = 409, description = "`busy`: the agent is still stopping, is being deleted, or is covered by an emergency stop"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(in crate::api) async fn start(State(app): State<App>, request: Request) -> Result<Response, Problem> {
@@ -213,6 +213,8 @@ pub(super) async fn pause(State(app): State<App>, request: Request) -> Result<Re
 }
 
 /// Resume a paused agent or its paused rollout
+///
+/// This also takes the agent out of the emergency stops that cover it.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/resume", tag = "agents",
     operation_id = "agents.resume",
     params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),

@@ -34,6 +34,7 @@ fn example(id: &str) -> Option<Value> {
         "containers.limit" => json!({"cpu_millis": 2000, "memory_bytes": 1 << 30}),
         "containers.register" => json!({"name": "box", "labels": {"zone": "a"}}),
         "discovery.scan" => json!({"cidrs": ["10.1.0.0/30"]}),
+        "emergency_stops.create" => json!({"selector": "team=billing", "reason": "runaway spending"}),
         "engines.add" => json!({"name": "edge", "url": "tcp://docker.example:2375"}),
         "dead_letters.purge" => json!({"numbers": [4711]}),
         "dead_letters.resend" => json!({"all": true, "name": "shop-worker"}),
@@ -42,6 +43,7 @@ fn example(id: &str) -> Option<Value> {
         }
         "hub.request" => json!({"to": "shop-pricer", "text": "EUR?"}),
         "hub.send" => json!({"to": "shop-worker", "id": "order-17", "json": {"order": 17}}),
+        "keys.put" => json!({"state": {"balance": 100}}),
         "image_policy.set" => json!({"engines": ["local"], "max": 20, "allow": ["python:*"]}),
         "inboxes.ack" | "inboxes.extend" => json!({"numbers": [4711]}),
         "inboxes.nack" => {
@@ -71,6 +73,8 @@ fn example(id: &str) -> Option<Value> {
             "max": 10,
             "resources": {"cpu_millis": 1000, "memory_bytes": 1 << 30},
         }),
+        "sign_in.create_token" => json!({"expires_in_seconds": 3600}),
+        "sign_in.redeem" => json!({"code": format!("qsc_aaaaaaaaaaaac_{}", "a".repeat(52))}),
         "tokens.create" => json!({"name": "dashboard", "role": "viewer", "expires_in_seconds": 86_400}),
         _ => return None,
     })

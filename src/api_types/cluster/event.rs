@@ -13,7 +13,7 @@ pub struct EventView {
     pub id: EventId,
     /// The time of the event, by the leader's clock.
     pub at: Timestamp,
-    /// The kind of object: `container`, `agent`, `engine`, `breaker`, `pool` or `mailbox`.
+    /// The kind of object: `container`, `agent`, `engine`, `breaker`, `pool`, `mailbox`, or `cluster` for an emergency stop.
     pub kind: ObjectKind,
     /// The object's id; null for the circuit breaker and for mailboxes.
     pub object: Option<String>,

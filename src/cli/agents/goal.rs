@@ -25,6 +25,8 @@ pub(in crate::cli) struct Goal {
     desired: Option<Desired>,
     /// Set only by `scale`. Another change still succeeds if the agent is scaled meanwhile.
     replicas: Option<u32>,
+    /// Whether the change starts a run of a scheduled job. Other changes do not wait for one.
+    starts: bool,
     /// How long the wait observes a replica that is not new, or that a rollout has already found healthy.
     confirmation: Duration,
     /// How long into the wait each process was first seen running, by its replica, epoch and restart count.
@@ -53,6 +55,7 @@ impl Goal {
             spec: spec.map(Arc::new),
             desired,
             replicas,
+            starts: matches!(action, AgentAction::Start | AgentAction::Restart),
             confirmation: MIN_SETTLE,
             running_since: BTreeMap::new(),
         }
@@ -90,6 +93,13 @@ impl Goal {
         match (*self.desired.get_or_insert(agent.desired), agent.desired) {
             (Desired::Running, Desired::Running) => {}
             (Desired::Running, Desired::Removed) => return Err(overtaken(name, "removed")),
+            (Desired::Running, Desired::Paused) => {
+                let what = format!("agent {name} is paused, so it will not run: {}", agent.reason);
+                return Err(CliError::local(
+                    what,
+                    "the change was stored, and takes effect when the agent is resumed",
+                ));
+            }
             (Desired::Running, desired) => {
                 let what = format!("agent {name} is {}, so it will not run", word(&desired));
                 return Err(CliError::local(what, format!("run `quorate agent start {name}`")));
@@ -106,6 +116,9 @@ impl Goal {
         }
         if self.replicas.is_some_and(|count| count != agent.spec.replicas) {
             return Err(overtaken(name, "scaled again"));
+        }
+        if agent.schedule.is_some() && !self.starts {
+            return Ok(true);
         }
         match &agent.rollout {
             Some(rollout) if rollout.state.is_under_way() => Ok(false),

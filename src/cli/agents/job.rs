@@ -53,6 +53,12 @@ pub(super) async fn run(context: &Context, asked: Run) -> Result<(), CliError> {
             .name
             .or_else(|| format!("run-{:08x}", rand::random::<u32>()).parse().ok()),
     )?;
+    if spec.schedule.is_some() {
+        return Err(CliError::usage(
+            "`agent run` runs a job once, but this spec has a `schedule`",
+            "use `quorate deploy` or `quorate agent deploy`",
+        ));
+    }
     let (client, name) = (&context.client, &spec.name);
     // Caught before the job exists, so that no signal leaves it running.
     let mut interrupts = Interrupts::catch()
@@ -104,18 +110,24 @@ async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), CliError> {
     let Some(known) = find(client, name).await? else {
         return Ok(client.deploy_agent(spec).await.map(drop)?);
     };
-    if known.spec.kind != AgentKind::Job || !known.replicas.iter().all(|replica| replica.state.is_terminal())
+    if known.spec.kind != AgentKind::Job
+        || known.schedule.is_some()
+        || !known.replicas.iter().all(|replica| replica.state.is_terminal())
     {
         return Err(CliError::usage(
             format!("agent {name} already exists and is not a finished job"),
             "choose another name",
         ));
     }
+    // This runs nothing, because the job has finished. An emergency stop rejects it before the spec has changed.
+    if known.desired == Desired::Paused {
+        client.start_agent(name, Condition::Any).await?;
+    }
     client
         .change_agent(name, AgentAction::Update(spec), Condition::Any)
         .await?;
     // Another process is started by the update alone.
-    if spec.runs_as(&known.spec) || known.desired != Desired::Running {
+    if spec.runs_as(&known.spec) || known.desired == Desired::Stopped {
         client.start_agent(name, Condition::Any).await?;
     }
     Ok(())

@@ -3,6 +3,7 @@
 pub(super) mod apply;
 mod checkpoint;
 pub(super) mod documents;
+pub(super) mod emergency;
 #[cfg(test)]
 mod file_tests;
 pub(super) mod forms;
@@ -110,7 +111,7 @@ pub enum AgentCommand {
     },
     /// Restart an agent's replicas a few at a time, and start those that have exited
     Restart(Changes),
-    /// Start a stopped agent, or the replicas of an agent that have exited
+    /// Start a stopped agent, the replicas of an agent that have exited, or a run of a scheduled job
     Start(Changes),
     /// Stop an agent without removing it
     Stop(Changes),

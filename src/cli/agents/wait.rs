@@ -20,7 +20,7 @@ pub(super) const LOOK: Duration = Duration::from_millis(200);
 const HOPELESS: Duration = Duration::from_secs(3);
 
 /// How long a look may take when the time to wait is over.
-const LAST_LOOK: Duration = Duration::from_secs(5);
+pub(super) const LAST_LOOK: Duration = Duration::from_secs(5);
 
 /// Looks at the agent, and outlasts a loss of the quorum until the time is over.
 async fn look(client: &Client, name: &str, left: Duration) -> Result<Option<AgentView>, CliError> {

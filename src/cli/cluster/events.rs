@@ -35,7 +35,7 @@ pub struct EventsArgs {
 }
 
 /// What events are about, and what they tell of it.
-const KINDS: [(ObjectKind, &str); 6] = [
+const KINDS: [(ObjectKind, &str); 7] = [
     (
         ObjectKind::Container,
         "Containers: found, ready, suspect, lost, fenced, cordoned, …",
@@ -45,6 +45,7 @@ const KINDS: [(ObjectKind, &str); 6] = [
     (ObjectKind::Breaker, "Circuit breaker: opened, closed, lifted"),
     (ObjectKind::Pool, "Pools: grown, shrunk, failing, …"),
     (ObjectKind::Mailbox, "Mailboxes: the first dead letter"),
+    (ObjectKind::Cluster, "Emergency stops: requested, resumed"),
 ];
 
 /// Reads one of [`KINDS`] by its word.

@@ -5,8 +5,8 @@ use std::fmt::Display;
 use crate::{
     command::{
         AgentCommand, AgentEdit, BundleCommand, CheckpointCommand, ClusterCommand, Command, ConfigCommand,
-        ContainerCommand, DiscoveryCommand, EngineCommand, HubCommand, MigrationCommand, PoolCommand,
-        SecretCommand, Selection,
+        ContainerCommand, DiscoveryCommand, EmergencyCommand, EngineCommand, HubCommand, KeyCommand,
+        MigrationCommand, PoolCommand, SecretCommand, Selection,
     },
     model::{Desired, Name},
 };
@@ -25,6 +25,11 @@ pub struct Operation<'a> {
 fn about<'a>(id: &'a str, object: impl Display, name: Option<&'a Name>) -> Operation<'a> {
     let object = Some(object.to_string());
     Operation { id, object, name }
+}
+
+/// A key can contain control characters.
+fn printable(address: &crate::model::hub::Address) -> String {
+    crate::model::text::sanitize(&address.to_string(), 512)
 }
 
 fn whole<'a>(id: &'a str, name: Option<&'a Name>) -> Operation<'a> {
@@ -109,8 +114,14 @@ impl HubCommand {
             Self::DeleteInbox(name) => whole("inboxes.delete", Some(name)),
             Self::Resend(numbers) => about("dead_letters.resend", numbers.first()?, None),
             Self::Purge(numbers) => about("dead_letters.purge", numbers.first()?, None),
-            Self::PurgeMailbox(address) => about("mailboxes.purge", address, address.name()),
-            Self::Batch(_) | Self::Tick | Self::NoteRefusal { .. } => return None,
+            Self::PurgeMailbox(address) => about("mailboxes.purge", printable(address), address.name()),
+            Self::Keys(KeyCommand::Put { agent, owner, .. }) => {
+                about("keys.put", printable(&owner.address(agent)), Some(agent))
+            }
+            Self::Keys(KeyCommand::Delete { agent, owner, .. }) => {
+                about("keys.delete", printable(&owner.address(agent)), Some(agent))
+            }
+            Self::Keys(_) | Self::Batch(_) | Self::Tick | Self::NoteRefusal { .. } => return None,
         })
     }
 }
@@ -185,6 +196,8 @@ impl AgentCommand {
                 };
                 about(operation, id, None)
             }
+            Self::Emergency(EmergencyCommand::Stop { id, .. }) => about("emergency_stops.create", id, None),
+            Self::Emergency(EmergencyCommand::Resume { id, .. }) => about("emergency_stops.resume", id, None),
             _ => return None,
         })
     }

@@ -3,11 +3,13 @@
 
 pub(super) mod agent;
 pub(super) mod constraints;
+pub(super) mod emergency;
 pub(super) mod health;
 pub(super) mod placement;
 pub(super) mod policy;
 pub(super) mod replicas;
 pub(super) mod report;
 pub(super) mod rollout;
+pub(super) mod schedule;
 pub(super) mod spec;
 pub(super) mod spec_validation;

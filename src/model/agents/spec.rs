@@ -11,12 +11,12 @@ use utoipa::{
 use crate::model::{
     Affinity, AgentKind, BundleId, Bundles, CheckpointPolicy, Constraints, DisconnectPolicy, Handover,
     HealthCheck, Injection, InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal, Resources,
-    RestartPolicy, Strategy, UpdatePolicy,
+    RestartPolicy, Schedule, Strategy, UpdatePolicy,
     encoding::named::named,
-    hub::{Allow, MailboxPolicy, TopicPattern},
+    hub::{Allow, KeyPolicy, MailboxPolicy, TopicPattern},
 };
 
-/// What `bundles` counts in [`AgentSpec::bytes`].
+/// The size that `bundles` adds to [`AgentSpec::bytes`].
 const BUNDLES_BYTES: u64 = 160;
 
 /// An agent's spec: what to run, and how.
@@ -162,6 +162,15 @@ pub struct AgentSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 256, pattern = "^[A-Za-z0-9][A-Za-z0-9._/:@-]*$")]
     pub image: Option<String>,
+    /// Whether the agent has keys, which are addressed as `AGENT@KEY`. Each key has its own state, timers and message order.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keyed: bool,
+    /// The limits on the agent's keys, state and timers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<Box<KeyPolicy>>,
+    /// The times at which a job runs. Without a schedule, it runs once when it is deployed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Box<Schedule>>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "crate::model::next::Motto::is_none")]
@@ -206,7 +215,10 @@ named!(
         "allow",
         "mailbox",
         "bundles",
-        "image"
+        "image",
+        "keyed",
+        "keys",
+        "schedule"
     ]
 );
 
@@ -247,7 +259,12 @@ impl AgentSpec {
             .into_iter()
             .chain(self.working_dir.as_deref())
             .chain(self.user.as_deref())
-            .chain(self.image.as_deref());
+            .chain(self.image.as_deref())
+            .chain(
+                self.schedule
+                    .iter()
+                    .flat_map(|one| [one.cron.as_str(), &one.timezone]),
+            );
         let inputs = self.configs.iter().chain(&self.secrets);
         let inputs = inputs.flat_map(|one| [Some(one.name.as_str()), one.env.as_deref()]);
         let affinities = self.affinity.iter().chain(&self.anti_affinity);
@@ -274,12 +291,16 @@ impl AgentSpec {
         if !self.motto.is_none() {
             return crate::model::cluster::next::SINCE;
         }
-        if self.needs_new_runner() { 2 } else { 1 }
+        if self.needs_new_runner() || self.schedule.is_some() {
+            2
+        } else {
+            1
+        }
     }
 
     /// Whether it uses a feature that runners before version 0.2 would ignore.
     pub fn needs_new_runner(&self) -> bool {
-        self.bundles.is_some() || self.has_state_dir() || self.image.is_some()
+        self.bundles.is_some() || self.has_state_dir() || self.image.is_some() || self.mentions_keys()
     }
 
     /// Whether its checkpoint is a directory that the runner saves.
@@ -313,6 +334,8 @@ impl AgentSpec {
             subscribe: self.subscribe.clone(),
             allow: self.allow.clone(),
             mailbox: self.mailbox.clone(),
+            keys: self.keys.clone(),
+            schedule: self.schedule.clone(),
             bundles: self.bundles.clone(),
             ..other.clone()
         };

@@ -7,7 +7,7 @@ use serde_json::json;
 use utoipa::ToSchema;
 
 use crate::model::{
-    AgentId, ContainerId, EngineId, Name, ObjectKind, PoolId, Revision, Timestamp,
+    AgentId, ContainerId, EmergencyStopId, EngineId, Name, ObjectKind, PoolId, Revision, Timestamp,
     encoding::schema::text_schema,
     hub::{Address, CLUSTER_TOKEN, MessageKind, OutgoingMessage, PayloadForm, Topic},
 };
@@ -112,17 +112,20 @@ pub enum Subject {
     Pool(PoolId),
     /// A mailbox, by the name of its agent or its inbox.
     Mailbox,
+    /// An emergency stop. Its kind is `cluster`.
+    EmergencyStop(EmergencyStopId),
 }
 
 impl Subject {
     /// The kinds of objects that events are about.
-    pub const KINDS: [ObjectKind; 6] = [
+    pub const KINDS: [ObjectKind; 7] = [
         ObjectKind::Container,
         ObjectKind::Agent,
         ObjectKind::Engine,
         ObjectKind::Breaker,
         ObjectKind::Pool,
         ObjectKind::Mailbox,
+        ObjectKind::Cluster,
     ];
 
     /// What kind of object it is.
@@ -134,6 +137,7 @@ impl Subject {
             Self::Breaker => ObjectKind::Breaker,
             Self::Pool(_) => ObjectKind::Pool,
             Self::Mailbox => ObjectKind::Mailbox,
+            Self::EmergencyStop(_) => ObjectKind::Cluster,
         }
     }
 
@@ -144,6 +148,7 @@ impl Subject {
             Self::Agent(id) => Some(id.to_string()),
             Self::Engine(id) => Some(id.to_string()),
             Self::Pool(id) => Some(id.to_string()),
+            Self::EmergencyStop(id) => Some(id.to_string()),
             Self::Breaker | Self::Mailbox => None,
         }
     }
@@ -259,6 +264,10 @@ pub enum EventType {
     /// No manager has an intact copy of a checkpoint, a bundle or a message's payload, or a replica has ended without saving
     /// its state directory.
     DataLost,
+    /// An operator requested an emergency stop, or extended one to more agents.
+    EmergencyStopped,
+    /// An operator resumed an emergency stop.
+    EmergencyResumed,
 }
 
 /// A fact about one object.

@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::{
-    command::{Command, HubCommand, MigrationCommand, Principal, Proposal, Selection},
+    command::{
+        AgentCommand, Command, EmergencyCommand, HubCommand, MigrationCommand, Principal, Proposal, Selection,
+    },
     model::{Name, Revision, Role, Timestamp},
     state::{
         State,
@@ -127,6 +129,13 @@ impl State {
         let (object, name) = match &proposal.command {
             Command::Hub(HubCommand::Resend(numbers) | HubCommand::Purge(numbers)) if self.is_v2() => {
                 self.describe_dead_letters(numbers)
+            }
+            Command::Agent(AgentCommand::Emergency(EmergencyCommand::Stop { selector, reason, .. })) => {
+                let repeated = self.repeated_stop(selector, reason);
+                (
+                    repeated.map(|stop| stop.id.to_string()).or(operation.object),
+                    name,
+                )
             }
             command => (operation.object.or_else(|| self.selection_of(command)), name),
         };

@@ -21,6 +21,9 @@ impl State {
                 condition,
             } => {
                 let known = self.agent_to_change(*id, condition)?;
+                if *desired == Desired::Running {
+                    self.not_covered(&known)?;
+                }
                 self.set_desired(&known, *desired)
             }
             AgentCommand::Place(bindings) => {
@@ -55,7 +58,12 @@ impl State {
                 self.edit(&known, change)
             }
             AgentCommand::Advance(agents) => {
+                self.settle_holds();
                 agents.iter().for_each(|id| self.advance_agent(*id));
+                Ok(Outcome::Done)
+            }
+            AgentCommand::Run(runs) => {
+                runs.iter().for_each(|run| self.take_due_run(run));
                 Ok(Outcome::Done)
             }
             AgentCommand::Preempt(preemption) => self.preempt(preemption),
@@ -63,6 +71,7 @@ impl State {
                 self.note_unschedulable(replicas, reason);
                 Ok(Outcome::Done)
             }
+            AgentCommand::Emergency(command) => self.decide_emergency(command),
         }
     }
 
@@ -89,6 +98,7 @@ impl State {
             history: Box::default(),
             rollout: None,
             restarted: 0,
+            runs: None,
         });
         Ok(Outcome::AgentDeployed(id))
     }
@@ -114,18 +124,30 @@ impl State {
         if desired != Desired::Removed {
             not_removed(known)?;
         }
-        let placements: Vec<_> = self.placements_of(id).cloned().collect();
-        let runs = desired == Desired::Running;
-        if runs && known.desired != Desired::Running && !placements.is_empty() {
+        let is_placed = self.placements_of(id).next().is_some();
+        if desired == Desired::Running && known.desired != Desired::Running && is_placed {
             let name = &known.spec.name;
             return Err(Rejection::Busy(format!(
                 "agent `{name}` is still stopping: start it once it has stopped"
             )));
         }
-        if desired == Desired::Removed && placements.is_empty() {
+        if desired == Desired::Removed && !is_placed {
             self.drop_agent(id);
             return Ok(Outcome::Done);
         }
+        if desired == Desired::Running && self.run_by_hand(known) {
+            return Ok(Outcome::Done);
+        }
+        let reason = self.reasons().stop_requested();
+        self.change_desired(known, desired, reason);
+        self.override_hold(id, desired);
+        Ok(Outcome::Done)
+    }
+
+    /// Sets the desired state without validating the change. Placements that now have to stop get `reason`.
+    pub(super) fn change_desired(&mut self, known: &Agent, desired: Desired, reason: &str) {
+        let (id, runs) = (known.id, desired == Desired::Running);
+        let placements: Vec<_> = self.placements_of(id).cloned().collect();
         // Work that is done is not done again because of a pause.
         let pauses = desired == Desired::Paused || runs && known.desired == Desired::Paused;
         if known.desired != desired {
@@ -148,11 +170,9 @@ impl State {
             if placement.is_terminal() {
                 self.end_placement(placement, None);
             } else if known.desired == Desired::Running {
-                let reason = self.reasons().stop_requested();
                 self.tell_placement(placement, AgentState::Stopping, reason);
             }
         }
-        Ok(Outcome::Done)
     }
 
     /// Gives replicas that have ended in such a state a new placement, and so a new epoch.
@@ -183,17 +203,21 @@ impl State {
 
     fn put_agent(&mut self, mut agent: Agent) {
         agent.version = self.revision;
+        self.follow_schedule(&mut agent);
         self.index.note_agent(&agent);
         let replicas = agent.replica_ids();
         let agent = Arc::new(agent);
         self.agents.insert(agent.id, agent.clone());
         self.follow_spec(&agent);
+        self.follow_desired(&agent);
         replicas.for_each(|id| self.note_replica(id));
     }
 
     /// Forgets an agent that has no placement.
     pub(super) fn drop_agent(&mut self, id: AgentId) {
         self.drop_mailboxes(id);
+        self.drop_key_store(id);
+        self.drop_hold(id);
         if let Some(old) = self.agents.remove(&id) {
             self.index.forget_agent(&old);
             self.drop_checkpoints(id);
@@ -242,6 +266,7 @@ impl Index {
         self.replicas += agent.replicas.len();
         self.pin_bundles(agent);
         self.note_image(agent);
+        self.note_schedule(agent);
         self.readers
             .extend(agent.spec.inputs().map(|(key, _)| (key, agent.id)));
         if agent
@@ -259,6 +284,7 @@ impl Index {
         self.replicas -= agent.replicas.len();
         self.unpin_bundles(agent);
         self.forget_image(agent);
+        self.forget_schedule(agent);
         for (key, _) in agent.spec.inputs() {
             self.readers.remove(&(key, agent.id));
         }

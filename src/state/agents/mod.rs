@@ -2,6 +2,7 @@
 //! the filters that decide whether a container can run a replica.
 
 mod agent;
+pub(super) mod emergency;
 pub mod fit;
 pub(super) mod placement;
 mod prefetch;
@@ -9,6 +10,7 @@ pub(super) mod replica;
 mod report;
 mod rollback;
 mod rollout;
+mod runs;
 mod successor;
 mod topology_counts;
 mod update;

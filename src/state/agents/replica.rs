@@ -6,7 +6,7 @@ use imbl::OrdSet;
 
 use crate::{
     model::{Agent, AgentId, AgentState, ContainerId, Desired, Placement, Replica, ReplicaId, Revision},
-    state::{Index, State, cluster::quota::bounded, reasons::Reasons},
+    state::{Index, State, cluster::quota::bounded},
 };
 
 /// How long a replica waits for a container before it is called unschedulable.
@@ -113,31 +113,36 @@ impl State {
         let agent = self.agents.get(&id.agent)?;
         let replica = agent.replica(id.ordinal)?;
         let active = self.active(id).cloned();
-        Some(status(agent, id, replica, active, self.reasons()))
+        Some(status(self, agent, id, replica, active))
     }
 
     /// What is to be said of an agent's replicas now, in order.
     pub fn replicas(&self, agent: &Agent) -> Vec<ReplicaStatus> {
         let replicas = agent.replica_ids().zip(agent.replicas.iter());
         replicas
-            .map(|(id, replica)| status(agent, id, replica, self.active(id).cloned(), self.reasons()))
+            .map(|(id, replica)| status(self, agent, id, replica, self.active(id).cloned()))
             .collect()
     }
 }
 
 fn status(
+    cluster: &State,
     agent: &Agent,
     id: ReplicaId,
     replica: &Replica,
     active: Option<Arc<Placement>>,
-    reasons: Reasons,
 ) -> ReplicaStatus {
     let state = state_of(agent, id, replica, active.as_deref());
     let reason = match (&active, &replica.reason, state) {
         (Some(placement), ..) => placement.reason.as_str().into(),
-        (None, _, AgentState::Paused) => "paused by an operator".into(),
+        (None, _, AgentState::Paused) => cluster.why_paused(agent.id),
+        (None, ..)
+            if agent.desired == Desired::Running && agent.is_between_runs() && replica.ended.is_none() =>
+        {
+            "waiting for its next scheduled run".into()
+        }
         (None, Some(reason), _) => reason.clone(),
-        (None, None, AgentState::Pending) => reasons.replica_pending().into(),
+        (None, None, AgentState::Pending) => cluster.reasons().replica_pending().into(),
         (None, None, _) => "stopped by an operator".into(),
     };
     ReplicaStatus {

@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use super::emergency::RESUMED_WHILE_STOPPING;
 use crate::{
     model::{
         AgentState, Container, ContainerId, Desired, Placement, PlacementRole, session::PlacementReport,
@@ -104,8 +105,9 @@ impl State {
     fn is_interrupted(&self, placement: &Placement) -> bool {
         self.agents.get(&placement.replica.agent).is_some_and(|agent| {
             let moves = self.index.moving.contains_key(&placement.replica);
+            let was_paused = placement.leaving && placement.reason == RESUMED_WHILE_STOPPING;
             placement.role == PlacementRole::Active
-                && (agent.desired == Desired::Paused || placement.displaced.is_some() || moves)
+                && (agent.desired == Desired::Paused || was_paused || placement.displaced.is_some() || moves)
                 && !agent.is_outdated(placement)
         })
     }
@@ -132,5 +134,6 @@ impl State {
             seen.reason += &reasons.rescheduling_suffix(pause.as_secs());
         });
         self.replace_placement(known, seen);
+        self.close_run(known.replica.agent);
     }
 }

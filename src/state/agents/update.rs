@@ -19,6 +19,9 @@ const HISTORY: Generation = 10;
 impl State {
     pub(in crate::state) fn edit(&mut self, known: &Agent, edit: &AgentEdit) -> Decision {
         not_removed(known)?;
+        if matches!(edit, AgentEdit::Restart) {
+            self.not_covered(known)?;
+        }
         let runs = known.desired == Desired::Running;
         match edit {
             AgentEdit::Update(spec) => self.update(known, spec.clone(), "the spec was updated")?,
@@ -33,11 +36,15 @@ impl State {
                 let reason = format!("rolled back to generation {}", past.generation);
                 self.update(known, scaled(&past.spec, known.spec.replicas), &reason)?;
             }
+            AgentEdit::Restart if self.run_by_hand(known) => {}
             AgentEdit::Restart if runs => {
                 self.revive(known.id, AgentState::is_terminal);
                 self.restart(known.id, "restarted by an operator");
             }
-            AgentEdit::Resume if runs => self.resume_rollout(known),
+            AgentEdit::Resume if runs => {
+                self.drop_hold(known.id);
+                self.resume_rollout(known);
+            }
             AgentEdit::Restart | AgentEdit::Resume => return self.set_desired(known, Desired::Running),
         }
         Ok(Outcome::Done)
@@ -82,6 +89,12 @@ impl State {
                 known.spec.name, spec.name
             )));
         }
+        if known.spec.keyed && !spec.keyed && self.has_keys(known.id) {
+            return Err(Rejection::Busy(format!(
+                "agent `{}` has keys, so it must stay keyed: keep `keyed = true`, or delete its keys and their messages first",
+                spec.name
+            )));
+        }
         self.room_for_replicas(known.replicas.len(), spec.replicas)?;
         self.room_for_spec(0, spec.bytes())
     }
@@ -119,6 +132,7 @@ impl State {
             }
         }
         self.drop_surplus(known.id);
+        self.close_run(known.id);
     }
 
     /// An agent's history once its spec of now is part of it.

@@ -7,7 +7,7 @@ use imbl::{OrdMap, OrdSet};
 use crate::{
     model::{
         AgentId, Blob, BlobId, BundleId, ContainerId, EngineId, InputKey, JoinTokenId, MigrationId, Name,
-        PlacementId, ReplicaId, Resources,
+        PlacementId, ReplicaId, Resources, Timestamp,
     },
     state::{
         ByState, State,
@@ -45,6 +45,10 @@ pub(in crate::state) struct Index {
     pub displaced: OrdSet<PlacementId>,
     /// Agents with a roll-out under way.
     pub rolling: OrdSet<AgentId>,
+    /// The next time of each job whose schedule is active.
+    pub due_runs: OrdSet<(Timestamp, AgentId)>,
+    /// Agents that an emergency stop has yet to pause or resume.
+    pub due_holds: OrdSet<AgentId>,
     /// Which agents name which config or secret.
     pub readers: OrdSet<(InputKey, AgentId)>,
     pub by_state: ByState,
@@ -98,6 +102,9 @@ impl State {
         }
         for agent in self.agents.values() {
             index.note_agent(agent);
+            if self.holds.get(&agent.id).is_some_and(|hold| hold.is_due(agent)) {
+                index.due_holds.insert(agent.id);
+            }
             for (id, replica) in agent.replica_ids().zip(agent.replicas.iter()) {
                 let active = placement::active(id, &self.placements, &index.by_replica).cloned();
                 let active = active.as_deref();

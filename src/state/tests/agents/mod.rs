@@ -1,5 +1,7 @@
 //! Tests of agents, placements and rollouts.
 
 mod deploy;
+mod emergency;
 mod endings;
+mod runs;
 pub(super) mod updates;

@@ -409,6 +409,9 @@ impl Believed {
             Subject::Pool(id) => assert!(self.pools.contains(&id)),
             Subject::Breaker => self.open = event.what == H::Opened,
             Subject::Mailbox => assert_eq!(event.what, H::DeadLetters),
+            Subject::EmergencyStop(_) => {
+                assert!(matches!(event.what, H::EmergencyStopped | H::EmergencyResumed))
+            }
         }
     }
 }

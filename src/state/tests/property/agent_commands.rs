@@ -4,8 +4,8 @@ use proptest::prelude::*;
 
 use super::commands::{binding, condition, id, name, revision};
 use crate::{
-    command::{AgentEdit, Preemption, SecretCommand},
-    model::{Desired, DisconnectPolicy},
+    command::{AgentEdit, EmergencyCommand, Preemption, SecretCommand},
+    model::{Desired, DisconnectPolicy, EmergencyStopId},
     state::tests::*,
 };
 
@@ -22,6 +22,7 @@ fn spec() -> impl Strategy<Value = (AgentId, std::sync::Arc<AgentSpec>)> {
         let inputs = serde_json::json!([{"name": format!("n{n}"), "env": exclusive.then_some("VALUE")}]);
         let json = serde_json::json!({
             "name": format!("a{}", n % 7), "command": "/bin/true", "priority": n, "secrets": inputs, "configs": inputs,
+            "labels": {"team": (n % 2).to_string()},
         });
         let mut spec: AgentSpec = serde_json::from_value(json).unwrap();
         spec.resources.cpu_millis = cpu_millis;
@@ -49,6 +50,22 @@ fn change() -> impl Strategy<Value = AgentCommand> {
         change,
         condition,
     })
+}
+
+pub(super) fn emergency() -> impl Strategy<Value = AgentCommand> {
+    let selector = proptest::sample::select(vec!["", "team=0", "team=1"]);
+    let stop =
+        (1..3u64, selector, "[ab]", name()).prop_map(|(n, selector, reason, by)| EmergencyCommand::Stop {
+            id: EmergencyStopId(n),
+            selector: selector.parse().unwrap(),
+            reason,
+            by,
+        });
+    let resume = (1..3u64, name()).prop_map(|(n, by)| EmergencyCommand::Resume {
+        id: EmergencyStopId(n),
+        by,
+    });
+    prop_oneof![stop, resume].prop_map(AgentCommand::Emergency)
 }
 
 pub(in crate::state::tests) fn secret() -> impl Strategy<Value = SecretCommand> {

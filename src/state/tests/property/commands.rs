@@ -56,6 +56,7 @@ pub(in crate::state::tests) fn command() -> impl Strategy<Value = Command> {
         1 => cluster().prop_map(Command::Cluster),
         1 => breaker().prop_map(Command::Cluster),
         1 => discovery().prop_map(Command::Discovery),
+        1 => super::agent_commands::emergency().prop_map(Command::Agent),
     ]
 }
 

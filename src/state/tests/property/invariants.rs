@@ -318,7 +318,12 @@ fn each_table_knows_its_last_change(before: &State, after: &State, command: &Com
     let differ = [
         (ObjectKind::Config, before.configs != after.configs),
         (ObjectKind::Container, before.containers != after.containers),
-        (ObjectKind::Agent, before.agents != after.agents),
+        (
+            ObjectKind::Agent,
+            before.agents != after.agents
+                || before.emergency_stops != after.emergency_stops
+                || before.holds != after.holds,
+        ),
         (ObjectKind::Secret, before.secrets != after.secrets),
         (ObjectKind::Engine, before.engines != after.engines),
         (ObjectKind::Token, before.tokens != after.tokens),
@@ -410,10 +415,19 @@ fn only_reports_that_matter_change_anything(before: &State, after: &State, comma
     assert!(matters || idle.placements == after.placements, "{command:?}");
 }
 
+/// These worlds are smaller than one batch, so a stop takes effect in the entry that requests it.
+fn no_covered_agent_may_run(after: &State) {
+    for agent in after.agents(None) {
+        let runs = agent.desired == crate::model::Desired::Running;
+        assert!(!runs || after.emergency_stop_of(agent.id).is_none(), "{agent:?}");
+    }
+}
+
 /// All that must hold of one entry.
 pub(in crate::state::tests) fn check_entry(before: &State, after: &State, command: &Command, reply: &Reply) {
     exclusive_agents_moved_safely(before, after, command);
     epochs_only_grow(before, after);
+    no_covered_agent_may_run(after);
     starts_follow_each_other(before, after);
     nobody_is_lost_by_silence_while_the_breaker_is_open(before, after, command);
     no_agent_is_placed_where_none_is_taken(before, after);

@@ -7,10 +7,12 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     command::{
-        CheckpointCommand, ClusterCommand, ConfigCommand, DiscoveryCommand, HubCommand, HubOp,
-        MigrationCommand, PoolCommand, SecretCommand,
+        CheckpointCommand, ClusterCommand, ConfigCommand, DiscoveryCommand, EmergencyCommand, HubCommand,
+        HubOp, MigrationCommand, PoolCommand, SecretCommand,
     },
-    model::{Checkpoint, MigrationId, ObjectKind, PoolId, ScanId, TokenId, hub::Disposition},
+    model::{
+        Checkpoint, EmergencyStopId, MigrationId, ObjectKind, PoolId, ScanId, TokenId, hub::Disposition,
+    },
     state::tests::{property::commands::proposal, *},
 };
 
@@ -26,7 +28,7 @@ fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
 }
 
 /// Every kind of command; a new one does not compile until it stands here, and then has to be generated.
-pub(super) const COMMANDS: usize = 91;
+pub(super) const COMMANDS: usize = 93;
 
 pub(in crate::state::tests) fn number(command: &Command) -> usize {
     use {
@@ -92,6 +94,10 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
         Command::Agent(A::Advance(_)) => 54,
         Command::Agent(A::Preempt(_)) => 55,
         Command::Agent(A::Unschedulable { .. }) => 56,
+        Command::Agent(A::Emergency(EmergencyCommand::Stop { .. })) => 91,
+        Command::Agent(A::Emergency(EmergencyCommand::Resume { .. })) => 92,
+        // Not generated: its encoding is tested in `agents/runs.rs`.
+        Command::Agent(A::Run(_)) => COMMANDS,
         Command::Secret(SecretCommand::Put { .. }) => 57,
         Command::Secret(SecretCommand::Delete { .. }) => 58,
         Command::Secret(SecretCommand::Reseal { .. }) => 59,
@@ -126,6 +132,8 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
             HubOp::OpenPositions { .. } => 87,
             HubOp::TakeFromNats(_) => 88,
             HubOp::Withdraw { .. } => 90,
+            // Not generated: its encoding is tested in `hub/keys`.
+            HubOp::Commit { .. } => COMMANDS,
         },
         Command::Hub(HubCommand::Tick) => 81,
         Command::Hub(HubCommand::PutInbox { .. }) => 82,
@@ -134,6 +142,7 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
         Command::Hub(HubCommand::Purge(_)) => 85,
         Command::Hub(HubCommand::NoteRefusal { .. }) => 86,
         Command::Hub(HubCommand::PurgeMailbox(_)) => 89,
+        Command::Hub(HubCommand::Keys(_)) => COMMANDS,
         // Of the next version.
         #[cfg(feature = "planted")]
         Command::Cluster(U::Newer(_)) => COMMANDS,
@@ -185,6 +194,19 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::InboxPut { created: true },
         Outcome::DeadLetters(12),
         Outcome::MailboxPurged(13),
+        Outcome::EmergencyStopped {
+            id: EmergencyStopId(14),
+            matched: 15,
+            paused: 16,
+        },
+        Outcome::EmergencyResumed {
+            resumed: 17,
+            still_covered: 18,
+        },
+        Outcome::StatePut {
+            version: 19,
+            created: true,
+        },
     ];
     let number = |outcome: &Outcome| match outcome {
         Outcome::Done => 0,
@@ -206,6 +228,9 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::InboxPut { .. } => 16,
         Outcome::DeadLetters(_) => 17,
         Outcome::MailboxPurged(_) => 18,
+        Outcome::EmergencyStopped { .. } => 19,
+        Outcome::EmergencyResumed { .. } => 20,
+        Outcome::StatePut { .. } => 21,
     };
     assert!(all.iter().map(number).eq(0..all.len()));
     all

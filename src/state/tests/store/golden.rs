@@ -125,7 +125,7 @@ fn note_snapshots(run: &[(u64, Proposal)], found: &mut BTreeMap<String, Vec<u8>>
 }
 
 /// Sections that a snapshot can have.
-const SECTIONS: usize = 31;
+const SECTIONS: usize = 33;
 
 #[test]
 fn snapshots_of_before_are_read_as_they_were_written() {
