@@ -41,6 +41,12 @@
 //! | drain, rebalance | migrations that empty a container, or that even out the load |
 //! | pool | a set of containers that Quorate creates for replicas that fit nowhere else, or for the agents of one image |
 //! | hub | the message broker; it delivers to agents' *mailboxes* and operators' *inboxes* (see [`model::hub`]) |
+//! | key | one entity of a *keyed* agent (`support@alice`), with its own state, timers and message order |
+//! | commit | one log entry that saves a state, acknowledges messages, sends messages and sets timers |
+//! | timer | a named, durable alarm that arrives as a message |
+//! | pack | a blob that holds the states of many keys |
+//! | browser token | a short-lived token that stands in for an API token, its *parent*; the dashboard uses one |
+//! | sign-in code | the one-time code of a link to the dashboard, which is exchanged for a browser token |
 //! | circuit breaker | suspends failure detection while too many containers miss heartbeats at once |
 //!
 //! # Modules

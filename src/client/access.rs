@@ -7,10 +7,18 @@ use super::{
     request::send::Outgoing,
     resources::at,
     types::{
-        AuditView, CaCertificate, Changed, JoinTokenRequest, JoinTokenView, List, NewToken, TokenRequest,
-        TokenView,
+        AuditView, BrowserTokenRequest, CaCertificate, Changed, Identity, JoinTokenRequest, JoinTokenView,
+        List, NewBrowserToken, NewSignInCode, NewToken, RedeemRequest, TokenRequest, TokenView,
     },
 };
+
+/// A `POST` that changes nothing in the cluster, and can therefore be retried without an idempotency key.
+fn repeatable_post(path: &str) -> Outgoing {
+    Outgoing {
+        method: Method::POST,
+        ..Outgoing::read(path)
+    }
+}
 
 impl Client {
     /// A page of who has changed what, the newest first.
@@ -88,5 +96,43 @@ impl Client {
     /// [`ClientError`].
     pub async fn revoke_token(&self, id: &str) -> Result<Changed, ClientError> {
         self.json(Outgoing::write(Method::DELETE, at("tokens", id))).await
+    }
+
+    /// Returns the name, role and expiry of this client's token, and the URLs of all managers.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn identity(&self) -> Result<Identity, ClientError> {
+        self.json(Outgoing::read("/api/v1/sign-in")).await
+    }
+
+    /// Creates a short-lived browser token, or renews this client's.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn create_browser_token(
+        &self,
+        asked: &BrowserTokenRequest,
+    ) -> Result<NewBrowserToken, ClientError> {
+        self.json(repeatable_post("/api/v1/sign-in/tokens").json(asked)?)
+            .await
+    }
+
+    /// Creates the one-time code of a sign-in link.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn create_sign_in_code(&self) -> Result<NewSignInCode, ClientError> {
+        self.json(repeatable_post("/api/v1/sign-in/codes")).await
+    }
+
+    /// Exchanges a sign-in code for a browser token. The client needs no token for this.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn redeem_sign_in_code(&self, code: &str) -> Result<NewBrowserToken, ClientError> {
+        let request = Outgoing::once(Method::POST, "/api/v1/sign-in/redeem");
+        self.json(request.json(&RedeemRequest { code: code.into() })?)
+            .await
     }
 }

@@ -17,6 +17,7 @@
 //! when certificates are renewed (their holders do).
 
 pub mod backup;
+mod browser;
 mod bundle;
 mod certificates;
 mod error;
@@ -29,6 +30,7 @@ mod tls;
 mod token;
 
 pub use crate::model::session::RUNNER_LIFETIME;
+pub use browser::{BrowserToken, SignInCode, Validity};
 pub use bundle::{
     ADMIN_TOKEN_FILE, Bundle, Founding, JOIN_TOKEN_FILE, KnownToken, read_tokens, write_tokens,
 };

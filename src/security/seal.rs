@@ -50,10 +50,15 @@ impl Keyring {
 }
 
 fn key(ca: &Ca) -> Result<LessSafeKey, SecurityError> {
-    let key = Zeroizing::new(ca.token_secret("sealing of secrets", &[0; 32], 0));
+    derived_key(ca, "sealing of secrets")
+}
+
+/// Derives the encryption key for one purpose from a CA's symmetric key.
+pub(super) fn derived_key(ca: &Ca, purpose: &str) -> Result<LessSafeKey, SecurityError> {
+    let key = Zeroizing::new(ca.token_secret(purpose, &[0; 32], 0));
     let key = UnboundKey::new(&AES_256_GCM, &*key);
     key.map(LessSafeKey::new)
-        .map_err(|_| SecurityError::Refused("the encryption key for secrets is not usable".into()))
+        .map_err(|_| SecurityError::Refused(format!("the encryption key for {purpose} is not usable")))
 }
 
 #[cfg(test)]

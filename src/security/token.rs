@@ -18,7 +18,7 @@ use super::{Fingerprint, KnownToken};
 
 const API_PREFIX: &str = "qat";
 const JOIN_PREFIX: &str = "qjt";
-const SECRET_BYTES: usize = 32;
+pub(super) const SECRET_BYTES: usize = 32;
 /// Base32 characters of a secret.
 const SECRET_CHARS: usize = 52;
 
@@ -55,11 +55,11 @@ pub fn decode_id(text: &str) -> Result<u64, TokenError> {
     decode(text).map(u64::from_be_bytes).ok_or(TokenError::Id)
 }
 
-fn encode(bytes: &[u8]) -> String {
+pub(super) fn encode(bytes: &[u8]) -> String {
     BASE32_NOPAD.encode(bytes).to_ascii_lowercase()
 }
 
-fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
+pub(super) fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
     if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
         return None;
     }
@@ -72,7 +72,7 @@ fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
 
 /// Thirty-two random bytes that only their holder knows.
 #[derive(Clone)]
-struct Secret([u8; SECRET_BYTES]);
+pub(super) struct Secret(pub [u8; SECRET_BYTES]);
 
 impl Drop for Secret {
     fn drop(&mut self) {
@@ -81,7 +81,7 @@ impl Drop for Secret {
 }
 
 impl Secret {
-    fn generate() -> Result<Self, TokenError> {
+    pub fn generate() -> Result<Self, TokenError> {
         let mut bytes = [0; SECRET_BYTES];
         OsRng
             .try_fill_bytes(&mut bytes)
@@ -89,7 +89,7 @@ impl Secret {
         Ok(Secret(bytes))
     }
 
-    fn parse(text: &str) -> Result<Self, TokenError> {
+    pub fn parse(text: &str) -> Result<Self, TokenError> {
         if text.len() != SECRET_CHARS {
             return Err(TokenError::Secret);
         }
@@ -97,7 +97,7 @@ impl Secret {
     }
 
     /// A secret has 256 random bits, so one round of SHA-256 is enough: there is nothing to guess.
-    fn hash(&self) -> [u8; 32] {
+    pub fn hash(&self) -> [u8; 32] {
         Sha256::digest(self.0).into()
     }
 
@@ -152,6 +152,11 @@ impl ApiToken {
     pub fn known(&self) -> KnownToken {
         let (id, hash) = (self.id, self.hash());
         KnownToken { id, hash }
+    }
+
+    /// The secret itself, for sealing into a browser token.
+    pub(super) fn secret(&self) -> &[u8; SECRET_BYTES] {
+        &self.secret.0
     }
 
     /// What only its holder can tell, and is kept nowhere: neither the secret nor its hash can be found from it, nor it
@@ -282,7 +287,7 @@ impl FromStr for JoinToken {
 }
 
 /// The parts of a token after its prefix.
-fn parts<'a, const N: usize>(
+pub(super) fn parts<'a, const N: usize>(
     text: &'a str,
     expected: &'static str,
     prefix: &'static str,

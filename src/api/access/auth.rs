@@ -17,12 +17,13 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 
+use super::credential::{Credential, refused};
 use crate::{
     api::App,
     consensus::{Consensus, DEADLINE, ReadError},
     http::{Code, Problem},
     model::{Name, Role, Timestamp, Token, TokenId},
-    security::{Action, ApiToken},
+    security::{Action, ApiToken, Validity},
     state::State,
 };
 
@@ -41,6 +42,8 @@ pub struct Caller {
     pub name: Name,
     /// What its holder may do.
     pub role: Role,
+    /// The lifetime of the browser token that stands in for the API token, if there is one.
+    pub browser: Option<Validity>,
 }
 
 impl Caller {
@@ -49,6 +52,7 @@ impl Caller {
             token: token.id,
             name: token.name.clone(),
             role: token.role,
+            browser: None,
         }
     }
 }
@@ -142,28 +146,6 @@ impl SharedRead {
     }
 }
 
-fn refused(detail: &str) -> Problem {
-    Problem::new(Code::Unauthenticated, detail)
-}
-
-/// The token that a request shows.
-///
-/// # Errors
-/// `unauthenticated` when it shows none.
-pub(super) fn bearer(headers: &HeaderMap) -> Result<ApiToken, Problem> {
-    let missing = || refused("send `Authorization: Bearer <token>` with an API token (`qat_…`)");
-    let given = headers.get(header::AUTHORIZATION).ok_or_else(missing)?;
-    let (scheme, token) = given
-        .to_str()
-        .ok()
-        .and_then(|text| text.split_once(' '))
-        .ok_or_else(missing)?;
-    if !scheme.eq_ignore_ascii_case("bearer") {
-        return Err(missing());
-    }
-    token.parse().map_err(|error| refused(&format!("{error}")))
-}
-
 /// This machine's clock.
 pub fn clock() -> Timestamp {
     SystemTime::now().into()
@@ -171,9 +153,15 @@ pub fn clock() -> Timestamp {
 
 /// Whether a token is past its end, by log time or by this machine's clock.
 fn expired(token: &Token, state: &State) -> bool {
-    token
-        .expires_at
-        .is_some_and(|end| end <= state.now() || end <= clock())
+    token.expires_at.is_some_and(|end| is_past(end, state))
+}
+
+fn browser_token_expired(browser: Option<Validity>, state: &State) -> bool {
+    browser.is_some_and(|browser| is_past(browser.expires_at, state))
+}
+
+fn is_past(end: Timestamp, state: &State) -> bool {
+    end <= state.now() || end <= clock()
 }
 
 fn check(state: &State, shown: &ApiToken, action: Action) -> Option<Result<Arc<Token>, Problem>> {
@@ -231,9 +219,26 @@ impl App {
 
     /// The verdict over a header that is new here.
     async fn identify(&self, headers: &HeaderMap, action: Action) -> Result<Caller, Problem> {
-        let shown = bearer(headers)?;
-        if let Some(verdict) = check(&self.consensus().objects(), &shown, action) {
-            return verdict.map(|known| self.remember(headers, known));
+        let Credential { token, browser } = self.credential(headers)?;
+        if browser_token_expired(browser, &self.consensus().objects()) {
+            let detail = "the browser token has expired: sign in again";
+            return Err(Problem::new(Code::TokenExpired, detail));
+        }
+        let known = self.verify(&token, action).await?;
+        Ok(match browser {
+            // The cache knows nothing of a browser token's expiry.
+            Some(_) => Caller {
+                browser,
+                ..Caller::with(&known)
+            },
+            None => self.remember(headers, known),
+        })
+    }
+
+    /// Returns the stored token, if `shown` is valid and allows `action`.
+    async fn verify(&self, shown: &ApiToken, action: Action) -> Result<Arc<Token>, Problem> {
+        if let Some(verdict) = check(&self.consensus().objects(), shown, action) {
+            return verdict;
         }
         self.confirm().up_to_date(self.consensus()).await?;
         let state = self.consensus().objects();
@@ -242,13 +247,11 @@ impl App {
             let detail = "the cluster is still initializing; nothing was changed, try again";
             return Err(Problem::new(Code::NoQuorum, detail));
         }
-        check(&state, &shown, action)
-            .unwrap_or_else(|| {
-                Err(refused(
-                    "this cluster has no such token: it was revoked, or it belongs to another cluster",
-                ))
-            })
-            .map(|known| self.remember(headers, known))
+        check(&state, shown, action).unwrap_or_else(|| {
+            Err(refused(
+                "this cluster has no such token: it was revoked, or it belongs to another cluster",
+            ))
+        })
     }
 
     /// The verdict over a header that was verified before, if its token still is what it was.
@@ -272,13 +275,14 @@ impl App {
     pub fn still_welcome(&self, caller: &Caller, state: &State) -> bool {
         state
             .token(caller.token)
-            .is_some_and(|token| !expired(token, state))
+            .is_some_and(|token| !expired(token, state) && !browser_token_expired(caller.browser, state))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::access::credential::bearer;
 
     fn with(value: &str) -> HeaderMap {
         let mut headers = HeaderMap::new();

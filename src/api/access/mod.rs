@@ -3,6 +3,8 @@
 pub(super) mod audit;
 pub(super) mod auth;
 pub(super) mod authority;
+pub(super) mod browser;
+pub(super) mod credential;
 pub(super) mod join_tokens;
 pub(super) mod new_tokens;
 pub(super) mod token_cache;

@@ -15,7 +15,6 @@ use axum::{
 };
 use tokio::time::Instant;
 
-use super::auth;
 use crate::{
     api::{
         App,
@@ -40,7 +39,7 @@ impl App {
     /// # Errors
     /// `unauthenticated` when they hold no token.
     pub fn new_tokens(&self, headers: &HeaderMap) -> Result<NewTokens, Problem> {
-        let holder = auth::bearer(headers)?;
+        let holder = self.credential(headers)?.token;
         Ok(NewTokens(TokenMaker::new(self.keyring(), &holder)))
     }
 

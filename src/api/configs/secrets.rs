@@ -2,7 +2,7 @@
 
 use axum::{
     extract::{Request, State},
-    http::{StatusCode, header},
+    http::StatusCode,
     response::Response,
 };
 use subtle::ConstantTimeEq;
@@ -74,11 +74,9 @@ pub(in crate::api) async fn put(State(app): State<App>, request: Request) -> Res
     };
     let value = call.bytes(MAX_SECRET_BYTES).await?;
     // The request's fingerprint stands in the log. With the caller's token in it, nobody can try guesses against it.
-    let token = call
-        .headers()
-        .get(header::AUTHORIZATION)
-        .map(|token| token.as_bytes());
-    let origin = call.origin(&Zeroizing::new([token.unwrap_or_default(), &value].concat()))?;
+    // A browser token counts as its parent, so that a retry after a renewal is the same request.
+    let token = Zeroizing::new(format!("Bearer {}", app.credential(call.headers())?.token));
+    let origin = call.origin(&Zeroizing::new([token.as_bytes(), &value].concat()))?;
     let sealed = seal(&app, &name, &value).await?;
     let accepted = write(
         &app,

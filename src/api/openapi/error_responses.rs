@@ -128,8 +128,8 @@ fn general(method: &HttpMethod, operation: &Operation) -> Vec<Code> {
 
 /// Adds all that a call may be refused for to its answers.
 pub(super) fn describe(method: &HttpMethod, operation: &mut Operation) {
-    // Without a token nothing is refused.
-    if is_open(operation) {
+    // A call without a token and without a body is never rejected.
+    if is_open(operation) && operation.request_body.is_none() {
         return;
     }
     let mut all: BTreeMap<String, Vec<Code>> = BTreeMap::new();

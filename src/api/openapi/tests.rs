@@ -137,7 +137,8 @@ fn every_change_has_a_name_for_the_audit() {
                 && place.starts_with("post ")
                 && !id.starts_with("dead_letters.")
                 && id != "mailboxes.purge";
-            let changes = changes && !is_message;
+            // Signing in changes nothing in the cluster, and must work without a quorum.
+            let changes = changes && !is_message && !id.starts_with("sign_in.");
             let enters = [".exec", ".proxy", ".port_forward"]
                 .iter()
                 .any(|verb| id.ends_with(verb));

@@ -94,6 +94,7 @@ impl RequestContext {
                 token: TokenId(7),
                 name: "ops".parse().expect("a name"),
                 role: Role::Admin,
+                browser: None,
             },
             _place: None,
             body_room: Quota::new(0).share(TokenId(7), Role::Admin),

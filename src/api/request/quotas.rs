@@ -56,6 +56,9 @@ const LARGEST: u64 = 16;
 /// scrapers make a few.
 const TOKENLESS: (u64, u64) = (200, 1_000);
 
+/// The same for the dashboard's files. A browser requests about a hundred of them for each load of the page.
+const STATIC_FILES: (u64, u64) = (1_000, 5_000);
+
 /// What one manager has for its callers.
 pub(in crate::api) struct Quotas {
     pub requests: Arc<Quota>,
@@ -70,6 +73,7 @@ pub(in crate::api) struct Quotas {
     strangers: Arc<ConnectionLimits>,
     handshakes: Arc<Handshakes>,
     tokenless: SourceRates,
+    static_files: SourceRates,
 }
 
 /// Places for connections that belong to nobody yet: a quarter of all.
@@ -101,6 +105,7 @@ impl Quotas {
             strangers: ConnectionLimits::new(strangers),
             handshakes: Arc::default(),
             tokenless: SourceRates::new(per_second, at_once),
+            static_files: SourceRates::new(STATIC_FILES.0, STATIC_FILES.1),
         }
     }
 
@@ -120,13 +125,13 @@ impl Quotas {
 
     /// A request was answered whose connection belonged to nobody. If it still does, and its address makes too many of them,
     /// it ends: to refuse requests costs time as well.
-    pub fn answered(&self, Visitor(visit): &Visitor) {
-        if let Some(permit) = &visit.permit
-            && visit.share.get().is_none()
-            && !self.tokenless.admit(permit.source())
-        {
-            permit.end();
-        }
+    pub fn answered(&self, visitor: &Visitor) {
+        visitor.charge(&self.tokenless);
+    }
+
+    /// As [`Self::answered`], for a file of the dashboard.
+    pub fn served_file(&self, visitor: &Visitor) {
+        visitor.charge(&self.static_files);
     }
 
     /// Notes whose a connection is, with its first good token.
@@ -189,6 +194,16 @@ impl Visitor {
         visitor.0.share.get().is_none().then(|| visitor.clone())
     }
 
+    /// Counts a request on an unauthenticated connection, and closes the connection if its address exceeds the rate.
+    fn charge(&self, rates: &SourceRates) {
+        if let Some(permit) = &self.0.permit
+            && self.0.share.get().is_none()
+            && !rates.admit(permit.source())
+        {
+            permit.end();
+        }
+    }
+
     /// Whether the client offered an ALPN protocol; `None` without TLS.
     pub fn used_alpn(&self) -> Option<bool> {
         self.0.alpn.get().copied()
@@ -231,6 +246,7 @@ mod tests {
             token: TokenId(token),
             name: "eye".parse().unwrap(),
             role,
+            browser: None,
         }
     }
 

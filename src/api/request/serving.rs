@@ -15,7 +15,17 @@ use tokio_util::sync::CancellationToken;
 
 use super::{metrics::RequestMetrics, quotas::Visitor};
 use crate::{
-    api::{App, Deps, access::audit, configs::values, openapi, released::Release, routes},
+    api::{
+        App, Deps,
+        access::{
+            audit,
+            browser::{cors::AllowedOrigin, subprotocol},
+        },
+        configs::values,
+        openapi,
+        released::Release,
+        routes,
+    },
     http::{self, Code, Limits, Listener, Problem, Serve, Transport, proxy::Relayed, semantics},
 };
 
@@ -75,12 +85,16 @@ impl Serve for Api {
         self.app.quotas().let_in(from)
     }
 
-    async fn answer(&self, request: Request) -> Response {
+    async fn answer(&self, mut request: Request) -> Response {
+        subprotocol::take_token(&mut request);
+        let origin = AllowedOrigin::of(&self.app, &request);
+        let preflight = origin.as_ref().and_then(|origin| origin.preflight(&request));
         let asked = audit::AuditedRequest::of(&request);
         let nobody = Visitor::nobody(&request);
-        let response = match semantics::check_head(&request) {
-            Err(problem) => problem.into_response(),
-            Ok(()) => match values::at_once(&self.app, request).await {
+        let mut response = match (semantics::check_head(&request), preflight) {
+            (Err(problem), _) => problem.into_response(),
+            (Ok(()), Some(preflight)) => preflight,
+            (Ok(()), None) => match values::at_once(&self.app, request).await {
                 Ok(response) => response,
                 Err(request) => Box::pin(self.routed(request)).await,
             },
@@ -89,13 +103,23 @@ impl Serve for Api {
             self.refusals.note(&self.app, &asked, response.status());
         }
         if let Some(nobody) = nobody {
-            self.app.quotas().answered(&nobody);
+            match response.extensions().get::<semantics::StaticFile>() {
+                Some(_) => self.app.quotas().served_file(&nobody),
+                None => self.app.quotas().answered(&nobody),
+            }
+        }
+        if let Some(origin) = origin {
+            origin.share(&mut response);
         }
         response
     }
 
     fn answered(&self, changes: bool, status: StatusCode, took: Duration) {
         self.metrics.note(changes, status, took);
+    }
+
+    fn observe(&self, response: &Response, took: Duration) {
+        self.app.activity().record(response, took);
     }
 }
 

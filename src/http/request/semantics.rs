@@ -24,6 +24,10 @@ pub fn check_head(request: &Request) -> Result<(), Problem> {
     Err(Problem::new(Code::InvalidRequest, detail))
 }
 
+/// Marks a response as a public file, which a browser may store and must revalidate.
+#[derive(Debug, Clone, Copy)]
+pub struct StaticFile;
+
 /// Completes the headers of a response.
 pub(in crate::http) fn finish(response: &mut Response) {
     // axum gives every empty body a length of 0, and a cache would apply that to its stored copy (RFC 9110, section 8.6).
@@ -35,8 +39,9 @@ pub(in crate::http) fn finish(response: &mut Response) {
     }
     // Tokens, configs and environments may be secret. An agent sets the caching of its own responses.
     if response.extensions().get::<Relayed>().is_none() {
-        let no_store = HeaderValue::from_static("no-store");
-        response.headers_mut().insert(header::CACHE_CONTROL, no_store);
+        let is_public = response.extensions().get::<StaticFile>().is_some();
+        let caching = HeaderValue::from_static(if is_public { "no-cache" } else { "no-store" });
+        response.headers_mut().insert(header::CACHE_CONTROL, caching);
     }
 }
 

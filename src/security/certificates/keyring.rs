@@ -151,6 +151,11 @@ impl Keyring {
         Arc::clone(self.cas.load().last().expect("a CA"))
     }
 
+    /// All trusted CAs. The last one signs.
+    pub(in crate::security) fn cas(&self) -> Arc<Vec<Arc<Ca>>> {
+        self.cas.load_full()
+    }
+
     /// A CA that counts, by its fingerprint.
     pub(in crate::security) fn find(&self, fingerprint: [u8; 32]) -> Option<Arc<Ca>> {
         self.cas
