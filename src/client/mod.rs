@@ -28,15 +28,22 @@ mod setup;
 mod streams;
 mod watch;
 
-use std::sync::{Arc, atomic::AtomicUsize};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use reqwest::header::HeaderMap;
 
 pub(crate) use self::request::originals;
 pub use self::{
-    agents::calls::*, bundles::UploadError, checkpoints::Download, configs::ConfigRead, error::*, hub::*,
-    request::options::*, setup::*, streams::exec::*, watch::*,
+    agents::calls::*, agents::keys::KeyFilter, bundles::UploadError, checkpoints::Download,
+    configs::ConfigRead, error::*, hub::*, request::options::*, setup::*, streams::exec::*,
+    streams::relay::Relay, watch::*,
 };
 pub use crate::api_types as types;
 use crate::model::Revision;
@@ -50,6 +57,8 @@ pub struct Client {
 #[derive(Debug)]
 struct Inner {
     http: reqwest::Client,
+    /// The TLS configuration of `http`, for connections that do not go through it.
+    tls: Arc<rustls::ClientConfig>,
     endpoints: Vec<String>,
     /// The endpoint that answered last; the next request begins with it.
     preferred: AtomicUsize,
@@ -107,15 +116,39 @@ impl Client {
 
     /// The same client for each manager alone, in the order of [`endpoints`](Self::endpoints).
     pub fn of_each(&self) -> impl Iterator<Item = Self> {
-        self.endpoints().iter().map(|endpoint| Self {
+        self.endpoints()
+            .iter()
+            .map(|endpoint| self.of_one(endpoint, self.inner.limits))
+    }
+
+    /// Returns a client of one manager that makes a single attempt for each request.
+    fn probe_of(&self, endpoint: &str, timeout: Duration) -> Self {
+        let limits = setup::Limits {
+            attempt: timeout,
+            total: Duration::ZERO,
+            strict: false,
+            ..self.inner.limits
+        };
+        self.of_one(endpoint, limits)
+    }
+
+    fn of_one(&self, endpoint: &str, limits: setup::Limits) -> Self {
+        Self {
             inner: Arc::new(Inner {
                 http: self.inner.http.clone(),
-                endpoints: vec![endpoint.clone()],
+                tls: Arc::clone(&self.inner.tls),
+                endpoints: vec![endpoint.to_owned()],
                 preferred: AtomicUsize::new(0),
                 headers: self.inner.headers.clone(),
+                limits,
                 ..*self.inner
             }),
-        })
+        }
+    }
+
+    /// Returns the manager that responded last, which gets the next request first.
+    pub fn current_endpoint(&self) -> &str {
+        &self.inner.endpoints[self.inner.preferred.load(Ordering::Relaxed)]
     }
 
     /// The managers it knows, as `scheme://host:port`.

@@ -171,10 +171,11 @@ impl ClientBuilder {
             value.set_sensitive(true);
             headers.insert(AUTHORIZATION, value);
         }
+        let tls = trust(self.ca.as_deref())?;
         let http = reqwest::Client::builder()
             // Without it, managers take this for a released client that rejects unknown fields.
             .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
-            .use_preconfigured_tls(trust(self.ca.as_deref())?)
+            .use_preconfigured_tls(tls.clone())
             .no_proxy().dns_resolver(Arc::new(Resolver))
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(self.limits.connect)
@@ -185,6 +186,7 @@ impl ClientBuilder {
         Ok(Client {
             inner: Arc::new(Inner {
                 http,
+                tls: Arc::new(tls),
                 endpoints,
                 preferred: AtomicUsize::new(0),
                 headers,
@@ -207,7 +209,7 @@ impl Resolve for Resolver {
 }
 
 /// `scheme://host:port`, without a path.
-fn endpoint(text: &str) -> Result<String, ClientError> {
+pub(super) fn endpoint(text: &str) -> Result<String, ClientError> {
     let refused = |why: &str| {
         let shown: String = text.chars().take(120).collect();
         ClientError::Setup(format!("`{shown}` is not a valid manager address: {why}"))
@@ -238,7 +240,7 @@ fn endpoint(text: &str) -> Result<String, ClientError> {
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
-fn is_loopback(host: &str) -> bool {
+pub(super) fn is_loopback(host: &str) -> bool {
     let address = host
         .trim_start_matches('[')
         .trim_end_matches(']')

@@ -177,6 +177,11 @@ impl DataDir {
         members.map(|manager| self.endpoint(manager)).collect()
     }
 
+    /// The preferred port of the dashboard, which follows the three ports of the first manager.
+    pub fn dashboard_port(&self) -> u16 {
+        self.port(1).checked_add(3).unwrap_or(0)
+    }
+
     /// The URL of a manager's API.
     pub fn endpoint(&self, manager: u16) -> String {
         let scheme = if self.plain { "http" } else { "https" };

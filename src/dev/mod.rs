@@ -14,6 +14,7 @@ macro_rules! say {
 
 mod adoption;
 mod child;
+mod dashboard;
 mod data_dir;
 pub mod demo;
 pub mod docker;
@@ -142,7 +143,10 @@ async fn cluster(dir: &Arc<DataDir>, args: &DevArgs, shutdown: &CancellationToke
         () = shutdown.cancelled() => Ok(()),
     };
     if served.is_ok() {
-        shutdown.cancelled().await;
+        let client = ready::client(dir, dir.endpoints(), Duration::from_secs(5));
+        let port = dir.dashboard_port();
+        let dashboard = dashboard::serve(client, port, dir.root(), |line| say!("{line}"));
+        shutdown.run_until_cancelled(dashboard).await;
         say!("stopping the runners and their agents, then the managers");
     }
     // Runners say goodbye to managers that are still there to hear it.

@@ -2,6 +2,7 @@
 
 pub(super) mod audit;
 pub(super) mod authority;
+pub(super) mod dashboard;
 pub(super) mod join_token;
 pub(super) mod login;
 pub(super) mod token;

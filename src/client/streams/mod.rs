@@ -2,3 +2,4 @@
 
 pub(super) mod exec;
 mod forward;
+pub(super) mod relay;

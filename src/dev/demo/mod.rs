@@ -10,13 +10,13 @@ mod replicas;
 mod stage;
 mod steps;
 
-use std::{io, path::PathBuf};
+use std::{future::pending, io, path::PathBuf, time::Duration};
 
 use clap::Args;
 use tokio::runtime::Builder;
 
 use self::{hosts::Hosts, stage::Stage};
-use super::docker;
+use super::{dashboard, docker};
 use crate::{
     process::{block_on, end, shutdown},
     security,
@@ -49,8 +49,7 @@ pub fn run(args: &DemoArgs) -> u8 {
             () = shutdown.cancelled() => Err(io::Error::other("the demo was interrupted")),
         };
         if shown.is_ok() && !args.once {
-            scene.stay();
-            shutdown.cancelled().await;
+            shutdown.run_until_cancelled(scene.stay()).await;
         }
         scene.clear(shown.is_ok()).await;
         Ok(match shown {
@@ -102,13 +101,21 @@ impl Scene {
         steps::show(stage, hosts).await
     }
 
-    fn stay(&self) {
+    /// Serves the dashboard until the future is dropped.
+    async fn stay(&self) {
         let dir = self.dir.join("cluster");
         println!("\nThe cluster is still running. Inspect it with");
         for what in ["cluster status", "container ls", "agent get demo"] {
             println!("    quorate --dir {} {what}", dir.display());
         }
-        println!("Press Ctrl-C to stop the cluster and remove everything.");
+        println!("Press Ctrl-C to stop the cluster and remove everything.\n");
+        match &self.stage {
+            Some(stage) => {
+                let client = stage.client(stage.ids(), Duration::from_secs(10));
+                match dashboard::serve(client, 0, &dir, |line| println!("{line}")).await {}
+            }
+            None => pending().await,
+        }
     }
 
     /// Removes what was made; each part says by itself what it could not do.

@@ -1,5 +1,6 @@
 //! The command line, against a real manager.
 
+mod dashboard;
 pub(super) mod everyday;
 mod exit_codes;
 mod files;
