@@ -182,6 +182,9 @@ bugs! {
     AcceptedBeforeCommit "accepted-before-commit":
         "a message is called accepted before the log has it",
         shown by "mailbox" under "partition with the leader in the minority";
+    CommitSplit "commit-split":
+        "a commit's messages are sent by a second entry: a manager that dies between the two loses them",
+        shown by "bank" under "kill all";
     DeadLetterLost "dead-letter-lost":
         "a message whose attempts are used up is gone, and is no dead letter",
         shown by "mailbox" under "none";

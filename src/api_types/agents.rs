@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    AgentId, AgentSpec, AgentState, ContainerId, Desired, Generation, Name, OutputSource, PlacementId,
-    Revision, Rollout, Timestamp,
+    AgentId, AgentSpec, AgentState, ContainerId, Desired, Generation, JobRun, Name, OutputSource,
+    PlacementId, Revision, Rollout, Timestamp,
     text::{LAST_WORDS, without_output},
 };
 
@@ -48,6 +48,9 @@ pub struct AgentView {
     pub counts: ReplicaCounts,
     /// The most recent rollout.
     pub rollout: Option<Arc<Rollout>>,
+    /// The next run and the last runs of a scheduled job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<ScheduleView>,
     /// The replicas, ordered by ordinal.
     pub replicas: Vec<ReplicaView>,
     /// When the agent was deployed.
@@ -87,6 +90,15 @@ impl AgentView {
     pub fn has_environment(&self) -> bool {
         !self.spec.env.is_empty()
     }
+}
+
+/// The progress of a job's schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ScheduleView {
+    /// The time of the next run. It is in the past if that run is waiting, and null while the job is paused or stopped.
+    pub next_run: Option<Timestamp>,
+    /// The current run and the last ten others, newest first.
+    pub runs: Vec<JobRun>,
 }
 
 /// A replica (one numbered instance of an agent) and its placement.

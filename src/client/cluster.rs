@@ -6,10 +6,11 @@ use super::{
     Client, ClientError, EventFilter, Page,
     request::send::Outgoing,
     types::{
-        Changed, ClusterStatus, EventView, Finalized, Health, List, ManagerView, Topology, TransferRequest,
+        Changed, ClusterActivity, ClusterStatus, EventView, Finalized, Health, List, ManagerView, Topology,
+        TransferRequest,
     },
 };
-use crate::model::ManagerId;
+use crate::model::{ManagerId, Timestamp};
 
 impl Client {
     /// The cluster as one manager sees it; needs no quorum.
@@ -42,6 +43,16 @@ impl Client {
     /// [`ClientError`].
     pub async fn topology(&self) -> Result<Topology, ClientError> {
         self.json(Outgoing::read("/api/v1/cluster/topology")).await
+    }
+
+    /// Requests, latency and messages over the last 15 minutes, or only the points after `since`. It needs no quorum.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn cluster_activity(&self, since: Option<Timestamp>) -> Result<ClusterActivity, ClientError> {
+        let request = Outgoing::read("/api/v1/cluster/activity");
+        self.json(request.query("since", since.map(|since| since.0)))
+            .await
     }
 
     /// A page of events, the oldest first; with `newest` the newest `page.limit` of them.

@@ -12,8 +12,8 @@ use super::{
     agents::updates::with_unknown,
     request::send::Outgoing,
     types::{
-        Changed, DeadLetterView, DeadLettersChanged, DeadLettersRequest, HubStats, InboxRequest, List,
-        MailboxPurged, MailboxView, PurgeMailboxRequest, TopicView,
+        Changed, DeadLetterView, DeadLettersChanged, DeadLettersRequest, HubStats, HubTraffic, InboxRequest,
+        List, MailboxPurged, MailboxView, PurgeMailboxRequest, TopicView,
     },
     watch::Feed,
 };
@@ -24,6 +24,19 @@ use crate::model::{
         ReceiveRequest, ReceivedMessages, SendAck, SettledMessages, TopicPattern, is_transient,
     },
 };
+
+/// Selects the pairs that [`Client::hub_traffic`] returns.
+#[derive(Debug, Clone, Default)]
+pub struct TrafficFilter {
+    /// The number of full minutes to include before the current one, from 1 to 15. The default is 5.
+    pub minutes: Option<u32>,
+    /// The exact name of the sender or the destination.
+    pub name: Option<String>,
+    /// Text that one of the two names contains, ignoring case.
+    pub search: Option<String>,
+    /// The maximum number of pairs. The default is 100.
+    pub limit: Option<u32>,
+}
 
 /// What a manager may take beyond the time that it was asked to wait.
 const BEYOND_WAIT: Duration = Duration::from_secs(10);
@@ -253,6 +266,19 @@ impl Client {
     /// [`ClientError`].
     pub async fn hub_stats(&self, fresh: &Page) -> Result<HubStats, ClientError> {
         self.json(fresh.on(Outgoing::read(at("stats")))).await
+    }
+
+    /// The busiest pairs of sender and destination in the last minutes. It needs no quorum.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn hub_traffic(&self, filter: &TrafficFilter) -> Result<HubTraffic, ClientError> {
+        let request = Outgoing::read(at("traffic"))
+            .query("minutes", filter.minutes)
+            .query("name", filter.name.as_ref())
+            .query("search", filter.search.as_ref())
+            .query("limit", filter.limit);
+        self.json(request).await
     }
 
     /// The dead letters, the oldest first: all, or those of the agent or the inbox with this name.

@@ -12,10 +12,10 @@ use crate::{
     model::{AgentState, ContainerState, ObjectKind, Tables},
     state::State,
     telemetry::{
-        AGENT_RESTARTS, AGENTS, APPLIED_REVISION, BREAKER_OPEN, CHECKPOINT_BYTES, CONTAINERS, DISK_FREE,
-        DISK_SIZE, HAS_QUORUM, HAS_ROOM, HUB_BYTES, HUB_DEAD_LETTERS, HUB_MESSAGES, HUB_WAITING, IS_LEADER,
-        MANAGERS, MANAGERS_HEALTHY, MIGRATIONS, PROPOSAL_SECONDS, PROPOSALS, QUEUE_LENGTH,
-        READ_ROUND_SECONDS, TERM,
+        AGENT_RESTARTS, AGENTS, APPLIED_REVISION, BREAKER_OPEN, CHECKPOINT_BYTES, COMMITS, CONTAINERS,
+        DISK_FREE, DISK_SIZE, HAS_QUORUM, HAS_ROOM, HUB_BYTES, HUB_DEAD_LETTERS, HUB_MESSAGES, HUB_WAITING,
+        IS_LEADER, KEYS, KEYS_MEMORY, MANAGERS, MANAGERS_HEALTHY, MIGRATIONS, PROPOSAL_SECONDS, PROPOSALS,
+        QUEUE_LENGTH, READ_ROUND_SECONDS, STATE_BYTES, TERM, TIMER_FIRINGS, TIMERS,
     },
 };
 
@@ -188,6 +188,13 @@ fn show_hub(state: &State) {
     gauge!(HUB_WAITING).set(totals.waiting.messages as f64);
     gauge!(HUB_DEAD_LETTERS).set(totals.dead.messages as f64);
     gauge!(HUB_BYTES).set(totals.bytes as f64);
+    let (keys, (commits, firings)) = (state.key_usage(), state.key_counts());
+    gauge!(KEYS).set(keys.keys as f64);
+    gauge!(STATE_BYTES).set(keys.bytes as f64);
+    gauge!(KEYS_MEMORY).set(keys.memory as f64);
+    gauge!(TIMERS).set(keys.timers as f64);
+    counter!(COMMITS).absolute(commits);
+    counter!(TIMER_FIRINGS).absolute(firings);
     let counts = totals.counts;
     for (outcome, count) in [
         ("accepted", counts.accepted),

@@ -11,7 +11,6 @@ use super::{StateHandle, log_clock::LogClock};
 use crate::{
     command::{AgentCommand, Command, ControllerKind, HubCommand, KeyCommand},
     model::{ObjectKind, Tables, Timestamp},
-    plan,
     state::State,
 };
 
@@ -31,16 +30,22 @@ pub(super) async fn fire_timers<R: StateHandle>(replica: R) {
         replica,
         ObjectKind::Message,
         State::timers_due,
-        plan::firings,
+        State::due_firings,
         command,
     )
     .await;
 }
 
 pub(super) async fn start_runs<R: StateHandle>(replica: R) {
-    let next = |state: &State| state.jobs_by_due().next().map(|(due, _)| due);
     let command = |runs| Command::Agent(AgentCommand::Run(runs));
-    run(replica, ObjectKind::Agent, next, plan::due_runs, command).await;
+    run(
+        replica,
+        ObjectKind::Agent,
+        State::runs_due,
+        State::due_runs,
+        command,
+    )
+    .await;
 }
 
 /// Waits for the time that `next` returns, and proposes the decisions of `decide`. A command without decisions advances log time.

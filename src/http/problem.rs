@@ -79,6 +79,7 @@ codes! {
     /// The request would exceed a cluster limit.
     QuotaExceeded = CONFLICT, "quota_exceeded", "A cluster limit has been reached";
     /// The limit of this mailbox, or the total limit of all mailboxes, has been reached.
+    NotHeld = CONFLICT, "not_held", "The process does not hold the message";
     MailboxFull = CONFLICT, "mailbox_full", "The mailbox is full";
     /// The receiver of a message is stopped or not running.
     NotListening = CONFLICT, "not_listening", "The receiver is not accepting messages";

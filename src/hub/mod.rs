@@ -13,19 +13,22 @@
 //!
 //! - All decisions about durable messages are made by the replicated state. If a manager crashes, only its pending calls are
 //!   lost, and each can be retried on any other manager.
-//! - Hub traffic cannot flood the Raft log. A manager has at most one entry of sends and one of receives in flight, each of limited
-//!   size, and batches later calls into the next entry. A control plane command therefore waits behind only a few entries.
+//! - Hub traffic cannot flood the Raft log. A manager has at most one entry each of sends, receives and commits in flight, of
+//!   limited size, and batches later calls into the next entry. A control plane command therefore waits behind only a few entries.
 //! - Messages are taken from a mailbox only for a call that is waiting for them.
 //!
 //! Sessions and the API authenticate callers. The mailbox rules are in `state/hub`.
 
 mod batch;
 mod jetstream;
+mod keys;
 mod ops;
+mod packing;
 mod payload;
 mod receive;
 mod relay;
 mod send;
+pub(crate) mod traffic;
 mod transient;
 mod waiters;
 mod watchers;
@@ -41,6 +44,7 @@ use self::{
     batch::Batcher,
     payload::{LOAD_TIMEOUT, Payloads},
     relay::Relays,
+    traffic::Traffic,
     transient::Transients,
     waiters::Waiters,
     watchers::Watchers,
@@ -70,11 +74,15 @@ pub struct Hub {
     sends: Batcher,
     /// Apart from sends, so that receivers make room while senders wait or are refused.
     receives: Batcher,
+    /// Apart from both, because commits make room in mailboxes but are refused when a manager is short of space.
+    commits: Batcher,
+    blobs: Arc<Blobs>,
     payloads: Payloads,
     waiters: Waiters,
     transients: Transients,
     relays: Relays,
     watchers: Watchers,
+    traffic: Traffic,
     streams: NatsStreams,
 }
 
@@ -85,11 +93,14 @@ impl Hub {
             consensus,
             sends: Batcher::default(),
             receives: Batcher::default(),
+            commits: Batcher::default(),
+            blobs: blobs.clone(),
             payloads: Payloads::new(blobs),
             waiters: Waiters::default(),
             transients: Transients::default(),
             relays: Relays::new(peers),
             watchers: Watchers::default(),
+            traffic: Traffic::default(),
             streams,
         });
         hub.answer_peers();
@@ -105,6 +116,8 @@ impl Hub {
         tokio::join!(
             sends,
             receives,
+            self.commits.run(&self.consensus),
+            Box::pin(self.pack_states()),
             self.wake(),
             self.tell_events(),
             self.tidy(),
@@ -129,6 +142,10 @@ impl Hub {
         permit: Box<dyn Send>,
     ) -> Result<HubResponse, HubError> {
         call.check()?;
+        if call.needs_v2() {
+            self.look(|state| state.is_v2().then_some(()).ok_or_else(HubError::not_finalized))
+                .await?;
+        }
         match call {
             HubCall::Send(posts) => self.send(caller, posts).await.map(HubResponse::Sent),
             HubCall::Request(post, wait) => self
@@ -140,6 +157,11 @@ impl Hub {
             }
             HubCall::Settle(numbers, verdict) => {
                 self.settle(caller, numbers, verdict).await.map(HubResponse::from)
+            }
+            HubCall::Commit(commit) => self.commit(caller, commit).await.map(HubResponse::Committed),
+            HubCall::ReadState(key) => {
+                let snapshot = Box::pin(self.read_state(caller, key.as_ref())).await?;
+                Ok(HubResponse::State(Box::new(snapshot)))
             }
             HubCall::Subscribe { add, remove } if add.is_empty() && remove.is_empty() => {
                 let state = self.consensus.read().await?;
@@ -202,6 +224,7 @@ impl Hub {
                 let events = state.events(Some(told)).unwrap_or_default();
                 events.iter().for_each(|event| self.watchers.show_event(event));
             }
+            self.count_events(&state, told);
             told = EventId::end_of(state.revision());
         }
     }

@@ -101,11 +101,15 @@ fn sparse_batch(state: &State) -> Option<Batch> {
 impl Hub {
     pub(super) async fn pack_states(&self) {
         let (leadership, mut idle) = (self.consensus.watch_leadership(), 0_u32);
+        let mut failed = false;
         loop {
             let state = Arc::clone(&self.consensus.objects());
             let is_leader = leadership.borrow().is_some();
-            let is_crowded = state.key_usage().unpacked > KEPT_IN_MEMORY;
-            let looks = is_crowded || idle % REWRITE_EVERY == 0 && state.key_usage().bytes > 0;
+            // A rewrite may free the space that the failed pack needs.
+            let rewrites_first = std::mem::take(&mut failed);
+            let is_crowded = state.key_usage().unpacked > KEPT_IN_MEMORY && !rewrites_first;
+            let looks =
+                is_crowded || rewrites_first || idle % REWRITE_EVERY == 0 && state.key_usage().bytes > 0;
             let choose = move || {
                 if is_crowded {
                     unpacked_batch(&state)
@@ -125,7 +129,9 @@ impl Hub {
                 sleep(PERIOD).await;
                 continue;
             };
+            let is_rewrite = batch.is_rewrite;
             if let Err(error) = self.write_pack(batch).await {
+                failed = !is_rewrite;
                 tracing::warn!(%error, "cannot move the states of keys to disk");
                 sleep(AFTER_FAILURE).await;
             }

@@ -65,13 +65,14 @@ impl Hub {
         {
             // What the log would refuse is not written to three disks first.
             self.look(|state| state.would_accept(caller, post)).await?;
-            stored = self.payloads.store(post).await?;
+            stored = self.payloads.store(post).await?.as_of;
         }
         planted!(AcceptedBeforeCommit => if let Some(early) = self.accepted_early(caller, &posts, stored).await {
             accepted.extend(early);
             return Ok(());
         });
         let (sent, _) = self.sends.submit(caller, SendDurable { posts, stored }).await?;
+        self.count_durable(caller, piece, &sent.accepted);
         self.show_durable(caller, piece, &sent.accepted);
         accepted.extend(sent.accepted);
         sent.refusal.map_or(Ok(()), Err)

@@ -193,6 +193,7 @@ impl Hub {
             post.clone(),
         );
         counter!(HUB_TRANSIENT).increment(1);
+        self.count_transient(caller, post);
         self.relay(&Arc::new(message), ways);
         Ok(accepted)
     }

@@ -163,7 +163,8 @@ fn agent(old: &old::Agent, now: Timestamp) -> io::Result<Agent> {
         replicas: [replica].into_iter().collect(),
         history: Box::default(),
         rollout: None,
-        restarted: 0
+        restarted: 0,
+        runs: None
     }))
 }
 

@@ -14,7 +14,6 @@ mod deprecated;
 mod liveness;
 mod migrations;
 mod pool;
-mod timers;
 
 pub use self::{
     agents::{
@@ -34,7 +33,6 @@ pub use self::{
         rebalance::{RebalancePlan, imbalance, rebalance},
     },
     pool::{Demand, demands, replacement},
-    timers::{due_runs, firings},
 };
 
 #[cfg(test)]

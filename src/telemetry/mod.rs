@@ -96,6 +96,12 @@ names! {
     gauge HUB_DEAD_LETTERS = "quorate_hub_dead_letters", Count, "Messages that could not be delivered and are waiting for an operator.";
     gauge HUB_BYTES = "quorate_hub_bytes", Bytes, "Bytes used by all mailboxes and dead letters, out of their 512 MiB limit.";
     counter HUB_MESSAGES = "quorate_hub_messages_total", Count, "Durable messages in the whole cluster, counted once per mailbox, by `outcome`. All managers report the same value.";
+    gauge KEYS = "quorate_keys", Count, "Keys of all keyed agents.";
+    gauge STATE_BYTES = "quorate_state_bytes", Bytes, "Size of the committed states of all keys and replicas.";
+    gauge KEYS_MEMORY = "quorate_keys_memory_bytes", Bytes, "Estimated memory of all keys, states and timers, out of their 2 GiB limit.";
+    gauge TIMERS = "quorate_timers", Count, "Timers of all keys and replicas.";
+    counter COMMITS = "quorate_commits_total", Count, "Accepted commits in the whole cluster. All managers report the same value.";
+    counter TIMER_FIRINGS = "quorate_timer_firings_total", Count, "Messages that timers have sent in the whole cluster. All managers report the same value.";
     gauge CHECKPOINT_BYTES = "quorate_checkpoint_bytes", Bytes, "Bytes used by all checkpoints, counted against `blobs.quota`.";
     gauge BLOBS_LOST = "quorate_blobs_lost", Count, "Checkpoints and message payloads of which no manager has an intact copy.";
     gauge BLOBS_MISSING = "quorate_blobs_missing", Count, "Checkpoints and message payloads that this manager has yet to fetch.";

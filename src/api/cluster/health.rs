@@ -123,6 +123,7 @@ fn blobs_checks(state: &State) -> Vec<Check> {
             }
             BlobOwner::Message { address, .. } => format!("purge the dead letter that it becomes at its next delivery, or drop all messages with `quorate hub mailbox purge {address}`"),
             BlobOwner::DeadLetter { number, .. } => format!("run `quorate hub dead-letters purge {number}`"),
+            BlobOwner::States { name, .. } => format!("replace or delete the states that `quorate key ls {name} --lost` lists"),
             BlobOwner::Bundle { .. } => "deploy the same files again, which restores it, or wait until no generation uses it".into(),
         };
         format!("{owner} is lost on all managers (blob {blob}); to accept the loss, {accept}")

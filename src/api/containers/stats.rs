@@ -60,7 +60,7 @@ pub(in crate::api) async fn stats(State(app): State<App>, request: Request) -> R
 }
 
 /// A moment that has come.
-fn past(moment: Timestamp, now: Timestamp) -> Result<Timestamp, Problem> {
+pub(in crate::api) fn past(moment: Timestamp, now: Timestamp) -> Result<Timestamp, Problem> {
     if moment <= now.after(SKEW) {
         return Ok(moment);
     }

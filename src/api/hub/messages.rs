@@ -6,7 +6,7 @@
 use axum::{
     extract::{Request, State},
     http::StatusCode,
-    response::Response,
+    response::{IntoResponse, Response},
 };
 use serde_json::json;
 use tokio::task::spawn_blocking;
@@ -14,6 +14,7 @@ use tokio::task::spawn_blocking;
 use crate::{
     api::{
         App, Routes,
+        cluster::activity::LongPoll,
         openapi::parameters::{Keyed, OfInbox, ReplyWithin},
         released::Release,
         request::context::RequestContext,
@@ -87,6 +88,18 @@ async fn serve(
         return verb.response(app.hub().call(&party, asked).await?);
     }
     call.stand_aside(&app.quotas().waits)?;
+    let mut response = long_poll(app, call, party, verb, asked).await.into_response();
+    response.extensions_mut().insert(LongPoll);
+    Ok(response)
+}
+
+async fn long_poll(
+    app: &App,
+    mut call: RequestContext,
+    party: HubCaller,
+    verb: HubVerb,
+    asked: HubCall,
+) -> Result<Response, Problem> {
     let permit = Box::new(call.take_body_room());
     tokio::select! {
         answer = app.hub().call_with_permit(&party, asked, permit) => {

@@ -2,6 +2,8 @@
 //! (the recipients' queues) and dead letters (undeliverable messages).
 
 pub(super) mod dead_letters;
+pub(super) mod keys;
 pub(super) mod messages;
 pub(super) mod stats;
+pub(super) mod traffic;
 pub(super) mod watch;

@@ -27,6 +27,8 @@ pub(super) enum Shape {
     Only(&'static [&'static str]),
     /// A map with at most so many entries.
     Limit(usize),
+    /// An address or an address pattern, from which the key is removed.
+    Address,
     /// An object, by the shapes of its fields.
     Fields(BTreeMap<String, Self>),
     /// An array or a map, by the shape of its elements.
@@ -55,6 +57,12 @@ impl Shape {
             }
             Self::Only(known) => retain(json, &|_, field| known.contains(&field)),
             Self::Limit(most) => retain(json, &|at, _| at < *most),
+            Self::Address => {
+                let address: String = serde_json::from_str(json).ok()?;
+                address
+                    .split_once('@')
+                    .map(|(agent, _)| Value::from(agent).to_string())
+            }
             Self::Fields(shapes) => reduce_members(json, &|field| shapes.get(field)),
             Self::Each(shape) if json.starts_with('[') => {
                 let elements: Vec<&RawValue> = serde_json::from_str(json).ok()?;
@@ -183,6 +191,9 @@ impl Comparison<'_> {
             return values
                 .any(|value| !known.contains(&value))
                 .then_some(Shape::Enum(kind, known));
+        }
+        if matches!(name, "Address" | "AddressPattern") {
+            return Some(Shape::Address);
         }
         let mut shapes = Vec::new();
         shapes.extend(rules.objects.get(name).map(|known| Shape::Only(known)));

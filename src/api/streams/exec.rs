@@ -14,12 +14,15 @@ use futures::{
     SinkExt, StreamExt,
     stream::{SplitSink, SplitStream},
 };
+use serde_json::Value;
 use tokio::{
     io::{ReadHalf, WriteHalf, split},
-    time::{interval, sleep, timeout},
+    sync::watch,
+    time::{Interval, interval, sleep, timeout},
 };
 use tokio_tungstenite::tungstenite::Message;
 
+use super::screen::{self, RequestedSize};
 use crate::{
     api::{
         App, Routes,
@@ -39,7 +42,7 @@ use crate::{
     },
     model::{
         Agent, Container, ContainerId, ExecInput, ExecOutput, MAX_STREAM_FRAME_BYTES, Name, PlacementId,
-        StreamService,
+        StreamService, TerminalSize,
     },
     security::Action,
     task::spawn_boxed,
@@ -141,9 +144,15 @@ async fn relay(app: &App, caller: &Caller, socket: WebSocket, stream: Stream) {
             sleep(LOOK).await;
         }
     };
+    let (screen_size, requested) = watch::channel(None);
+    let link = Downstream {
+        runner: FramedReader::new(from_runner, MAX_STREAM_FRAME_BYTES),
+        client: &mut to_client,
+        pings: interval(KEEP_ALIVE),
+    };
     let last = tokio::select! {
-        last = downstream(from_runner, &mut to_client) => last,
-        why = upstream(&mut from_client, to_runner) => ExecOutput::Error(why),
+        last = downstream(app, link, requested) => last.unwrap_or_else(ExecOutput::Error),
+        why = upstream(&mut from_client, to_runner, screen_size) => ExecOutput::Error(why),
         () = unwelcome => ExecOutput::Error("the token expired or was revoked, and the command was killed".into()),
         () = app.stopping() => ExecOutput::Error("the manager is stopping, and the command was killed".into()),
     };
@@ -160,46 +169,115 @@ async fn relay(app: &App, caller: &Caller, socket: WebSocket, stream: Stream) {
     let _ = timeout(KEEP_ALIVE, farewell).await;
 }
 
-/// Carries output to the client; gives the last message.
-async fn downstream(runner: ReadHalf<Stream>, client: &mut SplitSink<WebSocket, Message>) -> ExecOutput {
-    let (mut runner, mut pings) = (
-        FramedReader::new(runner, MAX_STREAM_FRAME_BYTES),
-        interval(KEEP_ALIVE),
-    );
-    let tagged = |tag, bytes: Bytes| Message::binary([&[tag][..], &bytes].concat());
-    loop {
-        let message = tokio::select! {
-            _ = pings.tick() => Message::Ping(Bytes::new()),
-            frame = runner.read() => match frame {
-                Ok(Some(ExecOutput::Stdout(bytes))) => tagged(ExecOutput::STDOUT, bytes),
-                Ok(Some(ExecOutput::Stderr(bytes))) => tagged(ExecOutput::STDERR, bytes),
-                Ok(Some(ExecOutput::Alive)) => continue,
-                Ok(Some(last)) => return last,
-                Ok(None) | Err(_) => return ExecOutput::Error(LOST.into()),
-            },
-        };
-        if !matches!(timeout(SILENCE, client.send(message)).await, Ok(Ok(()))) {
-            return ExecOutput::Error(
-                "the client did not read the output, and the command was killed".into(),
-            );
+/// The direction from the runner to the client.
+pub(super) struct Downstream<'a> {
+    runner: FramedReader<ReadHalf<Stream>>,
+    client: &'a mut SplitSink<WebSocket, Message>,
+    pings: Interval,
+}
+
+impl Downstream<'_> {
+    /// Returns the command's next output or its last message, or `None` when a ping is due. It is cancel safe.
+    pub async fn next(&mut self) -> Option<ExecOutput> {
+        loop {
+            tokio::select! {
+                _ = self.pings.tick() => return None,
+                frame = self.runner.read() => match frame {
+                    Ok(Some(ExecOutput::Alive)) => {}
+                    Ok(Some(output)) => return Some(output),
+                    Ok(None) | Err(_) => return Some(ExecOutput::Error(LOST.into())),
+                },
+            }
+        }
+    }
+
+    pub async fn ping(&mut self) -> Result<(), String> {
+        self.send(Message::Ping(Bytes::new())).await
+    }
+
+    pub async fn send(&mut self, message: Message) -> Result<(), String> {
+        match timeout(SILENCE, self.client.send(message)).await {
+            Ok(Ok(())) => Ok(()),
+            _ => Err("the client did not read the output, and the command was killed".into()),
         }
     }
 }
 
-/// Carries input to the runner; gives why it can't go on.
-async fn upstream(client: &mut SplitStream<WebSocket>, mut runner: WriteHalf<Stream>) -> String {
+/// Carries output to the client; gives the last message.
+async fn downstream(
+    app: &App,
+    mut link: Downstream<'_>,
+    mut requested: RequestedSize,
+) -> Result<ExecOutput, String> {
+    let tagged = |tag, bytes: Bytes| Message::binary([&[tag][..], &bytes].concat());
+    let size = loop {
+        tokio::select! {
+            // The size is set before the command starts, so no output of a screen is sent as bytes.
+            biased;
+            Ok(()) = requested.changed() => {
+                if let Some(size) = *requested.borrow() {
+                    break size;
+                }
+            }
+            event = link.next() => match event {
+                None => link.ping().await?,
+                Some(ExecOutput::Stdout(bytes)) => link.send(tagged(ExecOutput::STDOUT, bytes)).await?,
+                Some(ExecOutput::Stderr(bytes)) => link.send(tagged(ExecOutput::STDERR, bytes)).await?,
+                Some(last) => return Ok(last),
+            },
+        }
+    };
+    Box::pin(screen::show(app.screens(), &mut link, size, requested)).await
+}
+
+/// Carries input to the runner; gives why it can't go on. In screen mode it publishes the terminal's size in `screen_size`.
+async fn upstream(
+    client: &mut SplitStream<WebSocket>,
+    mut runner: WriteHalf<Stream>,
+    screen_size: watch::Sender<Option<TerminalSize>>,
+) -> String {
+    // The first message decides it.
+    let mut is_screen = None;
     loop {
-        let input = match timeout(SILENCE, client.next()).await {
-            Ok(Some(Ok(Message::Binary(bytes)))) => ExecInput::Stdin(bytes),
-            Ok(Some(Ok(Message::Text(text)))) => match serde_json::from_str(&text) {
-                Ok(input) => input,
+        let (mut input, wants_screen) = match timeout(SILENCE, client.next()).await {
+            Ok(Some(Ok(Message::Binary(bytes)))) => (ExecInput::Stdin(bytes), false),
+            Ok(Some(Ok(Message::Text(text)))) => match parse(&text) {
+                Ok(parsed) => parsed,
                 Err(error) => return format!("invalid WebSocket message: {error}"),
             },
             Ok(Some(Ok(Message::Ping(_) | Message::Pong(_)))) => continue,
             Ok(Some(Err(error))) => return error.to_string(),
             _ => return "the client disconnected or stopped responding, and the command was killed".into(),
         };
+        let size = match (&mut input, is_screen) {
+            (ExecInput::Start { terminal, .. }, None) if wants_screen => terminal.as_mut(),
+            (ExecInput::Resize(size), Some(true)) => Some(size),
+            _ => None,
+        };
+        if let Some(size) = size {
+            *size = screen::supported(*size);
+            screen_size.send_replace(Some(*size));
+        }
+        is_screen.get_or_insert(wants_screen);
         // Where the stream has broken, the other direction tells so after the output that is left.
         let _ = write_frame(&mut runner, &input, MAX_STREAM_FRAME_BYTES).await;
+    }
+}
+
+/// Parses a text message, and returns whether it requests the screen mode. Runners do not know the `screen` field, so it is not
+/// part of [`ExecInput`].
+fn parse(text: &str) -> Result<(ExecInput, bool), String> {
+    let mut message: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let start = message.get_mut("start").and_then(Value::as_object_mut);
+    let wants_screen = match start.and_then(|start| start.remove("screen")) {
+        None => false,
+        Some(Value::Bool(wanted)) => wanted,
+        Some(_) => return Err("`screen` must be true or false".into()),
+    };
+    match serde_json::from_value(message).map_err(|error| error.to_string())? {
+        ExecInput::Start { terminal: None, .. } if wants_screen => {
+            Err("`screen` requires `terminal`: add its `rows` and `columns`".into())
+        }
+        input => Ok((input, wants_screen)),
     }
 }

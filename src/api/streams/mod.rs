@@ -4,3 +4,4 @@ pub(super) mod echo;
 pub(super) mod exec;
 pub(super) mod logs;
 pub(super) mod proxy;
+pub(super) mod screen;

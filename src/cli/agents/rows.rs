@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::{
     cli::{
         CliError,
-        output::{Output, Row, age, or_dash, print_lines, word},
+        output::{Output, Row, age, moment, or_dash, print_lines, word},
     },
     client::types::{AgentView, DryRun, GenerationView, List, PlacementExplanation, ReplicaView},
     model::{Bundles, RolloutState},
@@ -174,6 +174,24 @@ impl Row for WithBundles<'_> {
     }
 }
 
+impl Row for crate::model::JobRun {
+    fn head(_: bool) -> Vec<&'static str> {
+        vec!["RUN", "DUE", "STARTED", "TOOK", "RESULT", "EXIT CODE"]
+    }
+
+    fn cells(&self, _: bool) -> Vec<String> {
+        let took = self.ended_at.map(|end| end.since(self.started_at).as_secs_f64());
+        vec![
+            self.number.to_string(),
+            self.due.map_or_else(|| "by hand".into(), moment),
+            age(self.started_at),
+            or_dash(took.map(|seconds| format!("{seconds:.1}s"))),
+            word(&self.result),
+            or_dash(self.exit_code),
+        ]
+    }
+}
+
 /// The abbreviated code, dependencies and commit.
 fn short_ids(bundles: &Bundles) -> [Option<String>; 3] {
     let commit = bundles.git_commit.as_deref().map(|commit| {
@@ -211,6 +229,19 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> 
             agent.generation,
             named.join(", ")
         ))?;
+    }
+    if let Some((schedule, progress)) = agent.spec.schedule.as_ref().zip(agent.schedule.as_ref())
+        && output.is_table()
+    {
+        let next = progress.next_run.map_or_else(|| "none".into(), moment);
+        print_lines(&format!(
+            "\nschedule: {} ({}); next run: {next}\n",
+            schedule.cron, schedule.timezone
+        ))?;
+        if !progress.runs.is_empty() {
+            print_lines("\n")?;
+            output.rows(&progress.runs, agent)?;
+        }
     }
     if output.is_table() && (agent.replicas.len() > 1 || agent.rollout.is_some()) {
         print_lines("\n")?;

@@ -123,6 +123,15 @@ pub struct SpecArgs {
     /// or `.` (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
     pub(in crate::cli) allow_read: Vec<String>,
+    /// Give the agent keys, which are addressed as AGENT@KEY and each have their own state, timers and message order
+    #[arg(long)]
+    pub(in crate::cli) keyed: bool,
+    /// Run as a job at the times of this cron expression, such as '0 3 * * *'
+    #[arg(long, value_name = "CRON")]
+    pub(in crate::cli) schedule: Option<String>,
+    /// Time zone of the schedule, such as Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE")]
+    pub(in crate::cli) timezone: Option<String>,
     /// Set any other spec field to a YAML value, such as `health={kind: tcp, port: 80}`; null removes a field, as in
     /// `env.OLD=null` (repeatable)
     #[arg(long, value_name = "FIELD=VALUE", value_parser = pair)]
@@ -250,6 +259,10 @@ impl SpecArgs {
             ("allow.send", list(&self.allow_send)),
             ("allow.call", list(&self.allow_call)),
             ("allow.read", list(&self.allow_read)),
+            ("keyed", json!(self.keyed.then_some(true))),
+            ("kind", json!(self.schedule.as_ref().map(|_| "job"))),
+            ("schedule.cron", json!(self.schedule)),
+            ("schedule.timezone", json!(self.timezone)),
         ]
     }
 }

@@ -60,7 +60,7 @@ type Field = (
     fn(&str) -> Result<u64, String>,
 );
 
-const FIELDS: [Field; 14] = [
+const FIELDS: [Field; 16] = [
     ("/resources", "cpu", "cpu_millis", cpu),
     ("/resources", "memory", "memory_bytes", size),
     ("", "stop_grace", "stop_grace_seconds", seconds),
@@ -75,10 +75,15 @@ const FIELDS: [Field; 14] = [
     ("/checkpoint", "keep_for", "keep_seconds", seconds),
     ("/mailbox", "ack", "ack_seconds", seconds),
     ("/mailbox", "max", "max_bytes", size),
+    ("/keys", "max", "max_bytes", size),
+    ("/keys", "expire", "expire_seconds", seconds),
 ];
 
 /// Turns `memory = "256MiB"` and the like in a part of a spec into what the API takes.
 pub(in crate::cli) fn in_spec(spec: &mut Value) -> Result<(), String> {
+    if let Some(cron) = spec.get_mut("schedule").filter(|schedule| schedule.is_string()) {
+        *cron = serde_json::json!({"cron": cron.take()});
+    }
     for (place, short, long, read) in FIELDS {
         let Some(fields) = spec.pointer_mut(place).and_then(Value::as_object_mut) else {
             continue;

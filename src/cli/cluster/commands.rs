@@ -8,7 +8,7 @@ use std::{
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::{managers, snapshot, topology};
+use super::{activity, managers, snapshot, topology};
 use crate::{
     cli::{
         CliError, Context,
@@ -40,6 +40,8 @@ pub enum ClusterCommand {
     Managers(Listing),
     /// Show managers, Docker Engines, containers and agents as a tree, with measured round-trip times
     Topology,
+    /// Show recent requests, server errors, latency and messages, in steps of five seconds; works without a quorum
+    Activity(activity::ActivityArgs),
     /// Transfer Raft leadership to another manager
     Transfer {
         /// Id of the new leader [default: the most up-to-date manager]
@@ -236,6 +238,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: ClusterCommand) -> Resu
             snapshot::save(context, &asked).await
         }
         ClusterCommand::Topology => topology::show(&client.topology().await?, output),
+        ClusterCommand::Activity(args) => activity::activity(context, args).await,
         ClusterCommand::Transfer { to } => {
             let changed = client.transfer_leadership(to).await?;
             output.changed("leadership was transferred", &changed)

@@ -1,5 +1,6 @@
 //! `quorate cluster`, `quorate events` and `quorate version`: inspect and administer the cluster.
 
+pub(super) mod activity;
 pub(super) mod commands;
 pub(super) mod events;
 mod managers;

@@ -15,14 +15,19 @@ pub(in crate::cli) fn show(topology: &Topology, output: &Output) -> Result<(), C
         return output.value(topology);
     }
     print_lines(&drawn(topology))?;
-    if !topology.unanswered.is_empty() {
-        let silent: Vec<_> = topology.unanswered.iter().map(u64::to_string).collect();
+    warn_unanswered(&topology.unanswered, "round-trip times");
+    Ok(())
+}
+
+/// Reports on standard error which managers did not respond, and the data that is `missing` as a result.
+pub(super) fn warn_unanswered(managers: &[u64], missing: &str) {
+    if !managers.is_empty() {
+        let silent: Vec<_> = managers.iter().map(u64::to_string).collect();
         eprintln!(
-            "manager {} did not respond, so its round-trip times are missing",
+            "manager {} did not respond, so its {missing} are missing",
             silent.join(", ")
         );
     }
-    Ok(())
 }
 
 fn drawn(topology: &Topology) -> String {
@@ -134,7 +139,7 @@ fn branch(last: bool) -> &'static str {
     if last { "└─" } else { "├─" }
 }
 
-fn trip(micros: Option<RoundTrip>) -> String {
+pub(super) fn trip(micros: Option<RoundTrip>) -> String {
     or_dash(micros.map(|RoundTrip(micros)| format!("{}.{:02} ms", micros / 1000, micros % 1000 / 10)))
 }
 

@@ -2,6 +2,7 @@
 //! inboxes (other programs' queues) and dead letters (undeliverable messages).
 
 mod dead;
+pub(super) mod keys;
 mod send;
 mod subscribe;
 
@@ -15,6 +16,7 @@ use super::{
         listing::{Labelled, Listing},
         units::size,
     },
+    cluster::activity,
     output::{Row, age, all_pages, bytes, or_dash},
 };
 use crate::{
@@ -31,7 +33,7 @@ use crate::{
 /// The subcommands of `quorate hub`.
 #[derive(Debug, Subcommand)]
 pub enum HubCommand {
-    /// Send a message to an agent, a replica, a topic, a container, an inbox or all agents
+    /// Send a message to an agent, a replica, a key, a topic, a container, an inbox or all agents
     Send(Box<send::Send>),
     /// Send a request message and print the reply
     Request(Box<send::Request>),
@@ -61,6 +63,8 @@ pub enum HubCommand {
     Topics(Listing),
     /// Show the message broker's message counts and storage use
     Stats,
+    /// Show who sent the most messages to whom in the last minutes
+    Traffic(activity::TrafficArgs),
 }
 
 /// Changes to mailboxes.
@@ -68,7 +72,7 @@ pub enum HubCommand {
 pub enum MailboxVerb {
     /// Delete all messages in a mailbox; its dead letters and subscriptions are retained
     Purge {
-        /// Mailbox to purge: AGENT for an agent and all its replicas, AGENT/2 for one replica, or inbox:NAME
+        /// Mailbox to purge: AGENT for an agent and all its replicas, AGENT/2 for one replica, AGENT@KEY for one key, or inbox:NAME
         #[arg(value_name = "ADDRESS")]
         name: Address,
         #[command(flatten)]
@@ -308,6 +312,7 @@ pub(super) async fn run(context: &Context, verb: HubCommand) -> Result<(), CliEr
             let fetch = async |page: &Page| client.hub_topics(page).await;
             listing.show(output, Labelled::Not, fetch).await
         }
+        HubCommand::Traffic(args) => activity::traffic(context, args).await,
         HubCommand::Stats => output.one(&client.hub_stats(&Page::default()).await?),
     }
 }

@@ -70,7 +70,7 @@ pub enum ControllerKind {
     Migrate,
     /// Grows and shrinks pools.
     Pool,
-    /// Expires the deadlines, delays and TTLs of messages.
+    /// Expires the deadlines, delays and TTLs of messages, fires timers and schedules, and deletes expired keys.
     Expire,
 }
 

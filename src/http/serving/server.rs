@@ -79,9 +79,10 @@ pub trait Serve: Send + Sync + 'static {
     fn answer(&self, request: Request) -> impl Future<Output = Response> + Send;
 
     /// Hears of each request that was answered: whether it asked for a change, how it ended and how long it took.
-    fn answered(&self, changes: bool, status: StatusCode, took: Duration) {
-        let _ = (changes, status, took);
-    }
+    fn answered(&self, _changes: bool, _status: StatusCode, _took: Duration) {}
+
+    /// Like [`Self::answered`], with the response itself, so that its extensions can be inspected.
+    fn observe(&self, _response: &Response, _took: Duration) {}
 }
 
 impl Serve for Router {
@@ -427,6 +428,10 @@ async fn answer<S: Serve>(
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(header::CONNECTION, close);
     }
+    if !relayed {
+        front.service.observe(&response, took);
+        front.service.answered(changes, response.status(), took);
+    }
     if response.extensions_mut().remove::<Lasting>().is_some() {
         response = response.map(|body| {
             let data = body.into_data_stream().map(move |data| {
@@ -436,9 +441,6 @@ async fn answer<S: Serve>(
             });
             Body::from_stream(data)
         });
-    }
-    if !relayed {
-        front.service.answered(changes, response.status(), took);
     }
     response
 }

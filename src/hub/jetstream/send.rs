@@ -147,6 +147,7 @@ impl Hub {
                 repeated,
             });
         }
+        self.count_durable(caller, posts, &accepted[before..]);
         self.show_durable(caller, posts, &accepted[before..]);
         outcome
     }

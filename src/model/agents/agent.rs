@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    AgentSpec, Generation, PastSpec, Placement, Replica, ReplicaId, Replicas, Revision, Rollout, Timestamp,
-    encoding::named::named, primitives::id::typed_id,
+    AgentSpec, Generation, JobRuns, PastSpec, Placement, Replica, ReplicaId, Replicas, Revision, Rollout,
+    Timestamp, encoding::named::named, primitives::id::typed_id,
 };
 
 /// Replicas of one agent, at most.
@@ -110,9 +110,11 @@ pub struct Agent {
     /// Placements of an earlier epoch are to be replaced, whatever they run.
     #[serde(default)]
     pub restarted: Revision,
+    /// The progress of its schedule, if the spec has one.
+    pub runs: Option<Arc<JobRuns>>,
 }
 
-named!(Agent, omit & ["history", "rollout", "restarted"]);
+named!(Agent, omit & ["history", "rollout", "restarted", "runs"]);
 
 impl Agent {
     /// The spec of a generation, while it is kept.
@@ -139,7 +141,15 @@ impl Agent {
         let unfinished = self
             .replica(ordinal)
             .is_some_and(|replica| replica.ended.is_none());
-        self.desired == Desired::Running && ordinal <= self.spec.replicas && unfinished
+        self.desired == Desired::Running
+            && ordinal <= self.spec.replicas
+            && unfinished
+            && !self.is_between_runs()
+    }
+
+    /// Whether it is a scheduled job without a current run.
+    pub fn is_between_runs(&self) -> bool {
+        self.runs.as_ref().is_some_and(|runs| runs.current.is_none())
     }
 
     /// A replica by its ordinal.

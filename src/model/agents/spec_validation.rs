@@ -65,6 +65,9 @@ pub enum SpecError {
     /// Fields do not go together; the text says which.
     #[error("{0}")]
     Rule(&'static str),
+    /// The cron expression or the time zone is invalid.
+    #[error("`schedule`: {0}")]
+    Schedule(String),
 }
 
 impl AgentSpec {
@@ -96,6 +99,8 @@ impl AgentSpec {
         self.check_checkpoint()?;
         self.check_bundles()?;
         self.check_hub()?;
+        self.check_keys()?;
+        self.check_schedule()?;
         self.check_update()
     }
 

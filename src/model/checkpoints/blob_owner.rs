@@ -41,6 +41,13 @@ pub enum BlobOwner {
         /// The id and name of an agent that uses it.
         agent: Option<(AgentId, Name)>,
     },
+    /// The states of some keys or replicas of one agent.
+    States {
+        /// The agent's id.
+        agent: AgentId,
+        /// The agent's name.
+        name: Name,
+    },
 }
 
 impl fmt::Display for BlobOwner {
@@ -56,6 +63,7 @@ impl fmt::Display for BlobOwner {
             Self::DeadLetter { address, number } => {
                 write!(f, "the payload of dead letter {number} for {address}")
             }
+            Self::States { name, .. } => write!(f, "the state of some keys or replicas of {name}"),
             Self::Bundle { id, agent: None } => write!(f, "bundle {}", id.short()),
             Self::Bundle {
                 id,

@@ -26,6 +26,9 @@ pub const PROTOCOL: Versions = Versions::between(11, TAILS_VERSION);
 /// The version that added [`FromRunner::Output`] and [`FromManager::OutputAck`].
 pub const TAILS_VERSION: u16 = 12;
 
+/// The version that added commits and the addresses of keys to the calls of the hub.
+pub const COMMITS_VERSION: u16 = 12;
+
 /// The versions that a process offers and takes: [`PROTOCOL`], and where it plays the next version one more.
 pub fn spoken() -> Versions {
     let last = PROTOCOL.highest();

@@ -17,6 +17,7 @@ const EQUIVALENTS: &[(&str, &str, &str)] = &[
     ("EventType", "crash_loop", "failed"),
     ("EventType", "paused", "stopped"),
     ("EventType", "unschedulable", "pending"),
+    ("MessageKind", "timer", "message"),
 ];
 
 /// The value that claims the least, for enums where that is not the first one.

@@ -185,6 +185,7 @@ impl State {
             }
         });
         self.drop_surplus(agent);
+        self.close_run(agent);
     }
 
     /// Ends the placements in a container whose specs `which` picks.

@@ -209,7 +209,7 @@ impl State {
                 // A restart has nothing to go back to.
                 let before = agent
                     .spec_of(rollout.from)
-                    .filter(|spec| reverts && !spec.runs_as(&agent.spec));
+                    .filter(|spec| reverts && !spec.runs_as(&agent.spec) && !self.strands_keys(agent, spec));
                 let state = before.map_or(RolloutState::Paused, |spec| {
                     self.set_spec(agent, scaled(spec, agent.spec.replicas));
                     self.revive(agent.id, |state| state.is_terminal() || state.is_unplaced());

@@ -7,12 +7,18 @@ use std::sync::Arc;
 
 use crate::{
     command::DueRun,
-    model::{Agent, AgentId, AgentState, Desired, JobRun, JobRuns, OverlapPolicy, RunResult, Timestamp},
+    model::{
+        Agent, AgentId, AgentState, Desired, JobRun, JobRuns, OverlapPolicy, RunResult, Timestamp,
+        hub::Occurrence,
+    },
     state::{Index, State},
 };
 
 /// The number of past runs that are kept.
 const HISTORY: usize = 10;
+
+/// The number of runs that one log entry starts.
+const RUNS_PER_ENTRY: usize = 50;
 
 impl JobRuns {
     fn new_run(&mut self, due: Option<Timestamp>, now: Timestamp) -> JobRun {
@@ -167,9 +173,28 @@ impl State {
         }
     }
 
-    /// The scheduled jobs, in the order of the times at which the leader has to act on them.
-    pub fn jobs_by_due(&self) -> impl Iterator<Item = (Timestamp, &Arc<Agent>)> {
-        let all = self.index.due_runs.iter();
-        all.filter_map(|(due, id)| Some((*due, self.agents.get(id)?)))
+    /// The log time at which the leader next has to act on a schedule.
+    pub fn runs_due(&self) -> Option<Timestamp> {
+        self.index.due_runs.get_min().map(|(due, _)| *due)
+    }
+
+    /// The leader's decisions about the jobs that are due at the current log time. Apply must not call this, because it evaluates
+    /// cron expressions.
+    pub fn due_runs(&self) -> Vec<DueRun> {
+        let due = self.index.due_runs.iter().take_while(|(due, _)| *due <= self.now);
+        let runs = due.take(RUNS_PER_ENTRY).filter_map(|&(seen, id)| {
+            let agent = self.agents.get(&id)?;
+            let (schedule, runs) = agent.spec.schedule.as_ref().zip(agent.runs.as_ref())?;
+            Some(DueRun {
+                agent: id,
+                generation: agent.generation,
+                seen,
+                occurrence: match runs.planned {
+                    true => Occurrence::of(Some(&runs.rule), schedule.missed, seen, self.now),
+                    false => Occurrence::first(runs.next_run()),
+                },
+            })
+        });
+        runs.collect()
     }
 }

@@ -89,7 +89,7 @@ impl State {
                 known.spec.name, spec.name
             )));
         }
-        if known.spec.keyed && !spec.keyed && self.has_keys(known.id) {
+        if self.strands_keys(known, spec) {
             return Err(Rejection::Busy(format!(
                 "agent `{}` has keys, so it must stay keyed: keep `keyed = true`, or delete its keys and their messages first",
                 spec.name

@@ -24,7 +24,9 @@ impl State {
             }
             self.lost_blobs.insert(*id, self.now);
             let (subject, name) = match owner {
-                BlobOwner::Checkpoint { agent, name, .. } => (Subject::Agent(*agent), Some(name)),
+                BlobOwner::Checkpoint { agent, name, .. } | BlobOwner::States { agent, name } => {
+                    (Subject::Agent(*agent), Some(name))
+                }
                 BlobOwner::Message { address, .. } | BlobOwner::DeadLetter { address, .. } => {
                     (Subject::Mailbox, address.name())
                 }
@@ -88,6 +90,12 @@ impl State {
                     let number = message.number;
                     owners.push((blob.id, BlobOwner::Message { address, number }));
                 }
+            }
+        }
+        for (agent, store) in self.key_stores() {
+            for pack in store.packs().filter(|pack| wanted(pack.blob.id)) {
+                let (agent, name) = (agent.id, agent.spec.name.clone());
+                owners.push((pack.blob.id, BlobOwner::States { agent, name }));
             }
         }
         for dead in self.dead_letters.values() {

@@ -60,7 +60,11 @@ pub(in crate::state) fn engine_id(told: Option<&String>) -> Option<&str> {
 impl State {
     /// About how many bytes what it holds for others takes: all that has a bound in bytes.
     pub fn bytes(&self) -> u64 {
-        self.config_bytes + self.index.spec_bytes + self.index.container_bytes + self.hub_totals().bytes
+        self.config_bytes
+            + self.index.spec_bytes
+            + self.index.container_bytes
+            + self.hub_totals().bytes
+            + self.key_usage().memory
     }
 
     /// Refuses one more container when there are as many as there may be, or their records hold as much.

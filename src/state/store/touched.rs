@@ -163,7 +163,9 @@ impl State {
 
 /// Whether two versions of an agent agree in what the statuses of all its replicas depend on.
 fn want_the_same(was: &Agent, is: &Agent) -> bool {
-    was.desired == is.desired && was.spec.replicas == is.spec.replicas
+    was.desired == is.desired
+        && was.spec.replicas == is.spec.replicas
+        && was.is_between_runs() == is.is_between_runs()
 }
 
 /// What differs between two tables. Takes as long as there are changes, not objects.

@@ -196,7 +196,11 @@ async fn a_scheduled_job_runs_at_its_times_and_by_hand() {
         return;
     };
     stage
-        .fails("agent deploy --name bad --schedule often -- true", 2, "cron expression")
+        .fails(
+            "agent deploy --name bad --schedule often -- true",
+            2,
+            "cron expression",
+        )
         .await;
     stage
         .fails(
@@ -205,7 +209,7 @@ async fn a_scheduled_job_runs_at_its_times_and_by_hand() {
             "time zone",
         )
         .await;
-    let script = "echo ran >> /tmp/runs; chmod 666 /tmp/runs";
+    let script = "echo ran";
     stage
         .deploy(
             "report",
@@ -214,9 +218,13 @@ async fn a_scheduled_job_runs_at_its_times_and_by_hand() {
         )
         .await;
     assert!(stage.ok("agent get report").await.contains("-02-29T00:00:00"));
-    assert_eq!(stage.inside("box", "cat /tmp/runs 2>/dev/null; true"), "");
+    assert_eq!(
+        stage.client.agent("report").await.unwrap().epoch,
+        0,
+        "it has never been placed"
+    );
     stage.ok("agent start report --wait").await;
-    assert_eq!(stage.inside("box", "cat /tmp/runs"), "ran");
+    assert_eq!(stage.ok("agent logs report").await, "ran\n");
     assert!(stage.ok("agent get report").await.contains("by hand"));
 
     stage

@@ -47,12 +47,11 @@ impl Process {
     }
 }
 
-/// The keyed agent `bank`, and its only process.
+/// The keyed agent `bank`, and its only process. It needs no lease, so a slow election does not restart it.
 async fn with_bank(keys: Value) -> Option<(Stage, Process)> {
     let stage = Stage::with(&["box"]).await?;
     let script = format!("echo $QUORATE_API_URL $QUORATE_API_TOKEN > /tmp/new; mv /tmp/new /tmp/api; {IDLE}");
-    let fields =
-        json!({"keyed": true, "keys": keys, "local_api": "loopback", "mailbox": {"ack_seconds": 600}});
+    let fields = json!({"keyed": true, "on_disconnect": "at_least_once", "keys": keys, "local_api": "loopback", "mailbox": {"ack_seconds": 600}});
     stage.deploy("bank", &script, fields).await;
     stage.shows("box", "ls /tmp/api", "/tmp/api").await;
     let written = stage.inside("box", "cat /tmp/api");
@@ -164,7 +163,7 @@ async fn an_operator_lists_reads_replaces_and_deletes_keys() {
             .await;
     }
     stage
-        .fails("key put bank@fourth --value 1", 1, "keys.max_keys")
+        .fails("key put bank@fourth --value 1", 4, "keys.max_keys")
         .await;
     stage
         .fails("key put bank@eu/a --value nonsense", 2, "not valid JSON")

@@ -286,3 +286,21 @@ async fn a_request_its_reply_and_a_subscription_outlive_every_manager() {
     let (_, topics) = db.call("GET /v1/hub/subscriptions", "", b"").await;
     assert_eq!(topics, r#"{"topics":["shop.price"]}"#);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn traffic_names_the_agents_that_send_requests_and_replies() {
+    let Some((stage, web, db)) = two_agents(json!({}), json!({})).await else {
+        return;
+    };
+    for transient in [false, true] {
+        let request = json!({"to": "shop-db/1", "text": "price?", "transient": transient});
+        tokio::join!(web.ok("request", request), db.reply("7"));
+    }
+    let table = stage.ok("hub traffic --search shop").await;
+    let rows = table.lines().skip(1);
+    let rows = rows.map(|row| Vec::from_iter(row.split_whitespace().take(3)).join(" "));
+    assert_eq!(
+        Vec::from_iter(rows),
+        ["agent:shop-db reply 2", "agent:shop-web agent:shop-db 2"]
+    );
+}

@@ -4,3 +4,4 @@ mod exec;
 mod nginx;
 mod proxy;
 pub(super) mod proxy_ends;
+mod screen;

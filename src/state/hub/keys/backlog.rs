@@ -7,7 +7,7 @@ use imbl::{OrdMap, OrdSet};
 use super::KeyUsage;
 use crate::{
     model::{
-        Agent, AgentId,
+        Agent, AgentId, AgentSpec,
         hub::{
             Address, Delivery, HubError, HubErrorKind, Key, MailboxId, Message, OrderingKey, StateOwner,
             StateValue,
@@ -16,7 +16,7 @@ use crate::{
     state::{State, Usage},
 };
 
-/// A key may use this fraction of its mailbox's `max_bytes`, or one message of any size.
+/// A key may use this fraction of its mailbox, or one message of any size.
 const MAILBOX_SHARES: u64 = 4;
 
 /// The usage of each key that has messages, by its series.
@@ -89,11 +89,14 @@ impl State {
         deliveries.collect()
     }
 
-    /// Whether an agent has keys, or messages for keys.
-    pub(in crate::state) fn has_keys(&self, agent: AgentId) -> bool {
-        let mailbox = self.mailbox(&MailboxId::Agent(agent));
-        self.key_store(agent).is_some_and(|store| store.usage().keys > 0)
-            || mailbox.is_some_and(|mailbox| !mailbox.keys().is_empty())
+    /// Whether `spec` would turn `keyed` off while the agent has keys, or messages for keys.
+    pub(in crate::state) fn strands_keys(&self, agent: &Agent, spec: &AgentSpec) -> bool {
+        let mailbox = self.mailbox(&MailboxId::Agent(agent.id));
+        let has_keys = self
+            .key_store(agent.id)
+            .is_some_and(|store| store.usage().keys > 0)
+            || mailbox.is_some_and(|mailbox| !mailbox.keys().is_empty());
+        agent.spec.keyed && !spec.keyed && has_keys
     }
 
     /// Checks a message to a keyed agent against the limits on keys. Other messages pass.
@@ -140,14 +143,16 @@ impl State {
         message: &Message,
     ) -> Result<(), HubError> {
         let (waiting, dead) = self.key_backlog(agent.id, key);
-        let (used, limit) = (waiting + dead, agent.spec.key_policy().max_backlog);
-        let share = u64::from(self.policy_of(&MailboxId::Agent(agent.id)).max_bytes) / MAILBOX_SHARES;
-        if used.messages == 0 || used.messages < limit.into() && used.bytes + message.post.weight() <= share {
+        let (used, mailbox) = (waiting + dead, self.policy_of(&MailboxId::Agent(agent.id)));
+        let limit = (u64::from(mailbox.max_messages) / MAILBOX_SHARES)
+            .clamp(1, agent.spec.key_policy().max_backlog.max(1).into());
+        let share = u64::from(mailbox.max_bytes) / MAILBOX_SHARES;
+        if used.messages == 0 || used.messages < limit && used.bytes + message.post.weight() <= share {
             return Ok(());
         }
         Err(HubErrorKind::MailboxFull.because(format!(
             "this key of `{}` has {} waiting messages and {} dead letters ({} bytes); a key is limited to {limit} messages \
-             (`keys.max_backlog`) and {share} bytes: wait for its handler, purge its dead letters, or raise the limit",
+             and {share} bytes (`keys.max_backlog`, and a quarter of the mailbox): wait for its handler, purge its dead letters, or raise the limit",
             agent.spec.name, waiting.messages, dead.messages, used.bytes
         )))
     }

@@ -111,7 +111,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Whether a key has been idle for its agent's `expire_seconds` at `now`, and has neither timers nor waiting messages.
+    /// Whether a key has been idle for its agent's `expire_seconds` at `now`, and has no timers, messages or dead letters.
     pub fn is_key_expired(
         &self,
         agent: &Agent,
@@ -123,7 +123,7 @@ impl State {
             self.key_store(agent.id)
                 .is_some_and(|store| store.timers(owner).next().is_some())
         };
-        let has_no_mail = |key| self.key_backlog(agent.id, key).0.messages == 0;
+        let has_no_mail = |key| self.key_backlog(agent.id, key) == Default::default();
         idle > 0
             && now.since(record.updated) >= seconds(idle)
             && owner.key().is_some_and(has_no_mail)

@@ -18,8 +18,8 @@ use crate::{
     model::{
         Agent, AgentId, ReplicaId, Timestamp,
         hub::{
-            Commit, MailboxId, Message, MissedPolicy, OrderingKey, OutgoingMessage, PayloadForm, Recurrence,
-            StateOwner, Timer, TimerFiring, TimerSpec, TimerStart,
+            Commit, MailboxId, Message, MissedPolicy, Occurrence, OrderingKey, OutgoingMessage, PayloadForm,
+            Recurrence, StateOwner, Timer, TimerFiring, TimerSpec, TimerStart,
         },
     },
     state::State,
@@ -28,6 +28,9 @@ use crate::{
 /// The delay before a timer is tried again after its mailbox was full. It grows with the timer's lateness.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const LONGEST_RETRY: Duration = Duration::from_secs(30);
+
+/// The limit for one log entry. The due agents get equal shares of it, so that none waits behind another's backlog.
+const FIRINGS_PER_ENTRY: usize = 512;
 
 /// The number of waiting messages that are searched for a timer's earlier firings.
 const MAX_SEARCHED: usize = 10_000;
@@ -165,21 +168,33 @@ impl State {
         self.index.hub.keys.wakes.get_min().map(|(wake, _)| *wake)
     }
 
-    /// The timers that are due at the current log time, at most `per_agent` of each agent.
-    pub fn due_timers(
-        &self,
-        per_agent: usize,
-    ) -> impl Iterator<Item = (AgentId, &StateOwner, &SmolStr, &Timer)> {
+    /// The leader's decisions about the timers that are due at the current log time. Apply must not call this, because it
+    /// evaluates cron expressions.
+    pub fn due_firings(&self) -> Vec<Firing> {
         let agents = self.index.hub.keys.wakes.iter();
         let agents = agents.take_while(|(wake, _)| *wake <= self.now);
-        let stores = agents.filter_map(|(_, agent)| Some((*agent, self.key_store(*agent)?)));
-        stores.flat_map(move |(agent, store)| {
+        let agents: Vec<_> = agents.take(FIRINGS_PER_ENTRY).collect();
+        let share = FIRINGS_PER_ENTRY / agents.len().max(1);
+        let stores = agents
+            .into_iter()
+            .filter_map(|(_, agent)| Some((*agent, self.key_store(*agent)?)));
+        let firings = stores.flat_map(|(agent, store)| {
             let due = store
                 .timers_by_wake()
                 .take_while(|(.., timer)| timer.wake <= self.now);
-            due.take(per_agent)
-                .map(move |(owner, name, timer)| (agent, owner, name, timer))
-        })
+            due.take(share).map(move |(owner, name, timer)| Firing {
+                agent,
+                owner: owner.clone(),
+                name: name.clone(),
+                seen: timer.due,
+                serial: timer.serial,
+                occurrence: match timer.scheduled {
+                    true => Occurrence::of(timer.repeat.as_deref(), timer.missed, timer.due, self.now),
+                    false => Occurrence::first(timer.next_firing()),
+                },
+            })
+        });
+        firings.collect()
     }
 
     /// Fires timers as far as the entry's work allows. The leader plans the others again.
@@ -263,11 +278,13 @@ impl State {
         }
     }
 
-    /// Returns whether there was room. A full mailbox also pauses the agent's other timers, which limits the cost of retries.
+    /// Returns whether there was room. A full shared mailbox also pauses the agent's other timers, which limits the cost of retries.
     fn send_firing(&mut self, agent: &Agent, id: &MailboxId, message: Message) -> bool {
         if !self.has_room(id, &message, FanOut::ONE) {
             let until = self.now.after(FIRST_RETRY);
-            self.change_store(agent.id, |store| store.resting_until = until);
+            if matches!(id, MailboxId::Agent(_)) {
+                self.change_store(agent.id, |store| store.resting_until = until);
+            }
             return false;
         }
         let key = message.post.to.key();

@@ -1,11 +1,10 @@
-//! Tests of scheduled jobs, with the leader's planner.
+//! Tests of scheduled jobs, with the leader's decisions.
 
 use serde_json::{Value, json};
 
 use crate::{
     command::AgentEdit,
     model::{Desired, RunResult, golden::stays},
-    plan,
     state::tests::{migration_fixture::changing, property::invariants::bytes, *},
 };
 
@@ -22,7 +21,7 @@ impl StateFixture {
     /// Lets minutes pass, and then acts as the leader and the runners do.
     fn lead_after(&mut self, minutes: u64) {
         self.pass(minutes * 60);
-        while let runs = plan::due_runs(&self.state)
+        while let runs = self.state.due_runs()
             && !runs.is_empty()
         {
             // A repeated proposal has no effect.
@@ -139,7 +138,7 @@ fn stopping_a_job_ends_its_run_and_starting_it_resumes_only_the_schedule() {
     );
 
     let later = bench.state.at(Timestamp(7_200_000));
-    let command = Command::Agent(AgentCommand::Run(plan::due_runs(&later)));
+    let command = Command::Agent(AgentCommand::Run(later.due_runs()));
     bench.apply(command.clone()).unwrap();
     assert_eq!(bench.runs().len(), 1, "a run must not start early");
     assert_eq!(command.since(), 2);

@@ -347,3 +347,42 @@ fn only_idle_keys_expire() {
         [false, true, true, true]
     );
 }
+
+#[test]
+fn one_key_cannot_fill_a_small_mailbox() {
+    let (mut bench, ..) = keyed(json!({"mailbox": {"max_messages": 8}}));
+    bench.mail("a2@stuck", ["a", "b"]);
+    assert_eq!(
+        refusal(bench.send_as(&operator(None), post("c", "a2@stuck"))),
+        HubErrorKind::MailboxFull
+    );
+}
+
+#[test]
+fn a_key_with_a_dead_letter_does_not_expire() {
+    let (mut bench, one, _) = keyed(json!({"keys": {"expire_seconds": 1}}));
+    let [number] = bench.mail("a2@k", ["m"]);
+    bench.take(&one, 1);
+    bench.settle_as(&one, &[number], nack(0, true));
+    bench.tick_after(2);
+    let keys = vec!["k".parse().unwrap()];
+    bench
+        .keys_command(KeyCommand::Expire { agent: AGENT, keys })
+        .unwrap();
+    assert_eq!(bench.state.key_usage().keys, 1);
+}
+
+#[test]
+fn a_failed_rollout_does_not_revert_to_a_spec_without_keys() {
+    let mut bench = StateFixture::with_hub(&[2], json!({"update": {"on_failure": "revert"}}));
+    bench.change_spec(2, |spec| spec.keyed = true);
+    bench.mail("a2@k", ["m"]);
+    bench.runners_report();
+    bench.pass(100_000);
+    let agent = bench.state.agent(AGENT).unwrap();
+    let rollout = agent.rollout.as_ref().unwrap().state;
+    assert_eq!(
+        (agent.spec.keyed, rollout),
+        (true, crate::model::RolloutState::Paused)
+    );
+}

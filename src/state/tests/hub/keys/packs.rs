@@ -8,7 +8,6 @@ use crate::{
         golden::{golden, stays},
         hub::Extent,
     },
-    plan,
 };
 
 fn pack_of(bench: &StateFixture, id: u8, keys: &[&str]) -> KeyCommand {
@@ -95,7 +94,7 @@ fn commands_and_snapshots_stay_readable() {
     let timers = json!({"set": [{"name": "c", "cron": "0 6 * * *", "json": 1}, {"name": "e", "at": 1, "every_seconds": 9}]});
     let body = json!({"key": "b", "state": [1], "send": [{"to": "a2@c"}], "timers": timers});
     bench.commit_as(&one, body.clone()).unwrap();
-    let fire = KeyCommand::Fire(plan::firings(&bench.state));
+    let fire = KeyCommand::Fire(bench.state.due_firings());
     bench.keys_command(fire.clone()).unwrap();
 
     let (agent, owner, condition) = (

@@ -1,14 +1,14 @@
-//! Tests of timers, with the leader's planner.
+//! Tests of timers, with the leader's decisions.
 
 use super::*;
-use crate::{model::hub::MessageKind, plan};
+use crate::model::hub::MessageKind;
 
 impl StateFixture {
     /// Lets time pass, and then acts as the leader's loop does.
     fn fire_after(&mut self, seconds: u64) {
         self.tick_after(seconds);
         while self.state.timers_due().is_some_and(|due| due <= self.state.now()) {
-            self.keys_command(KeyCommand::Fire(plan::firings(&self.state)))
+            self.keys_command(KeyCommand::Fire(self.state.due_firings()))
                 .unwrap();
         }
     }
@@ -33,7 +33,7 @@ fn a_timer_fires_once_and_never_early() {
     let (mut bench, one, _) = keyed(json!({}));
     bench.set_timer(&one, json!({"name": "t", "after_seconds": 10, "json": {"n": 1}}));
     let due = bench.state.timers_due().unwrap();
-    let early = plan::firings(&bench.state.at(due));
+    let early = bench.state.at(due).due_firings();
     bench.fire_after(9);
     bench.keys_command(KeyCommand::Fire(early.clone())).unwrap();
     assert_eq!(bench.take(&one, 9), "");
@@ -63,7 +63,7 @@ fn a_timer_fires_once_and_never_early() {
 fn a_plan_for_a_replaced_timer_is_ignored() {
     let (mut bench, one, _) = keyed(json!({}));
     bench.set_timer(&one, json!({"name": "t", "at": 1}));
-    let outdated = plan::firings(&bench.state);
+    let outdated = bench.state.due_firings();
     bench.set_timer(&one, json!({"name": "t", "at": 1, "every_seconds": 60}));
     bench.keys_command(KeyCommand::Fire(outdated)).unwrap();
     assert_eq!(
@@ -157,4 +157,30 @@ fn a_timer_waits_for_room_in_a_full_mailbox() {
         bench.fire_after(2);
         assert_eq!(bench.firings(&one), "t+0");
     }
+}
+
+#[test]
+fn a_full_mailbox_of_a_replica_does_not_delay_the_timers_of_keys() {
+    let (mut bench, one, _) = keyed(json!({"mailbox": {"max_messages": 1}}));
+    bench.mail("a2/1", ["m"]);
+    bench
+        .commit_as(&one, json!({"timers": {"set": [{"name": "stuck", "at": 1}]}}))
+        .unwrap();
+    bench.fire_after(0);
+    bench.set_timer(&one, json!({"name": "t", "at": 1}));
+    bench.fire_after(0);
+    assert_eq!(bench.firings(&one), "t+0");
+}
+
+#[test]
+fn a_backlog_of_timers_leaves_a_share_to_other_agents() {
+    let (mut bench, one, _) = keyed(json!({}));
+    for (caller, round) in [(&one, 0), (&one, 1), (&one, 2), (&bench.process(1, 1), 3)] {
+        let set: Vec<_> = (0..256)
+            .map(|n| json!({"name": format!("{round}-{n}"), "at": round}))
+            .collect();
+        bench.commit_as(caller, json!({"timers": {"set": set}})).unwrap();
+    }
+    let firings = bench.state.due_firings();
+    assert_eq!(firings.iter().filter(|one| one.agent == AgentId(1)).count(), 256);
 }
