@@ -1,5 +1,5 @@
 //! The hub's endpoints.
 
 mod input;
-mod messages;
+pub(super) mod messages;
 mod readers;
