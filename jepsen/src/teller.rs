@@ -143,6 +143,7 @@ impl LocalApi {
 /// # Errors
 /// The process is not an agent with a loopback API.
 pub fn act() -> Result<()> {
+    quorate::security::install_crypto();
     let api = LocalApi {
         http: reqwest::Client::builder().no_proxy().build()?,
         url: beat::own("QUORATE_API_URL")?,
