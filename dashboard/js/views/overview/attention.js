@@ -2,6 +2,7 @@
 
 import { connectionState } from "../../api/connection.js";
 import { Resource } from "../../api/resource.js";
+import { can } from "../../api/session.js";
 import { cluster } from "../../app/cluster.js";
 import { h } from "../../core/dom.js";
 import { count, words } from "../../core/format.js";
@@ -62,6 +63,7 @@ const LIFT_BREAKER = {
 
 /** @param {Problem} item */
 function listOf({ problem, kind }) {
+  if (problem === "dead_letters" && !can("operator")) return href("/messages");
   if (problem in LISTS) return href(LISTS[problem]);
   if (kind === "manager") return href("/topology");
   if (kind === "breaker") return href("/containers", { state: "suspect" });
