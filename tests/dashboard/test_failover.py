@@ -62,6 +62,12 @@ class Failover(DashboardTest):
         expect(page.get_by_text("after the kill")).to_be_visible()
         expect(page.get_by_text("before the kill")).to_have_count(1)
 
+        # A WebSocket also reaches the new manager.
+        page.get_by_role("link", name="Terminal").click()
+        page.get_by_label("Command", exact=True).fill("expr 1000 + 234")
+        page.get_by_role("button", name="Connect").click()
+        expect(page.get_by_text("Exited with 0")).to_be_visible()
+
         # This view was not open before, and its table changes only through the new manager.
         page.get_by_role("navigation", name="Main").get_by_role("link", name="Agents").click()
         expect(page.get_by_role("heading", level=1)).to_have_text("Agents")

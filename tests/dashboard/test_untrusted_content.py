@@ -128,7 +128,7 @@ class UntrustedContent(DashboardTest):
 
     def test_a_page_of_an_agent_cannot_use_the_session(self) -> None:
         self.cluster.deploy_script("site", Path(hostile_site.__file__))
-        until("the agent listens", lambda: any(line["text"] == "listening" for line in self.client.logs("site")))
+        until("the agent listens", lambda: "listening" in self.cluster.cli("agent", "logs", "site"))
         origin = self.cluster.endpoints[0]
         proxy = f"{origin}/api/v1/agents/site/proxy"
         page = self.open("/agents")
@@ -154,7 +154,7 @@ class UntrustedContent(DashboardTest):
         page.set_extra_http_headers({})
 
         def received_requests() -> str | None:
-            output = "\n".join(line["text"] for line in self.client.logs("site"))
+            output = self.cluster.cli("agent", "logs", "site")
             return output if all(path in output for path in hostile_site.PAGES) else None
 
         self.assertNotIn(token, until("the agent has logged the requests", received_requests))

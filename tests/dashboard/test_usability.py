@@ -23,7 +23,6 @@ OFFERED = {
     "/": {"admin": "Make leader"},
     "/agents": {"operator": "Delete, Deploy, Pause, Restart, Resume, Scale, Start, Stop"},
     **{path: {"operator": WEB} for path in agent_views("web")},
-    "/agents/web/output": {"operator": f"{WEB}, Pause output"},
     "/agents/web/terminal": {"operator": f"{WEB}, Connect"},
     "/agents/web/spec": {"operator": f"{WEB}, Download"},
     "/agents/web/edit": {"operator": "Apply, Discard"},
@@ -65,7 +64,7 @@ RESTRICTED = {
 NAVIGATION = {"Go to the overview", "Hide containers", "Show containers"}
 
 # These act at once, or submit a form of the view, which the tests of that view fill in.
-WITHOUT_DIALOG = {"Apply", "Connect", "Deploy", "Discard", "Download", "Pause output", "Review and stop", "Send", "Watch"}
+WITHOUT_DIALOG = {"Apply", "Connect", "Deploy", "Discard", "Download", "Review and stop", "Send", "Watch"}
 
 # Values for required fields that take no ordinary word, by the field's name.
 SAMPLES = {"max": "3", "url": "tls://engine.example.org:2376", "networks": "127.0.0.1/32"}

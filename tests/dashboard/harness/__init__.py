@@ -6,6 +6,8 @@
 | `managers` | the cluster: tokens, the command line, killing and restarting its processes |
 | `population`, `shop` | the objects that a cluster starts with, and the code of the agents that exchange messages |
 | `browser` | Chromium, signing in, and the errors that fail a test |
+| `chromium` | the launcher of the browser |
+| `hostile_site` | an agent whose pages try to read the session |
 | `views` | the paths of all views |
 """
 

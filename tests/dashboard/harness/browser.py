@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 from playwright.sync_api import BrowserContext, ConsoleMessage, Dialog, Page, Request, expect, sync_playwright
 
+from . import chromium
 from .managers import PATIENCE
 
 # True once a view shows its data or an error.
@@ -80,8 +81,7 @@ class Browser:
     """A headless Chromium that verifies certificates, and resolves no name but `localhost`."""
 
     def __init__(self, ca: Path) -> None:
-        program = shutil.which("chromium")
-        assert program, "Chromium is not installed; run `.ci/prepare browser`"
+        assert shutil.which(chromium.PROGRAM), "Chromium is not installed; run `.ci/prepare browser`"
         with ExitStack() as cleanups:
             home = Path(
                 cleanups.enter_context(tempfile.TemporaryDirectory(prefix="quorate-browser-", ignore_cleanup_errors=True))
@@ -89,7 +89,7 @@ class Browser:
             _trust(ca, home)
             env = {name: value for name, value in os.environ.items() if not name.startswith("XDG_")}
             self._chromium = cleanups.enter_context(sync_playwright()).chromium.launch(
-                executable_path=program,
+                executable_path=chromium.__file__,
                 env=env | {"HOME": str(home)},
                 args=[
                     "--no-proxy-server",

@@ -14,6 +14,9 @@ import socket
 import struct
 import sys
 
+# Chromium without its windows and toolbars, which would double the CPU time of opening a page.
+PROGRAM = "chromium-headless-shell"
+
 SOCKET_CALL = {"x86_64": 41, "aarch64": 198}
 
 # From linux/prctl.h, linux/seccomp.h and linux/bpf_common.h.
@@ -44,4 +47,4 @@ def deny_netlink(socket_call: int) -> None:
 if __name__ == "__main__":
     if platform.machine() in SOCKET_CALL:
         deny_netlink(SOCKET_CALL[platform.machine()])
-    os.execvp("chromium", ["chromium", *sys.argv[1:]])
+    os.execvp(PROGRAM, [PROGRAM, *sys.argv[1:]])

@@ -16,7 +16,7 @@ from cluster import until
 
 from quorate import NotFound
 
-PATIENCE = dev.PATIENCE = int(os.environ.get("QUORATE_PATIENCE", dev.PATIENCE))
+PATIENCE = dev.PATIENCE = int(os.environ.get("QUORATE_PATIENCE", "120"))
 
 # The ports after the third manager's are free for other listeners.
 SPARE_PORTS = range(23, 30)
@@ -134,6 +134,9 @@ class Cluster(dev.Cluster):
         defaults = {"command": "quorate", "args": ["example-agent", *flags], "update": {"settle_seconds": 0, "max_parallel": 3}}
         # A slow machine must not expire the lease of an exclusive agent.
         defaults["on_disconnect"] = "at_least_once"
+        if self.with_docker:
+            # The pool's image has none of these programs.
+            defaults["constraints"] = "!pool"
         self.client.deploy({"name": name, **defaults, **spec}, wait=PATIENCE if wait else 0)
         return name
 
