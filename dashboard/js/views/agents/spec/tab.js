@@ -16,6 +16,7 @@ const MAX_COMMAND_LENGTH = 300;
  * @param {{name: string}[]} inputs
  */
 function links(kind, inputs) {
+  if (kind === "config" && !can("operator")) return inputs.map(({ name }) => name).join(", ");
   return h(
     "span.row",
     inputs.map(({ name }) => objectLink(kind, name)),
