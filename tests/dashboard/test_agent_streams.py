@@ -90,7 +90,8 @@ class AgentStreams(DashboardTest):
             page.get_by_role("button", name="Download these lines").click()
         self.assertEqual(len(download.value.path().read_text().splitlines()), 5000)
 
-    def test_output_resumes_at_another_manager_without_a_gap_or_a_repeat(self) -> None:
+    # Tests run in the order of their names. This one is last, because the runners reconnect after it.
+    def test_when_its_manager_dies_output_resumes_without_a_gap_or_a_repeat(self) -> None:
         self.printer("steady")
         page = self.open("/agents/steady/output", role="operator", manager=3)
         self.print("steady", "before\n")

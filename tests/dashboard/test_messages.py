@@ -6,6 +6,7 @@ from typing import Any
 
 from actions import ActionTest, choose, row
 from harness import Locator, Page, expect, until
+from harness.population import SHOP
 
 from quorate import Outgoing
 
@@ -17,6 +18,21 @@ def result(page: Page) -> Locator:
 
 
 class Messages(ActionTest):
+    # On a busy machine, a request would wait behind the standard population's stream of orders.
+    populated = False
+    runners = 1
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        super().setUpClass()
+        cls.cluster.deploy_script("shop-worker", SHOP, "worker")
+        cls.cluster.deploy("shop-mailer", wait=False, constraints="zone=nowhere")
+        for number in range(5):
+            cls.client.send("shop-mailer", number)
+        for item in ("lamp", "invalid"):
+            cls.client.send("shop-worker", {"item": item})
+        until("the worker has rejected an order", lambda: cls.client.dead_letters("shop-worker"))
+
     def inbox(self, name: str) -> Any:
         inbox = self.client.inbox(name, subscribe=[])
         self.addCleanup(self.client.purge_dead_letters, all=True, name=name)
@@ -60,9 +76,9 @@ class Messages(ActionTest):
         tabs = page.get_by_role("navigation", name="Messages").get_by_role("link")
         expect(tabs).to_have_text(["Mailboxes", "Traffic", "Topics"])
         expect(row(page, "shop-mailer").get_by_role("button")).to_have_count(0)
-        self.visit(page, "/messages/traffic?q=shop-worker")
-        expect(row(page, "shop-orders")).to_contain_text(re.compile(r"shop-worker.*\d/s"))
-        expect(page.locator(".flow-column").first).to_contain_text("shop-orders")
+        self.visit(page, "/messages/traffic?q=shop-worker&minutes=15")
+        expect(row(page, "shop-worker").filter(has_text="topic:shop.sold")).to_contain_text(re.compile(r"\d/s"))
+        expect(page.locator(".flow-column").first).to_contain_text("operator:admin")
         expect(page.locator(".flow-column").last).to_contain_text("topic:shop.sold")
         expect(page.locator(".flow > svg path")).to_have_count(page.locator("tbody tr").count())
         page.get_by_label("Sender or receiver").fill("nobody")
@@ -137,7 +153,7 @@ class Messages(ActionTest):
         page.get_by_role("button", name="Purge all").click()
         self.submit(page, "Purge all", "quorate hub dead-letters purge --all --name dropped")
         self.assertEqual(counts("dropped"), (0, 0))
-        self.assertEqual(len(self.client.dead_letters("shop-worker")), 3)
+        self.assertEqual(len(self.client.dead_letters("shop-worker")), 1)
 
     def test_send_text_json_and_a_binary_file(self) -> None:
         inbox = self.inbox("desk")
@@ -194,7 +210,8 @@ class Messages(ActionTest):
         page.get_by_label("To", exact=True).fill("shop-worker")
         page.get_by_label("Kind").select_option("request")
         page.get_by_label("Payload", exact=True).fill("ping")
-        self.send(page, "quorate hub request shop-worker --wait 30s ping")
+        page.get_by_label("Seconds to wait").fill("60")
+        self.send(page, "quorate hub request shop-worker --wait 60s ping")
         self.assertEqual(json.loads(result(page).get_by_role("group", name="Payload").inner_text()), {"echo": "ping"})
 
         self.expect_status(404, 504)
