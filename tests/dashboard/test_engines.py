@@ -37,8 +37,6 @@ class Engines(ActionTest):
 
     def test_life_of_a_pool(self) -> None:
         self.expect_status(404)
-        # Chromium drops its connections when a container's network interface appears.
-        self.problems.expected.append("net::ERR_NETWORK_CHANGED")
         image, label = self.cluster.image, self.cluster.label
         page = self.open("/pools")
         expect(page.get_by_text("No pools yet")).to_be_visible()
