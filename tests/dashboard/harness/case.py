@@ -53,6 +53,7 @@ class DashboardTest(unittest.TestCase):
     def setUp(self) -> None:
         self.problems = Problems(self.cluster.endpoints)
         self._pages: list[Page] = []
+        self._first_term = self._term()
 
     def tearDown(self) -> None:
         # Cleanups run later, so the pages do not see the objects that those remove.
@@ -60,7 +61,13 @@ class DashboardTest(unittest.TestCase):
             if self._has_failed() and not page.is_closed():
                 self._save_screenshot(page, number)
             page.context.close()
+        # On a busy machine, managers can lose their leader without any fault, and reject requests until they have elected one.
+        if self.problems.found() and self._term() > self._first_term:
+            self.expect_status(503)
         self.assertEqual(self.problems.found(), [], "the browser reported problems")
+
+    def _term(self) -> int:
+        return self.client.api("GET", "cluster/status")["term"]
 
     def _has_failed(self) -> bool:
         result = self._outcome.result
