@@ -34,8 +34,14 @@ async fn every_call_but_those_of_supervisors_needs_a_token() {
         let path = path.replace("{name}", "x").replace("{id}", "1");
         for method in methods.as_object().unwrap().keys() {
             for given in ["", "Bearer x", forged.as_str()] {
+                // This call's credential is the code in its body.
+                let code = path
+                    .ends_with("/sign-in/redeem")
+                    .then(|| format!(r#"{{"code": "{given}"}}"#));
+                let mut headers = vec![("authorization", given)];
+                headers.extend(code.as_ref().map(|_| ("content-type", "application/json")));
                 let answer = http
-                    .send(&method.to_uppercase(), &path, &[("authorization", given)], "")
+                    .send(&method.to_uppercase(), &path, &headers, code.unwrap_or_default())
                     .await;
                 assert_eq!(
                     (answer.status, answer.code().as_str()),
