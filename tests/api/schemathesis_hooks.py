@@ -64,6 +64,9 @@ def filter_case(context, case):
     # It tries ids that it has seen elsewhere, whatever their pattern is here.
     if operation == "agents.logs" and ":" not in str((case.headers or {}).get("Last-Event-ID", ":")):
         return False
+    # A state belongs to a key or to a replica, and a key is limited in bytes, not in characters.
+    if operation.startswith("keys.") and "key" in query and ("replica" in query or len(str(query["key"]).encode()) > 256):
+        return False
     if pages or conditions or is_foreign or has_fractions(body):
         return False
     return goes_together(operation, body)

@@ -116,7 +116,7 @@ parameters! {
     /// The owner of a state.
     OfState = [
         query("key", "the key", crate::model::hub::Key::schema()),
-        query("replica", "the replica number, instead of `key`; without either, replica 1", revision())
+        query("replica", "the replica number, instead of `key`; without either, replica 1", ordinal())
     ];
     /// Of a read of one object.
     UnlessKnown = [header("If-None-Match", "`*` or a list of ETags; returns 304 if the version matches", tags())];
@@ -128,6 +128,11 @@ parameters! {
     OnlyCreate = [header("If-None-Match", "`*` returns 412 if the object exists", one_of(&["*"]))];
     /// Of a change that the log remembers.
     Keyed = [header("Idempotency-Key", "retries with the same key take effect only once and return the same response", key())];
+}
+
+fn ordinal() -> RefOr<Schema> {
+    let number = ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(1));
+    number.maximum(Some(crate::model::MAX_REPLICAS)).into()
 }
 
 fn query(name: &str, about: &str, schema: RefOr<Schema>) -> Parameter {

@@ -186,6 +186,13 @@ impl RequestContext {
             return Ok((T::default(), bytes));
         }
         body::expect_json(&self.parts.headers)?;
+        // Serde would read an array as the fields in order, and an empty one as the default.
+        if bytes.trim_ascii_start().starts_with(b"[") {
+            return Err(Problem::new(
+                Code::InvalidField,
+                "the body must be a JSON object, not an array",
+            ));
+        }
         let asked: Option<T> = body::parse(&bytes)?;
         Ok((asked.unwrap_or_default(), bytes))
     }
