@@ -79,7 +79,7 @@
 //! | `consensus` | Raft, its log and its snapshots; the only user of openraft and sled | `task` `model` `wire` `command` `state` `peers` `telemetry` |
 //! | `legacy` | reads the data directories of release `0d13ebb`, with that release's state machine | `model` `command` `state` `security` `consensus` |
 //! | `blobs` | replicated file storage for data that is too large for the log | `task` `backoff` `model` `command` `state` `peers` `consensus` `telemetry` |
-//! | `hub` | the message broker: sends, receives and relays messages; the only user of async-nats | `task` `model` `command` `state` `peers` `consensus` `blobs` `telemetry` |
+//! | `hub` | the message broker: sends, receives and relays messages; the only user of async-nats | `task` `backoff` `model` `command` `state` `peers` `consensus` `blobs` `telemetry` |
 //! | `archive` | writes and safely unpacks the tar archives of bundles and state directories | `model` |
 //! | `probe` | the handshake between a network scan and a runner that has not joined yet | `destinations` `model` `wire` `security` |
 //! | `engine` | the Docker Engine client; the only user of bollard | `task` `backoff` `rate_limit` `destinations` `model` `wire` `security` |

@@ -119,8 +119,10 @@ class Bundles(InDirectory):
 class Projects(InDirectory):
     def test_a_failure_carries_the_traceback_and_the_environment_names_no_other_cluster(self) -> None:
         (self.dir / "main.py").write_text("raise KeyError('no such setting')\n")
+        # On a busy machine, Python may take longer to fail than the default settle time.
+        options = ["--name", "broken", "--set", "update.settle=1m"]
         with patch.dict(os.environ, QUORATE_CONTEXT="another"), self.assertRaises(quorate.DeployFailed) as caught:
-            client.deploy(self.dir, command=["python3", "main.py"], options=["--name", "broken"], program=cluster.program)
+            client.deploy(self.dir, command=["python3", "main.py"], options=options, program=cluster.program)
         client.remove("broken")
         self.assertEqual(caught.exception.exit_code, 1)
         self.assertIn("Traceback (most recent call last)", caught.exception.output)

@@ -27,6 +27,9 @@ pub struct AgentView {
     pub version: Revision,
     /// The state of the replica that most needs attention. It is `running` only if no replica is waiting, starting or failed.
     pub state: AgentState,
+    /// Whether all replicas are asleep. The state is then `stopped`, and a message, a call or a timer wakes the agent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sleeping: bool,
     /// The reason for the state, and what to do about it. The reason for a wait is computed on each read, so it may change
     /// without a new version.
     pub reason: String,
@@ -120,6 +123,9 @@ pub struct ReplicaView {
     pub generation: Option<Generation>,
     /// The last observed state.
     pub state: AgentState,
+    /// Whether the replica is asleep. Its state is then `stopped`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sleeping: bool,
     /// The reason for the state.
     pub reason: String,
     /// The number of process restarts in the current placement.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Precondition;
 use crate::model::{
     AgentId, AgentSpec, Constraints, ContainerId, Desired, EmergencyStopId, Generation, Name, PlacementId,
-    ReplicaId, Revision, Timestamp, hub::Occurrence, session::PlacementReport,
+    ProcessActivity, ReplicaId, Revision, Timestamp, hub::Occurrence, session::PlacementReport,
 };
 
 /// A change of an agent.
@@ -65,6 +65,32 @@ pub enum AgentCommand {
     Emergency(EmergencyCommand),
     /// Starts or skips the due runs of scheduled jobs. An empty list only advances log time.
     Run(Vec<DueRun>),
+    /// Changes which replicas are awake.
+    Sleep(SleepCommand),
+}
+
+/// A change for agents that sleep or autoscale. Messages need no command: the entry that delivers one also wakes its receiver.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SleepCommand {
+    /// Records the activity of a process.
+    Activity {
+        /// The container whose runner reports it.
+        container: ContainerId,
+        /// The process's placement.
+        placement: PlacementId,
+        /// Its activity.
+        activity: ProcessActivity,
+    },
+    /// Wakes a replica for a call or a transient message, unless one that can take it is awake.
+    Wake {
+        /// The agent.
+        agent: AgentId,
+        /// The replica; any replica if `None`.
+        ordinal: Option<u32>,
+    },
+    /// Puts the idle replicas of these agents to sleep. If a number is given, it also scales the agent down to that number.
+    /// Replicas that the current load needs stay awake.
+    Reduce(Vec<(AgentId, Option<u32>)>),
 }
 
 /// A change of an emergency stop.

@@ -169,7 +169,7 @@ impl Command {
                 | CheckpointCommand::StageChunks { .. }
                 | CheckpointCommand::PutDirectory { .. },
             )
-            | Self::Agent(AgentCommand::Emergency(_) | AgentCommand::Run(_))
+            | Self::Agent(AgentCommand::Emergency(_) | AgentCommand::Run(_) | AgentCommand::Sleep(_))
             | Self::Bundle(_) => 2,
             Self::Agent(
                 AgentCommand::Deploy { spec, .. }

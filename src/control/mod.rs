@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 use futures::{
     FutureExt,
-    future::{BoxFuture, join, join3},
+    future::{BoxFuture, join3},
 };
 use tokio::time::Instant;
 
@@ -59,8 +59,9 @@ pub fn agent_loops<R: StateHandle>(
     [
         Box::pin(agents::schedule::run(replica.clone())),
         Box::pin(
-            join(
+            join3(
                 agents::rollout::run(replica.clone()),
+                agents::sleep::run(replica.clone()),
                 timers::start_runs(replica.clone()),
             )
             .map(drop),

@@ -31,6 +31,7 @@ mod send;
 pub(crate) mod traffic;
 mod transient;
 mod waiters;
+pub(crate) mod wake;
 mod watchers;
 
 use std::{

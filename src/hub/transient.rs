@@ -10,12 +10,12 @@ use metrics::counter;
 use rand::seq::IteratorRandom;
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{Hub, lock};
+use super::{Hub, lock, wake::WakeUp};
 use crate::{
     model::{
         ManagerId, Placement, ReplicaId,
         hub::{
-            Delivery, FIRST_TRANSIENT, HubCaller, HubError, HubErrorKind, MailboxId, Message,
+            Address, Delivery, FIRST_TRANSIENT, HubCaller, HubError, HubErrorKind, MailboxId, Message,
             OutgoingMessage, SendAck,
         },
     },
@@ -25,6 +25,8 @@ use crate::{
 
 /// How long one waits for its receiver.
 const WAITS: Duration = Duration::from_secs(10);
+/// How long a sender waits for a sleeping receiver to be placed.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// What waits for one replica, and for all of them, in bytes.
 const QUEUE_BYTES: u64 = 4 << 20;
 const ALL_BYTES: u64 = 128 << 20;
@@ -164,7 +166,7 @@ impl Hub {
         post: &OutgoingMessage,
         number: u64,
     ) -> Result<SendAck, HubError> {
-        let routed = self.look(|state| {
+        let route = |state: &State| {
             let who = state.resolve_caller(caller)?;
             who.may_send(&post.to)?;
             let mailboxes = state.recipients(&post.to)?;
@@ -176,8 +178,23 @@ impl Hub {
                 )));
             }
             Ok((who, ways))
-        });
-        let (who, ways) = routed.await?;
+        };
+        let mut wake_up = match &post.to {
+            Address::Agent(name) => Some((name, None)),
+            Address::Replica(name, ordinal) => Some((name, Some(*ordinal))),
+            _ => None,
+        }
+        .map(|(name, ordinal)| WakeUp::new(&self.consensus, name, ordinal, WAKE_TIMEOUT));
+        let (who, ways) = loop {
+            match (self.look(&route).await, &mut wake_up) {
+                (Err(why), Some(wake_up)) if why.kind == HubErrorKind::NotListening => {
+                    if !wake_up.after_no_process().await {
+                        return Err(why);
+                    }
+                }
+                (routed, _) => break routed?,
+            }
+        };
         let accepted = SendAck {
             id: post.id.clone(),
             number,
@@ -219,7 +236,7 @@ fn way(state: &State, id: &MailboxId) -> Option<(ManagerId, ReplicaId)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{AgentId, Timestamp, hub::Address};
+    use crate::model::{AgentId, Timestamp};
 
     #[test]
     fn replicas_that_never_read_leave_room_for_one_that_does() {

@@ -201,7 +201,8 @@ fn placement(old: &old::Agent, id: PlacementId, now: Timestamp) -> Option<Placem
         running_since: (old.state == old::AgentState::Running).then_some(now),
         leaving: false,
         displaced: None,
-        prefetch: None
+        prefetch: None,
+        activity: None
     }))
 }
 

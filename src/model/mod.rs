@@ -48,6 +48,7 @@ pub use agents::policy::*;
 pub use agents::replicas::*;
 pub use agents::rollout::*;
 pub use agents::schedule::*;
+pub use agents::sleep::*;
 pub use agents::spec::*;
 pub use agents::spec_validation::*;
 pub use bundles::*;

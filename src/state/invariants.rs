@@ -97,6 +97,8 @@ impl State {
             .is_some_and(|rollout| agent.spec_of(rollout.from).is_none())
         {
             "has lost the spec from before its roll-out"
+        } else if !self.due_to_wake(agent.id).is_empty() {
+            "sleeps although its load needs it"
         } else if agent.generation == 0 {
             "has no generation"
         } else if agent.desired == Desired::Removed && self.placements_of(agent.id).next().is_none() {
@@ -147,6 +149,8 @@ impl State {
             "is in a state of replicas without one"
         } else if id.ordinal > agent.spec.replicas && !placement.leaving {
             "stays although its agent was scaled down"
+        } else if replica.asleep && !placement.leaving {
+            "stays although its replica is asleep"
         } else {
             return Ok(());
         };

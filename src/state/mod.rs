@@ -246,6 +246,12 @@ impl State {
     }
 
     fn decide(&mut self, command: &Command) -> Decision {
+        let decision = self.dispatch(command);
+        self.wake_for_load(command);
+        decision
+    }
+
+    fn dispatch(&mut self, command: &Command) -> Decision {
         match command {
             Command::Cluster(of) => self.compare(command, |state| state.decide_cluster(of)),
             Command::Config(of) => {

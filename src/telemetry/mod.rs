@@ -96,6 +96,7 @@ names! {
     gauge HUB_DEAD_LETTERS = "quorate_hub_dead_letters", Count, "Messages that could not be delivered and are waiting for an operator.";
     gauge HUB_BYTES = "quorate_hub_bytes", Bytes, "Bytes used by all mailboxes and dead letters, out of their 512 MiB limit.";
     counter HUB_MESSAGES = "quorate_hub_messages_total", Count, "Durable messages in the whole cluster, counted once per mailbox, by `outcome`. All managers report the same value.";
+    gauge SLEEPING = "quorate_sleeping_replicas", Count, "Replicas that are asleep or falling asleep.";
     gauge KEYS = "quorate_keys", Count, "Keys of all keyed agents.";
     gauge STATE_BYTES = "quorate_state_bytes", Bytes, "Size of the committed states of all keys and replicas.";
     gauge KEYS_MEMORY = "quorate_keys_memory_bytes", Bytes, "Estimated memory of all keys, states and timers, out of their 2 GiB limit.";

@@ -202,3 +202,29 @@ async fn a_pool_mounts_volumes_and_replaces_its_container_only_with_one_that_wor
         .eventually("the old container is removed", is_replaced)
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pool_shrinks_to_zero_while_its_agent_sleeps_and_grows_for_a_message() {
+    let Some(fixture) = Fixture::new().await else {
+        return;
+    };
+    let Fixture { stage, label, .. } = &fixture;
+    let pool = format!(
+        "--engine local --image {} --max 1 --network host --label {label}",
+        stage.image()
+    );
+    stage
+        .ok(&format!(
+            "pool create workers {pool} --idle 1s -- exec busybox sleep 1000"
+        ))
+        .await;
+    stage
+        .deploy("work", "exec busybox sleep 1000", json!({"sleep_after": "1s"}))
+        .await;
+    stage.until("work", |agent| agent.sleeping).await;
+    let is_empty = async || fixture.containers().is_empty();
+    stage.cluster.eventually("the pool is empty", is_empty).await;
+    stage.ok("hub send work hello").await;
+    stage.running("work").await;
+    assert_eq!(fixture.containers().len(), 1);
+}

@@ -15,7 +15,7 @@ const STATES = {
     emergency_stopped`,
   busy: `pending assigned starting stopping candidate registered growing shrinking deleting draining waiting rolling
     migrating rollout_started migration_started`,
-  paused: "paused",
+  paused: "paused sleeping",
 };
 
 const TONES = new Map(
@@ -45,4 +45,12 @@ export function worstFirst(states) {
  */
 export function badge(state, { label = words(state), tone = toneOf(state), title } = {}) {
   return h("span.badge", { class: `tone-${tone}`, title }, icon(tone), label);
+}
+
+/**
+ * The state of an agent or a replica. The API reports a sleeping one as stopped.
+ * @param {{state: string, sleeping?: boolean}} status
+ */
+export function stateBadge({ state, sleeping }) {
+  return badge(sleeping ? "sleeping" : state);
 }

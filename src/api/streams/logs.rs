@@ -229,7 +229,7 @@ impl Reader {
         let state = self.app.consensus().objects();
         let wanted = state
             .agent(self.replica.agent)
-            .is_some_and(|agent| agent.wants(self.replica.ordinal));
+            .is_some_and(|agent| agent.wants(self.replica.ordinal) || agent.is_asleep(self.replica.ordinal));
         wanted
             || state
                 .active(self.replica)

@@ -96,7 +96,7 @@ pub(super) async fn to_agent(State(app): State<App>, request: Request) -> Result
     let name: Name = call.name_in(Agent::AT)?;
     let outbound = outbound(&app, &mut call, 5)?;
     let choice = outbound.choice;
-    let reached = reach(&app, &call.caller, |state| {
+    let reached = reach(&app, &call.caller, Some((&name, choice.replica)), |state| {
         Destination::of_agent(state, &name, choice)
     })
     .await?;
@@ -141,7 +141,7 @@ pub(super) async fn to_container(State(app): State<App>, request: Request) -> Re
         )
     })?;
     let outbound = outbound(&app, &mut call, 6)?;
-    let reached = reach(&app, &call.caller, |state| {
+    let reached = reach(&app, &call.caller, None, |state| {
         Destination::of_container(state, &name, port.get())
     })
     .await?;
@@ -193,7 +193,7 @@ pub(super) async fn port_forward(State(app): State<App>, request: Request) -> Re
         stream,
         destination,
         place,
-    } = reach(&app, &call.caller, find).await?;
+    } = reach(&app, &call.caller, Some((&name, choice.replica)), find).await?;
     let peer = destination.peer.clone();
     let note = app.note_request(&call, "agents.port_forward", Some(&peer.name));
     app.proxied().note(&call, Way::Tunnel, &peer.name, note).await?;
@@ -220,13 +220,19 @@ struct TargetStream {
 async fn reach(
     app: &App,
     caller: &Caller,
+    agent: Option<(&Name, Option<u32>)>,
     find: impl Fn(&state::State) -> Result<Vec<Destination>, ProxyError>,
 ) -> Result<TargetStream, Problem> {
     let place = quotas::share(&app.quotas().proxied, caller, 1, "proxied requests")?;
-    let (stream, destination) = app
-        .streams()
-        .reach(app.consensus(), StreamService::Proxy, find)
-        .await?;
+    let (streams, consensus) = (app.streams(), app.consensus());
+    let (stream, destination) = match agent {
+        Some(agent) => {
+            streams
+                .reach_agent(consensus, StreamService::Proxy, agent, find)
+                .await?
+        }
+        None => streams.reach(consensus, StreamService::Proxy, find).await?,
+    };
     Ok(TargetStream {
         stream,
         destination,

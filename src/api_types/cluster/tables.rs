@@ -43,6 +43,9 @@ pub struct AgentRow {
     pub kind: AgentKind,
     /// The state of the replica that most needs attention.
     pub state: AgentState,
+    /// Whether all replicas are asleep. The state is then `stopped`, and a message, a call or a timer wakes the agent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sleeping: bool,
     /// The reason for the state, and what to do about it.
     pub reason: String,
     /// The desired state.

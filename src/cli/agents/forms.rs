@@ -31,6 +31,7 @@ fn normalize_structure(spec: &mut Value) -> Result<(), String> {
     if let Some(fields) = spec.as_object_mut() {
         rename(fields)?;
         command(fields)?;
+        replica_range(fields)?;
     }
     for field in ["env", "labels"] {
         if let Some(Value::Array(entries)) = spec.get(field) {
@@ -47,6 +48,22 @@ fn normalize_structure(spec: &mut Value) -> Result<(), String> {
         health_command(command)?;
     }
     Ok(())
+}
+
+/// Converts `replicas = { min, max, target }` to `replicas` and `autoscale`.
+fn replica_range(fields: &mut Map<String, Value>) -> Result<(), String> {
+    let Some(Value::Object(range)) = fields.get_mut("replicas") else {
+        return Ok(());
+    };
+    let max = range.remove("max");
+    let max = max.ok_or("`replicas` has no `max`; write it as in `replicas = { min = 0, max = 10 }`")?;
+    let autoscale = fields.insert("replicas".into(), max).unwrap_or_default();
+    match fields.insert("autoscale".into(), autoscale) {
+        Some(_) => Err(
+            "`replicas` is a range, so `autoscale` cannot be set too; put its fields into `replicas`".into(),
+        ),
+        None => Ok(()),
+    }
 }
 
 /// Converts single values: numbers in quotes, ports, signals, keywords and units.

@@ -42,7 +42,7 @@ impl Row for AgentView {
             .filter(|rollout| !rollout.state.is_complete());
         let mut cells = vec![
             self.name.to_string(),
-            word(&self.state),
+            state(self.state, self.sleeping),
             format!("{}/{}", self.counts.running, self.spec.replicas),
             match containers.as_slice() {
                 [first, _, ..] => format!("{first} +{}", containers.len() - 1),
@@ -78,6 +78,10 @@ impl Row for AgentView {
     }
 }
 
+fn state(state: crate::model::AgentState, sleeping: bool) -> String {
+    if sleeping { "sleeping".into() } else { word(&state) }
+}
+
 impl Row for ReplicaView {
     fn head(_: bool) -> Vec<&'static str> {
         vec![
@@ -94,7 +98,7 @@ impl Row for ReplicaView {
     fn cells(&self, _: bool) -> Vec<String> {
         vec![
             self.ordinal.to_string(),
-            word(&self.state),
+            state(self.state, self.sleeping),
             or_dash(self.container_name.as_ref()),
             or_dash(self.generation),
             self.epoch.to_string(),

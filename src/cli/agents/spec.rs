@@ -132,6 +132,12 @@ pub struct SpecArgs {
     /// Time zone of the schedule, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE")]
     pub(in crate::cli) timezone: Option<String>,
+    /// Stop a replica that has had no message, call or busy notice for this long, such as 5m, and start it again on demand
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    pub(in crate::cli) sleep_after: Option<u64>,
+    /// Autoscale between this number of replicas and --replicas, by the backlog of messages and the calls in flight
+    #[arg(long, value_name = "COUNT")]
+    pub(in crate::cli) min_replicas: Option<u32>,
     /// Set any other spec field to a YAML value, such as `health={kind: tcp, port: 80}`; null removes a field, as in
     /// `env.OLD=null` (repeatable)
     #[arg(long, value_name = "FIELD=VALUE", value_parser = pair)]
@@ -263,6 +269,8 @@ impl SpecArgs {
             ("kind", json!(self.schedule.as_ref().map(|_| "job"))),
             ("schedule.cron", json!(self.schedule)),
             ("schedule.timezone", json!(self.timezone)),
+            ("sleep_after_seconds", json!(self.sleep_after)),
+            ("autoscale.min", json!(self.min_replicas)),
         ]
     }
 }

@@ -60,12 +60,13 @@ type Field = (
     fn(&str) -> Result<u64, String>,
 );
 
-const FIELDS: [Field; 16] = [
+const FIELDS: [Field; 17] = [
     ("/resources", "cpu", "cpu_millis", cpu),
     ("/resources", "memory", "memory_bytes", size),
     ("", "stop_grace", "stop_grace_seconds", seconds),
     ("", "timeout", "timeout_seconds", seconds),
     ("", "progress", "progress_seconds", seconds),
+    ("", "sleep_after", "sleep_after_seconds", seconds),
     ("/health", "interval", "interval_seconds", seconds),
     ("/health", "timeout", "timeout_seconds", seconds),
     ("/health", "grace", "grace_seconds", seconds),

@@ -109,7 +109,10 @@ async fn create(client: &Client, spec: &AgentSpec) -> Result<Submitted, ClientEr
 fn successor(draft: &Draft, agent: &AgentView) -> AgentSpec {
     let mut spec = draft.spec.clone();
     if !draft.sets_replicas {
-        spec.replicas = agent.spec.replicas;
+        spec.replicas = agent
+            .spec
+            .replicas
+            .max(spec.autoscale.map_or(0, |scale| scale.min));
     }
     // Commits that do not touch the code would otherwise push working generations out of the history.
     if let (Some(new), Some(old)) = (&mut spec.bundles, &agent.spec.bundles) {

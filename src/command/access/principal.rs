@@ -48,7 +48,7 @@ impl Principal {
 /// The controller on the leader that proposed a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ControllerKind {
-    /// Places replicas.
+    /// Places replicas, and puts them to sleep.
     Schedule,
     /// Detects failed containers from missed heartbeats.
     Liveness,

@@ -138,13 +138,7 @@ impl Agent {
 
     /// Whether the replica with this ordinal is to have a process.
     pub fn wants(&self, ordinal: u32) -> bool {
-        let unfinished = self
-            .replica(ordinal)
-            .is_some_and(|replica| replica.ended.is_none());
-        self.desired == Desired::Running
-            && ordinal <= self.spec.replicas
-            && unfinished
-            && !self.is_between_runs()
+        self.is_available(ordinal) && !self.is_asleep(ordinal) && !self.is_between_runs()
     }
 
     /// Whether it is a scheduled job without a current run.

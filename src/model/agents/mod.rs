@@ -11,5 +11,6 @@ pub(super) mod replicas;
 pub(super) mod report;
 pub(super) mod rollout;
 pub(super) mod schedule;
+pub(super) mod sleep;
 pub(super) mod spec;
 pub(super) mod spec_validation;

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    AgentId, AgentState, ContainerId, Prefetch, Revision, Timestamp, encoding::named::named,
+    AgentId, AgentState, ContainerId, Prefetch, ProcessActivity, Revision, Timestamp, encoding::named::named,
     primitives::id::typed_id,
 };
 
@@ -67,6 +67,9 @@ pub struct Replica {
     /// Log time at which the last of these moves was due, or is.
     #[serde(default)]
     pub move_at: Timestamp,
+    /// Whether it needs no process until a message, a call or a timer arrives.
+    #[serde(default)]
+    pub asleep: bool,
 }
 
 named!(
@@ -80,7 +83,8 @@ named!(
         "exit_code",
         "previous",
         "moves",
-        "move_at"
+        "move_at",
+        "asleep"
     ]
 );
 
@@ -90,6 +94,7 @@ impl Replica {
         *self = Self {
             epoch: self.epoch,
             previous: self.previous,
+            asleep: self.asleep,
             waiting_since: now,
             ..Self::default()
         };
@@ -151,6 +156,9 @@ pub struct Placement {
     /// The bundles that its runner was last asked to fetch for its successor.
     #[serde(default)]
     pub prefetch: Option<Arc<Prefetch>>,
+    /// The last activity that its runner reported. Runners report it only for agents that may sleep.
+    #[serde(default)]
+    pub activity: Option<ProcessActivity>,
 }
 
 named!(
@@ -164,7 +172,8 @@ named!(
         "running_since",
         "leaving",
         "displaced",
-        "prefetch"
+        "prefetch",
+        "activity"
     ]
 );
 

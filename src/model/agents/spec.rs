@@ -9,9 +9,9 @@ use utoipa::{
 };
 
 use crate::model::{
-    Affinity, AgentKind, BundleId, Bundles, CheckpointPolicy, Constraints, DisconnectPolicy, Handover,
-    HealthCheck, Injection, InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal, Resources,
-    RestartPolicy, Schedule, Strategy, UpdatePolicy,
+    Affinity, AgentKind, Autoscale, BundleId, Bundles, CheckpointPolicy, Constraints, DisconnectPolicy,
+    Handover, HealthCheck, Injection, InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal,
+    Resources, RestartPolicy, Schedule, Strategy, UpdatePolicy,
     encoding::named::named,
     hub::{Allow, KeyPolicy, MailboxPolicy, TopicPattern},
 };
@@ -57,7 +57,7 @@ pub struct AgentSpec {
     /// `capability/gpu`, `interpreter/python3>=3.11`, `cap.gpu>=1`.
     #[serde(default)]
     pub constraints: Constraints,
-    /// The number of replicas. To run none, stop the agent.
+    /// The number of replicas, or their maximum with `autoscale`. To run none, stop the agent.
     #[serde(default = "default_replicas")]
     #[schema(default = default_replicas, minimum = 1, maximum = 1000)]
     pub replicas: u32,
@@ -171,6 +171,14 @@ pub struct AgentSpec {
     /// The times at which a job runs. Without a schedule, it runs once when it is deployed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Box<Schedule>>,
+    /// A replica without messages, calls or a busy notice for this many seconds is stopped, until a message, a call or a timer
+    /// wakes it. 0 disables sleep, or means 60 with `autoscale`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    #[schema(maximum = 31536000)]
+    pub sleep_after_seconds: u32,
+    /// Keeps only as many replicas awake as the agent's messages and calls need.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autoscale: Option<Autoscale>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "crate::model::next::Motto::is_none")]
@@ -218,7 +226,9 @@ named!(
         "image",
         "keyed",
         "keys",
-        "schedule"
+        "schedule",
+        "sleep_after_seconds",
+        "autoscale"
     ]
 );
 
@@ -236,6 +246,10 @@ fn ports_schema() -> ArrayBuilder {
 
 fn default_replicas() -> u32 {
     1
+}
+
+fn is_zero(seconds: &u32) -> bool {
+    *seconds == 0
 }
 
 fn default_grace() -> u64 {
@@ -300,7 +314,11 @@ impl AgentSpec {
 
     /// Whether it uses a feature that runners before version 0.2 would ignore.
     pub fn needs_new_runner(&self) -> bool {
-        self.bundles.is_some() || self.has_state_dir() || self.image.is_some() || self.mentions_keys()
+        self.bundles.is_some()
+            || self.has_state_dir()
+            || self.image.is_some()
+            || self.mentions_keys()
+            || self.sleeps()
     }
 
     /// Whether its checkpoint is a directory that the runner saves.
@@ -336,6 +354,8 @@ impl AgentSpec {
             mailbox: self.mailbox.clone(),
             keys: self.keys.clone(),
             schedule: self.schedule.clone(),
+            sleep_after_seconds: self.sleep_after_seconds,
+            autoscale: self.autoscale,
             bundles: self.bundles.clone(),
             ..other.clone()
         };

@@ -101,6 +101,7 @@ impl AgentSpec {
         self.check_hub()?;
         self.check_keys()?;
         self.check_schedule()?;
+        self.check_sleep()?;
         self.check_update()
     }
 

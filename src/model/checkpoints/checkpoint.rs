@@ -129,6 +129,13 @@ pub enum RunnerCall {
         /// Whether it failed. If so, a frame with the reason follows.
         failed: bool,
     },
+    /// Reports the activity of a process whose agent may sleep. The answer is [`CallResponse::Recorded`].
+    Activity {
+        /// The process's placement.
+        placement: PlacementId,
+        /// Its activity.
+        activity: crate::model::ProcessActivity,
+    },
 }
 
 /// A manager's response to a [`RunnerCall`].

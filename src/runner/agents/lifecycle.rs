@@ -5,11 +5,12 @@ use std::{future::pending, os::unix::process::ExitStatusExt, pin::pin, process::
 use nix::sys::signal::Signal;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    activity::ActivityMeter,
     health::{AgentReports, Checker, seconds, stuck},
     local_api::{AgentApi, CheckpointReason},
     placement::{Actor, DesiredPlacement, TargetState},
@@ -111,6 +112,7 @@ impl Lifecycle<'_> {
                 process,
                 cues.epoch.subscribe(),
                 signs.clone(),
+                endpoint.activity.clone(),
                 lease.clone(),
             ),
             who: actor.who(self.order),
@@ -125,16 +127,27 @@ impl Lifecycle<'_> {
         let over = CancellationToken::new();
         let counted = actor.count_dropped(self.setup.dropped.take(), &over);
         let saved = over.run_until_cancelled(actor.save_periodically(self.order.clone(), self.process.pid()));
+        let activity = endpoint.activity.clone();
+        let reported = activity
+            .clone()
+            .report(&facilities.uplink, actor.id, actor.orders.clone());
+        let reported = over.run_until_cancelled(Box::pin(reported));
         let watched = async {
             let _over = over.drop_guard_ref();
             facilities.launches().insert(actor.id, self.setup.launch.clone());
             facilities.proxy.endpoints().insert(actor.id, endpoint);
-            let end = self.watch(seen, &cues).await;
+            let end = self.watch(seen, &cues, &activity).await;
             facilities.proxy.endpoints().remove(&actor.id);
             facilities.launches().remove(&actor.id);
             end
         };
-        let (end, (), _, ()) = tokio::join!(watched, counted, saved, api.serve(listener, over.clone()));
+        let (end, (), _, _, ()) = tokio::join!(
+            watched,
+            counted,
+            saved,
+            reported,
+            api.serve(listener, over.clone())
+        );
         if !matches!(end, ProcessEnd::Itself { .. }) {
             let home = facilities.dirs.home(actor.id);
             blocking(move || Record::forget(&home)).await;
@@ -142,7 +155,12 @@ impl Lifecycle<'_> {
         end
     }
 
-    async fn watch(&mut self, mut signs: watch::Receiver<AgentReports>, cues: &AgentNotices) -> ProcessEnd {
+    async fn watch(
+        &mut self,
+        mut signs: watch::Receiver<AgentReports>,
+        cues: &AgentNotices,
+        activity: &ActivityMeter,
+    ) -> ProcessEnd {
         let (healthy, mut passed) = watch::channel(self.setup.record.healthy);
         let mut unwell = pin!(self.unwell(signs.clone(), healthy));
         let mut fenced = pin!(self.fenced());
@@ -156,6 +174,15 @@ impl Lifecycle<'_> {
             }
             let runs = matches!(latest.want, TargetState::Run | TargetState::StandBy);
             if !runs || !latest.continues(self.order) || orders.has_changed().is_err() {
+                if latest.spec.sleeps() {
+                    // A call may have arrived after the decision to sleep.
+                    tokio::select! {
+                        biased;
+                        () = &mut fenced => return self.end_fenced().await,
+                        () = self.actor.context.hurry.cancelled() => {}
+                        _ = timeout(self.stop_policy().grace, activity.drain()) => {}
+                    }
+                }
                 cues.wanted.send_replace(Some(CheckpointReason::Last));
                 return match self.stop("stopping as requested", fenced).await {
                     Some(end @ ProcessEnd::Itself { code, .. }) if !latest.spec.restarts_after(code == 0) => {

@@ -181,8 +181,9 @@ impl AgentApi {
                     .filter(|asked| *asked <= BUSY);
                 let asked =
                     asked.ok_or_else(|| refused(format!("`seconds` is required and must be 0 to {BUSY}")))?;
-                self.signs
-                    .send_modify(|signs| signs.busy_until = Some(Instant::now() + seconds(asked)));
+                let until = Instant::now() + seconds(asked);
+                self.signs.send_modify(|signs| signs.busy_until = Some(until));
+                self.endpoint.activity.busy_until(until);
             }
             _ => {
                 return Err(Problem::new(

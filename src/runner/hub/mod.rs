@@ -18,7 +18,9 @@ use tokio::{
 
 use self::credit::{Settlement, Unsettled};
 use super::{
-    agents::{context::RunnerServices, health::AgentReports, placement::DesiredPlacement},
+    agents::{
+        activity::ActivityMeter, context::RunnerServices, health::AgentReports, placement::DesiredPlacement,
+    },
     liveness::lease::Lease,
 };
 use crate::{
@@ -68,6 +70,7 @@ pub(super) struct AgentHub {
     started: u64,
     epoch: watch::Receiver<Revision>,
     signs: watch::Sender<AgentReports>,
+    activity: ActivityMeter,
     lease: Option<Lease>,
     /// That of the last messages that have reached this runner. It is held while more are waited for: a second call that knew
     /// nothing of the first one's answer would have it taken for lost.
@@ -84,6 +87,7 @@ impl AgentHub {
         (placement, started): (PlacementId, Duration),
         epoch: watch::Receiver<Revision>,
         signs: watch::Sender<AgentReports>,
+        activity: ActivityMeter,
         lease: Option<Lease>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -92,6 +96,7 @@ impl AgentHub {
             started: crate::model::whole_millis(started),
             epoch,
             signs,
+            activity,
             lease,
             cursor: Mutex::new(0),
             unsettled: Unsettled::default(),
@@ -187,11 +192,15 @@ impl AgentHub {
             || matches!(&call, HubCall::Receive(fetch, _) if !fetch.ack.is_empty())
         {
             self.signs.send_modify(|signs| signs.settled += 1);
+            self.activity.touch();
         }
         let settlement = Settlement::of(&call);
         let answer = match call {
             HubCall::Receive(fetch, wait) => self.receive(fetch, wait).await.map(HubResponse::Fetched),
-            call => self.call(call).await,
+            call => {
+                let _in_flight = self.activity.outgoing();
+                self.call(call).await
+            }
         };
         // Also after an error, such as a reply to a purged request: the process has finished with these messages.
         self.unsettled.settle(&settlement);
@@ -216,6 +225,9 @@ impl AgentHub {
         let wait = deadline.saturating_duration_since(Instant::now());
         let mut fetched = self.submit(Receive(fetch, wait)).await?;
         *cursor = fetched.cursor.unwrap_or(*cursor);
+        if !fetched.deliveries.is_empty() {
+            self.activity.touch();
+        }
         fetched.unknown.append(&mut unknown);
         Ok(fetched)
     }

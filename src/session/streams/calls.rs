@@ -14,10 +14,12 @@ use tokio::{
 use super::{bundles, directory};
 use crate::{
     blobs::{PART, Upload, Uploader},
-    command::{CheckpointCommand, Command, Outcome, Precondition, Rejection, Writer},
+    command::{
+        AgentCommand, CheckpointCommand, Command, Outcome, Precondition, Rejection, SleepCommand, Writer,
+    },
     model::{
-        Blob, CallResponse, MAX_CALL_ANSWER_BYTES, PlacementId, ReplicaId, Revision, RunnerCall, error_chain,
-        text::sanitize,
+        Blob, CallResponse, MAX_CALL_ANSWER_BYTES, PlacementId, ProcessActivity, ReplicaId, Revision,
+        RunnerCall, error_chain, text::sanitize,
     },
     session::{Core, access::proposer::RunnerProposer},
     state::State,
@@ -72,6 +74,9 @@ pub(in crate::session) async fn answer(
             rollout,
             failed,
         } => bundles::prefetched(author, placement, rollout, failed, &mut stream).await,
+        RunnerCall::Activity { placement, activity } => {
+            record_activity(core, author, placement, activity).await
+        }
         RunnerCall::Hub => return crate::session::hub::serve(core, author, stream).await,
         RunnerCall::Proxy => return super::proxy::serve(core, author, stream).await,
     };
@@ -85,6 +90,31 @@ pub(in crate::session) async fn answer(
     };
     // A runner that is gone asks again, or needs no answer.
     let _ = timeout(SILENT, last).await;
+}
+
+/// Runners repeat their reports now and then. A repeat costs a read, but no log entry.
+async fn record_activity(
+    core: &Core,
+    author: &RunnerProposer,
+    placement: PlacementId,
+    activity: ProcessActivity,
+) -> CallResult {
+    let is_known = |state: &State| {
+        state
+            .placement(placement)
+            .is_none_or(|one| one.activity == Some(activity))
+    };
+    let seems_known = is_known(&core.consensus.objects());
+    if !(seems_known && is_known(&*core.consensus.read().await.map_err(failed)?)) {
+        let report = SleepCommand::Activity {
+            container: author.container,
+            placement,
+            activity,
+        };
+        let report = Command::Agent(AgentCommand::Sleep(report));
+        author.propose(report).await.map_err(failed)?;
+    }
+    Err(CallResponse::Recorded)
 }
 
 pub(super) async fn say(stream: &mut Stream, answer: &CallResponse) -> CallResult {

@@ -19,6 +19,7 @@ use tokio::{
 use crate::{
     consensus::Consensus,
     http::splice,
+    hub::wake::WakeUp,
     model::{
         Agent, AgentState, ContainerId, ContainerState, MAX_PROXY_FRAME_BYTES, Name, PROXIED_OUT, Placement,
         PlacementId, PlacementRole, ProxyCall, ProxyChoice, ProxyError, ProxyPeer, ProxyTarget, ReplicaId,
@@ -36,6 +37,9 @@ const TRIED: usize = 4;
 
 /// For a runner to say what it wants, or whether it has connected.
 const FRAME: Duration = Duration::from_secs(5);
+
+/// How long a call waits for a sleeping agent to start and to listen.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Between two looks at whether a call may go on.
 const LOOK: Duration = Duration::from_secs(1);
@@ -254,6 +258,31 @@ impl Streams {
         Err(failed.unwrap_or_else(|| ProxyError::NotRunning("no replica is running".into())))
     }
 
+    /// As [`Self::reach`], for the replica `ordinal` of `agent` or for any of its replicas. It wakes a sleeping agent and waits for it.
+    pub(crate) async fn reach_agent(
+        &self,
+        consensus: &Consensus,
+        service: fn(ProxyTarget) -> StreamService,
+        (agent, ordinal): (&Name, Option<u32>),
+        find: impl Fn(&State) -> Result<Vec<Destination>, ProxyError>,
+    ) -> Result<(Stream, Destination), ProxyError> {
+        let mut wake_up = WakeUp::new(consensus, agent, ordinal, WAKE_TIMEOUT);
+        loop {
+            let error = match self.reach(consensus, service, &find).await {
+                Ok(reached) => return Ok(reached),
+                Err(error) => error,
+            };
+            let again = match error {
+                ProxyError::NotRunning(_) => wake_up.after_no_process().await,
+                ProxyError::Unreachable(_) => wake_up.after_refusal().await,
+                _ => false,
+            };
+            if !again {
+                return Err(error);
+            }
+        }
+    }
+
     async fn connect(&self, container: ContainerId, service: StreamService) -> Result<Stream, ProxyError> {
         let mut stream = self.open(container, service).await.map_err(|error| match error {
             OpenError::NoSession => ProxyError::NoSession(error.to_string()),
@@ -336,7 +365,12 @@ async fn open(
     };
     let (mut target, destination) = core
         .streams
-        .reach(&core.consensus, StreamService::Call, find)
+        .reach_agent(
+            &core.consensus,
+            StreamService::Call,
+            (&call.agent, call.choice.replica),
+            find,
+        )
         .await?;
     // The target's runner puts it into the request, so the caller's runner can't name anybody else.
     let told = timeout(

@@ -4,12 +4,14 @@ use std::{ops::Bound, sync::Arc};
 
 use crate::{
     command::{AgentCommand, Outcome, Precondition, Rejection},
-    model::{Agent, AgentId, AgentSpec, AgentState, Desired, Name, ObjectKind, Replica},
+    model::{Agent, AgentId, AgentSpec, AgentState, Desired, Name, ObjectKind},
     state::{
         Decision, Index, State,
         cluster::quota::{MAX_AGENTS, room},
     },
 };
+
+pub(super) const WOKEN_BY_OPERATOR: &str = "woken by an operator";
 
 impl State {
     pub(in crate::state) fn decide_agent(&mut self, command: &AgentCommand) -> Decision {
@@ -72,6 +74,7 @@ impl State {
                 Ok(Outcome::Done)
             }
             AgentCommand::Emergency(command) => self.decide_emergency(command),
+            AgentCommand::Sleep(command) => self.decide_sleep(command),
         }
     }
 
@@ -92,7 +95,9 @@ impl State {
             spec: Arc::clone(spec),
             generation: 1,
             desired: Desired::Running,
-            replicas: (0..spec.replicas).map(|_| self.new_replica()).collect(),
+            replicas: (1..=spec.replicas)
+                .map(|ordinal| self.new_replica(spec, ordinal))
+                .collect(),
             version: self.revision,
             deployed_at: self.now,
             history: Box::default(),
@@ -101,13 +106,6 @@ impl State {
             runs: None,
         });
         Ok(Outcome::AgentDeployed(id))
-    }
-
-    pub(super) fn new_replica(&self) -> Replica {
-        Replica {
-            waiting_since: self.now,
-            ..Replica::default()
-        }
     }
 
     fn agent_to_change(&self, id: AgentId, condition: &Precondition) -> Result<Arc<Agent>, Rejection> {
@@ -141,6 +139,7 @@ impl State {
         let reason = self.reasons().stop_requested();
         self.change_desired(known, desired, reason);
         self.override_hold(id, desired);
+        self.wake_one(id, None, WOKEN_BY_OPERATOR);
         Ok(Outcome::Done)
     }
 

@@ -11,6 +11,7 @@ mod report;
 mod rollback;
 mod rollout;
 mod runs;
+pub(super) mod sleep;
 mod successor;
 mod topology_counts;
 mod update;

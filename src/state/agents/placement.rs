@@ -74,6 +74,7 @@ impl State {
             leaving: false,
             displaced: None,
             prefetch: None,
+            activity: None,
         });
         if acts {
             self.begin_epoch(replica);

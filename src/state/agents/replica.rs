@@ -63,6 +63,7 @@ impl State {
         let active = self.active(id).cloned();
         let agent = self.agents.get(&id.agent).map(Arc::as_ref);
         self.index.note_replica(id, agent, active.as_deref());
+        self.index.sleep.recheck(id.agent);
     }
 
     /// Forgets the last replicas of an agent that are not wanted and have stopped. An epoch is a revision, so the next
@@ -141,6 +142,9 @@ fn status(
         {
             "waiting for its next scheduled run".into()
         }
+        (None, ..) if agent.is_asleep(id.ordinal) => {
+            "sleeping until a message, a call or a timer needs it".into()
+        }
         (None, Some(reason), _) => reason.clone(),
         (None, None, AgentState::Pending) => cluster.reasons().replica_pending().into(),
         (None, None, _) => "stopped by an operator".into(),
@@ -183,11 +187,12 @@ impl Index {
             wanted.is_some_and(|replica| replica.moves > 0) && active.is_some_and(Placement::is_terminal);
         keep(&mut self.pending, id, wanted.is_some() && active.is_none());
         keep(&mut self.crashed, id, crashed);
+        self.sleep.note_replica(id, agent);
     }
 }
 
 /// Touches the set only where it changes: its identity is compared.
-fn keep(set: &mut OrdSet<ReplicaId>, id: ReplicaId, belongs: bool) {
+pub(super) fn keep(set: &mut OrdSet<ReplicaId>, id: ReplicaId, belongs: bool) {
     match (belongs, set.contains(&id)) {
         (true, false) => set.insert(id),
         (false, true) => set.remove(&id),

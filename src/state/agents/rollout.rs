@@ -101,7 +101,10 @@ impl State {
             .filter(|one| !one.is_terminal())
             .cloned()
             .collect();
-        let serves = unfinished.is_some() || live.iter().any(|one| one.running_since.is_some());
+        let has_slept = before.replicas.iter().any(|one| one.asleep && one.epoch > 0);
+        // A sleeping agent has a spec to go back to, if a replica was woken to try the new one.
+        let is_tried = has_slept && self.awake_replicas(agent.id).next().is_some();
+        let serves = is_tried || unfinished.is_some() || live.iter().any(|one| one.running_since.is_some());
         if !serves || agent.spec.kind == AgentKind::Job {
             // There is nothing to keep healthy, and nothing to go back to.
             self.change_agent(before.id, |agent| agent.rollout = None);
@@ -314,7 +317,8 @@ impl State {
             format!("container `{name}` has not fetched the new bundles")
         });
         old.retain(|one| !is_fetching(one));
-        let spare = agent.spec.replicas.saturating_sub(policy.min_healthy).max(1);
+        let awake = (1..=agent.spec.replicas).filter(|ordinal| !agent.is_asleep(*ordinal));
+        let spare = (awake.count() as u32).saturating_sub(policy.min_healthy).max(1);
         let at_once = spare.min(policy.max_parallel) as usize;
         let room = at_once.saturating_sub(unhealthy.len());
         old.truncate(if planted!(RolloutIgnoresHealth) { 1 } else { room });

@@ -6,10 +6,13 @@
 
 use std::sync::Arc;
 
-use super::{agent::not_removed, rollback};
+use super::{
+    agent::{WOKEN_BY_OPERATOR, not_removed},
+    rollback,
+};
 use crate::{
     command::{AgentEdit, Outcome, Rejection},
-    model::{Agent, AgentId, AgentSpec, AgentState, Desired, Generation, PastSpec, Placement},
+    model::{Agent, AgentId, AgentSpec, AgentState, Autoscale, Desired, Generation, PastSpec, Placement},
     state::{Decision, State},
 };
 
@@ -39,6 +42,7 @@ impl State {
             AgentEdit::Restart if self.run_by_hand(known) => {}
             AgentEdit::Restart if runs => {
                 self.revive(known.id, AgentState::is_terminal);
+                self.wake_one(known.id, None, WOKEN_BY_OPERATOR);
                 self.restart(known.id, "restarted by an operator");
             }
             AgentEdit::Resume if runs => {
@@ -68,6 +72,8 @@ impl State {
             self.revive(known.id, |state| state == AgentState::CrashLoop);
         } else {
             self.revive(known.id, |state| state.is_terminal() || state.is_unplaced());
+            // A broken update must fail now, and not when the next message arrives.
+            self.wake_one(known.id, None, "woken to try the new spec");
             self.begin_rollout(known, reason);
         }
         Ok(())
@@ -105,7 +111,12 @@ impl State {
         let generation = known.generation + 1;
         let history = self.history_with(known, &placements);
         let mut replicas = Vec::from_iter(known.replicas.iter().cloned());
-        replicas.resize(replicas.len().max(spec.replicas as usize), self.new_replica());
+        let added = (1..=spec.replicas).skip(replicas.len());
+        replicas.extend(added.map(|ordinal| self.new_replica(&spec, ordinal)));
+        for replica in replicas.iter_mut().filter(|one| one.asleep && !spec.sleeps()) {
+            replica.asleep = false;
+            replica.begin_anew(self.now);
+        }
         let unwanted = replicas.iter_mut().skip(known.spec.replicas as usize);
         unwanted.for_each(|replica| replica.begin_anew(self.now));
         self.change_agent(known.id, |agent| {
@@ -167,6 +178,10 @@ impl State {
 pub(super) fn scaled(spec: &AgentSpec, replicas: u32) -> Arc<AgentSpec> {
     Arc::new(AgentSpec {
         replicas,
+        autoscale: spec.autoscale.map(|scale| Autoscale {
+            min: scale.min.min(replicas),
+            ..scale
+        }),
         ..spec.clone()
     })
 }

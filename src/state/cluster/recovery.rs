@@ -7,6 +7,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
+    command::{AgentCommand, Command},
     model::{
         AgentState, ContainerId, DisconnectPolicy, ManagerId, Placement, PlacementRole, Revision, Timestamp,
         session::PlacementReport,
@@ -73,6 +74,7 @@ impl State {
         self.recover_placements(keep_running);
         self.recover_pools();
         self.note_changes(&before, true);
+        self.wake_for_load(&Command::Agent(AgentCommand::Advance(Vec::new())));
     }
 
     /// As [`Self::recover_at`], for a new manager. Returns its id.
@@ -196,6 +198,7 @@ fn unconfirmed(known: &Placement) -> Placement {
         state: AgentState::Assigned,
         reason: RECOVERED.into(),
         reporter: 0,
+        activity: None,
         ..known.clone()
     }
 }

@@ -189,6 +189,11 @@ impl Mailbox {
         self.index.taken
     }
 
+    /// The numbers of messages that are not delayed, and of their series.
+    pub(super) fn backlog(&self) -> (usize, usize) {
+        (self.index.queues.len(), self.index.ready.len() + self.holds.len())
+    }
+
     /// The messages in it, the oldest first.
     pub fn messages(&self) -> impl Iterator<Item = &Arc<Message>> {
         self.letters.values().map(|letter| &letter.message)

@@ -27,6 +27,7 @@ mod dead;
 mod deduplication;
 mod discard;
 mod keys;
+mod load;
 mod mailbox;
 mod position;
 mod receive;
@@ -55,7 +56,7 @@ use super::{Decision, Index, State};
 use crate::{
     command::{HubCommand, HubOp, HubOpResult, Outcome},
     model::{
-        ObjectKind, Tables, Timestamp,
+        ObjectKind, ReplicaId, Tables, Timestamp,
         hub::{
             Address, HubCaller, HubError, HubResponse, LetterCounts, MailboxId, MailboxPolicy, Message,
             Sender,
@@ -272,6 +273,9 @@ impl State {
             self.mailboxes.remove(id);
         }
         self.touch(ObjectKind::Message);
+        if let MailboxId::Agent(agent) | MailboxId::Replica(ReplicaId { agent, .. }) = id {
+            self.index.sleep.recheck(*agent);
+        }
         fates
             .into_iter()
             .for_each(|(fate, letter)| self.follow(id, fate, letter));

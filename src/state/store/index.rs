@@ -14,6 +14,7 @@ use crate::{
         agents::{
             placement::{self, ByReplica},
             replica,
+            sleep::SleepIndex,
         },
         hub::HubIndex,
         migrations::drain_index::DrainIndex,
@@ -47,6 +48,7 @@ pub(in crate::state) struct Index {
     pub rolling: OrdSet<AgentId>,
     /// The next time of each job whose schedule is active.
     pub due_runs: OrdSet<(Timestamp, AgentId)>,
+    pub sleep: SleepIndex,
     /// Agents that an emergency stop has yet to pause or resume.
     pub due_holds: OrdSet<AgentId>,
     /// Which agents name which config or secret.

@@ -4,3 +4,4 @@ mod keys;
 mod mailboxes;
 mod messages;
 mod messages_faults;
+mod sleep;

@@ -13,7 +13,7 @@ import { dryRunView } from "./dry-run.js";
 /** @typedef {import("../../ui/action.js").Action} Action */
 /** @typedef {import("../../ui/form.js").Values} Values */
 /** @typedef {import("./types.js").Agent} Agent */
-/** @typedef {Pick<Agent, "name" | "desired" | "state" | "rollout">} Status */
+/** @typedef {Pick<Agent, "name" | "desired" | "state" | "sleeping" | "rollout">} Status */
 
 const MAX_REPLICAS = 1000;
 
@@ -69,7 +69,8 @@ export function stop({ name, desired }) {
 }
 
 /** @param {Status} agent */
-export function start({ name, desired, state }) {
+export function start({ name, desired, state, sleeping }) {
+  if (sleeping) return plainAction(name, "start", { label: "Wake", icon: "play", description: "Starts one replica." }, "Waking");
   const description = "Starts the replicas that are stopped or have exited.";
   const applies = desired === "stopped" || (desired === "running" && ["stopped", "failed"].includes(state));
   return applies && plainAction(name, "start", { label: "Start", icon: "play", description }, "Starting");

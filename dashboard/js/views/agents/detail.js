@@ -6,7 +6,7 @@ import { h } from "../../core/dom.js";
 import { count, plural } from "../../core/format.js";
 import { href } from "../../core/router.js";
 import { actionButton, actionMenu } from "../../ui/action.js";
-import { badge } from "../../ui/badge.js";
+import { badge, stateBadge } from "../../ui/badge.js";
 import { icon } from "../../ui/icons.js";
 import { card, loaded, pageHeader, tabs } from "../../ui/layout.js";
 import { reasonText } from "../../ui/text.js";
@@ -55,7 +55,7 @@ function header(agent) {
   return pageHeader({
     title: agent.name,
     crumbs: [["Agents", href("/agents")]],
-    badge: [badge(agent.state), agent.desired === "removed" && badge("deleting")],
+    badge: [stateBadge(agent), agent.desired === "removed" && badge("deleting")],
     subtitle: summary(agent),
     actions: [
       actionButton(resume(agent) || runNow(agent) || start(agent), { primary: agent.desired !== "running" }),

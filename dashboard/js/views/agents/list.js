@@ -5,7 +5,7 @@ import { h } from "../../core/dom.js";
 import { count } from "../../core/format.js";
 import { href } from "../../core/router.js";
 import { actionMenu } from "../../ui/action.js";
-import { badge } from "../../ui/badge.js";
+import { stateBadge } from "../../ui/badge.js";
 import { icon } from "../../ui/icons.js";
 import { empty, pageHeader } from "../../ui/layout.js";
 import { pagedTable, selectorInput } from "../../ui/table.js";
@@ -31,7 +31,7 @@ const COLUMNS = [
     sort: "name",
     cell: (row) => [objectLink("agent", row.name), row.kind === "job" && [" ", h("span.tag", "job")]],
   },
-  { title: "State", sort: "state", cell: (row) => h("span.row", badge(row.state), rolloutBadge(row.rollout)) },
+  { title: "State", sort: "state", cell: (row) => h("span.row", stateBadge(row), rolloutBadge(row.rollout)) },
   { title: "Ready", sort: "ready", numeric: true, cell: (row) => `${count(row.ready)}/${count(row.replicas)}` },
   { title: "Restarts", sort: "restarts", numeric: true, optional: true, cell: (row) => count(row.restarts) },
   { title: "Reason", wide: true, optional: true, cell: (row) => reasonText(row.reason) },

@@ -6,7 +6,7 @@ import { h } from "../../core/dom.js";
 import { bytes, cores, count, plural } from "../../core/format.js";
 import { href } from "../../core/router.js";
 import { actionMenu } from "../../ui/action.js";
-import { badge } from "../../ui/badge.js";
+import { badge, stateBadge } from "../../ui/badge.js";
 import { stat } from "../../ui/layout.js";
 import { filterSelect, pagedTable } from "../../ui/table.js";
 import { age, NONE, objectLink, reasonText } from "../../ui/text.js";
@@ -46,7 +46,7 @@ function figures({ name, counts, spec, generation, restarts, deployed_at: deploy
     "div.stats",
     stat({
       label: "Ready",
-      value: [count(counts.running), h("small", ` of ${count(spec.replicas)}`)],
+      value: [count(counts.running), h("small", ` of ${spec.autoscale ? `${spec.autoscale.min} to ` : ""}${count(spec.replicas)}`)],
       hint: resources ? `${resources} each` : "No resources reserved",
     }),
     stat({
@@ -76,7 +76,7 @@ export function replicasTab(page, name) {
     {
       title: "State",
       sort: "state",
-      cell: (row) => h("span.row", badge(row.state), row.migration && badge("migrating", { tone: "busy" })),
+      cell: (row) => h("span.row", stateBadge(row), row.migration && badge("migrating", { tone: "busy" })),
     },
     { title: "Container", cell: (row) => objectLink("container", row.container_name) },
     { title: "Generation", sort: "generation", numeric: true, optional: true, cell: (row) => row.generation ?? NONE },

@@ -8,6 +8,7 @@
  * @property {string | null} container_name
  * @property {number | null} generation
  * @property {string} state
+ * @property {boolean} [sleeping]
  * @property {string} reason
  * @property {number} restarts
  * @property {string | null} [migration]
@@ -22,6 +23,7 @@
  * @property {string} name
  * @property {number} version
  * @property {string} state
+ * @property {boolean} [sleeping]
  * @property {string} reason
  * @property {string} desired
  * @property {number} generation

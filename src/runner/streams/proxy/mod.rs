@@ -46,7 +46,11 @@ use crate::{
         ProxyTarget, Revision, RunnerCall,
     },
     runner::{
-        agents::inputs::InputFiles, blocking, hub::AgentHub, isolation::account::Account,
+        agents::activity::{ActivityMeter, InFlight},
+        agents::inputs::InputFiles,
+        blocking,
+        hub::AgentHub,
+        isolation::account::Account,
         liveness::lease::Lease,
     },
     wire::{self, WireError, streams::Stream},
@@ -90,6 +94,7 @@ pub(in crate::runner) struct Endpoint {
     /// Places for the calls that it takes, and for those that it makes. The latter leave it connections to its local API.
     taken: Arc<Semaphore>,
     made: Arc<Semaphore>,
+    pub activity: ActivityMeter,
 }
 
 impl Endpoint {
@@ -106,6 +111,7 @@ impl Endpoint {
             user: files.owner.map_or(Uid::effective().as_raw(), |owner| owner.user),
             taken: places(PROXIED_IN / 2),
             made: places(PROXIED_OUT / 2),
+            activity: ActivityMeter::new(),
         })
     }
 
@@ -129,6 +135,7 @@ impl Endpoint {
         };
         let facilities = &hub.facilities;
         let places = (
+            self.activity.outgoing(),
             place(&self.made, "this agent has", PROXIED_OUT / 2)?,
             place(
                 &facilities.proxy.made,
@@ -191,7 +198,7 @@ impl Default for Proxy {
 struct Connected {
     socket: Socket,
     lease: Option<Lease>,
-    _place: Option<OwnedSemaphorePermit>,
+    _place: Option<(OwnedSemaphorePermit, InFlight)>,
 }
 
 impl Proxy {
@@ -280,6 +287,8 @@ impl Proxy {
                     "the replica has no active process in epoch {epoch}: try again"
                 ))
             })?;
+        let stopping = || ProxyError::NotRunning("the replica is stopping: try again".into());
+        let call = endpoint.activity.incoming().ok_or_else(stopping)?;
         let place = place(&endpoint.taken, "the replica has", PROXIED_IN / 2)?;
         let socket = match port {
             Some(port) => Either::Left(self.to_port_of(&endpoint, port).await?),
@@ -294,7 +303,7 @@ impl Proxy {
         Ok(Connected {
             socket,
             lease: endpoint.lease.clone(),
-            _place: Some(place),
+            _place: Some((place, call)),
         })
     }
 }

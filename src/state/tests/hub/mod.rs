@@ -8,6 +8,7 @@ mod outages;
 mod property;
 mod room;
 mod rules;
+mod sleep;
 mod streams;
 
 use serde_json::json;

@@ -98,6 +98,8 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
         Command::Agent(A::Emergency(EmergencyCommand::Resume { .. })) => 92,
         // Not generated: its encoding is tested in `agents/runs.rs`.
         Command::Agent(A::Run(_)) => COMMANDS,
+        // Its encoding is tested in `hub/sleep.rs`.
+        Command::Agent(A::Sleep(_)) => COMMANDS,
         Command::Secret(SecretCommand::Put { .. }) => 57,
         Command::Secret(SecretCommand::Delete { .. }) => 58,
         Command::Secret(SecretCommand::Reseal { .. }) => 59,

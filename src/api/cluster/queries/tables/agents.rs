@@ -54,7 +54,12 @@ pub(super) async fn agents(State(app): State<App>, request: Request) -> Result<R
     let response = app.scanner().respond(view, move |state, digests| {
         let mut explainer = Explainer::new(state, output);
         query.page(state.revision(), digests.agents(), |digest| {
-            Some(row(digest, explainer.agent(digest), output))
+            Some(row(
+                digest,
+                explainer.agent(digest),
+                state.is_agent_sleeping(&digest.agent),
+                output,
+            ))
         })
     });
     response.await
@@ -91,7 +96,7 @@ impl Entry for &AgentDigest {
     }
 }
 
-fn row(digest: &AgentDigest, reason: String, output: Output) -> AgentRow {
+fn row(digest: &AgentDigest, reason: String, sleeping: bool, output: Output) -> AgentRow {
     let agent = &digest.agent;
     AgentRow {
         id: agent.id,
@@ -99,6 +104,7 @@ fn row(digest: &AgentDigest, reason: String, output: Output) -> AgentRow {
         version: agent.version,
         kind: agent.spec.kind,
         state: digest.state,
+        sleeping,
         reason,
         desired: agent.desired,
         replicas: agent.spec.replicas,
