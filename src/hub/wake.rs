@@ -1,4 +1,4 @@
-//! Wakes a sleeping agent for a call or a transient message, which are not in the log and so wake nobody by themselves.
+//! Wakes a sleeping agent for a call or a transient message, which bypass the log and so do not wake a replica in apply.
 
 use std::time::{Duration, SystemTime};
 

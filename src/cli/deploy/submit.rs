@@ -108,7 +108,8 @@ async fn create(client: &Client, spec: &AgentSpec) -> Result<Submitted, ClientEr
 /// The draft's spec, with what it inherits from the running agent.
 fn successor(draft: &Draft, agent: &AgentView) -> AgentSpec {
     let mut spec = draft.spec.clone();
-    if !draft.sets_replicas {
+    // The maximum of an autoscaled agent is not a number of replicas to keep.
+    if !draft.sets_replicas && spec.autoscale.is_some() == agent.spec.autoscale.is_some() {
         spec.replicas = agent
             .spec
             .replicas

@@ -124,12 +124,14 @@ impl ActivityMeter {
         activity
     }
 
-    /// Reports the activity until it is dropped, or the placement is removed.
+    /// Reports the activity until it is dropped, or the placement is removed. A process whose state directory cannot be saved
+    /// counts as busy, because sleep would lose its files.
     pub(super) async fn report(
         self,
         uplink: &Uplink,
         placement: PlacementId,
         mut orders: watch::Receiver<DesiredPlacement>,
+        unsaved: watch::Receiver<Option<String>>,
     ) {
         let (mut peaks, mut reported) = (VecDeque::from([0; SAMPLES]), None);
         let mut reported_at = Instant::now();
@@ -145,6 +147,7 @@ impl ActivityMeter {
                 sleep(PERIOD).await;
             }
             let mut activity = self.measure(spec.idle_time());
+            activity.busy |= unsaved.borrow().is_some();
             peaks.pop_front();
             peaks.push_back(activity.calls);
             let scales = spec.replicas > 1 && !activity.idle;

@@ -40,6 +40,9 @@ use crate::{
 /// The exit code of a process that ran for too long, as `timeout(1)` has it.
 const TIMED_OUT: u8 = 124;
 
+/// The longest wait for calls in flight before the stop signal. It is short, because it also delays an emergency stop.
+const DRAIN: Duration = Duration::from_secs(3);
+
 /// Why a process is no more.
 pub(in crate::runner) enum ProcessEnd {
     /// It ended by itself, did not start, or was not well.
@@ -127,10 +130,10 @@ impl Lifecycle<'_> {
         let over = CancellationToken::new();
         let counted = actor.count_dropped(self.setup.dropped.take(), &over);
         let saved = over.run_until_cancelled(actor.save_periodically(self.order.clone(), self.process.pid()));
-        let activity = endpoint.activity.clone();
+        let (activity, unsaved) = (endpoint.activity.clone(), actor.checkpoint.unsaved.subscribe());
         let reported = activity
             .clone()
-            .report(&facilities.uplink, actor.id, actor.orders.clone());
+            .report(&facilities.uplink, actor.id, actor.orders.clone(), unsaved);
         let reported = over.run_until_cancelled(Box::pin(reported));
         let watched = async {
             let _over = over.drop_guard_ref();
@@ -180,7 +183,7 @@ impl Lifecycle<'_> {
                         biased;
                         () = &mut fenced => return self.end_fenced().await,
                         () = self.actor.context.hurry.cancelled() => {}
-                        _ = timeout(self.stop_policy().grace, activity.drain()) => {}
+                        _ = timeout(self.stop_policy().grace.min(DRAIN), activity.drain()) => {}
                     }
                 }
                 cues.wanted.send_replace(Some(CheckpointReason::Last));

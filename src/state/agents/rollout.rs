@@ -11,7 +11,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use super::{prefetch::Progress, update::scaled};
+use super::{prefetch::Progress, update::restored};
 use crate::{
     model::{
         Agent, AgentId, AgentKind, AgentState, Desired, FailurePolicy, Migration, MigrationCause, Placement,
@@ -214,7 +214,7 @@ impl State {
                     .spec_of(rollout.from)
                     .filter(|spec| reverts && !spec.runs_as(&agent.spec) && !self.strands_keys(agent, spec));
                 let state = before.map_or(RolloutState::Paused, |spec| {
-                    self.set_spec(agent, scaled(spec, agent.spec.replicas));
+                    self.set_spec(agent, restored(spec, &agent.spec));
                     self.revive(agent.id, |state| state.is_terminal() || state.is_unplaced());
                     RolloutState::Reverting
                 });

@@ -35,6 +35,8 @@ enum Occupation {
     Idle,
     Active,
     HoldsMessages,
+    /// Unlike a message, an interrupted call is not repeated.
+    HasCalls,
 }
 
 fn of_agent(replicas: &OrdSet<ReplicaId>, agent: AgentId) -> impl Iterator<Item = ReplicaId> {
@@ -50,7 +52,7 @@ impl SleepIndex {
         super::replica::keep(&mut self.awake, id, is(Agent::wants));
     }
 
-    /// Has the agent's load checked at the end of the current entry.
+    /// Schedules a check of the agent's load for the end of the current entry.
     pub(in crate::state) fn recheck(&mut self, agent: AgentId) {
         if of_agent(&self.asleep, agent).next().is_some() {
             self.unchecked.insert(agent);
@@ -151,17 +153,22 @@ impl State {
 
     /// The sleeping replicas that have messages of their own, and as many others as the agent's load needs.
     pub(in crate::state) fn due_to_wake(&self, agent: AgentId) -> Vec<(ReplicaId, &'static str)> {
-        let (addressed, others): (Vec<_>, Vec<_>) =
-            of_agent(&self.index.sleep.asleep, agent).partition(|id| self.has_own_messages(*id));
+        let asleep = &self.index.sleep.asleep;
+        let addressed = self.mailboxes_of(agent).filter_map(|(id, mailbox)| match id {
+            MailboxId::Replica(id) if mailbox.load(1) > 0 && asleep.contains(id) => Some(*id),
+            _ => None,
+        });
+        let addressed: Vec<_> = addressed.collect();
+        let others = of_agent(asleep, agent).filter(|id| !addressed.contains(id));
         let awake = self.awake_replicas(agent).count() + addressed.len();
         let missing = (self.needed_replicas(agent) as usize).saturating_sub(awake);
         let reason = match awake {
             0 => "woken by a message",
             _ => "woken because the load needs more replicas",
         };
-        let addressed = addressed.into_iter().map(|id| (id, "woken by a message"));
+        let addressed = addressed.iter().map(|id| (*id, "woken by a message"));
         addressed
-            .chain(others.into_iter().take(missing).map(|id| (id, reason)))
+            .chain(others.take(missing).map(|id| (id, reason)))
             .collect()
     }
 
@@ -188,7 +195,10 @@ impl State {
     /// The replicas that [`SleepCommand::Reduce`] would put to sleep at `now`. Scaling down leaves at least one replica: only its
     /// runner sees every call, so only the report that it is idle can stop the last one.
     pub fn due_to_sleep(&self, id: AgentId, at_most: Option<u32>, now: Timestamp) -> Vec<ReplicaId> {
-        let Some(agent) = self.agent(id).filter(|_| !self.index.rolling.contains(&id)) else {
+        // A replica that slept through an unfinished rollout would wake with the spec that is on trial.
+        let is_settled =
+            |agent: &&Arc<Agent>| agent.rollout.as_ref().is_none_or(|one| one.state.is_complete());
+        let Some(agent) = self.agent(id).filter(is_settled) else {
             return Vec::new();
         };
         let ranked = |id: ReplicaId| Some((self.occupation(agent, id, now)?, Reverse(id)));
@@ -220,6 +230,7 @@ impl State {
         let shared = self.mailbox(&MailboxId::Agent(id.agent));
         Some(match activity(placement) {
             ProcessActivity { busy, .. } if busy || !has_run => return None,
+            ProcessActivity { calls: 1.., .. } => Occupation::HasCalls,
             _ if shared.is_some_and(|mailbox| mailbox.is_held_by(id)) => Occupation::HoldsMessages,
             ProcessActivity { idle: true, .. } => Occupation::Idle,
             _ => Occupation::Active,

@@ -37,7 +37,7 @@ impl State {
             AgentEdit::Rollback(to) => {
                 let past = rollback::target(known, *to)?;
                 let reason = format!("rolled back to generation {}", past.generation);
-                self.update(known, scaled(&past.spec, known.spec.replicas), &reason)?;
+                self.update(known, restored(&past.spec, &known.spec), &reason)?;
             }
             AgentEdit::Restart if self.run_by_hand(known) => {}
             AgentEdit::Restart if runs => {
@@ -174,8 +174,16 @@ impl State {
     }
 }
 
+/// An earlier spec with the current number of replicas, unless that number is a maximum in only one of the two.
+pub(super) fn restored(past: &Arc<AgentSpec>, current: &AgentSpec) -> Arc<AgentSpec> {
+    match past.autoscale.is_some() == current.autoscale.is_some() {
+        true => scaled(past, current.replicas),
+        false => past.clone(),
+    }
+}
+
 /// The same spec with so many replicas.
-pub(super) fn scaled(spec: &AgentSpec, replicas: u32) -> Arc<AgentSpec> {
+fn scaled(spec: &AgentSpec, replicas: u32) -> Arc<AgentSpec> {
     Arc::new(AgentSpec {
         replicas,
         autoscale: spec.autoscale.map(|scale| Autoscale {

@@ -278,3 +278,46 @@ fn invalid_settings_are_rejected() {
         assert!(spec.check().unwrap_err().to_string().contains(words), "{words}");
     }
 }
+
+#[test]
+fn a_rollback_does_not_take_a_maximum_for_a_number_of_replicas() {
+    let mut bench = StateFixture::with_hub(&[2], json!({}));
+    bench.change_spec(2, |spec| {
+        (spec.command, spec.replicas, spec.autoscale) = ("new".into(), 20, Some(Default::default()));
+    });
+    bench.apply(changing(2, AgentEdit::Rollback(Some(1)))).unwrap();
+    assert_eq!(bench.state.agent(AGENT).unwrap().spec.replicas, 1);
+}
+
+#[test]
+fn no_replica_sleeps_while_a_rollout_is_paused() {
+    let mut bench = awake(
+        2,
+        json!({"update": {"on_failure": "pause", "deadline_seconds": 10}}),
+    );
+    bench.change_spec(2, |spec| spec.command = "broken".into());
+    bench.runners_report();
+    bench.pass(60);
+    bench
+        .apply(Command::Agent(AgentCommand::Advance(vec![AGENT])))
+        .unwrap();
+    let rollout = bench.state.agent(AGENT).unwrap().rollout.clone().unwrap();
+    assert_eq!(rollout.state, RolloutState::Paused);
+    bench.activity(2, IDLE);
+    bench.reduce(None);
+    assert_eq!(bench.awake(), [1, 2]);
+}
+
+#[test]
+fn scaling_down_keeps_the_replica_that_has_a_call() {
+    let mut bench = awake(2, json!({}));
+    bench.activity(
+        2,
+        ProcessActivity {
+            calls: 1,
+            ..ProcessActivity::default()
+        },
+    );
+    bench.reduce(Some(1));
+    assert_eq!(bench.awake(), [2]);
+}
