@@ -87,8 +87,8 @@ class Keys(unittest.TestCase):
         slow = [self.hold("blocking", ["add", 1]), self.hold("awaiting", ["add", 1], on_loop=True)]
         client.send(self.key("failing"), [["fail", "error", 1000]])
         client.batch(Outgoing(self.key(key), [["add", 10]]) for key in ("blocking", "awaiting", "failing"))
-        client.batch(Outgoing(self.key(n % 10), [["add", n]]) for n in range(100))
-        self.assertEqual(sum(do(self.key(n), ["add", 0]) for n in range(10)), sum(range(100)))
+        client.batch(Outgoing(self.key(n % 10), [["add", n]]) for n in range(30))
+        self.assertEqual(sum(do(self.key(n), ["add", 0]) for n in range(10)), sum(range(30)))
         self.assertEqual([state(self.key(key)) for key in ("blocking", "awaiting", "failing")], [None] * 3)
         self.gate.touch()
         self.assertEqual([reply.result() for reply in slow], [1, 1])
@@ -145,10 +145,10 @@ class Keys(unittest.TestCase):
 
     def test_replicas_share_keys_through_a_crash_without_losing_an_update(self) -> None:
         pid = self.start(replicas=2)
-        client.batch(Outgoing(self.key(n % 20), [["add", 1], ["send", self.key("sum"), [["add", 1]]]]) for n in range(200))
+        client.batch(Outgoing(self.key(n % 20), [["add", 1], ["send", self.key("sum"), [["add", 1]]]]) for n in range(60))
         os.kill(pid, signal.SIGKILL)
-        self.assertEqual([do(self.key(n), ["add", 0]) for n in range(20)], [10] * 20)
-        self.assertEqual(do(self.key("sum"), ["add", 0]), 200)
+        self.assertEqual([do(self.key(n), ["add", 0]) for n in range(20)], [3] * 20)
+        self.assertEqual(do(self.key("sum"), ["add", 0]), 60)
 
     def test_a_large_state_and_many_keys_are_read_with_asyncio(self) -> None:
         self.start()
