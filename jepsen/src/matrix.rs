@@ -107,28 +107,8 @@ const BUNDLE_SETS: [(&str, &[&str], bool); 4] = [
     ("bundles, power all", &["power-all", "power-all-torn"], false),
 ];
 
-/// The fault sets of `bank`.
-const BANK_SETS: [(&str, &[&str], bool); 7] = [
-    ("bank, leader killed", &["kill-leader"], true),
-    ("bank, all killed", &["kill-all"], false),
-    (
-        "bank, leader silent",
-        &["partition-leader", "pause-leader"],
-        false,
-    ),
-    (
-        "bank, runners lost",
-        &["runner-kill", "runner-partition", RESPAWN],
-        false,
-    ),
-    ("bank, power all", &["power-all", "power-all-torn"], false),
-    ("bank, clocks", &["clock"], false),
-    (
-        "bank, members",
-        &["member-add", "member-replace", "member-remove-leader"],
-        false,
-    ),
-];
+/// The only faults under which the quick matrix runs `bank`.
+const QUICK_BANK: &[&str] = &["kill-leader"];
 
 /// The same of `backlog` together with `checkpoints`.
 const BLOB_SETS: [(&str, &[&str], bool); 2] = [
@@ -136,19 +116,46 @@ const BLOB_SETS: [(&str, &[&str], bool); 2] = [
     ("blobs lost on all managers", &[BLOB_ALL], false),
 ];
 
-/// The same of `backlog` alone: no other workload allows for the loss of acknowledged writes.
+/// The same of `backlog` alone: the workloads of `all` do not allow for the loss of acknowledged writes.
 const RESTORE_SETS: [(&str, &[&str], bool); 1] = [("restore", &[RESTORE], true)];
 
-/// Every fault set, after the workloads that run under it.
-fn sets() -> impl Iterator<Item = (&'static str, (&'static str, &'static [&'static str], bool))> {
+/// One run of the matrix.
+struct Set {
+    name: String,
+    workloads: &'static str,
+    faults: &'static [&'static str],
+    is_quick: bool,
+}
+
+/// The runs of the tables above, and then `bank` under each of their distinct fault sets.
+fn sets() -> Vec<Set> {
     let all = SETS.into_iter().map(|set| ("all", set));
-    all.chain(ROLLOUT_SETS.map(|set| (ROLLOUTS, set)))
+    let all = all
+        .chain(ROLLOUT_SETS.map(|set| (ROLLOUTS, set)))
         .chain(CHECKPOINT_SETS.map(|set| (CHECKPOINTS, set)))
         .chain(MOVE_SETS.map(|set| (MOVES, set)))
         .chain(BUNDLE_SETS.map(|set| (BUNDLES, set)))
-        .chain(BANK_SETS.map(|set| (BANK, set)))
         .chain(BLOB_SETS.map(|set| ("backlog,checkpoints", set)))
-        .chain(RESTORE_SETS.map(|set| (BACKLOG, set)))
+        .chain(RESTORE_SETS.map(|set| (BACKLOG, set)));
+    let (mut sets, mut bank) = (Vec::new(), Vec::<Set>::new());
+    for (workloads, (name, faults, is_quick)) in all {
+        sets.push(Set {
+            name: name.to_owned(),
+            workloads,
+            faults,
+            is_quick,
+        });
+        if bank.iter().all(|set| set.faults != faults) {
+            bank.push(Set {
+                name: format!("{BANK}, {}", faults.join("+")),
+                workloads: BANK,
+                faults,
+                is_quick: faults == QUICK_BANK,
+            });
+        }
+    }
+    sets.append(&mut bank);
+    sets
 }
 
 /// Seconds of a run, unless told otherwise.
@@ -161,27 +168,27 @@ const QUICK_TIME: u64 = 15;
 /// No fault set is left, or the table cannot be written. A run that could not be carried out is a row that says so, and
 /// the others go on.
 pub async fn matrix(options: &MatrixOptions, machine: &Machine) -> Result<bool> {
-    let sets: Vec<_> = sets()
-        .filter(|(_, (name, _, quick))| {
-            let asked =
-                options.only.is_empty() || options.only.iter().any(|part| name.contains(part.as_str()));
-            asked && (*quick || !options.quick)
-        })
-        .collect();
+    let mut sets = sets();
+    sets.retain(|set| {
+        let asked =
+            options.only.is_empty() || options.only.iter().any(|part| set.name.contains(part.as_str()));
+        asked && (set.is_quick || !options.quick)
+    });
     ensure!(!sets.is_empty(), "no fault set has such a name");
     let time = options
         .time
         .unwrap_or(if options.quick { QUICK_TIME } else { TIME });
     let mut rows = Vec::new();
-    for (workload, (name, faults, _)) in &sets {
-        let nemesis: Vec<_> = faults.iter().map(|fault| (*fault).to_owned()).collect();
+    for set in &sets {
+        let name = set.name.as_str();
+        let nemesis: Vec<_> = set.faults.iter().map(|fault| (*fault).to_owned()).collect();
         if let Err(why) = Plan::of(&nemesis, &|tools| machine.lacks(tools)) {
             eprintln!("left out {name}: {why:#}");
-            rows.push((*name, Row::LeftOut(why)));
+            rows.push((name, Row::LeftOut(why)));
             continue;
         }
         let one = RunOptions {
-            workload: workload.split(',').map(str::to_owned).collect(),
+            workload: set.workloads.split(',').map(str::to_owned).collect(),
             nemesis,
             time,
             rate: options.rate,
@@ -197,7 +204,7 @@ pub async fn matrix(options: &MatrixOptions, machine: &Machine) -> Result<bool> 
             static_binary: options.static_binary.clone(),
             store: options.store.clone(),
         };
-        rows.push((*name, Row::Run(run(&one, machine).await)));
+        rows.push((name, Row::Run(run(&one, machine).await)));
     }
     let left_out = rows
         .iter()
@@ -293,10 +300,20 @@ mod tests {
     /// Otherwise it would be left out, as what a machine can't do is.
     #[test]
     fn every_fault_set_is_made_of_faults_there_are() {
-        for (_, (name, faults, _)) in sets() {
+        for Set { name, faults, .. } in sets() {
             let nemesis: Vec<_> = faults.iter().map(|fault| (*fault).to_owned()).collect();
             assert!(Plan::of(&nemesis, &|_| None).is_ok(), "{name}");
         }
+    }
+
+    #[test]
+    fn the_bank_runs_once_under_every_fault_set_and_once_in_the_quick_matrix() {
+        let (bank, others): (Vec<_>, Vec<_>) = sets().into_iter().partition(|set| set.workloads == BANK);
+        for other in others {
+            let runs = bank.iter().filter(|set| set.faults == other.faults).count();
+            assert_eq!(runs, 1, "{}", other.name);
+        }
+        assert_eq!(bank.iter().filter(|set| set.is_quick).count(), 1);
     }
 
     #[test]

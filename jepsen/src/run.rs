@@ -100,8 +100,8 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         settings.extend(binary.map(|path| format!("adoption.binary={}", path.display())));
     }
     let runs = |name: &str| workloads.iter().any(|one| one.name() == name);
-    if runs(workload::ROLLOUTS) {
-        // It writes little, and snapshots are to be searched too.
+    if runs(workload::ROLLOUTS) || runs(workload::BANK) {
+        // These write little, and their runs need snapshots too.
         settings.push("raft.snapshot_every=100".to_owned());
     }
     settings.extend(options.set.iter().cloned());

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use futures::future::join_all;
-use quorate::model::hub::{MessageView, ReceivedMessages};
+use quorate::model::hub::{MAX_INLINE_BYTES, MAX_LOGGED_STATE_BYTES, MessageView, ReceivedMessages};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -20,6 +20,9 @@ pub const AGENT: &str = "bank";
 /// The number of accounts.
 pub const ACCOUNTS: u32 = 1000;
 
+/// The share of transfers whose message is large enough to be stored as a blob.
+const LARGE_TRANSFERS: f64 = 0.03;
+
 /// The key of an account.
 pub fn account(number: u32) -> String {
     format!("account @/{number}")
@@ -28,12 +31,26 @@ pub fn account(number: u32) -> String {
 /// A transfer, as both of its accounts record it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Transfer {
-    /// A random id.
+    /// A random id. It is the first field, so that the first bytes of a destroyed blob identify the transfer.
     pub id: u64,
+    /// The key that sends it.
+    pub from: String,
     /// The key that receives it.
     pub to: String,
     /// The amount.
     pub amount: i64,
+}
+
+impl Transfer {
+    /// The message that credits it. A large one is delayed, so that faults find its blob waiting.
+    fn message(&self) -> Result<Value> {
+        let (mut text, mut delay) = (serde_json::to_string(self)?, 0);
+        if rand::random_bool(LARGE_TRANSFERS) {
+            text += &" ".repeat(MAX_INLINE_BYTES);
+            delay = 2;
+        }
+        Ok(json!({"to": format!("{AGENT}@{}", self.to), "text": text, "delay_seconds": delay}))
+    }
 }
 
 /// A moment by the cluster's clock and by the machine's monotonic clock, both in milliseconds.
@@ -49,6 +66,11 @@ pub struct Moment {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Account {
+    /// Padding that makes a state large. It is the first field, also by name, and starts with the account's number. So the first bytes
+    /// of a destroyed blob identify the account.
+    pub archive: String,
+    /// Whether an earlier state was lost. The other fields then cover only the time since its replacement.
+    pub was_lost: bool,
     /// The balance, which starts at 0 and may be negative.
     pub balance: i64,
     /// The ids of the clients' orders that were handled.
@@ -63,6 +85,17 @@ pub struct Account {
     pub firings: Vec<(String, Moment)>,
 }
 
+impl Account {
+    /// An empty account that is large enough to be stored as a blob.
+    pub fn large(key: &str) -> Self {
+        let number = key.rsplit('/').next().unwrap_or(key);
+        Self {
+            archive: format!("{number} {}", "x".repeat(MAX_LOGGED_STATE_BYTES)),
+            ..Self::default()
+        }
+    }
+}
+
 /// Handles a message, and returns its commit.
 fn handle(message: &MessageView) -> Result<Value> {
     let state = message.state.as_ref().context("the message has no state")?;
@@ -72,8 +105,8 @@ fn handle(message: &MessageView) -> Result<Value> {
         machine: beat::now()? / 1_000_000,
     };
     let (mut send, mut timers) = (Vec::new(), Vec::new());
-    if let Some(credit) = &message.json {
-        let transfer: Transfer = serde_json::from_str(credit.get())?;
+    if let Some(credit) = message.text.as_ref().filter(|text| !text.is_empty()) {
+        let transfer: Transfer = serde_json::from_str(credit)?;
         account.balance += transfer.amount;
         account.credits.push(transfer);
     } else {
@@ -83,10 +116,15 @@ fn handle(message: &MessageView) -> Result<Value> {
         }
         let transfer = Transfer {
             id: rand::random::<u64>() >> 11,
+            from: message
+                .key
+                .as_ref()
+                .context("the message has no key")?
+                .to_string(),
             to: self::account(rand::random_range(0..ACCOUNTS)),
             amount: rand::random_range(1..100),
         };
-        send.push(json!({"to": format!("{AGENT}@{}", transfer.to), "json": transfer}));
+        send.push(transfer.message()?);
         account.balance -= transfer.amount;
         account.debits.push(transfer);
     }

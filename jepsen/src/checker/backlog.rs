@@ -20,12 +20,25 @@ pub(super) fn destroyed_blobs(history: &History) -> Vec<Vec<u8>> {
         .collect()
 }
 
+/// The restores, each from before its backup until its end.
+pub(super) fn restores(history: &History) -> Vec<Window> {
+    let mut restores = windows(history);
+    restores.retain(|one| one.fault == RESTORE);
+    restores
+}
+
+/// Whether a restore may have undone the call.
+pub(super) fn overlaps(call: &Call<'_>, restores: &[Window]) -> bool {
+    let overlaps =
+        |one: &Window| call.invoke.time <= one.to && call.end.is_some_and(|end| end.time >= one.from);
+    restores.iter().any(overlaps)
+}
+
 /// Judges the calls that were answered.
 pub fn check(history: &History, workload: &str) -> Vec<Verdict> {
     let mut calls = calls(history, workload);
     calls.retain(Call::is_ok);
-    let mut restores = windows(history);
-    restores.retain(|one| one.fault == RESTORE);
+    let restores = restores(history);
     vec![
         losses(workload, &calls, &restores, &destroyed_blobs(history)),
         repeats(workload, &calls, !restores.is_empty()),
@@ -39,7 +52,7 @@ fn received(call: &Call<'_>) -> Vec<Got> {
 }
 
 /// A fault that has hit nothing proves nothing.
-fn unproven_if(has_missed: bool, why: &str, mut verdict: Verdict) -> Verdict {
+pub(super) fn unproven_if(has_missed: bool, why: &str, mut verdict: Verdict) -> Verdict {
     if has_missed && verdict.passes() {
         (verdict.validity, verdict.detail) = (Validity::Unknown, why.to_owned());
     }
@@ -64,9 +77,7 @@ fn losses(workload: &str, calls: &[Call<'_>], restores: &[Window], destroyed: &[
         }
     }
     for send in calls.iter().filter(|call| call.f() == "send") {
-        let overlaps =
-            |one: &Window| send.invoke.time <= one.to && send.end.is_some_and(|end| end.time >= one.from);
-        if restores.iter().any(overlaps) {
+        if overlaps(send, restores) {
             continue;
         }
         findings.looked();

@@ -4,12 +4,14 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
 use rand::Rng;
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 
 use super::target::numbers;
 use super::{Effect, Fault, NemesisContext};
@@ -22,6 +24,9 @@ const HEAD: usize = 16;
 
 /// How many message payloads are damaged in one strike, and how many checkpoints.
 const EACH: usize = 4;
+
+/// How long a strike waits for the first blob.
+const BLOB_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BlobDamage {
@@ -54,7 +59,7 @@ impl Fault for BlobDamage {
             .map(|node| node.data().join("manager/blobs"))
             .collect();
         let struck = if *self == Self::One { 1 } else { nodes.len() };
-        let blobs = newest(&dirs).context("the blobs cannot be listed")?;
+        let blobs = await_newest(&dirs).await.context("the blobs cannot be listed")?;
         for (name, bytes) in &blobs {
             for dir in &dirs[..struck] {
                 damage(ctx, &dir.join(name), bytes.clone()).context("a blob cannot be damaged")?;
@@ -69,6 +74,17 @@ impl Fault for BlobDamage {
             evidence: json!({"nodes": numbers(&nodes[..struck]), "heads": heads}),
             ..Effect::default()
         })
+    }
+}
+
+async fn await_newest(dirs: &[PathBuf]) -> io::Result<Vec<(OsString, Vec<u8>)>> {
+    let deadline = Instant::now() + BLOB_WITHIN;
+    loop {
+        let blobs = newest(dirs)?;
+        if !blobs.is_empty() || Instant::now() > deadline {
+            return Ok(blobs);
+        }
+        sleep(Duration::from_millis(200)).await;
     }
 }
 
