@@ -25,7 +25,9 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::{
+    bank::Bank,
     oracle::Verdict,
+    plan::has_bank,
     runners::{CONTAINERS, Runners},
     world::Shared,
 };
@@ -66,6 +68,8 @@ pub struct Agents {
     pub rng: StdRng,
     pub runners: Runners,
     pub counts: AgentCounts,
+    /// If a run has the bank, it is the only agent.
+    pub bank: Option<Bank>,
     /// What operators were told has taken effect, and where.
     acknowledged: Vec<(Revision, Command)>,
     /// What has taken effect by the log.
@@ -82,6 +86,7 @@ impl Agents {
             rng: StdRng::seed_from_u64(seed ^ 0x6167_656e),
             runners: Runners::new(),
             counts: AgentCounts::default(),
+            bank: has_bank(seed).then(Bank::default),
             acknowledged: Vec::new(),
             accepted: BTreeMap::new(),
             wanted: BTreeMap::new(),
@@ -109,7 +114,8 @@ impl Agents {
                 stops_few_enough(agent, before, after)?;
             }
         }
-        Ok(())
+        let bank = self.bank.as_mut();
+        bank.map_or(Ok(()), |bank| bank.take(command, reply, before, after))
     }
 
     fn accept(&mut self, revision: Revision, command: &Command) {
@@ -151,6 +157,8 @@ impl Agents {
 
     /// Why not all that is wanted runs as it was last asked for, and nothing else.
     pub fn at_rest(&self, state: &State) -> Verdict {
+        self.bank.as_ref().map_or(Ok(()), |bank| bank.at_rest(state))?;
+        let mut wanted = self.wanted.values().sum::<u32>() as usize;
         for agent in state.agents(None) {
             let name = &agent.spec.name;
             let unfinished = rollout(agent).is_some_and(|state| !state.is_complete());
@@ -162,7 +170,11 @@ impl Agents {
             let current = |one: &Placement| {
                 one.generation == agent.generation && secret.is_none_or(|it| it.version < one.epoch)
             };
-            for replica in state.replicas(agent) {
+            for (ordinal, replica) in (1..).zip(state.replicas(agent)) {
+                if agent.is_asleep(ordinal) {
+                    wanted -= 1;
+                    continue;
+                }
                 let active = replica.active.as_deref();
                 if !active.is_some_and(|one| serves(one) && current(one) && self.runners.runs(one)) {
                     return Err(format!(
@@ -172,14 +184,15 @@ impl Agents {
                 }
             }
         }
-        match (self.runners.alive(), self.wanted.values().sum::<u32>() as usize) {
-            (alive, wanted) if alive == wanted => Ok(()),
-            (alive, wanted) => Err(format!("{alive} processes run for {wanted} replicas")),
+        match self.runners.alive() {
+            alive if alive == wanted => Ok(()),
+            alive => Err(format!("{alive} processes run for {wanted} replicas")),
         }
     }
 
     /// All that was acknowledged stands in the log, and has taken effect there.
     pub fn finish(&self) -> Verdict {
+        self.bank.as_ref().map_or(Ok(()), Bank::finish)?;
         let is_lost = |(at, command): &&(Revision, Command)| self.accepted.get(at) != Some(command);
         let lost = self.acknowledged.iter().find(is_lost);
         lost.map_or(Ok(()), |lost| Err(format!("acknowledged and lost: {lost:?}")))
@@ -194,12 +207,13 @@ fn serves(placement: &Placement) -> bool {
     placement.state == AgentState::Running && !placement.leaving
 }
 
-/// A step of a roll-out that stops a running replica leaves no more than `max_parallel` out of service.
+/// A step of a roll-out that stops a running replica leaves no more than `max_parallel` out of service, besides those that sleep.
 fn stops_few_enough(agent: &Agent, before: &State, after: &State) -> Verdict {
     let serving = |state: &State| state.placements_of(agent.id).filter(|one| serves(one)).count();
     let (was, is) = (serving(before), serving(after));
     let most = agent.spec.update.unwrap_or_default().max_parallel;
-    if is < was && is + (most as usize) < agent.spec.replicas as usize {
+    let is_awake = |ordinal: &u32| !before.agent(agent.id).is_some_and(|old| old.is_asleep(*ordinal));
+    if is < was && is + (most as usize) < (1..=agent.spec.replicas).filter(is_awake).count() {
         return Err(format!("a roll-out leaves {is} in service: {agent:?}"));
     }
     Ok(())
@@ -232,7 +246,7 @@ pub async fn operate(world: Shared, consensus: Consensus, mut rng: StdRng) {
 }
 
 /// The next thing that the cluster lacks before it can have agents.
-fn prepare(state: &State) -> Option<Command> {
+pub fn prepare(state: &State) -> Option<Command> {
     let liveness = state.liveness();
     Some(if liveness.windows != WINDOWS {
         Command::Cluster(ClusterCommand::SetWindows {

@@ -35,6 +35,12 @@
 //! receive, acknowledge and refuse. The leader's loop ends deadlines. After each entry the inboxes and their counts are those of a
 //! model: nothing is lost, nothing overtakes in a series, each duplicate is marked, and each dead letter has a cause.
 //!
+//! # Keys
+//!
+//! About every twenty-fifth seed has the runners and one keyed agent, which sleeps and scales (`bank`). Its replicas move money
+//! between keys with commits and timers. The total never changes, each transfer takes effect once, and no timer fires early. At
+//! the end no message waits and every replica is asleep.
+//!
 //! # How to run it
 //!
 //! ```text
@@ -51,9 +57,11 @@
 //!
 //! # What it leaves out
 //!
-//! The API, TLS, sled itself, threads, real time, real runners and sessions, and the sealing of secrets: `jepsen/` has those.
+//! The API, TLS, sled itself, threads, real time, real runners and sessions, a manager's `hub` service, and the sealing of secrets:
+//! `jepsen/` has those.
 
 mod agents;
+mod bank;
 mod checks;
 mod child;
 mod kept;

@@ -25,7 +25,7 @@ use tokio::{
 use turmoil::net::TcpListener;
 
 use crate::{
-    agents,
+    agents, bank,
     leader::Manager,
     messages,
     net::{self, SimDial},
@@ -195,7 +195,10 @@ fn open(
     }
     if let Some(agents) = &mut here.agents {
         let rng = StdRng::from_rng(&mut agents.rng);
-        spawn_local(agents::operate(world.clone(), consensus.clone(), rng));
+        match agents.bank {
+            Some(_) => spawn_local(bank::operator::operate(world.clone(), consensus.clone(), rng)),
+            None => spawn_local(agents::operate(world.clone(), consensus.clone(), rng)),
+        };
     }
     if let Some(messages) = &mut here.messages {
         let rng = StdRng::from_rng(&mut messages.rng);

@@ -76,7 +76,7 @@ fn id_of(inbox: &str) -> MailboxId {
     MailboxId::Inbox(name(inbox))
 }
 
-fn require(holds: bool, wrong: impl FnOnce() -> String) -> Verdict {
+pub fn require(holds: bool, wrong: impl FnOnce() -> String) -> Verdict {
     holds.then_some(()).ok_or_else(wrong)
 }
 

@@ -69,6 +69,11 @@ pub fn has_messages(seed: u64) -> bool {
     seed % 13 == 7 && !has_agents(seed)
 }
 
+/// Whether a seed has the bank, on the runners that seeds with agents have. None of those in `kept` has.
+pub fn has_bank(seed: u64) -> bool {
+    seed % 19 == 5 && !has_agents(seed) && !has_messages(seed)
+}
+
 impl Plan {
     pub fn of(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);

@@ -20,4 +20,6 @@ pub enum Plant {
     UnknownCalledFailed,
     /// After the heal one manager stays alone.
     NeverHealed,
+    /// A replica of the bank sends the messages of a commit in a second entry.
+    CommitSplit,
 }

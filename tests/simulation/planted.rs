@@ -2,7 +2,7 @@
 
 use crate::{
     child::{run, run_with},
-    plan::{Plan, has_agents, has_messages},
+    plan::{Plan, has_agents, has_bank, has_messages},
     plant::Plant,
 };
 
@@ -102,6 +102,14 @@ fn a_rollout_that_ignores_health_is_caught() {
 fn a_rollout_that_waits_for_the_wall_clock_is_caught() {
     let why = caught_where("steps-wait-for-wall-clock", |plan| plan.skew > 60_000);
     assert!(why.contains("not at rest"), "{why}");
+}
+
+/// The product's own `commit-split` is in the `hub` service, which the simulation does not run.
+#[test]
+fn a_commit_that_is_split_in_two_is_caught() {
+    let seed = (1..).find(|seed| has_bank(*seed)).unwrap();
+    let why = run(seed, 10_000, Plant::CommitSplit).verdict.unwrap_err();
+    assert!(why.contains("the total is"), "{why}");
 }
 
 #[test]

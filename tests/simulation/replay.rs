@@ -4,7 +4,7 @@ use crate::{child::run, plant::Plant};
 
 #[test]
 fn a_seed_replays_byte_for_byte() {
-    // Seed 7 has messages, and the last two have agents.
+    // Seed 5 has the bank, seed 7 has messages, and the last two have agents.
     for seed in [3, 5, 7, 6, 12] {
         let first = run(seed, 10_000, Plant::None);
         let second = run(seed, 10_000, Plant::None);

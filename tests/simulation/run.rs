@@ -13,6 +13,7 @@ use turmoil::{Builder, Sim};
 
 use crate::{
     agents::AgentCounts,
+    bank::BankCounts,
     checks::{self, Leaders},
     messages::MessageCounts,
     nemesis::{self, Nemesis},
@@ -50,6 +51,7 @@ pub struct Report {
     pub happened: Happened,
     pub agents: AgentCounts,
     pub messages: MessageCounts,
+    pub bank: BankCounts,
     /// From the heal until every member served and was settled, in milliseconds.
     pub recovered: u64,
 }
@@ -66,6 +68,7 @@ impl Report {
             happened: Happened::default(),
             agents: AgentCounts::default(),
             messages: MessageCounts::default(),
+            bank: BankCounts::default(),
             recovered: 0,
         }
     }
@@ -104,6 +107,7 @@ pub fn run_here(seed: u64, ticks: u64, plant: Plant) -> Report {
         happened: here.happened,
         agents: here.agents.as_ref().map(|it| it.counts).unwrap_or_default(),
         messages: here.messages.as_ref().map(|it| it.counts).unwrap_or_default(),
+        bank: here.bank_counts().unwrap_or_default(),
         recovered,
     }
 }
@@ -327,6 +331,9 @@ fn proves_something(world: &World, length: u64) -> Result<(), String> {
     }
     if let Some(agents) = world.agents.as_ref().filter(|it| it.counts.placed == 0) {
         return Err(format!("this proves nothing: {:?}", agents.counts));
+    }
+    if let Some(bank) = world.bank_counts().filter(|it| it.fired == 0) {
+        return Err(format!("this proves nothing: {bank:?}"));
     }
     Ok(())
 }

@@ -12,7 +12,9 @@ use quorate::{
     control::liveness::HeartbeatBatch,
     model::{
         AgentState, ContainerId, ContainerState, DisconnectPolicy, IncarnationClaim, Placement, PlacementId,
-        session::PlacementReport, whole_millis,
+        hub::{HubCaller, ProcessIdentity},
+        session::PlacementReport,
+        whole_millis,
     },
     state::State,
 };
@@ -21,6 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     agents::{Agents, BROKEN},
+    bank::handler::{self, Handler},
     leader::Manager,
     oracle::Verdict,
     world::{ManagerRequest, Shared, World},
@@ -55,6 +58,8 @@ struct Process {
     broken: bool,
     /// When it has started, or stopped.
     due: u64,
+    /// Used only by the replicas of the bank.
+    handler: Handler,
 }
 
 impl Process {
@@ -102,6 +107,36 @@ impl Runners {
     pub fn runs(&self, placement: &Placement) -> bool {
         let process = self.0[&placement.container].processes.get(&placement.id);
         process.is_some_and(|process| process.report.state == AgentState::Running)
+    }
+
+    /// The processes that can call the hub through a session, each with the identity that its runner gives it.
+    pub fn callers(&mut self, session: Session) -> Option<Vec<(PlacementId, HubCaller)>> {
+        let runner = self.of(session)?;
+        let acts = |one: &&Process| matches!(one.report.state, AgentState::Running | AgentState::Stopping);
+        let callers = runner.processes.values().filter(acts).map(|process| {
+            let PlacementReport { placement, epoch, .. } = process.report;
+            let (container, boot, started) = (session.container, runner.boot, process.handler.started);
+            let stamp = ProcessIdentity {
+                placement,
+                epoch,
+                started,
+            };
+            (
+                placement,
+                HubCaller::Replica {
+                    stamp,
+                    container,
+                    boot,
+                },
+            )
+        });
+        Some(callers.collect())
+    }
+
+    /// The memory of a live process, while its runner has this session.
+    pub fn handler(&mut self, session: Session, placement: PlacementId) -> Option<&mut Handler> {
+        let process = self.of(session)?.processes.get_mut(&placement)?;
+        process.is_alive().then_some(&mut process.handler)
     }
 
     /// The runner, while it has this session.
@@ -207,11 +242,13 @@ pub async fn serve(world: &Shared, manager: &Manager, session: Session) -> Optio
     {
         process.told = false;
     }
+    let has_bank = world.borrow_mut().agents().bank.is_some();
     tokio::select! {
         // The runner has its placements before it has a lease.
         biased;
         over = follow(world, manager, session, boot) => over,
         over = beat(world, manager, session, boot) => over,
+        over = handler::run(world, consensus, session), if has_bank => over,
     }
 }
 
@@ -340,6 +377,7 @@ impl Runner {
             exclusive,
             broken: spec.command == BROKEN,
             due: now,
+            handler: Handler::new(now),
         });
     }
 }

@@ -141,6 +141,7 @@ fn sum_up(reports: &[Report], began: Instant) {
         all(|r| r.messages.acknowledged),
         all(|r| r.messages.dead)
     );
+    sum_up_bank(reports);
     let slowest = reports.iter().max_by_key(|r| r.recovered);
     if let Some(slowest) = slowest {
         println!(
@@ -150,7 +151,24 @@ fn sum_up(reports: &[Report], began: Instant) {
     }
 }
 
+fn sum_up_bank(reports: &[Report]) {
+    let counts = BANK_COUNTS.map(|(what, of)| format!("{} {what}", sum(reports, of)));
+    println!("bank: {}", counts.join(", "));
+}
+
 type Count = fn(&Report) -> u64;
+
+const BANK_COUNTS: [(&str, Count); 9] = [
+    ("commits", |r| r.bank.commits),
+    ("repeated commits", |r| r.bank.repeated),
+    ("refused commits", |r| r.bank.refused),
+    ("redeliveries to keys", |r| r.bank.redelivered),
+    ("fired timers", |r| r.bank.fired),
+    ("cancelled timers", |r| r.bank.cancelled),
+    ("sleeps", |r| r.bank.slept),
+    ("wake-ups", |r| r.bank.woken),
+    ("scale-ups", |r| r.bank.scaled_up),
+];
 
 /// Over many seeds each kind of trouble must have come, and have had an effect.
 fn everything_happened(reports: &[Report]) {
@@ -177,7 +195,7 @@ fn everything_happened(reports: &[Report]) {
         ("dead letters", |r| r.messages.dead),
         ("deadlines that the leader ended", |r| r.messages.ticks),
     ];
-    for (what, of) in counted {
+    for (what, of) in counted.into_iter().chain(BANK_COUNTS) {
         assert!(
             sum(reports, of) > 0,
             "in {} seeds there were no {what}",

@@ -22,11 +22,12 @@ use tokio::sync::{mpsc, watch};
 
 use crate::{
     agents::Agents,
+    bank::BankCounts,
     checks::ManagerRecord,
     messages::Messages,
     net,
     oracle::Oracle,
-    plan::{Plan, has_agents, has_messages},
+    plan::{Plan, has_agents, has_bank, has_messages},
     plant::Plant,
     runners::Session,
     storage::Storage,
@@ -137,7 +138,7 @@ impl World {
             nodes: BTreeMap::new(),
             oracle: Oracle::default(),
             truth: Truth::default(),
-            agents: has_agents(seed).then(|| Agents::new(seed)),
+            agents: (has_agents(seed) || has_bank(seed)).then(|| Agents::new(seed)),
             messages: has_messages(seed).then(|| Messages::new(seed)),
             trace: String::new(),
             quiet: false,
@@ -176,6 +177,10 @@ impl World {
 
     pub fn agents(&mut self) -> &mut Agents {
         self.agents.as_mut().expect("a run with agents")
+    }
+
+    pub fn bank_counts(&self) -> Option<BankCounts> {
+        Some(self.agents.as_ref()?.bank.as_ref()?.counts)
     }
 
     pub fn messages(&mut self) -> &mut Messages {
