@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     http::Listener,
-    model::{AgentState, ChangePolicy, ProcessSignal, Revision},
+    model::{AgentState, ProcessSignal, Revision},
     runner::{
         blocking,
         hub::AgentHub,
@@ -305,41 +305,7 @@ impl Lifecycle<'_> {
         }
     }
 
-    /// Replaces the files of inputs that have changed. Those whose change is a restart stay as the process found them.
-    async fn refresh(&mut self, latest: &DesiredPlacement) {
-        let (before, mut signal) = (self.setup.record.inputs.clone(), false);
-        let live = latest
-            .spec
-            .inputs()
-            .filter(|(_, how)| how.on_change() != ChangePolicy::Restart);
-        for (key, how) in live.collect::<Vec<_>>() {
-            let name = key.to_string();
-            let value = latest
-                .inputs
-                .get(&key)
-                .filter(|value| before.get(&name) != Some(&value.version));
-            let Some(value) = value.cloned() else { continue };
-            let (files, version) = (self.setup.files.clone(), value.version);
-            if let Err(error) = blocking(move || files.write(&key, &value)).await {
-                tracing::warn!(replica = %self.actor.replica, %error, "cannot update the file of {name}; it still has the old value");
-                continue;
-            }
-            let signals = how.on_change() == ChangePolicy::Signal;
-            // The signal waits for the first passed check. Until then the version is not recorded, so a new runner sends it too.
-            if !signals || self.setup.record.healthy {
-                self.setup.record.inputs.insert(name, version);
-                signal |= signals;
-            }
-        }
-        if signal {
-            self.notify(ProcessSignal::Hup);
-        }
-        if self.setup.record.inputs != before {
-            self.save().await;
-        }
-    }
-
-    async fn save(&self) {
+    pub(super) async fn save(&self) {
         let (record, home) = (
             self.setup.record.clone(),
             self.actor.context.facilities.dirs.home(self.actor.id),
@@ -423,7 +389,7 @@ impl Lifecycle<'_> {
     }
 
     /// Sends a reload or checkpoint signal.
-    fn notify(&self, signal: ProcessSignal) {
+    pub(super) fn notify(&self, signal: ProcessSignal) {
         if Scope::of(&self.order.spec) == Ok(Scope::Group) || !self.process.request(Request::Notify(signal)) {
             self.process.signal(signal);
         }

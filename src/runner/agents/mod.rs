@@ -10,6 +10,7 @@ mod lifecycle;
 mod local_api;
 pub(super) mod placement;
 mod record;
+mod reload;
 pub(super) mod removal;
 mod setup;
 pub(super) mod supervisor;
