@@ -39,7 +39,7 @@ async fn messages_and_timers_wake_an_agent_with_its_files() {
     );
     let script = script.replace("wget", "wget --header Content-Type:application/json");
     let fields = json!({"sleep_after": "1s", "local_api": "loopback", "on_disconnect": "at_least_once",
-        "checkpoint": {"directory": true}, "stop_grace": "10m"});
+        "checkpoint": {"directory": true}, "stop_grace": "10m", "user": "app"});
     stage.deploy("notes", &script, fields).await;
     sleeps(&stage, "notes").await;
     assert!(stage.ok("agent ls").await.contains("sleeping"));
