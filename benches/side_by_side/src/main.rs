@@ -1,5 +1,6 @@
 //! Quorate and etcd, measured side by side. `quorate-bench scale` measures Quorate with thousands of runners,
-//! `quorate-bench hub` its messages beside JetStream, and `quorate-bench deploy` its bundles and state directories.
+//! `quorate-bench hub` its messages beside JetStream, `quorate-bench deploy` its bundles and state directories, and
+//! `quorate-bench keys` its keys, timers and sleep.
 //!
 //! Each **round** starts three members of each system on loopback, in fresh directories of the same disk. In a **turn** one
 //! system is driven with one closed loop: A B A B, never both at once, because the servers and the load generator share
@@ -20,9 +21,11 @@
 //! | `load`, `failover` | the closed loop; leader killed → first write acknowledged by another |
 //! | `machine` | what the machine is, its disk's `fdatasync`, processor time used |
 //! | `report`, `spread` | medians over rounds, the table, the JSON file |
+//! | `figure` | figures beside their goals |
 //! | `scale` | another measurement: runner sessions in great number |
 //! | `hub` | another measurement: messages between agents, beside JetStream |
 //! | `deploy` | another measurement: `quorate deploy`, large bundles and state directories |
+//! | `keys` | another measurement: keys, commits, timers and sleep |
 #![forbid(unsafe_code)]
 
 mod bundle;
@@ -32,8 +35,10 @@ mod connect;
 mod deploy;
 mod etcd;
 mod failover;
+mod figure;
 mod grpc;
 mod hub;
+mod keys;
 mod load;
 mod machine;
 mod options;
@@ -78,6 +83,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
                     Some(Command::Scale(options)) => scale::run(options).await,
                     Some(Command::Hub(options)) => hub::run(options).await,
                     Some(Command::Deploy(options)) => deploy::run(options).await,
+                    Some(Command::Keys(options)) => keys::run(options).await,
                     None => round::run(&arguments.side_by_side).await,
                 }
             } => done,

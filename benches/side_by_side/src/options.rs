@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-use crate::{deploy, hub, scale};
+use crate::{deploy, hub, keys, scale};
 
 /// Closed-loop writers of the levels that are measured unless told otherwise.
 const PUT_LEVELS: [usize; 5] = [1, 16, 64, 256, 1000];
@@ -30,6 +30,7 @@ pub enum Command {
     Scale(scale::Options),
     Hub(hub::Options),
     Deploy(deploy::Options),
+    Keys(keys::Options),
 }
 
 impl Arguments {
@@ -38,7 +39,7 @@ impl Arguments {
         match &self.command {
             Some(Command::Scale(options)) => options.workers,
             Some(Command::Hub(options)) => options.workers,
-            Some(Command::Deploy(_)) => machine_cores(),
+            Some(Command::Deploy(_) | Command::Keys(_)) => machine_cores(),
             None => self.side_by_side.workers,
         }
     }

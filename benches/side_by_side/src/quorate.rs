@@ -4,6 +4,7 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -91,6 +92,18 @@ impl Quorate {
     /// Where each manager listens.
     pub fn addresses(&self) -> &[Addresses; MEMBERS] {
         &self.addresses
+    }
+
+    /// The library's client for one manager. It does not retry, so that no other manager responds instead.
+    ///
+    /// # Errors
+    /// The bundle cannot be read.
+    pub fn api(&self, member: usize) -> Result<quorate::client::Client> {
+        let builder = quorate::client::Client::builder()
+            .endpoint(self.addresses[member].api.to_string())
+            .token(self.bundled("admin.token")?.trim())
+            .ca_pem(self.bundled("ca.pem")?);
+        builder.retry_for(Duration::ZERO).build().context("no client")
     }
 
     /// Where manager `member` keeps its snapshots.

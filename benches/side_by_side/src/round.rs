@@ -251,6 +251,17 @@ pub fn beside_us() -> PathBuf {
     own.parent().unwrap_or(Path::new("")).join("quorate")
 }
 
+/// The absolute path and the version of the `quorate` binary: the given one, or else the one beside this program.
+///
+/// # Errors
+/// It does not run.
+pub async fn locate(given: Option<&Path>) -> Result<(PathBuf, String)> {
+    let binary = given.map_or_else(beside_us, Path::to_owned);
+    let missing = || format!("{} does not run: build it with `make build`", binary.display());
+    let version = version(&binary).await.with_context(missing)?;
+    Ok((binary.canonicalize().with_context(missing)?, version))
+}
+
 /// The first line of `binary --version`.
 ///
 /// # Errors

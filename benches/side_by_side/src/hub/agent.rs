@@ -1,8 +1,12 @@
 //! The calls of an agent, over HTTP/1.1 on the Unix socket that its runner has given it.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{
@@ -16,9 +20,15 @@ use serde::{
     de::{DeserializeOwned, IgnoredAny},
 };
 use serde_json::{Value, json};
-use tokio::net::UnixStream;
+use tokio::{
+    net::UnixStream,
+    time::{Instant, sleep},
+};
 
-use super::flow::{Flow, Sink, Source};
+use super::{
+    LOOK, PATIENCE,
+    flow::{Flow, Sink, Source},
+};
 use crate::{
     connect::Http1,
     quorate::{excerpt, read},
@@ -31,19 +41,23 @@ pub const RECEIVER: &str = "bench-receiver";
 const MOST: usize = 1000;
 
 /// The way to the local API of a running agent.
+#[derive(Clone)]
 pub struct Agent {
+    /// The time that the process read as its first action.
+    pub started: SystemTime,
     socket: PathBuf,
     authorization: HeaderValue,
 }
 
 impl Agent {
-    /// Of the two lines that the agent has written: its socket and its token.
+    /// Parses the lines that the agent has written: its start time in nanoseconds, its socket and its token.
     pub fn parse(lines: &str) -> Result<Self> {
-        let (socket, token) = lines
-            .trim()
-            .split_once('\n')
-            .context("an agent has told no token")?;
+        let [started, socket, token] = lines.lines().collect::<Vec<_>>()[..] else {
+            bail!("an agent's file does not have three lines");
+        };
+        let started = started.parse().context("`date +%s%N` did not print a number")?;
         Ok(Self {
+            started: UNIX_EPOCH + Duration::from_nanos(started),
             socket: socket.into(),
             authorization: format!("Bearer {token}")
                 .try_into()
@@ -59,7 +73,7 @@ impl Agent {
         tokio::spawn(connection);
         Ok(Connection {
             sender,
-            authorization: self.authorization.clone(),
+            agent: self.clone(),
         })
     }
 }
@@ -67,7 +81,7 @@ impl Agent {
 /// One connection, with one call under way at a time.
 pub struct Connection {
     sender: Http1,
-    authorization: HeaderValue,
+    agent: Agent,
 }
 
 /// What is read of a message.
@@ -93,22 +107,95 @@ impl Connection {
         verb: &str,
         body: &(impl Serialize + Sync),
     ) -> Result<T> {
-        let request = Request::post(format!("/v1/hub/{verb}"))
-            .header(HOST, HeaderValue::from_static("localhost"))
-            .header(AUTHORIZATION, self.authorization.clone())
-            .header(CONTENT_TYPE, HeaderValue::from_static("application/json"))
-            .body(Full::new(Bytes::from(serde_json::to_vec(body)?)))?;
-        self.sender
-            .ready()
-            .await
-            .context("the runner has closed the connection")?;
-        let (status, body) = read(self.sender.send_request(request).await).await?;
+        let (status, body) = self
+            .post(&format!("/v1/hub/{verb}"), serde_json::to_vec(body)?.into())
+            .await?;
         ensure!(
             status == StatusCode::OK,
             "`{verb}` was answered {status}: {}",
             excerpt(&body)
         );
         serde_json::from_slice(&body).with_context(|| format!("the answer to `{verb}` has another shape"))
+    }
+
+    async fn post(&mut self, path: &str, body: Bytes) -> Result<(StatusCode, Bytes)> {
+        let request = Request::post(path)
+            .header(HOST, HeaderValue::from_static("localhost"))
+            .header(AUTHORIZATION, self.agent.authorization.clone())
+            .header(CONTENT_TYPE, HeaderValue::from_static("application/json"))
+            .body(Full::new(body))?;
+        // The runner closes idle connections.
+        if self.sender.ready().await.is_err() {
+            *self = self.agent.connect().await?;
+            self.sender
+                .ready()
+                .await
+                .context("the runner has closed the connection")?;
+        }
+        read(self.sender.send_request(request).await).await
+    }
+
+    /// Makes a commit. It gets an id like the runner's own, so that it can be retried after an overload or a closed connection.
+    pub async fn commit(&mut self, mut commit: Value) -> Result<()> {
+        commit["id"] = format!("{:016x}", rand::random::<u64>()).into();
+        let (body, deadline) = (
+            Bytes::from(serde_json::to_vec(&commit)?),
+            Instant::now() + PATIENCE,
+        );
+        loop {
+            let error = match self.post("/v1/commit", body.clone()).await {
+                Ok((StatusCode::OK, _)) => return Ok(()),
+                Ok((status, response)) => {
+                    let error = anyhow!("a commit failed with {status}: {}", excerpt(&response));
+                    ensure!(matches!(status.as_u16(), 503 | 504), error);
+                    error
+                }
+                Err(error) => error,
+            };
+            ensure!(Instant::now() < deadline, error);
+            sleep(LOOK).await;
+        }
+    }
+
+    /// Sends `text` to each address, with the id at the same position. Several messages go in one batch.
+    pub async fn send_all(
+        &mut self,
+        addresses: &[impl AsRef<str> + Sync],
+        ids: &[String],
+        text: &str,
+        transient: bool,
+    ) -> Result<()> {
+        #[derive(Serialize)]
+        struct New<'a> {
+            to: &'a str,
+            id: &'a str,
+            text: &'a str,
+            transient: bool,
+        }
+        #[derive(Serialize)]
+        struct Batch<'a> {
+            messages: Vec<New<'a>>,
+        }
+        #[derive(Deserialize)]
+        struct Accepted {
+            refusal: Option<Value>,
+        }
+        let messages: Vec<_> = std::iter::zip(addresses, ids)
+            .map(|(to, id)| New {
+                to: to.as_ref(),
+                id,
+                text,
+                transient,
+            })
+            .collect();
+        if let [one] = &messages[..] {
+            return self.call::<IgnoredAny>("send", one).await.map(drop);
+        }
+        let accepted: Accepted = self.call("batch", &Batch { messages }).await?;
+        match accepted.refusal {
+            Some(refusal) => bail!("a message of a batch was refused: {refusal}"),
+            None => Ok(()),
+        }
     }
 
     /// Acknowledges these messages and takes more. It waits only if it has nothing to acknowledge, for the answer is also the
@@ -133,39 +220,10 @@ pub struct Sender {
 
 impl Source for Sender {
     async fn send(&mut self, ids: Vec<String>, text: String) -> Result<()> {
-        #[derive(Serialize)]
-        struct New<'a> {
-            to: &'a str,
-            id: &'a str,
-            text: &'a str,
-            transient: bool,
-        }
-        #[derive(Serialize)]
-        struct Batch<'a> {
-            messages: Vec<New<'a>>,
-        }
-        #[derive(Deserialize)]
-        struct Accepted {
-            refusal: Option<Value>,
-        }
-        let (to, text, transient) = (RECEIVER, text.as_str(), self.transient);
-        let messages: Vec<_> = ids
-            .iter()
-            .map(|id| New {
-                to,
-                id,
-                text,
-                transient,
-            })
-            .collect();
-        if let [one] = &messages[..] {
-            return self.connection.call::<IgnoredAny>("send", one).await.map(drop);
-        }
-        let accepted: Accepted = self.connection.call("batch", &Batch { messages }).await?;
-        match accepted.refusal {
-            Some(refusal) => bail!("a message of a batch was refused: {refusal}"),
-            None => Ok(()),
-        }
+        let addresses = vec![RECEIVER; ids.len()];
+        self.connection
+            .send_all(&addresses, &ids, &text, self.transient)
+            .await
     }
 }
 

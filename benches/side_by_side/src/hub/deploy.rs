@@ -11,12 +11,7 @@ use serde::{Serialize, de::IgnoredAny};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-use super::{
-    Options, PATIENCE, flow,
-    options::Load,
-    report::Figures,
-    stage::{Stage, ask},
-};
+use super::{Options, PATIENCE, containers::ask, flow, options::Load, report::Figures, stage::Stage};
 use crate::{cluster::MEMBERS, quorate::QuorateClient};
 
 /// What the cluster did while it was saturated, in one round.
@@ -41,14 +36,14 @@ pub async fn idle(stage: &Stage, options: &Options) -> Result<Figures> {
 /// It leaves its agents, and is the last row of a turn.
 pub async fn saturated(stage: &Stage, options: &Options) -> Result<(Figures, Saturation)> {
     let (mut managers, shape) = (managers(stage).await?, options.shape(Load::Batch));
-    let term_before = stage.term().await?;
+    let term_before = stage.containers.term().await?;
     let (sources, sink) = stage.ends(shape.senders, false).await?;
     let deploys = deploy(&mut managers, "saturated", options.deploys);
     let (messages, times) = flow::run(sources, sink, shape, options.warmup(), deploys).await?;
     let saturation = Saturation {
         messages_per_second: messages.per_second.unwrap_or_default(),
         term_before,
-        term_after: stage.term().await?,
+        term_after: stage.containers.term().await?,
     };
     Ok((Figures::of(None, times)?, saturation))
 }
@@ -56,7 +51,7 @@ pub async fn saturated(stage: &Stage, options: &Options) -> Result<(Figures, Sat
 async fn managers(stage: &Stage) -> Result<Vec<QuorateClient>> {
     let mut managers = Vec::with_capacity(MEMBERS);
     for member in 0..MEMBERS {
-        managers.extend(stage.clients(member, 1).await?);
+        managers.extend(stage.containers.clients(member, 1).await?);
     }
     Ok(managers)
 }

@@ -16,11 +16,7 @@ use tokio::{
 };
 
 use super::{
-    Options, PATIENCE,
-    agent::Received,
-    flow::PAYLOAD,
-    report::Figures,
-    stage::{Stage, ask},
+    Options, PATIENCE, agent::Received, containers::ask, flow::PAYLOAD, report::Figures, stage::Stage,
 };
 use crate::{cluster::MEMBERS, quorate::QuorateClient};
 
@@ -75,6 +71,7 @@ async fn start_readers(stage: &Stage, count: usize, tell: ArrivalSender) -> Resu
     let mut readers = JoinSet::new();
     for (connection, first) in (0..count).step_by(TOGETHER).enumerate() {
         let clients = stage
+            .containers
             .clients(connection % MEMBERS, TOGETHER.min(count - first))
             .await?;
         for (number, client) in (first..).zip(clients) {

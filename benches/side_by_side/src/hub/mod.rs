@@ -7,16 +7,17 @@
 //! | file | does |
 //! |---|---|
 //! | `options` | flags, and the rows they choose |
-//! | `stage`, `agent` | managers, runners and agents; the calls of an agent |
+//! | `containers`, `stage`, `agent` | managers and runners; the agents of this measurement; the calls of an agent |
 //! | `jetstream` | three `nats-server`, a stream and its consumer |
 //! | `flow` | a window of messages in flight, the same for both systems |
 //! | `request`, `fan_out`, `deploy` | the measures that only Quorate has |
 //! | `report` | medians over rounds, the table, the JSON file |
 
 mod agent;
+mod containers;
 mod deploy;
 mod fan_out;
-mod flow;
+pub mod flow;
 mod jetstream;
 mod options;
 mod report;
@@ -28,17 +29,22 @@ use std::{path::Path, time::Duration};
 use anyhow::{Context, Result};
 use tokio::time::sleep;
 
+pub use self::{
+    agent::{Agent, Connection, RECEIVER},
+    containers::{Containers, RECEIVING, Runner, SENDING, ask},
+    options::{Options, count},
+    report::Figures,
+};
 use self::{
     jetstream::JetStream,
     options::{Measure, Row},
-    report::{Figures, Report, Side},
+    report::{Report, Side},
     stage::Stage,
 };
-pub use self::{options::Options, stage::Runner};
 use crate::{cluster::RunDir, machine::Machine, progress::Progress, round};
 
 /// How long anything that is waited for may take, with a debug build on a slow machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Between two looks at something that is waited for.
 const LOOK: Duration = Duration::from_millis(50);
@@ -50,10 +56,8 @@ const LOOK: Duration = Duration::from_millis(50);
 pub async fn run(options: &Options) -> Result<()> {
     options.check()?;
     quorate::security::install_crypto();
-    let binary = options.quorate.clone().unwrap_or_else(round::beside_us);
-    let version = round::version(&binary).await;
-    let missing = || format!("{} does not run: `make build` makes it", binary.display());
-    let mut versions = vec![version.with_context(missing)?];
+    let (binary, version) = round::locate(options.quorate.as_deref()).await?;
+    let mut versions = vec![version];
     let mut sides = vec![Side::Quorate];
     if let Some(version) = nats_version(options).await {
         versions.push(version);
@@ -126,7 +130,7 @@ impl Run<'_> {
             let figures = self.measure(&stage, row).await.context(name)?;
             self.note(at, row, Side::Quorate, figures);
         }
-        stage.end().await
+        stage.containers.end().await
     }
 
     async fn measure(&mut self, stage: &Stage, row: Row) -> Result<Figures> {
@@ -182,7 +186,7 @@ impl Run<'_> {
 ///
 /// # Errors
 /// Why it failed the last time, after [`PATIENCE`].
-async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+pub async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let mut last = anyhow::anyhow!("there was no answer");
     let attempts = async {
         loop {

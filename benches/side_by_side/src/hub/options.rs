@@ -78,7 +78,8 @@ pub struct Options {
     pub workers: usize,
 }
 
-fn count(most: u64) -> RangedU64ValueParser<usize> {
+/// Parses a number from 1 to `most`.
+pub fn count(most: u64) -> RangedU64ValueParser<usize> {
     RangedU64ValueParser::new().range(1..=most)
 }
 

@@ -44,7 +44,7 @@ pub struct Figures {
     /// None where only times mean something.
     pub per_second: Option<f64>,
     #[serde(flatten)]
-    times: Times,
+    pub times: Times,
 }
 
 impl Figures {

@@ -46,7 +46,7 @@ use self::{
     report::Report,
     stage::Stage,
 };
-pub use self::{options::Options, times::Times};
+pub use self::{options::Options, stage::own_processor_time, times::Times, watch::figure as metric};
 use crate::progress::Progress;
 
 /// Measures everything that was chosen and prints the tables; where something fails, of what came before.

@@ -68,26 +68,10 @@ impl Stage {
     /// The binary does not run, or they do not serve.
     pub async fn start(options: &Options) -> Result<Self> {
         security::install_crypto();
-        let binary = options.quorate.clone().unwrap_or_else(round::beside_us);
-        let version = round::version(&binary).await.with_context(|| {
-            format!(
-                "{} does not run: `cargo build --release` makes it",
-                binary.display()
-            )
-        })?;
+        let (binary, version) = round::locate(options.quorate.as_deref()).await?;
         let dir = RunDir::of_this_run(&options.dir, "scale", options.keep)?;
         let target = Quorate::prepare(&binary, dir.path(), Transport::Tls, Sharing::Shared(1)).await?;
-        let (ca, token) = (target.bundled("ca.pem")?, target.bundled("admin.token")?);
-        let client = |member: usize| {
-            let api = target.addresses()[member].api;
-            let client = Client::builder()
-                .endpoint(api.to_string())
-                .token(&token)
-                .ca_pem(&ca);
-            // Another manager must not answer for it.
-            client.retry_for(Duration::ZERO).build().context("no client")
-        };
-        let clients = [client(0)?, client(1)?, client(2)?];
+        let clients = [target.api(0)?, target.api(1)?, target.api(2)?];
         Ok(Self {
             fleet: None,
             cluster: Cluster::start(target, dir).await?,

@@ -104,7 +104,7 @@ pub async fn running(client: &Client) -> Result<usize> {
 }
 
 /// The figure of a metric, whose labels are part of its name here; zero when there is none.
-fn figure(metrics: &str, name: &str) -> f64 {
+pub fn figure(metrics: &str, name: &str) -> f64 {
     let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok();
     metrics.lines().find_map(value).unwrap_or(0.0)
 }
