@@ -12,7 +12,7 @@ use super::fixture::*;
 use crate::{
     command::{HubCommand, HubOp},
     model::hub::{
-        DeadReason, Delivery, Disposition, HubCaller, HubErrorKind, HubResponse, MessagePriority,
+        Commit, DeadReason, Delivery, Disposition, HubCaller, HubErrorKind, HubResponse, MessagePriority,
         OrderingKey, OutgoingMessage, Sender,
     },
     state::tests::{property::fitting::one_of, *},
@@ -134,6 +134,15 @@ impl Model {
             15 if pick % 3 < 1 => Command::Hub(HubCommand::Purge(dead)),
             15 => Command::Hub(HubCommand::Resend(dead)),
             16 => one_of(bench.owed(), pick).unwrap_or_else(|| bench.placing()),
+            21 => {
+                let commit = Box::new(Commit {
+                    id: bench.revision.to_string().into(),
+                    ack: vec![*some.first()?],
+                    ..Commit::default()
+                });
+                let stored = Vec::new();
+                call(receiver?, HubOp::Commit { commit, stored })
+            }
             _ => crate::state::tests::property::migrations::command(
                 bench,
                 &[],
@@ -202,6 +211,15 @@ impl Model {
             }
             (HubOp::Settle(numbers, Disposition::Ack), HubResponse::Fetched(settled)) => {
                 self.acknowledged(numbers, &settled.unknown)
+            }
+            (HubOp::Commit { commit, .. }, HubResponse::Committed(_)) => {
+                let held = &self.letters[&commit.ack[0]].held;
+                assert!(
+                    held.iter().all(|(by, _)| by == caller),
+                    "{caller:?} commits for {held:?}"
+                );
+                self.acknowledged(&commit.ack, &[]);
+                self.reached.insert("Committed".into());
             }
             (HubOp::Settle(_, Disposition::Nack { .. }), _) => self.lets_go(state, caller),
             _ => {}
@@ -324,7 +342,7 @@ fn any_calls_among_any_moves_lose_nothing_and_keep_the_order() {
         ..ProptestConfig::default()
     });
     let seconds = prop_oneof![6 => Just(0), 3 => 1..3u64, 1 => Just(6)];
-    let entries = proptest::collection::vec((0..21u8, 0..2_000_000u64, seconds), 1..200);
+    let entries = proptest::collection::vec((0..22u8, 0..2_000_000u64, seconds), 1..200);
     let run = |(entries, cut)| {
         let more = one_run(entries, cut);
         reached.borrow_mut().extend(more);
@@ -336,9 +354,11 @@ fn any_calls_among_any_moves_lose_nothing_and_keep_the_order() {
     for word in [
         "Acknowledged",
         "Attempts",
+        "Committed",
         "Expired",
         "Fenced",
         "MailboxFull",
+        "NotHeld",
         "Rejected",
         "Resent",
     ] {

@@ -1,12 +1,17 @@
 //! Property tests: any sequence of commands preserves the invariants, and a snapshot is equivalent to the log that it replaces.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    sync::atomic::{AtomicU64, Ordering},
+};
 
 use proptest::{prelude::*, test_runner::TestRunner};
 
 use super::{
     commands::{for_all_names, proposal},
     fitting::fit,
+    key_commands, keys,
 };
 use crate::{
     command::ClusterCommand,
@@ -37,6 +42,8 @@ struct Reached {
     kept_out: AtomicU64,
     /// A container that was stopped in order and forgotten.
     forgotten: AtomicU64,
+    /// The outcomes of commits, timers, schedules and sleep.
+    keys: RefCell<BTreeMap<&'static str, u64>>,
 }
 
 impl Reached {
@@ -44,6 +51,7 @@ impl Reached {
         let count = |counter: &AtomicU64, happened: bool| {
             counter.fetch_add(u64::from(happened), Ordering::Relaxed);
         };
+        keys::count_outcomes(&mut self.keys.borrow_mut(), (before, after), command, reply);
         let done = reply.result.is_ok();
         count(
             &self.placed,
@@ -132,6 +140,8 @@ impl Reached {
             &self.forgotten,
         ];
         let enough = all.iter().all(|n| n.load(Ordering::Relaxed) >= 20);
+        let enough = enough && self.keys.borrow().values().all(|n| *n >= 20);
+        println!("{self:?}");
         assert!(enough, "these runs prove too little: {self:?}");
     }
 }
@@ -336,7 +346,9 @@ fn each_table_knows_its_last_change(before: &State, after: &State, command: &Com
         ),
         (
             ObjectKind::Checkpoint,
-            before.checkpoints != after.checkpoints || before.collected != after.collected,
+            before.checkpoints != after.checkpoints
+                || before.collected != after.collected
+                || keys::packs(before) != keys::packs(after),
         ),
         (
             ObjectKind::Migration,
@@ -434,32 +446,27 @@ pub(in crate::state::tests) fn check_entry(before: &State, after: &State, comman
     a_record_s_token_opens_no_other(before, after, command, reply);
     each_table_knows_its_last_change(before, after, command);
     only_reports_that_matter_change_anything(before, after, command, reply);
+    keys::check_entry(before, after, command, reply);
 }
 
 fn one_run(
     reached: &Reached,
     mut entries: Vec<(bool, u64, Proposal)>,
-    furnished: bool,
+    world: Vec<Command>,
     cut: usize,
 ) -> std::result::Result<(), TestCaseError> {
-    if furnished {
-        let world = world().into_iter().map(|command| {
-            let proposal = Proposal {
-                at: Timestamp(0),
-                by: crate::command::Principal::Manager,
-                key: None,
-                command,
-            };
-            (false, TERM, proposal)
-        });
-        entries.splice(0..0, world);
-    }
+    let furnish = |command: &Command| {
+        let fits = matches!(command, Command::Agent(_) | Command::Hub(_));
+        (fits, TERM, unkeyed(command))
+    };
+    entries.splice(0..0, world.iter().map(furnish));
     let mut state = State::default();
     let mut restored = None;
     let mut log = Vec::new();
     for (revision, (fits, term, mut proposal)) in (1..).zip(entries) {
         if fits {
             fit(&state, &mut proposal.command);
+            key_commands::fit(&state, &mut proposal.command);
         }
         let before = state.clone();
         let reply = state.apply(revision, term, &proposal);
@@ -508,10 +515,14 @@ fn any_commands_keep_the_invariants() {
         failure_persistence: None,
         ..ProptestConfig::default()
     });
-    let entries = proptest::collection::vec(proposal(), 1..80);
-    let furnished = proptest::bool::weighted(0.8);
-    let run = |(entries, furnished, cut)| one_run(&reached, entries, furnished, cut);
-    if let Err(failure) = runner.run(&(entries, furnished, 0..80usize), run) {
+    let entries = || proptest::collection::vec(proposal(), 1..80).boxed();
+    let worlds = prop_oneof![
+        3 => (entries(), Just(Vec::new())),
+        14 => (entries(), Just(world())),
+        3 => (key_commands::entries().boxed(), Just([world(), key_commands::world()].concat())),
+    ];
+    let run = |((entries, world), cut)| one_run(&reached, entries, world, cut);
+    if let Err(failure) = runner.run(&(worlds, 0..80usize), run) {
         panic!("{failure}");
     }
     reached.check();

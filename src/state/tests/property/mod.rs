@@ -5,5 +5,7 @@ pub(super) mod commands;
 pub(super) mod fitting;
 pub(super) mod hub_commands;
 pub(super) mod invariants;
+mod key_commands;
+mod keys;
 pub(super) mod migration_commands;
 pub(super) mod migrations;
