@@ -66,6 +66,7 @@ impl State {
             }
             AgentCommand::Run(runs) => {
                 runs.iter().for_each(|run| self.take_due_run(run));
+                self.publish_time();
                 Ok(Outcome::Done)
             }
             AgentCommand::Preempt(preemption) => self.preempt(preemption),

@@ -52,6 +52,11 @@ impl State {
         !is_due(self)
     }
 
+    /// Makes the entry's log time visible to the leader's loops. A state is published only if its entry has touched a table.
+    pub(in crate::state) fn publish_time(&mut self) {
+        self.touch(crate::model::ObjectKind::Message);
+    }
+
     /// Records a change of leader. Every entry that can start or end a hold calls this first.
     pub(super) fn note_leader(&mut self) {
         if self.is_v2() && self.hub.term != self.term {

@@ -49,6 +49,7 @@ impl State {
             }
             KeyCommand::Fire(firings) => {
                 self.fire(firings, work);
+                self.publish_time();
                 Ok(Outcome::Done)
             }
             KeyCommand::Pack {

@@ -184,3 +184,23 @@ fn a_backlog_of_timers_leaves_a_share_to_other_agents() {
     let firings = bench.state.due_firings();
     assert_eq!(firings.iter().filter(|one| one.agent == AgentId(1)).count(), 256);
 }
+
+#[test]
+fn timers_and_schedules_are_not_late_on_a_quiet_cluster() {
+    // The leader advances log time with these, and reads it from the state that they cause to be published.
+    let mut bench = StateFixture::with_room(1);
+    for command in [
+        Command::Hub(HubCommand::Keys(KeyCommand::Fire(Vec::new()))),
+        Command::Agent(AgentCommand::Run(Vec::new())),
+    ] {
+        let before = *bench.state.tables();
+        bench.apply(command).unwrap();
+        assert!(
+            bench
+                .state
+                .tables()
+                .since(&before)
+                .meets(crate::model::Tables::OBJECTS)
+        );
+    }
+}
