@@ -46,7 +46,10 @@ function figures({ name, counts, spec, generation, restarts, deployed_at: deploy
     "div.stats",
     stat({
       label: "Ready",
-      value: [count(counts.running), h("small", ` of ${spec.autoscale ? `${spec.autoscale.min} to ` : ""}${count(spec.replicas)}`)],
+      value: [
+        count(counts.running),
+        h("small", ` of ${spec.autoscale ? `${spec.autoscale.min} to ` : ""}${count(spec.replicas)}`),
+      ],
       hint: resources ? `${resources} each` : "No resources reserved",
     }),
     stat({
