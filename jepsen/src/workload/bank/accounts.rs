@@ -25,7 +25,8 @@ const LARGE_EVERY: u32 = 40;
 /// The state with which the other accounts are opened.
 const EMPTY: &str = "{}";
 
-const CONCURRENT_CALLS: usize = 32;
+/// Each needs a TLS connection to every manager, and many handshakes at once would delay a busy cluster's recovery.
+const CONCURRENT_CALLS: usize = 16;
 
 const MAINTAIN_EVERY: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_millis(300);
