@@ -1,5 +1,7 @@
 //! Commits, timers and keys. Each test plays the agent's process, through the local API of a real replica.
 
+mod backup;
+
 use std::{fs, time::SystemTime};
 
 use quorate::{
