@@ -11,6 +11,7 @@ from pathlib import Path
 import builds
 import objects
 from cluster import MANAGERS, RUNNERS, Cluster, temporary_cluster
+from features import Features
 from harness import progress, require, until
 from load import Load
 
@@ -131,13 +132,17 @@ class Upgrade:
 
     def finalize(self, new: Path) -> None:
         """Finalizes, uses every feature, and restarts each manager on the result."""
+        features = Features(self.cluster, new)
+        features.require_rejected()
         answer = json.loads(until("the cluster is finalized", lambda: self.cluster.cli(new, "cluster", "finalize", "-o", "json")))
         spoken = {manager["version"] for manager in self.cluster.get("cluster/status")["managers"]}
         require(spoken == {answer["version"]}, f"the cluster has version {answer['version']}, but its managers speak {spoken}")
         progress(f"  the cluster version was {answer['before']}, and is {answer['version']}")
         objects.apply(self.cluster, new, objects.SPECS.glob("*.yaml"))
+        features.use()
         for manager in MANAGERS:
             self.replace_manager(manager, new)
+        features.require_kept()
 
 
 def upgrade_from(release: str, new: Path) -> None:

@@ -1,0 +1,136 @@
+"""Commits, keys, timers, schedules and sleep in an upgraded cluster: rejected before it is finalized, and working afterwards."""
+
+import json
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from cluster import MANAGERS, RUNNERS, Cluster
+from harness import Failure, progress, require, until
+
+IDLE = {"command": "/bin/sleep", "args": ["100000"], "mailbox": {"ack_seconds": 600}}
+
+# Each spec needs cluster version 2 for a different reason.
+SPECS: dict[str, dict[str, Any]] = {
+    "ledger": {**IDLE, "keyed": True},
+    "report": {"kind": "job", "command": "/bin/true", "schedule": "*/5 * * * * *"},
+    "sleeper": {**IDLE, "sleep_after_seconds": 1},
+    "elastic": {**IDLE, "replicas": 2, "autoscale": {"min": 1, "target": 1}},
+}
+
+# The process of this agent was started by the old release.
+OLD_AGENT = f"on-{RUNNERS[0]}"
+
+LOCAL_CALL = (
+    'curl -sS --fail-with-body --noproxy "*" --unix-socket "$QUORATE_API_SOCKET" -H "Authorization: Bearer $QUORATE_API_TOKEN" '
+    '-H "Content-Type: application/json" --data "$1" "http://localhost/v1/$0" 2>&1'
+)
+
+
+class Features:
+    """Uses the features through the new binary's command line, and through the local API of running agents."""
+
+    def __init__(self, cluster: Cluster, new: Path) -> None:
+        self._cluster = cluster
+        self._cli = partial(cluster.cli, new)
+
+    def _deploy(self, name: str) -> None:
+        spec = self._cluster.directory / f"{name}.json"
+        spec.write_text(json.dumps({"name": name, **SPECS[name]}))
+        self._cli("agent", "deploy", "-f", spec)
+
+    def _call(self, agent: str, path: str, body: object) -> Any:
+        return json.loads(self._cli("agent", "exec", agent, "--", "/bin/sh", "-c", LOCAL_CALL, path, json.dumps(body)))
+
+    def _receive(self, agent: str) -> Any:
+        return until(f"{agent} has a message", lambda: self._call(agent, "hub/receive", {"wait_seconds": 5})["messages"])[0]
+
+    def _wait_for_replicas(self, name: str, *states: str) -> None:
+        def current() -> list[str]:
+            replicas = self._cluster.get(f"agents/{name}")["replicas"]
+            return sorted("sleeping" if one.get("sleeping") else one["state"] for one in replicas)
+
+        until(f"the replicas of agent {name} are {states}", lambda: current() == sorted(states))
+
+    def require_rejected(self) -> None:
+        """Checks that each use fails with the advice to finalize, and creates nothing."""
+        uses: dict[str, Callable[[], object]] = {f"agent {name}": partial(self._deploy, name) for name in SPECS}
+        uses["a commit"] = partial(self._call, OLD_AGENT, "commit", {"state": 1})
+        uses["a timer"] = partial(self._call, OLD_AGENT, "commit", {"timers": {"set": [{"name": "t", "after_seconds": 1}]}})
+        uses["a state"] = partial(self._cli, "key", "put", f"{OLD_AGENT}/1", "--value", "1")
+        uses["a message to a key"] = partial(self._cli, "hub", "send", f"{OLD_AGENT}@alice", "hello")
+        for what, use in uses.items():
+            try:
+                use()
+            except Failure as failure:
+                require("quorate cluster finalize" in str(failure), f"{what} was rejected for another reason: {failure}")
+            else:
+                raise Failure(f"{what} was accepted before the cluster was finalized")
+        created = SPECS.keys() & {agent["name"] for agent in self._cluster.items("agents")}
+        require(not created, f"the rejected agents {created} exist")
+        progress(f"  {len(uses)} uses of new features were rejected")
+
+    def use(self) -> None:
+        """Uses each feature, and leaves no message waiting."""
+        for name in SPECS:
+            self._deploy(name)
+        self._use_timer()
+        self._use_key()
+        self._use_schedule()
+        self._use_sleep()
+        progress("  commits, timers, keys, schedules, sleep and autoscaling work")
+
+    def _use_timer(self) -> None:
+        self._call(OLD_AGENT, "commit", {"timers": {"set": [{"name": "nudge", "after_seconds": 1}]}})
+        fired = self._receive(OLD_AGENT)
+        require(fired["kind"] == "timer" and fired["timer"]["name"] == "nudge", f"{fired} is not the timer's firing")
+        self._call(OLD_AGENT, "commit", {"state": "nudged", "ack": [fired["number"]]})
+
+    def _use_key(self) -> None:
+        self._wait_for_replicas("ledger", "running")
+        self._cli("hub", "send", "ledger@alice", "deposit")
+        timers = {"set": [{"name": "audit", "after_seconds": 86400}]}
+        for key, balance, send in (("alice", -5, [{"to": "ledger@bob"}]), ("bob", 5, [])):
+            message = self._receive("ledger")
+            require(message["key"] == key, f"{message} is not for the key {key}")
+            self._call(
+                "ledger", "commit", {"key": key, "state": balance, "ack": [message["number"]], "send": send, "timers": timers}
+            )
+
+    def _use_schedule(self) -> None:
+        def has_run() -> bool:
+            return any(
+                run["due"] and run["result"] == "succeeded" for run in self._cluster.get("agents/report")["schedule"]["runs"]
+            )
+
+        until("a scheduled run has succeeded", has_run)
+        self._cli("agent", "pause", "report")
+
+    def _use_sleep(self) -> None:
+        self._wait_for_replicas("sleeper", "sleeping")
+        self._cli("hub", "send", "sleeper", "wake up")
+        self._wait_for_replicas("sleeper", "running")
+        self._call("sleeper", "commit", {"ack": [self._receive("sleeper")["number"]]})
+        self._wait_for_replicas("sleeper", "sleeping")
+
+        self._wait_for_replicas("elastic", "running", "sleeping")
+        # Only messages with different ordering keys need more than one replica.
+        for key in ("one", "two"):
+            self._cli("hub", "send", "elastic", "work", "--key", key)
+        self._wait_for_replicas("elastic", "running", "running")
+        self._cli("hub", "mailbox", "purge", "elastic", "--yes")
+
+    def require_kept(self) -> None:
+        """Checks that every manager has the results of `use`."""
+        expected = {
+            f"{OLD_AGENT}/state?replica=1": ("nudged", []),
+            "ledger/state?key=alice": (-5, ["audit"]),
+            "ledger/state?key=bob": (5, ["audit"]),
+        }
+        for manager in MANAGERS:
+            for path, wanted in expected.items():
+                read = self._cluster.get(f"agents/{path}", manager)
+                found = (read["state"], [timer["name"] for timer in read["timers"]])
+                require(found == wanted, f"manager {manager} has {found} at {path}, not {wanted}")
+        self._wait_for_replicas("sleeper", "sleeping")
