@@ -75,7 +75,7 @@ async fn activity_adds_up_requests_and_counts_each_message_once() {
     // Far more requests than the polling makes, to a manager that is not polled.
     let http = Http::of(&cluster, 2);
     for _ in 0..2000 {
-        assert_eq!(http.get("/livez").await.status, 200);
+        assert_eq!(http.get("/api/v1/configs?consistency=stale").await.status, 200);
     }
     let done = Timestamp::from(SystemTime::now());
     let is_complete =
