@@ -45,6 +45,8 @@
 //! | commit | one log entry that saves a state, acknowledges messages, sends messages and sets timers |
 //! | timer | a named, durable alarm that arrives as a message |
 //! | pack | a blob that holds the states of many keys |
+//! | gateway | a manager's second listener, through which outside callers reach the agents that are *exposed* |
+//! | caller token | a token that may only call certain agents through the gateway |
 //! | browser token | a short-lived token that stands in for an API token, its *parent*; the dashboard uses one |
 //! | sign-in code | the one-time code of a link to the dashboard, which is exchanged for a browser token |
 //! | circuit breaker | suspends failure detection while too many containers miss heartbeats at once |
@@ -52,7 +54,7 @@
 //! # Modules
 //!
 //! The top-level modules are layers. Within a layer, code is grouped by subject, and a subject has the same name in every layer:
-//! `agents`, `containers`, `engines`, `liveness`, `migrations`, `checkpoints`, `bundles`, `configs`, `cluster`, `access`, `hub` and `streams`.
+//! `agents`, `containers`, `engines`, `liveness`, `migrations`, `checkpoints`, `bundles`, `configs`, `cluster`, `access`, `hub`, `gateway` and `streams`.
 //! For example, a change to rollouts starts in `state/agents`, and its endpoint is in `api/agents`.
 //!
 //! `tests/layout.rs` checks the imports of each module against this table. Allow a further import only if the design requires it.
@@ -87,9 +89,10 @@
 //! | `control` | the control loops that run on the leader | `task` `backoff` `rate_limit` `model` `command` `state` `plan` `peers` `consensus` `engine` `probe` `telemetry` |
 //! | `session` | the manager's side of runner connections | `task` `backoff` `rate_limit` `model` `wire` `command` `state` `peers` `consensus` `blobs` `hub` `control` `security` `telemetry` `admission` `http` |
 //! | `http` | generic HTTP serving: listeners, limits, request parsing, error responses and the reverse proxy | `model` |
+//! | `gateway` | the listener through which outside callers reach exposed agents | `backoff` `rate_limit` `model` `state` `consensus` `hub` `session` `security` `telemetry` `admission` `http` |
 //! | `api_types` | the JSON request and response types, shared by `api` and `client` | `model` |
-//! | `api` | the handlers of the HTTP API; with `http`, the only user of axum | `task` `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` `api_types` |
-//! | `node` | assembles and runs a manager process | `task` `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `legacy` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `api` |
+//! | `api` | the handlers of the HTTP API; with `http` and `gateway`, the only user of axum | `task` `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` `gateway` `api_types` |
+//! | `node` | assembles and runs a manager process | `task` `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `legacy` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `gateway` `api` |
 //! | `runner` | the process that runs agents inside a container | `task` `backoff` `rate_limit` `machine` `model` `wire` `archive` `config` `probe` `security` `admission` `http` |
 //! | `client` | the typed HTTP client | `model` `api_types` |
 //! | `cli` | the commands of the command line | `model` `archive` `client` `security` |
@@ -140,6 +143,8 @@ pub mod destinations;
 pub mod dev;
 #[cfg(feature = "program")]
 pub mod engine;
+#[cfg(feature = "program")]
+mod gateway;
 #[cfg(feature = "program")]
 pub mod http;
 #[cfg(feature = "program")]

@@ -13,7 +13,7 @@ use quorate::{
         self, ManagerArgs, RunnerArgs, end,
         example_agent::{self, ExampleAgentArgs},
     },
-    runner::exec,
+    runner::{bridge, exec},
     security,
 };
 
@@ -55,6 +55,10 @@ enum What {
 fn main() -> ExitCode {
     let mut args = std::env::args_os().skip(1);
     let first = args.next().unwrap_or_default();
+    // It runs as an agent, whose programs keep the umask that it was given.
+    if first == bridge::SUBCOMMAND {
+        return ExitCode::from(bridge::run(args));
+    }
     security::files::keep_to_owner();
     // Before anything else: what follows becomes another program, and must not start threads first.
     if first == exec::SUBCOMMAND {

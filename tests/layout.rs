@@ -19,7 +19,7 @@ const OWNED: [(&str, &[&str]); 12] = [
     ("bollard", &["engine"]),
     ("redis", &["cache"]),
     ("async_nats", &["hub"]),
-    ("axum", &["api", "http"]),
+    ("axum", &["api", "gateway", "http"]),
     ("clap", &["cli", "dev", "process", "main"]),
 ];
 

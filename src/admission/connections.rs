@@ -33,7 +33,7 @@ pub struct Bounds {
 }
 
 /// The source that an address belongs to. With IPv6 that is its network: who has one address has all of it.
-pub(super) fn source(address: IpAddr) -> IpAddr {
+pub(crate) fn source(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
         address => address,
@@ -254,6 +254,11 @@ impl ConnectionPermit {
         let mut open = self.all.lock();
         open.known.note(self.source);
         open.remove(self.number);
+    }
+
+    /// Like [`Self::identified`], but the source's other connections get no preference.
+    pub(crate) fn transferred(&self) {
+        self.all.lock().remove(self.number);
     }
 
     /// Ends the connection: whoever calls asks for too much.

@@ -17,6 +17,7 @@ mod connections;
 mod handshakes;
 mod rates;
 
+pub(crate) use self::connections::source;
 pub use self::{
     complaints::Complaints,
     connections::{Bounds, ConnectionLimits, ConnectionPermit},

@@ -31,6 +31,7 @@ mod deprecated;
 mod engines;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod gateway;
 mod hub;
 mod liveness;
 mod migrations;
@@ -48,7 +49,7 @@ use utoipa_axum::router::OpenApiRouter;
 
 pub use self::deprecated::*;
 use self::{
-    access::{auth::SharedRead, browser::codes::SignInCodes, token_cache::TokenCache},
+    access::{browser::codes::SignInCodes, token_cache::TokenCache},
     cluster::member_status::MemberStatusPoller,
     request::{metrics::ReadMetrics, quotas::Quotas},
 };
@@ -56,12 +57,13 @@ pub use self::{
     cluster::peer_queries::PeerQueries,
     request::{cache_shapes::ApiShapes, serving::serve},
 };
+pub(crate) use self::{gateway::GatewayStatus, request::serving::serve_with_gateway};
 pub use crate::api_types as types;
 pub use crate::http::{Hosts, Limits, Transport};
 use crate::{
     blobs::Blobs,
     cache::Reader,
-    consensus::Consensus,
+    consensus::{Consensus, SharedRead},
     engine::EngineAccess,
     http::rate::Rates,
     hub::Hub,
@@ -146,6 +148,7 @@ struct Shared {
     limits: Limits,
     quotas: Quotas,
     proxied: streams::proxy::Proxied,
+    gateway: Arc<GatewayStatus>,
     screens: streams::screen::ScreenScheduler,
     activity: Arc<cluster::activity::ActivityRecorder>,
     peers: Peers,
@@ -161,10 +164,18 @@ impl fmt::Debug for App {
 }
 
 impl App {
-    fn new(deps: Deps, limits: Limits, is_secure: bool, openapi: Bytes, stopping: CancellationToken) -> Self {
+    fn new(
+        deps: Deps,
+        gateway: GatewayStatus,
+        limits: Limits,
+        is_secure: bool,
+        openapi: Bytes,
+        stopping: CancellationToken,
+    ) -> Self {
         hub::traffic::answer_peers(&deps.peers, &deps.hub);
         Self(Arc::new(Shared {
             activity: cluster::activity::ActivityRecorder::start(&deps, stopping.clone()),
+            gateway: gateway.answer_peers(&deps.peers),
             roll_call: MemberStatusPoller::start(deps.clone()),
             sign_in_codes: SignInCodes::start(deps.peers.clone()),
             is_secure,
@@ -221,6 +232,10 @@ impl App {
 
     fn proxied(&self) -> &streams::proxy::Proxied {
         &self.0.proxied
+    }
+
+    fn gateway(&self) -> &GatewayStatus {
+        &self.0.gateway
     }
 
     fn screens(&self) -> &streams::screen::ScreenScheduler {
@@ -339,6 +354,7 @@ fn routes() -> Routes {
     let routes = engines::registry::routes(routes);
     let routes = engines::networks::routes(routes);
     let routes = cluster::events::routes(routes);
+    let routes = gateway::routes(routes);
     let routes = hub::messages::routes(routes);
     let routes = hub::watch::routes(routes);
     let routes = hub::stats::routes(routes);

@@ -15,6 +15,7 @@ mod containers;
 mod deploy;
 mod deprecated;
 mod engines;
+mod gateway;
 mod hub;
 mod interrupt;
 mod liveness;
@@ -119,6 +120,9 @@ pub enum CliCommand {
     /// Inspect and change the keys of keyed agents: their state, timers and waiting messages
     #[command(subcommand, visible_alias = "keys")]
     Key(hub::keys::KeyCommand),
+    /// Show the URLs and calls of exposed agents, and choose which of them may be called without a token
+    #[command(subcommand)]
+    Gateway(gateway::GatewayCommand),
     /// Create or update agents and configs from spec files or a Compose file
     Apply(agents::apply::Apply),
     /// Show what `apply` would change, field by field; exits with 1 if anything differs
@@ -194,6 +198,7 @@ impl CliCommand {
             Self::Agent(agents::AgentCommand::Checkpoint(_)) => "agent checkpoint ls AGENT",
             Self::Agent(_) => "agent ls",
             Self::Emergency(_) => "emergency ls",
+            Self::Gateway(_) => "gateway ls",
             Self::Key(_) => "key ls AGENT",
             Self::Migration(_) => "migration ls",
             Self::Pool(_) => "pool ls",
@@ -275,6 +280,7 @@ async fn ask(context: &Context, noun: CliCommand) -> Result<(), CliError> {
         CliCommand::Pool(verb) => engines::pool::run(context, verb).await,
         CliCommand::Hub(verb) => hub::run(context, verb).await,
         CliCommand::Key(verb) => hub::keys::run(context, verb).await,
+        CliCommand::Gateway(verb) => gateway::run(context, verb).await,
         CliCommand::Deploy(asked) => Box::pin(deploy::run(context, &asked)).await,
         CliCommand::Apply(asked) => agents::apply::apply(context, asked).await,
         CliCommand::Diff(files) => agents::apply::diff(context, files).await,

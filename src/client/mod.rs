@@ -19,6 +19,7 @@ mod configs;
 mod containers;
 mod engines;
 mod error;
+mod gateway;
 mod hub;
 mod liveness;
 mod migrations;

@@ -1,5 +1,7 @@
 //! Commands about the cluster itself: its identity, managers' ids, tokens, the breaker, how long runners may be silent.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
@@ -7,7 +9,8 @@ use super::Precondition;
 #[cfg(doc)]
 use crate::model::{Authority, Liveness};
 use crate::model::{
-    JoinToken, JoinTokenId, KeyFingerprint, LivenessTimeouts, ManagerId, Revision, Token, TokenId,
+    GatewayPolicy, JoinToken, JoinTokenId, KeyFingerprint, LivenessTimeouts, ManagerId, Revision, Token,
+    TokenId,
 };
 
 /// A change of the cluster itself.
@@ -122,6 +125,13 @@ pub enum ClusterCommand {
     DropEndedCas {
         /// The version of the [`Authority`] that this was found at; another one refuses it.
         version: Revision,
+    },
+    /// Replaces the gateway's policy.
+    SetGatewayPolicy {
+        /// The new policy.
+        policy: Arc<GatewayPolicy>,
+        /// The expected version of the current policy.
+        condition: Precondition,
     },
     /// Does nothing. Only the next version knows it, and writes it once the cluster is finalized at that.
     #[cfg(feature = "planted")]

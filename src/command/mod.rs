@@ -183,6 +183,8 @@ impl Command {
             {
                 2
             }
+            Self::Cluster(ClusterCommand::SetGatewayPolicy { .. }) => 2,
+            Self::Cluster(ClusterCommand::CreateToken(token)) if token.scope.is_some() => 2,
             Self::Pool(command) => command.since(),
             Self::Hub(HubCommand::PurgeMailbox(_) | HubCommand::Keys(_)) => 2,
             Self::Hub(HubCommand::Batch(ops)) if ops.iter().any(|(_, op)| op.needs_v2()) => 2,

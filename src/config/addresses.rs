@@ -86,6 +86,8 @@ impl ManagerConfig {
         };
         let addresses = self.ports().into_iter().flat_map(addresses).flatten();
         let mut hosts: Vec<String> = addresses.map(|address| address.host().to_owned()).collect();
+        let [api, ..] = self.ports();
+        hosts.extend(self.gateway.hosts(api.told()));
         // Not every name of a machine can stand in a certificate.
         let machine = host_name();
         hosts.retain(|host| *host != machine || is_host(host));

@@ -11,7 +11,8 @@ use crate::model::{
 
 use super::values::{duration, selector};
 use super::{
-    Address, HubConfig, Layered, LogFormat, LogsConfig, Problems, RedisConfig, Size, machine_name, valid_name,
+    Address, GatewayConfig, HubConfig, Layered, LogFormat, LogsConfig, Problems, RedisConfig, Size,
+    machine_name, valid_name,
 };
 
 /// All of a manager's configuration. `config/manager.toml` explains every key.
@@ -22,6 +23,7 @@ pub struct ManagerConfig {
     /// What people call this manager. By default the machine's name, with `bootstrap.id` behind it.
     pub name: String,
     pub api: ApiConfig,
+    pub gateway: GatewayConfig,
     pub peers: PortConfig,
     pub sessions: PortConfig,
     pub bootstrap: BootstrapConfig,
@@ -284,6 +286,7 @@ impl Default for ManagerConfig {
                 max_rate: 100_000,
                 request_timeout: Duration::from_secs(10),
             },
+            gateway: GatewayConfig::default(),
             peers: port(7401),
             sessions: port(7402),
             bootstrap: BootstrapConfig::default(),
@@ -370,6 +373,7 @@ impl Layered for ManagerConfig {
                 listen: Some(address()),
                 ..defaults.adoption
             },
+            gateway: GatewayConfig::complete(),
             hub: HubConfig::complete(),
             redis: RedisConfig::complete(),
             logs: LogsConfig {

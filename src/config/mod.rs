@@ -19,6 +19,7 @@ mod error;
 mod file;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod gateway;
 mod hub;
 mod layers;
 mod logs;
@@ -34,6 +35,7 @@ pub use self::deprecated::*;
 pub use addresses::{Port, advertised};
 pub use cache::RedisConfig;
 pub use error::{ConfigError, Origin, Problem, Problems};
+pub use gateway::GatewayConfig;
 pub use hub::{HubConfig, TopicBackend, TopicsConfig};
 pub use layers::{Layered, Sources};
 pub use logs::{LogFormat, LogsConfig};

@@ -39,7 +39,7 @@ pub use self::{
     deprecated::*,
     error::{MembershipError, ProposeError, ReadError},
     handle::{Consensus, DEADLINE, Leadership, MAX_PROPOSAL_BYTES, ManagerStatus, Status},
-    replication::{requests::FetchStatusRequest, runtime::Runtime},
+    replication::{requests::FetchStatusRequest, runtime::Runtime, shared_read::SharedRead},
     start::{Options, RaftSettings, Running, StartError, Stores},
     storage::pressure::{Level, Levels, ResourceProbe},
     types::TypeConfig,

@@ -27,6 +27,7 @@ use super::{
     adoption::{Adoption, NoAdoption},
     child::Files,
     child::ProcessKind,
+    gateway,
 };
 use crate::{
     config::{
@@ -334,6 +335,7 @@ impl DataDir {
                 plain: self.plain,
                 ..defaults.api
             },
+            gateway: gateway::config(HOST, self.port(number)),
             peers: port(1),
             sessions: port(2),
             bootstrap: BootstrapConfig {

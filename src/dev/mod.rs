@@ -18,6 +18,7 @@ mod dashboard;
 mod data_dir;
 pub mod demo;
 pub mod docker;
+mod gateway;
 mod pool;
 mod ready;
 
@@ -58,7 +59,8 @@ pub struct DevArgs {
     /// Data directory; starting again with the same directory resumes the same cluster
     #[arg(long, value_name = "DIR", default_value = HERE, value_parser = directory())]
     data: PathBuf,
-    /// API port of the first manager; manager N uses PORT + 10 * (N - 1) and the next two ports
+    /// API port of the first manager; manager N uses PORT + 10 * (N - 1) and the next two ports, and its gateway that
+    /// port + 4
     /// [default: 7400, or the port that the data directory was created with]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: Option<u16>,
@@ -162,6 +164,7 @@ async fn serve(dir: &DataDir, with_pool: bool) -> io::Result<()> {
     let urls = dir.endpoints();
     ready::add_local_engine(dir).await?;
     pool::allow_images(dir).await?;
+    gateway::open(dir).await?;
     if with_pool {
         pool::create(dir).await?;
     }

@@ -9,6 +9,7 @@
 //! Resources, commands and authorization belong to `api` and the other servers. The only exception is the message endpoints
 //! of the hub (the message broker), which are defined here because two servers expose them and must behave identically.
 
+pub mod json_text;
 pub mod messages;
 mod problem;
 pub mod proxy;

@@ -78,8 +78,9 @@ codes! {
     Fenced = CONFLICT, "fenced", "The process is not the replica's active process";
     /// The request would exceed a cluster limit.
     QuotaExceeded = CONFLICT, "quota_exceeded", "A cluster limit has been reached";
-    /// The limit of this mailbox, or the total limit of all mailboxes, has been reached.
+    /// A commit acknowledges a message that is not, or no longer, delivered to this process.
     NotHeld = CONFLICT, "not_held", "The process does not hold the message";
+    /// The limit of this mailbox, or the total limit of all mailboxes, has been reached.
     MailboxFull = CONFLICT, "mailbox_full", "The mailbox is full";
     /// The receiver of a message is stopped or not running.
     NotListening = CONFLICT, "not_listening", "The receiver is not accepting messages";
@@ -135,6 +136,8 @@ codes! {
     NoSession = SERVICE_UNAVAILABLE, "no_session", "The container has no open session";
     /// The stream to the container could not be opened or was interrupted.
     StreamFailed = SERVICE_UNAVAILABLE, "stream_failed", "The stream to the container failed";
+    /// The gateway has no replica to send the request to.
+    AgentUnavailable = SERVICE_UNAVAILABLE, "agent_unavailable", "The agent is not available";
     /// No reachable manager has the blob.
     BlobMissing = SERVICE_UNAVAILABLE, "blob_missing", "The checkpoint data is unavailable";
     /// No reply arrived before the timeout. The request may still have been handled.

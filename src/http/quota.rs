@@ -60,7 +60,7 @@ impl Quota {
         let kept = match role {
             Role::Admin => 0,
             Role::Operator => self.most / 8,
-            Role::Viewer | Role::Agent => self.most / 4,
+            Role::Viewer | Role::Agent | Role::Caller => self.most / 4,
         };
         QuotaPermit {
             quota: Arc::clone(self),

@@ -15,7 +15,7 @@ use crate::{
     command::{Command, HubCommand, HubOp, HubOpResult, Outcome, Principal},
     consensus::{Consensus, DEADLINE, ProposeError},
     model::{
-        ContainerId, Revision, TokenId,
+        AgentId, ContainerId, Revision, TokenId,
         hub::{
             HubCaller, HubError, HubErrorKind, HubResponse,
             request::{FromHubResponse, HubRequest},
@@ -51,6 +51,7 @@ impl Job {
         match self.caller {
             HubCaller::Replica { container, .. } => Source::Runner(container),
             HubCaller::Operator { token, .. } => Source::Operator(token),
+            HubCaller::Webhook(agent) => Source::Webhook(agent),
         }
     }
 
@@ -75,6 +76,7 @@ impl Job {
 enum Source {
     Runner(ContainerId),
     Operator(TokenId),
+    Webhook(AgentId),
 }
 
 /// What waits. The sources take turns, so that one with much to say delays another by one errand only.

@@ -45,6 +45,7 @@ pub(crate) enum TrafficSource {
     /// The name of an API token.
     Operator(Name),
     Cluster,
+    Webhook,
 }
 
 /// A sender and a destination.
@@ -69,7 +70,7 @@ impl Pair {
     pub fn names(&self) -> [Option<&str>; 2] {
         let from = match &self.from {
             TrafficSource::Agent(name) | TrafficSource::Operator(name) => Some(name.as_str()),
-            TrafficSource::Cluster => None,
+            TrafficSource::Cluster | TrafficSource::Webhook => None,
         };
         let to = match &self.to {
             Address::Topic(topic) => Some(topic.as_str()),
@@ -285,6 +286,7 @@ fn source_of(state: &State, caller: &HubCaller) -> Option<TrafficSource> {
             TrafficSource::Agent(agent.spec.name.clone())
         }
         HubCaller::Operator { token, .. } => TrafficSource::Operator(state.token(*token)?.name.clone()),
+        HubCaller::Webhook(_) => TrafficSource::Webhook,
     })
 }
 

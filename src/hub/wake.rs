@@ -8,8 +8,15 @@ use crate::{
     backoff::Backoff,
     command::{AgentCommand, Command, Principal, SleepCommand},
     consensus::Consensus,
-    model::{Name, ReplicaId, Timestamp},
+    model::{AgentId, Name, ReplicaId, Timestamp},
 };
+
+/// Proposes to wake the replica `ordinal`, or any replica. Returns whether the command was applied.
+pub(crate) async fn wake(consensus: &Consensus, agent: AgentId, ordinal: Option<u32>) -> bool {
+    let wake = Command::Agent(AgentCommand::Sleep(SleepCommand::Wake { agent, ordinal }));
+    let woken = Box::pin(consensus.propose(Principal::Manager, None, wake)).await;
+    woken.is_ok()
+}
 
 /// Paces the attempts to reach an agent that may be asleep or waking up.
 pub(crate) struct WakeUp<'a> {
@@ -48,9 +55,7 @@ impl<'a> WakeUp<'a> {
         drop(state);
         match sleeper {
             Some(ReplicaId { agent, .. }) if self.began.elapsed() < self.limit => {
-                let wake = Command::Agent(AgentCommand::Sleep(SleepCommand::Wake { agent, ordinal }));
-                let woken = Box::pin(self.consensus.propose(Principal::Manager, None, wake)).await;
-                woken.is_ok() || self.pause().await
+                wake(self.consensus, agent, ordinal).await || self.pause().await
             }
             _ => self.is_starting() && self.pause().await,
         }

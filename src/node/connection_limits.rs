@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use super::NodeError;
-use crate::{machine, session};
+use crate::{config::ManagerConfig, machine, session};
 
 /// Fewer open files are not enough for a manager and anybody else.
 const LEAST_FILES: u64 = 128;
@@ -23,21 +23,28 @@ pub(super) struct ConnectionLimits {
     pub api: usize,
     pub sessions: usize,
     pub peers: usize,
+    pub gateway: usize,
 }
 
 impl ConnectionLimits {
-    /// What this machine has room for, when `clients` are to be let in.
+    /// The configured limits, as far as this machine has room for them.
     ///
     /// # Errors
     /// `OpenFiles` when it is not enough to begin with.
-    pub fn find(clients: u32) -> Result<Self, NodeError> {
+    pub fn find(config: &ManagerConfig) -> Result<Self, NodeError> {
+        let callers = config
+            .gateway
+            .listen
+            .as_ref()
+            .map_or(0, |_| config.gateway.max_connections);
+        let clients = config.api.max_connections;
         let files = machine::raise_open_files().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the open file limit; assuming 1024");
             1024
         });
         let memory = machine::memory_limit(Path::new("/"));
-        let wanted = Self::of(clients, u64::MAX, None);
-        let bounds = Self::of(clients, files, memory);
+        let wanted = Self::of(clients, callers, u64::MAX, None);
+        let bounds = Self::of(clients, callers, files, memory);
         if files < LEAST_FILES {
             return Err(NodeError::OpenFiles {
                 limit: files,
@@ -45,12 +52,18 @@ impl ConnectionLimits {
             });
         }
         if bounds != wanted {
-            let Self { api, sessions, .. } = bounds;
+            let Self {
+                api,
+                sessions,
+                gateway,
+                ..
+            } = bounds;
             tracing::warn!(
                 files,
                 memory,
                 api,
                 sessions,
+                gateway,
                 "accepting fewer connections than configured, because of this process's open file or memory \
                  limit; to accept more, raise `ulimit -n` (LimitNOFILE= for a systemd service) or the container's \
                  memory limit"
@@ -59,10 +72,13 @@ impl ConnectionLimits {
         Ok(bounds)
     }
 
-    fn of(clients: u32, files: u64, memory: Option<u64>) -> Self {
+    fn of(clients: u32, callers: u32, files: u64, memory: Option<u64>) -> Self {
         let own = (files / 4).clamp(LEAST_FILES / 2, 2048);
         let by_memory = memory.map_or(u64::MAX, |memory| memory / 2 / CONNECTION_BYTES);
         let others = files.saturating_sub(own).min(by_memory);
+        // A WebSocket counts as a call and no longer as a connection, so the gateway can have twice its limit open.
+        let gateway = u64::from(callers).min((others / 6).max(2));
+        let others = others.saturating_sub(2 * gateway);
         // Neither runners nor clients can take what is the others'.
         let api = u64::from(clients).min(others / 2).max(1);
         let sessions = (session::CONNECTIONS as u64).min(others - api.min(others)).max(1);
@@ -71,6 +87,7 @@ impl ConnectionLimits {
             api: size(api),
             sessions: size(sessions),
             peers: size(PEERS.min(own / 2)),
+            gateway: size(gateway),
         }
     }
 }
@@ -82,13 +99,17 @@ mod tests {
     #[test]
     fn connections_leave_a_manager_the_files_that_it_needs_itself() {
         let of = |files, memory| {
-            let ConnectionLimits { api, sessions, peers } = ConnectionLimits::of(8192, files, memory);
+            let ConnectionLimits {
+                api, sessions, peers, ..
+            } = ConnectionLimits::of(8192, 0, files, memory);
             (api, sessions, peers)
         };
         assert_eq!(of(1 << 20, None), (8192, 20_000, 256));
         assert_eq!(of(4096, None), (1536, 1536, 256));
         assert_eq!(of(256, None), (96, 96, 32));
         assert_eq!(of(1 << 20, Some(96 << 20)), (1024, 1024, 256));
+        let shared = ConnectionLimits::of(8192, 4096, 4096, None);
+        assert_eq!((shared.api, shared.sessions, shared.gateway), (1024, 1024, 512));
         for files in 1..5000 {
             let (api, sessions, _) = of(files, None);
             assert!(files < LEAST_FILES || api + sessions + 64 <= usize::try_from(files).unwrap());

@@ -1,14 +1,15 @@
 //! Assembles a manager process from its identity, stores, listeners and control loops, and shuts it down gracefully.
 //!
-//! This module only connects the parts and contains no policy. [`run`] binds the three ports first, so that a port conflict
+//! This module only connects the parts and contains no policy. [`run`] binds the ports first, so that a port conflict
 //! fails before any other work. It then loads the manager's identity and starts consensus, followed by all other parts: the
-//! port for other managers, control loops, runners' connections, the read cache and the API. On shutdown it transfers leadership
+//! port for other managers, control loops, runners' connections, the read cache, the gateway and the API. On shutdown it transfers leadership
 //! first, so that the cluster does not have to wait for an election.
 
 mod access;
 mod base;
 mod connection_limits;
 mod engines;
+mod gateway;
 mod jetstream;
 mod liveness;
 mod outages;
@@ -21,6 +22,10 @@ mod start;
 
 use std::{io, path::PathBuf, time::Duration};
 
+use futures::{
+    FutureExt,
+    future::{OptionFuture, join},
+};
 use tokio::{task::JoinHandle, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{info, warn};
@@ -120,6 +125,12 @@ pub enum NodeError {
     /// The session server.
     #[error("cannot start the session server")]
     Sessions(#[source] io::Error),
+    /// The operator's certificate for the gateway.
+    #[error("cannot load `gateway.cert_file` and `gateway.key_file`")]
+    GatewayCertificate(#[source] SecurityError),
+    /// The gateway's threads.
+    #[error("cannot start the gateway")]
+    Gateway(#[source] io::Error),
 }
 
 /// Runs a manager until `shutdown`.
@@ -136,7 +147,7 @@ pub async fn run(
     access::identity::refuse_old_format(&config.data_dir)?;
     let started = std::time::SystemTime::now();
     let metrics = std::sync::Arc::new(move || metrics() + &process_metrics::render(started));
-    let bounds = ConnectionLimits::find(config.api.max_connections)?;
+    let bounds = ConnectionLimits::find(&config)?;
     let ports = Ports::bind(&config).await?;
     let program = engines::adoption::program(&config.adoption)?;
     let identity = Identity::find(&config).await?;
@@ -169,7 +180,16 @@ pub async fn run(
     let controller = base.start_loops(program);
     let sessions = base.serve_sessions(ports.sessions)?;
     let cache = base.start_cache()?;
-    let api = tasks.spawn_boxed(base.serve_api(ports.api, metrics, cache.as_ref())?);
+    let status = api::GatewayStatus {
+        address: ports.gateway.as_ref().map(|port| port.address.clone()),
+        traffic: Default::default(),
+    };
+    let gateway = ports
+        .gateway
+        .map(|port| base.serve_gateway(port, status.traffic.clone()));
+    let gateway = OptionFuture::from(gateway.transpose()?);
+    let api = base.serve_api(ports.api, metrics, cache.as_ref(), status)?;
+    let api = tasks.spawn_boxed(join(api, gateway).map(drop));
     info!(manager = base.id(), name = %base.config.name, api = %me.api, peers = %me.peer, sessions = %me.session, "started");
 
     shutdown.cancelled().await;

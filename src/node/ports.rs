@@ -1,10 +1,13 @@
-//! The three ports of a manager, and the addresses at which others find them.
+//! The ports of a manager, and the addresses at which others find them.
 
 use std::time::Duration;
 
 use tokio::net::TcpListener;
 
-use super::NodeError;
+use super::{
+    NodeError,
+    gateway::{self, GatewayPort},
+};
 use crate::{
     config::{Address, ManagerConfig, Port, advertised},
     model::{PeerInfo, dns},
@@ -21,6 +24,7 @@ pub(super) struct Ports {
     pub peers: TcpListener,
     /// The one that is advertised, and that of `adoption.listen`.
     pub sessions: Vec<TcpListener>,
+    pub gateway: Option<GatewayPort>,
     /// The addresses, as others are told them.
     pub info: PeerInfo,
     /// The hosts under which it is known, for its certificate.
@@ -28,7 +32,7 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// Binds all three.
+    /// Binds all of them.
     ///
     /// # Errors
     /// `Listen` when one is taken, or its address is not of this machine.
@@ -37,6 +41,7 @@ impl Ports {
         for doubt in [api, peers, sessions].iter().filter_map(Port::doubt) {
             tracing::warn!("{doubt}");
         }
+        let gateway = bind_gateway(config, api.told()).await?;
         let open = |port: Port<'a>, what| listen(port.listen, port.told(), what, port.listen_key);
         let (api, api_at) = open(api, "the API").await?;
         let (peers, peers_at) = open(peers, "other managers").await?;
@@ -53,6 +58,7 @@ impl Ports {
             api,
             peers,
             sessions,
+            gateway,
             info: PeerInfo {
                 peer: peers_at.to_string(),
                 api: api_at.to_string(),
@@ -61,6 +67,23 @@ impl Ports {
             hosts: config.hosts(),
         })
     }
+}
+
+async fn bind_gateway(
+    config: &ManagerConfig,
+    api: Option<&Address>,
+) -> Result<Option<GatewayPort>, NodeError> {
+    let Some(address) = &config.gateway.listen else {
+        return Ok(None);
+    };
+    let certificate = gateway::certificate(&config.gateway)?;
+    let (listener, bound) = listen(address, None, "the gateway", "gateway.listen").await?;
+    let address = config.gateway.address(api, bound.port());
+    Ok(address.map(|address| GatewayPort {
+        listener,
+        address,
+        certificate,
+    }))
 }
 
 async fn listen(

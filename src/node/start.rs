@@ -156,6 +156,7 @@ impl Base {
         listener: TcpListener,
         metrics: api::RenderMetrics,
         cache: Option<&Cache>,
+        gateway: api::GatewayStatus,
     ) -> Result<impl Future<Output = ()> + use<>, NodeError> {
         let transport = if self.config.api.plain {
             // By its advertised name it is reached through a tunnel, or another program on this machine.
@@ -186,7 +187,9 @@ impl Base {
         };
         let limits = limits(&self.config.api, self.bounds.api);
         let end = self.shutdown.child_token();
-        Ok(api::serve(listener, transport, limits, deps, end))
+        Ok(api::serve_with_gateway(
+            listener, transport, limits, deps, gateway, end,
+        ))
     }
 }
 

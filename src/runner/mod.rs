@@ -18,6 +18,7 @@
 
 mod access;
 mod agents;
+pub mod bridge;
 mod bundles;
 mod checkpoints;
 mod connection;
@@ -354,6 +355,7 @@ impl Runner {
             lease: self.lease.clone(),
             reports: self.reports.clone(),
             hurry: CancellationToken::new(),
+            exiting: CancellationToken::new(),
         });
         self.supervisor = Some(supervisor.await);
     }

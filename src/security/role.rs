@@ -21,7 +21,7 @@ impl Role {
             (Role::Admin, _) => true,
             (Role::Operator, Action::Read | Action::Write) => true,
             (Role::Viewer, Action::Read) => true,
-            (Role::Operator | Role::Viewer | Role::Agent, _) => false,
+            (Role::Operator | Role::Viewer | Role::Agent | Role::Caller, _) => false,
         }
     }
 }
@@ -37,6 +37,7 @@ mod tests {
             (Role::Operator, [true, true, false]),
             (Role::Viewer, [true, false, false]),
             (Role::Agent, [false, false, false]),
+            (Role::Caller, [false, false, false]),
         ] {
             assert_eq!(
                 [Action::Read, Action::Write, Action::Admin].map(|action| role.allows(action)),

@@ -18,6 +18,7 @@ mod configs;
 mod containers;
 mod deprecated;
 mod engines;
+mod gateway;
 mod hub;
 mod invariants;
 mod liveness;
@@ -44,10 +45,10 @@ use crate::{
     command::{Command, IdempotencyKey, Outcome, Proposal, Rejection, Reply},
     model::{
         Agent, AgentId, Authority, Blob, BlobId, Breaker, Bundle, BundleId, Checkpoint, Config, Container,
-        ContainerId, EmergencyStop, EmergencyStopId, Engine, EngineId, Finding, ImageSettings, JoinToken,
-        JoinTokenId, Liveness, ManagerId, ManagerPin, Migration, MigrationId, Name, ObjectKind, PlacementId,
-        Pool, PoolId, Rebalance, ReplicaId, Revision, RunnerPin, Scan, ScanId, Secret, Tables, Timestamp,
-        Token, TokenId,
+        ContainerId, EmergencyStop, EmergencyStopId, Engine, EngineId, Finding, GatewaySettings,
+        ImageSettings, JoinToken, JoinTokenId, Liveness, ManagerId, ManagerPin, Migration, MigrationId, Name,
+        ObjectKind, PlacementId, Pool, PoolId, Rebalance, ReplicaId, Revision, RunnerPin, Scan, ScanId,
+        Secret, Tables, Timestamp, Token, TokenId,
         hub::{DeadLetter, MailboxId, Sender},
     },
 };
@@ -142,6 +143,7 @@ pub struct State {
     holds: OrdMap<AgentId, Hold>,
     /// The states and timers of each agent's keys and replicas.
     key_stores: OrdMap<AgentId, Arc<KeyStore>>,
+    gateway: GatewaySettings,
     index: Index,
 }
 
@@ -185,6 +187,7 @@ const PARTS: &[Part] = &[
     part!(emergency_stops, table "emergency-stops", Agent),
     part!(holds, table "holds", Agent),
     part!(key_stores, table "keys"),
+    part!(gateway, value "gateway", Cluster),
 ];
 
 impl State {

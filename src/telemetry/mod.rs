@@ -8,6 +8,8 @@
 //! reuses it, so that recording is one atomic operation. No metric contains a secret or a label of unbounded cardinality.
 //! All managers in a test process share one set of metrics.
 
+#[cfg(feature = "program")]
+pub(crate) mod latency;
 mod repeats;
 
 use std::fmt;
@@ -118,6 +120,8 @@ names! {
     counter CACHE_REFILLS = "quorate_cache_refills_total", Count, "Full refills of Redis that this manager started.";
     counter CACHE_MENDED = "quorate_cache_mended_total", Count, "Objects in Redis that were repaired after another client changed or deleted them.";
     counter CACHE_FALLBACKS = "quorate_cache_fallbacks_total", Count, "Cached reads that were served from local state, by `reason`.";
+    counter GATEWAY_REQUESTS = "quorate_gateway_requests_total", Count, "Requests to this manager's gateway, by class of `status`.";
+    histogram GATEWAY_SECONDS = "quorate_gateway_seconds", Seconds, "Time from receiving a request at the gateway to sending the response headers.";
     counter HTTP_REQUESTS = "quorate_http_requests_total", Count, "API requests, by `kind` (read or write) and class of `status`.";
     histogram HTTP_SECONDS = "quorate_http_seconds", Seconds, "Time from receiving a request's headers to sending the response headers.";
 }

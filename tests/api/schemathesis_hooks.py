@@ -36,6 +36,8 @@ def goes_together(operation, body):
         return body.get("min", 0) <= body["max"]
     if operation in ("dead_letters.resend", "dead_letters.purge"):
         return not body.get("numbers") if body.get("all") else body.get("name") is None
+    if operation == "tokens.create":
+        return body["role"] != "caller"
     if operation == "join_tokens.create":
         return body["role"] == "runner" or not any(map(body.get, ("labels", "name", "capacity")))
     return True

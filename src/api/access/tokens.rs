@@ -7,6 +7,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::Response,
 };
+use serde::de::DeserializeOwned;
 
 use super::{
     auth::clock,
@@ -18,16 +19,16 @@ use crate::{
         openapi::parameters::{Fresh, Keyed, Paged},
         request::resource::{self, Named, Resource},
     },
-    api_types::{Changed, List, NewToken, TokenRequest, TokenView},
+    api_types::{CallerTokenRequest, Changed, DEFAULT_CALLER_RATE, List, NewToken, TokenRequest, TokenView},
     command::{ClusterCommand, Command, Outcome, Precondition},
-    http::{Problem, precondition},
-    model::{Name, ObjectKind, Revision, Token, TokenId},
+    http::{Code, Problem, precondition},
+    model::{CallerScope, MAX_GATEWAY_PATTERNS, Name, ObjectKind, Revision, Role, Token, TokenId},
     security::Action,
     state,
 };
 
 pub(in crate::api) fn routes(routes: Routes) -> Routes {
-    routes!(routes: list, create, revoke)
+    routes!(routes: list, create, create_caller, revoke)
 }
 
 impl Resource for Token {
@@ -114,8 +115,63 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         `quota_exceeded`: there are too many tokens; `busy`: this request was already processed, and its token cannot be \
         shown again")))]
 pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    issue(&app, request, |asked: TokenRequest| match asked.role {
+        Role::Caller => Err(Problem::new(
+            Code::InvalidField,
+            "a caller token needs its agents: create it with `POST /api/v1/gateway/tokens`",
+        )),
+        _ => Ok((asked, None)),
+    })
+    .await
+}
+
+/// Create a caller token
+///
+/// The token can call the named agents through the gateway, and nothing else. It is shown only in this response, and is listed and
+/// revoked like any API token.
+#[utoipa::path(post, path = "/api/v1/gateway/tokens", tag = "gateway",
+    operation_id = "gateway.create_token", security(("token" = ["admin"])),
+    params(Keyed),
+    request_body = CallerTokenRequest,
+    responses((status = 201, body = NewToken), (status = 409, description = "`already_exists`: the name is taken; \
+        `quota_exceeded`: there are too many tokens; `busy`: this request was already processed, and its token cannot be \
+        shown again")))]
+async fn create_caller(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    issue(&app, request, |asked: CallerTokenRequest| {
+        let rate = asked.rate.unwrap_or(DEFAULT_CALLER_RATE);
+        let invalid = |why: String| Err(Problem::new(Code::InvalidField, why));
+        if !(1..=MAX_GATEWAY_PATTERNS).contains(&asked.agents.len()) {
+            return invalid(format!(
+                "`agents` must have 1 to {MAX_GATEWAY_PATTERNS} names or patterns"
+            ));
+        } else if !(1..=1_000_000).contains(&rate) {
+            return invalid(format!("`rate` is {rate}: use a value from 1 to 1000000"));
+        }
+        let token = TokenRequest {
+            name: asked.name,
+            role: Role::Caller,
+            expires_in_seconds: asked.expires_in_seconds,
+        };
+        Ok((
+            token,
+            Some(Box::new(CallerScope {
+                agents: asked.agents,
+                rate,
+            })),
+        ))
+    })
+    .await
+}
+
+/// Creates the token that `describe` reads from the body of a request.
+async fn issue<T: DeserializeOwned>(
+    app: &App,
+    request: Request,
+    describe: impl FnOnce(T) -> Result<(TokenRequest, Option<Box<CallerScope>>), Problem>,
+) -> Result<Response, Problem> {
     let new = app.new_tokens(request.headers())?;
-    let asked = resource::make::<Token, TokenRequest, ()>(&app, request, |asked, id| {
+    let asked = resource::make::<Token, T, ()>(app, request, |asked, id| {
+        let (asked, scope) = describe(asked)?;
         let token = Token {
             id,
             name: asked.name,
@@ -123,11 +179,12 @@ pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> 
             hash: new.api_token(id).hash(),
             expires_at: end_of(asked.expires_in_seconds, clock())?,
             version: 0,
+            scope,
         };
         Ok(((), Command::Cluster(ClusterCommand::CreateToken(token))))
     });
     let (accepted, id, ()) = asked.await?;
-    let token = new.accepted_api_token(&app, &accepted, id).await;
+    let token = new.accepted_api_token(app, &accepted, id).await;
     let token = token.ok_or_else(gone)?;
     Ok(shown_once(&accepted, id.to_string(), token.to_string()))
 }

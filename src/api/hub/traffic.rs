@@ -124,6 +124,7 @@ fn ends(pair: &Pair) -> (TrafficEnd, TrafficEnd) {
         TrafficSource::Agent(_) => TrafficEndKind::Agent,
         TrafficSource::Operator(_) => TrafficEndKind::Operator,
         TrafficSource::Cluster => TrafficEndKind::Cluster,
+        TrafficSource::Webhook => TrafficEndKind::Webhook,
     };
     let destination = match pair.to {
         Address::Agent(_) | Address::Replica(..) | Address::Key(..) => TrafficEndKind::Agent,

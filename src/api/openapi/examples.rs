@@ -38,6 +38,8 @@ fn example(id: &str) -> Option<Value> {
         "engines.add" => json!({"name": "edge", "url": "tcp://docker.example:2375"}),
         "dead_letters.purge" => json!({"numbers": [4711]}),
         "dead_letters.resend" => json!({"all": true, "name": "shop-worker"}),
+        "gateway.create_token" => json!({"name": "website", "agents": ["shop-*"], "rate": 100}),
+        "gateway.set_policy" => json!({"public": ["shop-web"]}),
         "hub.batch" => {
             json!({"messages": [{"to": "topic:shop.sold", "id": "order-17", "json": {"order": 17}}]})
         }

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::{metrics::RequestMetrics, quotas::Visitor};
 use crate::{
     api::{
-        App, Deps,
+        App, Deps, GatewayStatus,
         access::{
             audit,
             browser::{cors::AllowedOrigin, subprotocol},
@@ -38,9 +38,30 @@ pub async fn serve(
     deps: Deps,
     shutdown: CancellationToken,
 ) {
+    serve_with_gateway(
+        listener,
+        transport,
+        limits,
+        deps,
+        GatewayStatus::default(),
+        shutdown,
+    )
+    .await;
+}
+
+/// Like [`serve`], for a manager that may have a gateway to report on.
+pub(crate) async fn serve_with_gateway(
+    listener: TcpListener,
+    transport: Transport,
+    limits: Limits,
+    deps: Deps,
+    gateway: GatewayStatus,
+    shutdown: CancellationToken,
+) {
     let (router, description) = routes().split_for_parts();
     let app = App::new(
         deps,
+        gateway,
         limits,
         matches!(transport, Transport::Tls(_)),
         openapi::document(description).into(),

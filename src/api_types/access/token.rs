@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    JoinRole, JoinToken, JoinTokenId, Labels, Name, NamePattern, Resources, Revision, Role, Timestamp, Token,
-    TokenId,
+    CallerScope, JoinRole, JoinToken, JoinTokenId, Labels, Name, NamePattern, Resources, Revision, Role,
+    Timestamp, Token, TokenId,
 };
 
 /// A request to create an API token.
@@ -14,7 +14,7 @@ use crate::model::{
 pub struct TokenRequest {
     /// The token's name, which must be unique among tokens.
     pub name: Name,
-    /// `admin`, `operator`, `viewer` or `agent`.
+    /// `admin`, `operator`, `viewer` or `agent`. `POST /api/v1/gateway/tokens` creates caller tokens.
     pub role: Role,
     /// Seconds until the token expires. By default it never expires.
     #[serde(default)]
@@ -31,6 +31,9 @@ pub struct TokenView {
     pub name: Name,
     /// The role that the token grants.
     pub role: Role,
+    /// What a token with the role `caller` allows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<CallerScope>,
     /// When the token expires; null if never.
     pub expires_at: Option<Timestamp>,
     /// The revision at which the token was created.
@@ -44,6 +47,7 @@ impl From<&Token> for TokenView {
             id: token.id,
             name: token.name.clone(),
             role: token.role,
+            scope: token.scope.as_deref().cloned(),
             expires_at: token.expires_at,
             version: token.version,
         }

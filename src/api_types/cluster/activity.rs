@@ -114,6 +114,8 @@ pub enum TrafficEndKind {
     All,
     /// The senders of the requests that were replied to.
     Reply,
+    /// The gateway, as the sender of webhooks.
+    Webhook,
 }
 
 /// A number of messages and their size.

@@ -10,13 +10,13 @@ use crate::{
             listing::{Labelled, Listing},
             names::{NamedKind, Names},
         },
-        output::{Row, end, word},
+        output::{Row, end, or_dash, word},
     },
     client::{
         Page,
-        types::{TokenRequest, TokenView},
+        types::{CallerTokenRequest, TokenRequest, TokenView},
     },
-    model::{Name, Role},
+    model::{Name, NamePattern, Role},
 };
 
 /// The subcommands of `quorate token`.
@@ -27,8 +27,19 @@ pub enum TokenCommand {
         /// Token name; must be unique
         name: Name,
         /// Role that determines what the token permits
-        #[arg(long, value_enum)]
-        role: TokenRole,
+        #[arg(long, value_enum, required_unless_present = "agents")]
+        role: Option<TokenRole>,
+        /// Create a caller token, which may only call these agents through the gateway; `*` matches any characters (repeatable)
+        #[arg(
+            long = "agent",
+            value_name = "PATTERN",
+            value_delimiter = ',',
+            conflicts_with = "role"
+        )]
+        agents: Vec<NamePattern>,
+        /// Requests per second that a caller token may make through each manager [default: 1000]
+        #[arg(long, value_name = "COUNT", conflicts_with = "role")]
+        rate: Option<u32>,
         /// Time until the token expires, such as 30m, 12h or 7d [default: no expiry]
         #[arg(long, value_name = "TIME", value_parser = lifetime)]
         expires: Option<u64>,
@@ -86,15 +97,20 @@ pub(in crate::cli) fn lifetime(text: &str) -> Result<u64, String> {
 
 impl Row for TokenView {
     fn head(_: bool) -> Vec<&'static str> {
-        vec!["NAME", "ID", "ROLE", "EXPIRES"]
+        vec!["NAME", "ID", "ROLE", "EXPIRES", "AGENTS"]
     }
 
     fn cells(&self, _: bool) -> Vec<String> {
+        let agents = self.scope.as_ref().map(|scope| {
+            let patterns: Vec<_> = scope.agents.iter().map(ToString::to_string).collect();
+            patterns.join(",")
+        });
         vec![
             self.name.to_string(),
             self.id.to_string(),
             word(&self.role),
             end(self.expires_at),
+            or_dash(agents),
         ]
     }
 }
@@ -102,7 +118,27 @@ impl Row for TokenView {
 pub(in crate::cli) async fn run(context: &Context, verb: TokenCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
-        TokenCommand::Create { name, role, expires } => {
+        TokenCommand::Create {
+            name,
+            role: None,
+            agents,
+            rate,
+            expires,
+        } => {
+            let asked = CallerTokenRequest {
+                name,
+                agents,
+                rate,
+                expires_in_seconds: expires,
+            };
+            output.new_token(&client.create_caller_token(&asked).await?)
+        }
+        TokenCommand::Create {
+            name,
+            role: Some(role),
+            expires,
+            ..
+        } => {
             let asked = TokenRequest {
                 name,
                 role: match role {

@@ -44,6 +44,9 @@ fn normalize_structure(spec: &mut Value) -> Result<(), String> {
             *name = json!({"name": name.take()});
         }
     }
+    if let Some(protocol) = spec.get_mut("expose").filter(|expose| expose.is_string()) {
+        *protocol = json!({"protocol": protocol.take()});
+    }
     if let Some(command) = spec.pointer_mut("/health/command") {
         health_command(command)?;
     }

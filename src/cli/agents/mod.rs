@@ -185,7 +185,7 @@ pub(super) async fn run(context: &Context, mut verb: AgentCommand) -> Result<(),
                 .await
         }
         AgentCommand::Get(names) => {
-            let act = async |name: &str| rows::agent(output, &client.agent(name).await?);
+            let act = async |name: &str| rows::show(context, name).await;
             NamedKind::Agent
                 .each(client, &names.all, PrefixPolicy::Tell, act)
                 .await

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::{
     cli::{
-        CliError,
+        CliError, Context, gateway,
         output::{Output, Row, age, moment, or_dash, print_lines, word},
     },
     client::types::{AgentView, DryRun, GenerationView, List, PlacementExplanation, ReplicaView},
@@ -216,6 +216,20 @@ pub(super) fn history(output: &Output, history: &List<GenerationView>) -> Result
         return output.rows(&rows.map(WithBundles).collect::<Vec<_>>(), history);
     }
     output.rows(&rows.collect::<Vec<_>>(), history)
+}
+
+/// `agent get`.
+pub(super) async fn show(Context { client, output }: &Context, name: &str) -> Result<(), CliError> {
+    let found = client.agent(name).await?;
+    agent(output, &found)?;
+    if output.is_table()
+        && output.has_headers()
+        && let Some(exposed) = gateway::exposure(client, &found.spec).await
+    {
+        print_lines("\n")?;
+        gateway::print_urls(&exposed)?;
+    }
+    Ok(())
 }
 
 pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> {

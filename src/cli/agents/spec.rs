@@ -104,6 +104,12 @@ pub struct SpecArgs {
     /// Replace a replica as soon as its container is lost, even though two copies may then run at once
     #[arg(long)]
     pub(in crate::cli) at_least_once: bool,
+    /// Publish the agent on the gateway, with the protocol that it speaks
+    #[arg(long, value_name = "PROTOCOL", value_parser = ["http", "mcp", "mcp-stdio", "a2a", "webhook"])]
+    pub(in crate::cli) expose: Option<String>,
+    /// Publish the agent for callers without a token; an admin must allow that with `quorate gateway allow`
+    #[arg(long)]
+    pub(in crate::cli) public: bool,
     /// Time between the stop signal and SIGKILL, such as 30s
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(in crate::cli) stop_grace: Option<u64>,
@@ -271,6 +277,8 @@ impl SpecArgs {
             ("schedule.timezone", json!(self.timezone)),
             ("sleep_after_seconds", json!(self.sleep_after)),
             ("autoscale.min", json!(self.min_replicas)),
+            ("expose.protocol", json!(self.expose)),
+            ("expose.auth", json!(self.public.then_some("none"))),
         ]
     }
 }

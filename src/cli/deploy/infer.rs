@@ -57,6 +57,17 @@ impl Program {
             }
         }
     }
+
+    /// The command line with which a web application listens on the agent's socket. Only the runner can connect to that, so its
+    /// `X-Forwarded-*` headers are trusted.
+    pub fn words_for_socket(self) -> Vec<String> {
+        const SERVE: &str =
+            r#"exec uvicorn "$0" --uds "$QUORATE_LISTEN_SOCKET" --forwarded-allow-ips "*" "$@""#;
+        match self {
+            Self::Command(words) => words,
+            Self::Asgi(app) => ["sh", "-c", SERVE, &app].map(str::to_owned).into(),
+        }
+    }
 }
 
 /// The files of a code bundle.
@@ -104,7 +115,7 @@ fn as_name(text: &str) -> Option<Name> {
     words.join("-").to_ascii_lowercase().parse().ok()
 }
 
-/// The variable that a module assigns a FastAPI or Starlette application to.
+/// The variable that a module assigns a FastAPI, Starlette or MCP application to.
 fn asgi_variable(code: &str) -> Option<&str> {
     let found = code.lines().filter_map(|line| {
         let (target, value) = line.split_once('=')?;
@@ -112,7 +123,7 @@ fn asgi_variable(code: &str) -> Option<&str> {
         let class = value.trim_start().split_once('(')?.0.rsplit('.').next()?;
         let is_variable =
             !variable.is_empty() && variable.chars().all(|one| one.is_alphanumeric() || one == '_');
-        (is_variable && matches!(class, "FastAPI" | "Starlette")).then_some(variable)
+        (is_variable && matches!(class, "FastAPI" | "Starlette" | "streamable_http_app")).then_some(variable)
     });
     found.min_by_key(|variable| *variable != "app")
 }

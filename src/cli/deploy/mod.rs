@@ -32,7 +32,7 @@ use self::{
     specs::{Draft, Overrides},
     submit::Deployed,
 };
-use super::{CliError, Context, access::token::lifetime, agents::spec::SpecArgs, output::bytes};
+use super::{CliError, Context, access::token::lifetime, agents::spec::SpecArgs, gateway, output::bytes};
 use crate::model::{BundleId, Bundles, Name, text::escaped};
 
 /// The most credentials that the notice names.
@@ -181,7 +181,9 @@ impl Deployment<'_> {
         if !self.args.no_wait {
             startup::attend(client, &change, self.args.wait).await?;
         }
+        let exposed = gateway::exposure(client, &change.spec).await;
         let deployed = Deployed {
+            url: exposed.as_ref().and_then(|agent| agent.url.clone()),
             name: change.spec.name,
             generation: change.generation,
             bundles: change.spec.bundles,
@@ -197,7 +199,10 @@ impl Deployment<'_> {
             "agent {} {result} (generation {})",
             deployed.name, deployed.generation
         );
-        output.print_result(&sentence, &deployed)
+        output.print_result(&sentence, &deployed)?;
+        exposed
+            .filter(|_| output.is_table())
+            .map_or(Ok(()), |agent| gateway::print_urls(&agent))
     }
 
     fn describe(&self, draft: &Draft, code: &Code) -> Result<(), CliError> {

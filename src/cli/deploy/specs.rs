@@ -167,12 +167,19 @@ fn draft(
     };
     let mut words = Vec::new();
     if let Some(program) = program {
+        // The replicas of an exposed application need no port, and so can share a container or a machine.
+        let uses_socket = port.is_none() && !has_image && given(patches, "expose").is_some();
         if matches!(program, Program::Asgi(_)) {
             check_uvicorn(sources, python)?;
-            let chosen = *port.get_or_insert(DEFAULT_PORT);
-            (checks_port, defaults["ports"]) = (true, json!([chosen]));
+            if !uses_socket {
+                let chosen = *port.get_or_insert(DEFAULT_PORT);
+                (checks_port, defaults["ports"]) = (true, json!([chosen]));
+            }
         }
-        words = program.words(port.unwrap_or(DEFAULT_PORT));
+        words = match uses_socket {
+            true => program.words_for_socket(),
+            false => program.words(port.unwrap_or(DEFAULT_PORT)),
+        };
         let line = shlex::try_join(words.iter().map(String::as_str));
         inferred.push(("command", line.unwrap_or_default()));
         defaults["command"] = json!(words.first());

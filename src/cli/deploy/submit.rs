@@ -27,6 +27,9 @@ pub(super) struct Deployed {
     pub bundles: Option<Box<Bundles>>,
     pub uploaded_bytes: u64,
     pub changed: bool,
+    /// The agent's URL on the gateway.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
 }
 
 /// A spec that the cluster has accepted.

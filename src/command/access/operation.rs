@@ -141,6 +141,10 @@ impl PoolCommand {
 impl ClusterCommand {
     fn operation(&self) -> Option<Operation<'_>> {
         Some(match self {
+            Self::CreateToken(token) if token.scope.is_some() => {
+                about("gateway.create_token", token.id, Some(&token.name))
+            }
+            Self::SetGatewayPolicy { .. } => whole("gateway.set_policy", None),
             Self::CreateToken(token) => about("tokens.create", token.id, Some(&token.name)),
             Self::RevokeToken(id) => about("tokens.revoke", id, None),
             Self::CreateJoinToken(token) => about("join_tokens.create", token.id, None),

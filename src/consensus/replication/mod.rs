@@ -10,5 +10,6 @@ pub(super) mod reads;
 pub(super) mod requests;
 pub(super) mod rpc;
 pub(super) mod runtime;
+pub(super) mod shared_read;
 pub(super) mod snapshot_lane;
 pub(super) mod terms;

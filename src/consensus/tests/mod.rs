@@ -115,6 +115,7 @@ fn bootstrap() -> ClusterCommand {
             hash: [0; 32],
             expires_at: None,
             version: 0,
+            scope: None,
         },
         join: join_token(),
         next_manager: 4,

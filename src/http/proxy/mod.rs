@@ -5,38 +5,35 @@
 //! exactly one request even if the sender gave two conflicting lengths. The `rules` module decides which headers are
 //! forwarded. `docs/proxy.md` lists the guarantees.
 //!
+//! The gateway uses `PublicRequest` instead, which keeps cookies and redirects, and sends several requests over one connection.
+//!
 //! This module does not authorize requests, limit their number or forward trailers.
 
+mod public;
 mod rules;
 pub(super) mod splice;
+mod upstream;
 
-use std::{io, sync::Mutex, time::Duration};
+use std::{sync::Mutex, time::Duration};
 
 use axum::{
-    body::{Body, Bytes},
+    body::Body,
     extract::Request,
-    http::{HeaderValue, Method, StatusCode, header, request::Parts},
+    http::{HeaderValue, StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
 };
-use futures::{StreamExt, future::ready, stream};
-use hyper::{
-    body::{Body as _, Incoming},
-    client::conn::http1,
-    ext::ReasonPhrase,
-    server,
-    service::service_fn,
-    upgrade::OnUpgrade,
-};
+use hyper::{body::Incoming, server, service::service_fn, upgrade::OnUpgrade};
 use hyper_util::rt::TokioIo;
-use tokio::{
-    io::{AsyncRead, AsyncWrite, DuplexStream, duplex},
-    time::timeout,
-};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, duplex};
+use tokio_util::sync::CancellationToken;
 
 use self::rules::text;
-use super::{Code, Lasting, PeerAddress, Problem, splice};
-use crate::model::{ProxyChoice, ProxyError, ProxyPeer, error_chain};
+pub(crate) use self::{
+    public::{Forwarded, PublicRequest},
+    upstream::{Release, Upstream},
+};
+use super::{Code, PeerAddress, Problem, splice};
+use crate::model::{ProxyChoice, ProxyError, ProxyPeer};
 
 /// The longest that the head of an answer may take, in seconds. The server cuts a connection off on which nothing is answered for 150.
 const LONGEST_WAIT: u64 = 120;
@@ -250,6 +247,7 @@ async fn vouch(
     .await
 }
 
+/// Sends the only request of a connection.
 async fn exchange(
     request: Request,
     upgrade: Option<OnUpgrade>,
@@ -257,94 +255,9 @@ async fn exchange(
     wait: Duration,
     until: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Response, Problem> {
-    let mut builder = http1::Builder::new();
-    let shaken = builder.max_buf_size(BUFFER).handshake(TokioIo::new(connection));
-    let (mut sender, driven) = shaken.await.map_err(broken)?;
-    let over = CancellationToken::new();
-    let (guard, ended) = (over.clone().drop_guard(), over.clone());
-    tokio::spawn(async move {
-        let driven = async {
-            // Its errors come with the answer or its body, which may be read for longer than this lasts.
-            let _ = driven.with_upgrades().await;
-            ended.cancelled().await;
-        };
-        tokio::select! {
-            () = driven => {}
-            () = ended.cancelled() => {}
-            // Cancelled before the connection is dropped, so that the end of the body is known to be none.
-            () = async { until.await; ended.cancel() } => {}
-        }
-    });
-    let offered: Vec<_> = rules::tokens(request.headers(), header::UPGRADE).collect();
-    let is_head = request.method() == Method::HEAD;
-    let answered = timeout(wait, sender.send_request(request)).await;
-    let response = answered.map_err(|_| late(wait))?.map_err(broken)?;
-    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        return switch(response, upgrade, &offered, (over, guard));
-    }
-    let (head, body) = response.into_parts();
-    let headers =
-        rules::answer_headers(head.headers, body.size_hint().exact(), is_head).ok_or_else(|| {
-            let why = "the target's response uses a transfer coding other than `chunked`";
-            Problem::new(Code::OutcomeUnknown, why)
-        })?;
-    let mut response = Response::default();
-    if !body.is_end_stream() {
-        let cut = stream::once(async move {
-            let _guard = guard;
-            over.is_cancelled().then(|| {
-                Err(axum::Error::new(io::Error::other(
-                    "the proxied request was aborted",
-                )))
-            })
-        });
-        let data = Body::new(body).into_data_stream().chain(cut.filter_map(ready));
-        *response.body_mut() = Body::from_stream(data.then(flush_before_error));
-        response.extensions_mut().insert(Lasting);
-    } else if is_head {
-        // axum would report the length of an empty body as that of the resource.
-        *response.body_mut() = Body::from_stream(stream::empty::<io::Result<Bytes>>());
-    }
-    if let Some(reason) = head.extensions.get::<ReasonPhrase>() {
-        response.extensions_mut().insert(reason.clone());
-    }
-    (*response.status_mut(), *response.headers_mut()) = (head.status, headers);
-    Ok(response)
-}
-
-/// hyper discards its buffer when a body fails, and flushes it when a body is pending. Without the pause a caller could get no
-/// response at all, and repeat a request that was handled.
-async fn flush_before_error(data: Result<Bytes, axum::Error>) -> Result<Bytes, axum::Error> {
-    if data.is_err() {
-        tokio::task::yield_now().await;
-    }
-    data
-}
-
-/// Passes a 101 on, and joins both connections once it is sent.
-fn switch(
-    mut response: Response<Incoming>,
-    caller: Option<OnUpgrade>,
-    offered: &[String],
-    (over, guard): (CancellationToken, DropGuard),
-) -> Result<Response, Problem> {
-    let chosen = response.headers().get(header::UPGRADE).cloned();
-    let was_offered = rules::tokens(response.headers(), header::UPGRADE).all(|one| offered.contains(&one));
-    let Some((caller, chosen)) = caller.zip(chosen).filter(|_| was_offered) else {
-        let why = "the target switched to a protocol that the request did not offer";
-        return Err(Problem::new(Code::OutcomeUnknown, why));
-    };
-    let target = hyper::upgrade::on(&mut response);
-    tokio::spawn(over.run_until_cancelled_owned(async move {
-        let _guard = guard;
-        if let Ok(target) = target.await {
-            join(caller, TokioIo::new(target)).await;
-        }
-    }));
-    let mut headers = rules::answer_headers(response.into_parts().0.headers, None, false).unwrap_or_default();
-    headers.insert(header::CONNECTION, text("upgrade"));
-    headers.insert(header::UPGRADE, chosen);
-    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+    let upstream = Upstream::over(connection, until).await?;
+    let sent = upstream.send(request, upgrade, wait, Box::new(drop)).await;
+    sent.map_err(|failure| failure.problem)
 }
 
 async fn join(caller: OnUpgrade, target: impl Connection) {
@@ -353,27 +266,6 @@ async fn join(caller: OnUpgrade, target: impl Connection) {
     {
         tracing::debug!(%error, "an upgraded connection through the proxy failed");
     }
-}
-
-fn late(wait: Duration) -> Problem {
-    let why = format!(
-        "the target did not start responding within {} s: check that the request body is complete and that the target responds",
-        wait.as_secs()
-    );
-    Problem::new(Code::NoReply, why)
-}
-
-fn broken(error: hyper::Error) -> Problem {
-    let cause = error_chain(&error);
-    // hyper also counts a connection task that was dropped, which is how a call is cut off, among the errors of its user.
-    if std::error::Error::source(&error).is_some_and(|source| source.is::<axum::Error>()) {
-        return Problem::new(
-            Code::InvalidRequest,
-            format!("the request body is incomplete: {cause}"),
-        );
-    }
-    let why = format!("the target sent no valid HTTP/1 response, but may have handled the request: {cause}");
-    Problem::new(Code::OutcomeUnknown, why)
 }
 
 #[cfg(test)]

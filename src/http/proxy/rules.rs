@@ -87,7 +87,7 @@ pub(in crate::http) fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Ite
 }
 
 /// Removes the headers of a list. CGI and its heirs read `_` as `-`, so that is the same header.
-fn remove(headers: &mut HeaderMap, list: &[&str]) {
+pub(super) fn remove(headers: &mut HeaderMap, list: &[&str]) {
     let is_listed = |name: &&HeaderName| {
         let name = name.as_str().replace(['_', '.'], "-");
         list.iter()
@@ -343,7 +343,7 @@ fn resolve(to: &str, path: &str) -> Option<String> {
 }
 
 /// A place of the target, as the caller reaches it.
-fn within(to: &str, prefix: &str, path: &str, hosts: &[&str]) -> Option<String> {
+pub(super) fn within(to: &str, prefix: &str, path: &str, hosts: &[&str]) -> Option<String> {
     let to = own_path(to, hosts).or_else(|| resolve(to, path))?;
     if to.starts_with("//") || climbs(to.split(['?', '#']).next()?) || !is_plain(&to) {
         return None;

@@ -1,8 +1,9 @@
 //! Tests what a target and its caller receive from each other through the proxy.
 
-use std::future::pending;
+use std::{future::pending, io};
 
 use axum::{body::to_bytes, http::HeaderMap};
+use futures::stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;

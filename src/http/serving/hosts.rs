@@ -20,6 +20,11 @@ impl Hosts {
         Self(names.into_iter().map(str::to_owned).collect())
     }
 
+    /// Every host, for a server that validates the host itself.
+    pub fn any() -> Self {
+        Self::new(["*"])
+    }
+
     fn has(&self, host: &str) -> bool {
         let address = host
             .trim_start_matches('[')
@@ -27,7 +32,10 @@ impl Hosts {
             .parse::<IpAddr>();
         host.eq_ignore_ascii_case("localhost")
             || address.is_ok_and(|address| address.is_loopback())
-            || self.0.iter().any(|name| name.eq_ignore_ascii_case(host))
+            || self
+                .0
+                .iter()
+                .any(|name| name == "*" || name.eq_ignore_ascii_case(host))
     }
 
     /// Why a request is not for this server. One that names no host at all comes from no browser.

@@ -2,6 +2,7 @@
 
 mod activity;
 mod close_signal;
+mod first_bytes;
 pub(super) mod hosts;
 pub(super) mod listener;
 pub(super) mod server;

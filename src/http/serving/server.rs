@@ -26,7 +26,7 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    io::{AsyncRead, AsyncWrite},
     net::TcpStream,
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{sleep, timeout},
@@ -41,12 +41,13 @@ use tower::Service;
 use super::{
     activity::{Activity, HeadTimer, TrackedConnection, UnderWay, Watch},
     close_signal::{CloseMode, CloseSignal, Receiver},
+    first_bytes::{begins_with_http2, begins_with_tls, tell_of_tls},
     hosts::Hosts,
     listener::{Accepted, Listener, Transport},
     unread,
     write_coalescing::{Gather, Unvectored},
 };
-use crate::http::{Code, Problem, proxy::Relayed, request::semantics};
+use crate::http::{proxy::Relayed, request::semantics};
 
 /// A connection that was let in. Each of its requests has it as an extension.
 pub trait ConnectionGuard: Clone + Send + Sync + 'static {
@@ -71,6 +72,9 @@ impl ConnectionGuard for () {}
 pub trait Serve: Send + Sync + 'static {
     /// What is known of a connection.
     type Guard: ConnectionGuard;
+
+    /// Whether HTTP/2 is served.
+    const HTTP2: bool = true;
 
     /// Lets a connection in, or not.
     fn let_in(&self, from: Option<IpAddr>) -> Option<Self::Guard>;
@@ -249,7 +253,7 @@ async fn secure<S: Serve>(stream: TcpStream, from: Option<IpAddr>, guard: &S::Gu
             begun = timeout(front.limits.head, begins_with_http2(&stream)) => begun,
         };
         return match http2 {
-            Ok(Ok(http2)) => drive(stream, from, http2, guard, front).await,
+            Ok(Ok(http2)) => drive(stream, from, http2 && S::HTTP2, guard, front).await,
             Ok(Err(error)) => tracing::debug!(?from, %error, "the connection closed during setup"),
             Err(_) => tracing::debug!(?from, "closed a connection that sent no data"),
         };
@@ -269,37 +273,6 @@ async fn secure<S: Serve>(stream: TcpStream, from: Option<IpAddr>, guard: &S::Gu
         Ok(Err(error)) => tracing::debug!(?from, %error, "a TLS handshake failed"),
         Err(_) => tracing::debug!(?from, "a TLS handshake timed out"),
     }
-}
-
-/// Whether a plain connection begins as only HTTP/2 does (RFC 9113, section 3.4): by prior knowledge, for
-/// there is no ALPN. What is looked at stays in the stream. A client that sends the first three bytes one
-/// by one is taken for HTTP/1.1, which refuses it.
-async fn begins_with_http2(stream: &TcpStream) -> std::io::Result<bool> {
-    let mut first = [0; 3];
-    let seen = stream.peek(&mut first).await?;
-    Ok(first[..seen] == *b"PRI")
-}
-
-/// Whether a connection begins as a TLS handshake does (RFC 8446, section 5.1), and not with a letter, as HTTP. What is
-/// looked at stays in the stream.
-async fn begins_with_tls(stream: &TcpStream) -> std::io::Result<bool> {
-    let mut first = [0];
-    stream.peek(&mut first).await?;
-    Ok(!first[0].is_ascii_uppercase())
-}
-
-/// Answers a client that speaks plain HTTP where TLS is spoken: a handshake that fails says nothing to it.
-async fn tell_of_tls(mut stream: TcpStream) -> std::io::Result<()> {
-    // As a rule the whole request: what is left unread when a connection is closed takes the answer with it.
-    let _ = stream.read(&mut [0; 8 << 10]).await?;
-    let detail = "this port requires HTTPS: use `https://` instead of `http://`; nothing was changed";
-    let body = Problem::new(Code::InvalidRequest, detail).json().to_string();
-    let head = format!(
-        "HTTP/1.1 400 Bad Request\r\nContent-Type: application/problem+json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
-        body.len()
-    );
-    stream.write_all((head + &body).as_bytes()).await?;
-    stream.shutdown().await
 }
 
 /// Marks an answer that lasts, such as a watch: its connection is not idle while pieces of it are taken.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    Labels, Name, NamePattern, Resources, Revision, Timestamp, encoding::named::named,
+    CallerScope, Labels, Name, NamePattern, Resources, Revision, Timestamp, encoding::named::named,
     primitives::id::typed_id,
 };
 
@@ -33,6 +33,8 @@ pub enum Role {
     Viewer,
     /// The permissions of an agent inside its container.
     Agent,
+    /// Calls to certain agents through the gateway, and nothing else.
+    Caller,
 }
 
 /// An API token as it is kept.
@@ -51,9 +53,12 @@ pub struct Token {
     pub expires_at: Option<Timestamp>,
     /// The revision of its creation.
     pub version: Revision,
+    /// What a token with the role `caller` allows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<Box<CallerScope>>,
 }
 
-named!(Token, omit & ["expires_at"]);
+named!(Token, omit & ["expires_at", "scope"]);
 
 /// The kind of node that may join with a join token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]

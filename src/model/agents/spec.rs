@@ -10,7 +10,7 @@ use utoipa::{
 
 use crate::model::{
     Affinity, AgentKind, Autoscale, BundleId, Bundles, CheckpointPolicy, Constraints, DisconnectPolicy,
-    Handover, HealthCheck, Injection, InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal,
+    Expose, Handover, HealthCheck, Injection, InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal,
     Resources, RestartPolicy, Schedule, Strategy, UpdatePolicy,
     encoding::named::named,
     hub::{Allow, KeyPolicy, MailboxPolicy, TopicPattern},
@@ -179,6 +179,9 @@ pub struct AgentSpec {
     /// Keeps only as many replicas awake as the agent's messages and calls need.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub autoscale: Option<Autoscale>,
+    /// Publishes the agent on the gateway, for browsers, webhooks, and MCP and A2A clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expose: Option<Box<Expose>>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "crate::model::next::Motto::is_none")]
@@ -228,7 +231,8 @@ named!(
         "keys",
         "schedule",
         "sleep_after_seconds",
-        "autoscale"
+        "autoscale",
+        "expose"
     ]
 );
 
@@ -290,6 +294,7 @@ impl AgentSpec {
         let more = inputs.chain(affinities).chain([self.spread.as_deref()]).flatten();
         args + env
             + self.hub_bytes()
+            + self.expose.as_deref().map_or(0, Expose::bytes)
             + self.bundles.as_ref().map_or(0, |_| BUNDLES_BYTES)
             + labels
             + fixed
@@ -319,6 +324,7 @@ impl AgentSpec {
             || self.image.is_some()
             || self.mentions_keys()
             || self.sleeps()
+            || self.expose.is_some()
     }
 
     /// Whether its checkpoint is a directory that the runner saves.
@@ -356,12 +362,17 @@ impl AgentSpec {
             schedule: self.schedule.clone(),
             sleep_after_seconds: self.sleep_after_seconds,
             autoscale: self.autoscale,
+            expose: self.expose.clone(),
             bundles: self.bundles.clone(),
             ..other.clone()
         };
         *self == but_for_policies
             && self.bundle_ids().eq(other.bundle_ids())
             && self.has_state_dir() == other.has_state_dir()
+            && self.takes_gateway_calls() == other.takes_gateway_calls()
+            // The replicas may be on runners that are too old for any `expose`.
+            && self.expose.is_some() == other.expose.is_some()
+            && self.is_bridged() == other.is_bridged()
     }
 
     /// Whether a process that ended by itself is started again.

@@ -102,6 +102,7 @@ impl AgentSpec {
         self.check_keys()?;
         self.check_schedule()?;
         self.check_sleep()?;
+        self.check_expose()?;
         self.check_update()
     }
 

@@ -18,6 +18,7 @@ const EQUIVALENTS: &[(&str, &str, &str)] = &[
     ("EventType", "paused", "stopped"),
     ("EventType", "unschedulable", "pending"),
     ("MessageKind", "timer", "message"),
+    ("Role", "caller", "agent"),
 ];
 
 /// The value that claims the least, for enums where that is not the first one.

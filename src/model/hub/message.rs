@@ -41,6 +41,8 @@ pub enum Sender {
     Replica(ReplicaId),
     /// Whoever holds this API token.
     Operator(TokenId),
+    /// The callers of this agent's webhook.
+    Webhook(AgentId),
 }
 
 /// The priority of a message, which determines the order of delivery within a mailbox.
@@ -234,6 +236,7 @@ impl OrderingKey {
             Sender::Cluster => (0, 0),
             Sender::Replica(replica) => (replica.agent.0, replica.ordinal),
             Sender::Operator(token) => (token.0, u32::MAX),
+            Sender::Webhook(agent) => (agent.0, 0),
         };
         let bytes = whose.to_be_bytes().into_iter().chain(which.to_be_bytes());
         let bytes = bytes.chain(post.key.as_deref().unwrap_or_default().bytes());

@@ -19,6 +19,8 @@ pub enum StreamService {
     Proxy(ProxyTarget),
     /// The same for the request of an agent. The manager says in a frame who that is, and the runner puts it into the request.
     Call(ProxyTarget),
+    /// The same as `Proxy`, for the gateway. These streams have their own limit, and one may carry several requests in turn.
+    Gateway(ProxyTarget),
 }
 
 impl StreamService {

@@ -291,6 +291,7 @@ fn stored_admin(token: KnownToken) -> Token {
         hash: token.hash,
         expires_at: None,
         version: 0,
+        scope: None,
     }
 }
 

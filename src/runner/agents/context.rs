@@ -139,4 +139,6 @@ pub(in crate::runner) struct AgentContext {
     pub reports: Reports,
     /// Ends all graces: the runner itself has to end.
     pub hurry: CancellationToken,
+    /// Cancelled when the runner begins to exit, some seconds before `hurry`.
+    pub exiting: CancellationToken,
 }

@@ -5,12 +5,11 @@ use std::{future::pending, os::unix::process::ExitStatusExt, pin::pin, process::
 use nix::sys::signal::Signal;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    activity::ActivityMeter,
     health::{AgentReports, Checker, seconds, stuck},
     local_api::{AgentApi, CheckpointReason},
     placement::{Actor, DesiredPlacement, TargetState},
@@ -39,9 +38,6 @@ use crate::{
 
 /// The exit code of a process that ran for too long, as `timeout(1)` has it.
 const TIMED_OUT: u8 = 124;
-
-/// The longest wait for calls in flight before the stop signal. It is short, because it also delays an emergency stop.
-const DRAIN: Duration = Duration::from_secs(3);
 
 /// Why a process is no more.
 pub(in crate::runner) enum ProcessEnd {
@@ -131,15 +127,13 @@ impl Lifecycle<'_> {
         let counted = actor.count_dropped(self.setup.dropped.take(), &over);
         let saved = over.run_until_cancelled(actor.save_periodically(self.order.clone(), self.process.pid()));
         let (activity, unsaved) = (endpoint.activity.clone(), actor.checkpoint.unsaved.subscribe());
-        let reported = activity
-            .clone()
-            .report(&facilities.uplink, actor.id, actor.orders.clone(), unsaved);
+        let reported = activity.report(&facilities.uplink, actor.id, actor.orders.clone(), unsaved);
         let reported = over.run_until_cancelled(Box::pin(reported));
         let watched = async {
             let _over = over.drop_guard_ref();
             facilities.launches().insert(actor.id, self.setup.launch.clone());
-            facilities.proxy.endpoints().insert(actor.id, endpoint);
-            let end = self.watch(seen, &cues, &activity).await;
+            facilities.proxy.endpoints().insert(actor.id, endpoint.clone());
+            let end = self.watch(seen, &cues, &endpoint).await;
             facilities.proxy.endpoints().remove(&actor.id);
             facilities.launches().remove(&actor.id);
             end
@@ -162,7 +156,7 @@ impl Lifecycle<'_> {
         &mut self,
         mut signs: watch::Receiver<AgentReports>,
         cues: &AgentNotices,
-        activity: &ActivityMeter,
+        endpoint: &Endpoint,
     ) -> ProcessEnd {
         let (healthy, mut passed) = watch::channel(self.setup.record.healthy);
         let mut unwell = pin!(self.unwell(signs.clone(), healthy));
@@ -177,13 +171,13 @@ impl Lifecycle<'_> {
             }
             let runs = matches!(latest.want, TargetState::Run | TargetState::StandBy);
             if !runs || !latest.continues(self.order) || orders.has_changed().is_err() {
-                if latest.spec.sleeps() {
-                    // A call may have arrived after the decision to sleep.
+                // A call may have arrived after the decision to sleep.
+                if latest.spec.sleeps() || self.order.spec.takes_gateway_calls() {
                     tokio::select! {
                         biased;
                         () = &mut fenced => return self.end_fenced().await,
                         () = self.actor.context.hurry.cancelled() => {}
-                        _ = timeout(self.stop_policy().grace.min(DRAIN), activity.drain()) => {}
+                        () = endpoint.drain(self.stop_policy().grace, &self.actor.context.exiting) => {}
                     }
                 }
                 cues.wanted.send_replace(Some(CheckpointReason::Last));

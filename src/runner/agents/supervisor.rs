@@ -233,6 +233,7 @@ impl Supervisor {
 
     /// Stops everything for the runner's own end: graces that would go on after `limit` end then.
     pub(in crate::runner) async fn stop_all_within(&mut self, limit: Duration) {
+        self.context.exiting.cancel();
         let hurry = self.context.hurry.clone();
         let mut stopping = pin!(self.stop_all());
         tokio::select! {

@@ -22,7 +22,7 @@ use crate::{
         AgentSpec, ContainerId, ENTRY_POINT_FILE, EntryPoint, PlacementId, ReplicaId, Revision,
         text::LAST_WORDS,
     },
-    runner::{blocking, isolation::level::Workplace},
+    runner::{blocking, bridge, isolation::level::Workplace},
 };
 
 pub(in crate::runner) const DEFAULT_PATH: &str =
@@ -164,6 +164,23 @@ impl Launch {
     /// # Errors
     /// Why it can't be started, for a person to act on.
     pub(in crate::runner) fn of_spec(&self, spec: &AgentSpec) -> Result<Self, String> {
+        let launch = self.of_program(spec)?;
+        if !spec.is_bridged() {
+            return Ok(launch);
+        }
+        let bridge = [
+            bridge::SUBCOMMAND.to_owned(),
+            launch.program.to_string_lossy().into_owned(),
+        ];
+        Ok(Self {
+            // The process that executes it is this binary already.
+            program: "/proc/self/exe".into(),
+            args: bridge.into_iter().chain(launch.args).collect(),
+            ..launch
+        })
+    }
+
+    fn of_program(&self, spec: &AgentSpec) -> Result<Self, String> {
         let Some(image) = spec.image.as_ref().filter(|_| spec.command.is_empty()) else {
             return self.of_command(&spec.command, &spec.args);
         };

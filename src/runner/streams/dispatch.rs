@@ -15,11 +15,11 @@ use tokio::{
 use tokio_rustls::client::TlsStream;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{exec, uplink::CALLS};
+use super::{exec, proxy::Via, uplink::CALLS};
 use crate::{
     model::{
-        ContainerId, MAX_STREAM_FRAME_BYTES, OutputBatch, OutputPull, OutputQuery, PROXIED_IN, PROXIED_OUT,
-        StreamHeader, StreamResponse, StreamService, StreamTicket, error_chain,
+        ContainerId, GATEWAY_CONNECTIONS, MAX_STREAM_FRAME_BYTES, OutputBatch, OutputPull, OutputQuery,
+        PROXIED_IN, PROXIED_OUT, StreamHeader, StreamResponse, StreamService, StreamTicket, error_chain,
         session::{FromManager, FromRunner, MAX_FRAME_BYTES},
     },
     runner::{
@@ -42,11 +42,11 @@ use crate::{
 /// The manager ends the connection when it needs none: it would not know of an end that crosses a stream it opens. A call that
 /// is cut so is made again.
 const LIMITS: Limits = Limits {
-    incoming: 64 + PROXIED_IN,
+    incoming: 64 + PROXIED_IN + GATEWAY_CONNECTIONS,
     outgoing: 4 * CALLS as u32 + PROXIED_OUT,
     window: 32 << 10,
     widest: 512 << 10,
-    bytes: 11 << 20,
+    bytes: (11 << 20) + GATEWAY_CONNECTIONS * (32 << 10),
     idle: Duration::from_secs(180),
     stream_idle: Duration::from_secs(300),
 };
@@ -152,13 +152,20 @@ async fn take(
     mut stream: Stream,
     facilities: &RunnerServices,
 ) -> Result<(), WireError> {
+    let permit = header.service.is_proxied().then(|| facilities.proxy.admit());
+    if matches!(permit, Some(None)) {
+        let reason =
+            format!("the container has {PROXIED_IN} calls in progress: try again when some have finished");
+        return refuse(stream, reason).await;
+    }
     wire::write_frame(&mut stream, &StreamResponse::Open, ANSWER_BYTES).await?;
     match header.service {
         StreamService::Echo => echo(stream).await,
         StreamService::Logs(query) => logs(stream, facilities, query).await,
         StreamService::Exec(placement) => exec::serve(stream, facilities, header.container, placement).await,
-        StreamService::Proxy(target) => facilities.proxy.serve(stream, target, false).await,
-        StreamService::Call(target) => facilities.proxy.serve(stream, target, true).await,
+        StreamService::Proxy(target) => facilities.proxy.serve(stream, target, Via::Api).await,
+        StreamService::Call(target) => facilities.proxy.serve(stream, target, Via::Agent).await,
+        StreamService::Gateway(target) => facilities.proxy.serve(stream, target, Via::Gateway).await,
     }
 }
 

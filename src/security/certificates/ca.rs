@@ -339,7 +339,8 @@ pub(super) fn manager_names(hosts: &[String]) -> Vec<String> {
 
 fn alt_name(host: &str) -> Result<SanType, SecurityError> {
     let refused = || SecurityError::cannot_sign(format!("`{host}` is neither an IP address nor a DNS name"));
-    match rustls::pki_types::ServerName::try_from(host).map_err(|_| refused())? {
+    let below_wildcard = host.strip_prefix("*.").unwrap_or(host);
+    match rustls::pki_types::ServerName::try_from(below_wildcard).map_err(|_| refused())? {
         rustls::pki_types::ServerName::IpAddress(address) => Ok(SanType::IpAddress(IpAddr::from(address))),
         _ => Ok(SanType::DnsName(host.try_into().map_err(|_| refused())?)),
     }

@@ -7,6 +7,7 @@
 //! | anyone to the API | [`Credentials::api_server`]: tokens, not certificates | needs only the CA certificate |
 
 pub(super) mod engine;
+pub(super) mod files;
 pub(super) mod key_pinning;
 pub(super) mod scan;
 
@@ -16,8 +17,8 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, CommonState, DigitallySignedStruct, Error,
@@ -59,6 +60,16 @@ pub fn out_of_date(error: &io::Error) -> bool {
         why,
         Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. }
     )
+}
+
+/// A server for clients outside the cluster.
+fn outside_server(certificate: Arc<dyn ResolvesServerCert>) -> Result<Arc<ServerConfig>, SecurityError> {
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(OUTSIDE)?
+        .with_no_client_auth()
+        .with_cert_resolver(certificate);
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(Arc::new(config))
 }
 
 impl Credentials {
@@ -111,12 +122,7 @@ impl Credentials {
     /// # Errors
     /// `Tls`.
     pub fn api_server(self: &Arc<Self>) -> Result<Arc<ServerConfig>, SecurityError> {
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(OUTSIDE)?
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::clone(self) as _);
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(Arc::new(config))
+        outside_server(Arc::clone(self) as _)
     }
 
     fn managers(self: &Arc<Self>, pins: &Arc<dyn KeyPins>) -> Managers {

@@ -9,7 +9,7 @@ use tokio_rustls::server::TlsStream;
 use super::{Slot, calls};
 use crate::{
     model::{
-        ContainerId, PROXIED_IN, PROXIED_OUT, StreamTicket,
+        ContainerId, GATEWAY_CONNECTIONS, PROXIED_IN, PROXIED_OUT, StreamTicket,
         session::{FromManager, MAX_FRAME_BYTES},
     },
     session::{
@@ -35,10 +35,10 @@ pub(super) const SPARE: u32 = 64;
 /// Streams towards a container, and the calls of its runner. Calls through the proxy that are being refused take places, too.
 const LIMITS: Limits = Limits {
     incoming: 32 + PROXIED_OUT,
-    outgoing: SPARE + PROXIED_IN,
+    outgoing: SPARE + PROXIED_IN + GATEWAY_CONNECTIONS,
     window: 32 << 10,
     widest: 512 << 10,
-    bytes: 14 << 20,
+    bytes: (14 << 20) + GATEWAY_CONNECTIONS * (32 << 10),
     idle: Duration::from_secs(60),
     stream_idle: Duration::from_secs(300),
 };

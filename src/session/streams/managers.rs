@@ -28,13 +28,16 @@ use crate::{
 const PROXIED: u32 = 512;
 const SPARE: u32 = 256;
 
+/// Further streams, for the gateway.
+const GATEWAY: u32 = 4096;
+
 /// Who dials opens streams, and ends the connection when it needs none.
 const DIALLED: Limits = Limits {
     incoming: 0,
-    outgoing: SPARE + PROXIED,
+    outgoing: SPARE + PROXIED + GATEWAY,
     window: 32 << 10,
     widest: 512 << 10,
-    bytes: 32 << 20,
+    bytes: (32 << 20) + GATEWAY * (32 << 10),
     idle: Duration::from_secs(60),
     stream_idle: Duration::from_secs(300),
 };
@@ -89,7 +92,7 @@ impl Managers {
     }
 
     async fn open_at(&self, id: ManagerId, header: StreamHeader) -> Result<Stream, OpenError> {
-        let mut stream = open_on(&*self.to(id).await?, header, SPARE).await?;
+        let mut stream = open_on(&*self.to(id).await?, header, (SPARE, PROXIED)).await?;
         answer(&mut stream).await?;
         Ok(stream)
     }

@@ -38,7 +38,7 @@ pub use self::{
 };
 use super::{SessionRegistry, tails::Tails};
 use crate::{
-    model::{ContainerId, StreamHeader, StreamResponse, StreamService},
+    model::{ContainerId, PROXIED_IN, StreamHeader, StreamResponse, StreamService},
     peers::{ConnectionKind, Peers},
     wire::{
         self,
@@ -99,13 +99,17 @@ impl Streams {
     async fn here(&self, header: StreamHeader) -> Result<Stream, OpenError> {
         let session = self.roster.session(header.container);
         let mux = session.ok_or(OpenError::NoSession)?.streams().await?;
-        open_on(&mux, header, connection::SPARE).await
+        open_on(&mux, header, (connection::SPARE, PROXIED_IN)).await
     }
 }
 
-/// A stream of the proxy leaves `spare` places of the connection to others.
-async fn open_on(mux: &Mux, header: StreamHeader, spare: u32) -> Result<Stream, OpenError> {
-    let spare = if header.service.is_proxied() { spare } else { 0 };
+/// A stream of the proxy leaves `spare` places of the connection to others. One of the gateway also leaves `proxied` to the proxy.
+async fn open_on(mux: &Mux, header: StreamHeader, (spare, proxied): (u32, u32)) -> Result<Stream, OpenError> {
+    let spare = match header.service {
+        StreamService::Gateway(_) => spare + proxied,
+        service if service.is_proxied() => spare,
+        _ => 0,
+    };
     match timeout(ANSWER, mux.open_leaving(&header, spare)).await {
         Ok(opened) => Ok(opened?),
         Err(_) => Err(OpenError::Late("the stream connection did not respond")),

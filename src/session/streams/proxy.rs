@@ -21,9 +21,9 @@ use crate::{
     http::splice,
     hub::wake::WakeUp,
     model::{
-        Agent, AgentState, ContainerId, ContainerState, MAX_PROXY_FRAME_BYTES, Name, PROXIED_OUT, Placement,
-        PlacementId, PlacementRole, ProxyCall, ProxyChoice, ProxyError, ProxyPeer, ProxyTarget, ReplicaId,
-        StreamService, error_chain,
+        Agent, AgentSpec, AgentState, ContainerId, ContainerState, MAX_PROXY_FRAME_BYTES, Name, PROXIED_OUT,
+        Placement, PlacementId, PlacementRole, ProxyCall, ProxyChoice, ProxyError, ProxyPeer, ProxyTarget,
+        ReplicaId, StreamService, error_chain,
         hub::{HubError, HubErrorKind},
         text::{sanitize, without_output},
     },
@@ -126,21 +126,8 @@ impl Destination {
             .filter_map(|placement| {
                 // During a roll-out the replicas differ in their ports.
                 let spec = agent.spec_of(placement.generation).unwrap_or(&agent.spec);
-                let ports = &spec.ports;
-                let peer = ProxyPeer {
-                    name: name.clone(),
-                    replica: Some((placement.replica.ordinal, placement.epoch)),
-                    port: choice.port.or(ports.first().copied()),
-                };
-                choice
-                    .port
-                    .is_none_or(|port| ports.contains(&port))
-                    .then_some(Self {
-                        peer,
-                        container: placement.container,
-                        placement: Some(placement),
-                        may_overlap: spec.may_overlap(),
-                    })
+                let has_port = choice.port.is_none_or(|port| spec.ports.contains(&port));
+                has_port.then(|| Self::of_placement(placement, spec, choice.port))
             })
             .collect();
         if found.is_empty() {
@@ -148,6 +135,20 @@ impl Destination {
             return Err(HubErrorKind::Invalid.because(why).into());
         }
         Ok(found)
+    }
+
+    /// The process of a placement that runs `spec`, at `port` or else where the spec says that it listens.
+    pub(crate) fn of_placement(placement: Arc<Placement>, spec: &AgentSpec, port: Option<u16>) -> Self {
+        Self {
+            peer: ProxyPeer {
+                name: spec.name.clone(),
+                replica: Some((placement.replica.ordinal, placement.epoch)),
+                port: port.or(spec.ports.first().copied()),
+            },
+            container: placement.container,
+            placement: Some(placement),
+            may_overlap: spec.may_overlap(),
+        }
     }
 
     /// Whether its calls must be cut off, because a later placement acts for its replica. A replica that is not exclusive
@@ -246,10 +247,7 @@ impl Streams {
                 if !tried.insert((destination.container, destination.peer.replica)) {
                     continue;
                 }
-                match self
-                    .connect(destination.container, service(destination.target()))
-                    .await
-                {
+                match self.connect(&destination, service).await {
                     Ok(stream) => return Ok((stream, destination)),
                     Err(why) => failed = Some(why),
                 }
@@ -283,8 +281,14 @@ impl Streams {
         }
     }
 
-    async fn connect(&self, container: ContainerId, service: StreamService) -> Result<Stream, ProxyError> {
-        let mut stream = self.open(container, service).await.map_err(|error| match error {
+    /// Opens a stream that is connected to a destination. `service` makes the stream's header.
+    pub(crate) async fn connect(
+        &self,
+        to: &Destination,
+        service: fn(ProxyTarget) -> StreamService,
+    ) -> Result<Stream, ProxyError> {
+        let opened = self.open(to.container, service(to.target())).await;
+        let mut stream = opened.map_err(|error| match error {
             OpenError::NoSession => ProxyError::NoSession(error.to_string()),
             _ => ProxyError::NoStream(sanitize(&error_chain(&error), 400)),
         })?;

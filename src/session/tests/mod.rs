@@ -413,6 +413,7 @@ fn bootstrap(ca: &Ca) -> ClusterCommand {
             hash: [0; 32],
             expires_at: None,
             version: 0,
+            scope: None,
         },
         join: stored(&token, JoinRole::Runner, None, None),
         next_manager: 2,

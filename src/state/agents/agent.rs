@@ -91,6 +91,7 @@ impl State {
         self.room_for_spec(0, spec.bytes())?;
         self.check_bundles(spec)?;
         self.check_image(spec)?;
+        self.check_expose(spec)?;
         self.put_agent(Agent {
             id,
             spec: Arc::clone(spec),
@@ -262,6 +263,9 @@ pub(super) fn not_removed(agent: &Agent) -> Result<(), Rejection> {
 impl Index {
     pub(in crate::state) fn note_agent(&mut self, agent: &Agent) {
         self.agent_names.insert(agent.spec.name.clone(), agent.id);
+        if agent.spec.expose.is_some() {
+            self.exposed.insert(agent.spec.name.clone(), agent.id);
+        }
         self.spec_bytes += agent.spec_bytes();
         self.replicas += agent.replicas.len();
         self.pin_bundles(agent);
@@ -280,6 +284,9 @@ impl Index {
 
     fn forget_agent(&mut self, agent: &Agent) {
         self.agent_names.remove(&agent.spec.name);
+        if agent.spec.expose.is_some() {
+            self.exposed.remove(&agent.spec.name);
+        }
         self.spec_bytes -= agent.spec_bytes();
         self.replicas -= agent.replicas.len();
         self.unpin_bundles(agent);

@@ -59,7 +59,7 @@ fn is_being_replaced(status: &ReplicaStatus, agent: &Agent, rollout: &Rollout) -
 fn deadline(agent: &Agent, rollout: &Rollout) -> u64 {
     let grace = agent
         .spec_of(rollout.from)
-        .map_or(0, |spec| spec.stop_grace_seconds);
+        .map_or(0, |spec| spec.longest_stop_seconds());
     u64::from(agent.spec.update.unwrap_or_default().deadline_seconds).saturating_add(grace)
 }
 

@@ -62,6 +62,9 @@ impl State {
         if spec.image != known.spec.image {
             self.check_image(&spec)?;
         }
+        if spec.expose != known.spec.expose {
+            self.check_expose(&spec)?;
+        }
         let same_process = spec.runs_as(&known.spec);
         if !same_process {
             self.check_bundles(&spec)?;

@@ -57,6 +57,9 @@ impl State {
                 self.insert_token(token);
                 Ok(Outcome::TokenCreated(token.id))
             }
+            ClusterCommand::SetGatewayPolicy { policy, condition } => {
+                self.set_gateway_policy(policy, condition)
+            }
             ClusterCommand::RevokeToken(id) => self.revoke_token(*id),
             ClusterCommand::CreateJoinToken(token) => {
                 room(self.join_tokens.len(), MAX_TOKENS, ObjectKind::JoinToken)?;

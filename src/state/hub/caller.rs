@@ -7,7 +7,7 @@ use smol_str::{SmolStr, format_smolstr};
 
 use crate::{
     model::{
-        Agent, AgentSpec, Desired, Name, PlacementRole, ReplicaId, Revision,
+        Agent, AgentId, AgentSpec, Desired, ExposeProtocol, Name, PlacementRole, ReplicaId, Revision,
         hub::{Address, CLUSTER_TOKEN, HubCaller, HubError, HubErrorKind, Key, MailboxId, Sender},
     },
     state::State,
@@ -27,6 +27,15 @@ pub(super) struct Holder {
 }
 
 impl Holder {
+    fn without_process(who: Sender) -> Self {
+        Self {
+            who,
+            epoch: 0,
+            boot: 0,
+            started: 0,
+        }
+    }
+
     /// Whether this process, which calls now, has come after another one of the same receiver. Their times compare only under one
     /// start of the runner, because a machine that starts again counts from zero.
     pub(super) fn follows(self, other: Self) -> bool {
@@ -42,7 +51,7 @@ impl Holder {
     pub(super) fn ordinal(self) -> u32 {
         match self.who {
             Sender::Replica(replica) => replica.ordinal,
-            Sender::Cluster | Sender::Operator(_) => 0,
+            Sender::Cluster | Sender::Operator(_) | Sender::Webhook(_) => 0,
         }
     }
 }
@@ -161,15 +170,28 @@ impl State {
                         .collect::<Result<_, _>>()?,
                     receives: true,
                     key: None,
-                    holder: Holder {
-                        who: sender,
-                        epoch: 0,
-                        boot: 0,
-                        started: 0,
-                    },
+                    holder: Holder::without_process(sender),
                 })
             }
+            HubCaller::Webhook(agent) => self.resolve_webhook(*agent),
         }
+    }
+
+    fn resolve_webhook(&self, id: AgentId) -> Result<ResolvedCaller, HubError> {
+        let protocol = self.agent(id).and_then(|agent| agent.spec.exposed_as());
+        if protocol != Some(ExposeProtocol::Webhook) {
+            return Err(HubErrorKind::NotFound.because("the agent no longer takes webhooks"));
+        }
+        let sender = Sender::Webhook(id);
+        Ok(ResolvedCaller {
+            sender,
+            from: "webhook".into(),
+            spec: None,
+            mailboxes: Vec::new(),
+            receives: false,
+            key: None,
+            holder: Holder::without_process(sender),
+        })
     }
 
     fn inbox(&self, name: &Name) -> Result<MailboxId, HubError> {

@@ -22,6 +22,17 @@ const KEEP_AT_MOST: usize = 100_000;
 const KEEP_IN_ALL: usize = 1_000_000;
 const KEEP_AT_LEAST: usize = crate::model::hub::MAX_BATCH;
 
+/// The ids of one sender that are kept for longer than [`KEEP_FOR`].
+const KEEP_OLD: usize = 10_000;
+
+/// The senders of webhooks retry with pauses of hours.
+fn keep_for(sender: Sender) -> Duration {
+    match sender {
+        Sender::Webhook(_) => 24 * KEEP_FOR,
+        _ => KEEP_FOR,
+    }
+}
+
 /// The ids of one sender.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) struct RecentMessageIds {
@@ -36,7 +47,7 @@ pub(in crate::state) struct RecentMessageIds {
 
 impl HubIndex {
     pub(super) fn note_seen(&mut self, sender: Sender, seen: &RecentMessageIds) {
-        self.quiet.insert((seen.last.after(KEEP_FOR), sender));
+        self.quiet.insert((seen.last.after(keep_for(sender)), sender));
         self.ids += seen.answers.len();
     }
 }
@@ -58,8 +69,8 @@ impl State {
         let (now, index) = (self.now, &mut self.index.hub);
         let seen = Arc::make_mut(self.sent.entry(sender).or_default());
         if seen.last != now || seen.answers.is_empty() {
-            index.quiet.remove(&(seen.last.after(KEEP_FOR), sender));
-            index.quiet.insert((now.after(KEEP_FOR), sender));
+            index.quiet.remove(&(seen.last.after(keep_for(sender)), sender));
+            index.quiet.insert((now.after(keep_for(sender)), sender));
             seen.last = now;
         }
         index.ids -= seen.answers.len();
@@ -77,7 +88,9 @@ impl State {
         // Two for each new one, so that they become fewer, and no entry takes long.
         for _ in 0..2 {
             if let Some((number, (id, at))) = seen.by_number.get_min().cloned()
-                && (seen.by_number.len() > bound || now.since(at) >= KEEP_FOR)
+                && (seen.by_number.len() > bound
+                    || now.since(at) >= keep_for(sender)
+                    || seen.by_number.len() > KEEP_OLD && now.since(at) >= KEEP_FOR)
             {
                 seen.by_number.remove(&number);
                 seen.answers.remove(&id);

@@ -155,7 +155,7 @@ impl State {
         let deadline = u64::from(spec.update.unwrap_or_default().deadline_seconds);
         // A more important replica waits for this room. A slow start elsewhere must not cost it more than a slow stop would.
         let holds_up = (migration.cause, row.step) == (MigrationCause::Preemption, MigrationStep::Prepare);
-        let deadline = if holds_up { 0 } else { deadline }.saturating_add(spec.stop_grace_seconds);
+        let deadline = if holds_up { 0 } else { deadline }.saturating_add(spec.longest_stop_seconds());
         let done = (row.look)(self, migration, now)?;
         if done || now.since(migration.stepped_at).as_secs() < deadline {
             return Ok(done);

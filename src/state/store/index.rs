@@ -29,6 +29,8 @@ pub(in crate::state) struct Index {
     /// The sum of what all records of containers take.
     pub container_bytes: u64,
     pub agent_names: OrdMap<Name, AgentId>,
+    /// The agents whose current spec has `expose`.
+    pub exposed: OrdMap<Name, AgentId>,
     /// The sum of what all specs take.
     pub spec_bytes: u64,
     /// How many replicas all agents have.

@@ -9,6 +9,7 @@ mod cluster;
 mod configs;
 mod containers;
 mod engines;
+mod gateway;
 mod hub;
 mod liveness;
 mod migration_fixture;

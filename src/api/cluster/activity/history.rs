@@ -11,10 +11,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::latency::Latencies;
 use crate::{
     api_types::{ActivityPoint, MessageActivity},
     model::Timestamp,
+    telemetry::latency::Latencies,
 };
 
 pub(super) const STEP: Duration = Duration::from_secs(5);

@@ -4,7 +4,6 @@
 //! them. Nothing is stored on disk, so a restart loses that manager's share.
 
 mod history;
-mod latency;
 mod recorder;
 
 use std::time::Duration;

@@ -14,10 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    history::{DurableTotals, History, STEP, Step, start_of, step_of},
-    latency::LatencyRecorder,
-};
+use super::history::{DurableTotals, History, STEP, Step, start_of, step_of};
 use crate::{
     api::{Deps, access::auth::clock},
     consensus::Consensus,
@@ -27,6 +24,7 @@ use crate::{
     peers::{ConnectionKind, PeerRequest, QuestionId},
     state::State,
     task::spawn_boxed,
+    telemetry::latency::LatencyRecorder,
 };
 
 /// The pause between attempts to catch up with the log after a start.

@@ -30,7 +30,7 @@ use nix::{
 use tokio::{
     io::AsyncWriteExt,
     net::{TcpStream, UnixStream},
-    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch},
     time::timeout,
 };
 use tokio_util::{either::Either, sync::CancellationToken};
@@ -42,8 +42,8 @@ use crate::{
         proxy::{Outbound, vouched},
     },
     model::{
-        MAX_PROXY_FRAME_BYTES, PROXIED_IN, PROXIED_OUT, PlacementId, ProxyCall, ProxyError, ProxyPeer,
-        ProxyTarget, Revision, RunnerCall,
+        GATEWAY_CONNECTIONS, MAX_PROXY_FRAME_BYTES, PROXIED_IN, PROXIED_OUT, PlacementId, ProxyCall,
+        ProxyError, ProxyPeer, ProxyTarget, Revision, RunnerCall,
     },
     runner::{
         agents::activity::{ActivityMeter, InFlight},
@@ -68,7 +68,19 @@ const CONNECT: Duration = Duration::from_secs(3);
 /// For the manager to reach a replica. It tries several.
 const REACH: Duration = Duration::from_secs(45);
 
+/// The longest wait for calls before the stop signal. It is short, because it also delays an emergency stop.
+const DRAIN: Duration = Duration::from_secs(3);
+
 type Socket = Either<TcpStream, UnixStream>;
+
+/// How a call reached the manager.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::runner) enum Via {
+    Api,
+    /// The manager names the calling agent in a frame.
+    Agent,
+    Gateway,
+}
 
 /// Makes the place where a process may listen, and gives the variable that tells it. Blocks.
 ///
@@ -94,6 +106,7 @@ pub(in crate::runner) struct Endpoint {
     /// Places for the calls that it takes, and for those that it makes. The latter leave it connections to its local API.
     taken: Arc<Semaphore>,
     made: Arc<Semaphore>,
+    from_gateway: Arc<Semaphore>,
     pub activity: ActivityMeter,
 }
 
@@ -111,12 +124,21 @@ impl Endpoint {
             user: files.owner.map_or(Uid::effective().as_raw(), |owner| owner.user),
             taken: places(PROXIED_IN / 2),
             made: places(PROXIED_OUT / 2),
+            from_gateway: places(GATEWAY_CONNECTIONS / 2),
             activity: ActivityMeter::new(),
         })
     }
 
     fn acts_under(&self, epoch: Revision) -> bool {
         epoch != 0 && *self.epoch.borrow() == epoch && self.lease.as_ref().is_none_or(Lease::live)
+    }
+
+    /// Refuses new calls, and waits for those in flight. Only the gateway's get the whole `grace`, because it ends them itself in an
+    /// emergency stop. They do not when the runner is `exiting`, which leaves little time for the process itself.
+    pub(in crate::runner) async fn drain(&self, grace: Duration, exiting: &CancellationToken) {
+        let _ = timeout(grace.min(DRAIN), self.activity.drain()).await;
+        let finished = self.from_gateway.acquire_many(GATEWAY_CONNECTIONS / 2);
+        let _ = timeout(grace.saturating_sub(DRAIN), exiting.run_until_cancelled(finished)).await;
     }
 
     /// Passes a request of this process on to the agent that its path names.
@@ -183,6 +205,7 @@ fn place(places: &Arc<Semaphore>, who: &str, most: u32) -> Result<OwnedSemaphore
 pub(in crate::runner) struct Proxy {
     endpoints: Mutex<BTreeMap<PlacementId, Arc<Endpoint>>>,
     made: Arc<Semaphore>,
+    taken: Semaphore,
 }
 
 impl Default for Proxy {
@@ -190,6 +213,7 @@ impl Default for Proxy {
         Self {
             endpoints: Mutex::default(),
             made: places(PROXIED_OUT),
+            taken: Semaphore::new(PROXIED_IN as usize),
         }
     }
 }
@@ -206,14 +230,19 @@ impl Proxy {
         self.endpoints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Says whether the target is reached, and carries the bytes. Of a call `from_agent` the manager first says who makes it.
+    /// Counts a call from the API or from an agent, unless the container has too many.
+    pub(in crate::runner) fn admit(&self) -> Option<SemaphorePermit<'_>> {
+        self.taken.try_acquire().ok()
+    }
+
+    /// Says whether the target is reached, and carries the bytes.
     pub(in crate::runner) async fn serve(
         &self,
         mut stream: Stream,
         target: ProxyTarget,
-        from_agent: bool,
+        via: Via,
     ) -> Result<(), WireError> {
-        let connected = self.connect(target).await;
+        let connected = self.connect(target, via).await;
         wire::write_frame(&mut stream, &connected.as_ref().map(drop), MAX_PROXY_FRAME_BYTES).await?;
         let Ok(Connected {
             socket,
@@ -225,7 +254,7 @@ impl Proxy {
         };
         let over = CancellationToken::new();
         let _over = over.drop_guard_ref();
-        let target = if from_agent {
+        let target = if via == Via::Agent {
             let caller: Option<String> = wire::read_frame(&mut stream, MAX_PROXY_FRAME_BYTES).await?;
             let caller = caller.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
             Either::Left(vouched(socket, &caller, over.clone()))
@@ -264,7 +293,7 @@ impl Proxy {
         Ok(stream)
     }
 
-    async fn connect(&self, target: ProxyTarget) -> Result<Connected, ProxyError> {
+    async fn connect(&self, target: ProxyTarget, via: Via) -> Result<Connected, ProxyError> {
         let (placement, epoch, port) = match target {
             ProxyTarget::Port(port) => {
                 return Ok(Connected {
@@ -289,7 +318,10 @@ impl Proxy {
             })?;
         let stopping = || ProxyError::NotRunning("the replica is stopping: try again".into());
         let call = endpoint.activity.incoming().ok_or_else(stopping)?;
-        let place = place(&endpoint.taken, "the replica has", PROXIED_IN / 2)?;
+        let place = match via {
+            Via::Gateway => place(&endpoint.from_gateway, "the replica has", GATEWAY_CONNECTIONS / 2)?,
+            Via::Api | Via::Agent => place(&endpoint.taken, "the replica has", PROXIED_IN / 2)?,
+        };
         let socket = match port {
             Some(port) => Either::Left(self.to_port_of(&endpoint, port).await?),
             None => to_socket(endpoint.socket.clone(), endpoint.user)
@@ -390,7 +422,7 @@ mod tests {
                 epoch,
                 port,
             };
-            proxy.connect(target).await.is_ok()
+            proxy.connect(target, Via::Api).await.is_ok()
         };
         assert!(!reached(7).await);
         let (epoch, told) = watch::channel(0);

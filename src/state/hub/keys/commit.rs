@@ -44,7 +44,7 @@ impl State {
     ) -> Result<(Arc<Agent>, StateOwner), HubError> {
         let replica = match who.sender {
             Sender::Replica(replica) => self.agent(replica.agent).map(|agent| (agent, replica.ordinal)),
-            Sender::Cluster | Sender::Operator(_) => None,
+            Sender::Cluster | Sender::Operator(_) | Sender::Webhook(_) => None,
         };
         let (agent, ordinal) =
             replica.ok_or_else(|| HubErrorKind::Invalid.because("only an agent has a state"))?;

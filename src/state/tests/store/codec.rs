@@ -145,6 +145,8 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
         Command::Hub(HubCommand::NoteRefusal { .. }) => 86,
         Command::Hub(HubCommand::PurgeMailbox(_)) => 89,
         Command::Hub(HubCommand::Keys(_)) => COMMANDS,
+        // Not generated: its encoding is tested in `gateway.rs`.
+        Command::Cluster(U::SetGatewayPolicy { .. }) => COMMANDS,
         // Of the next version.
         #[cfg(feature = "planted")]
         Command::Cluster(U::Newer(_)) => COMMANDS,

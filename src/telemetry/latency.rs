@@ -20,6 +20,10 @@ const fn bucket_of(micros: u64) -> usize {
     ((shift as u64) << SUB_BITS) as usize + (micros >> shift) as usize
 }
 
+fn bucket_for(took: Duration) -> usize {
+    bucket_of(took.as_micros().min(MAX_MICROS.into()) as u64)
+}
+
 fn middle_of(bucket: u8) -> u64 {
     let shift = (bucket >> SUB_BITS).saturating_sub(1);
     let leading = u64::from(bucket - (shift << SUB_BITS));
@@ -28,7 +32,7 @@ fn middle_of(bucket: u8) -> u64 {
 
 /// Collects latencies with one relaxed atomic addition each.
 #[derive(Debug)]
-pub(super) struct LatencyRecorder([AtomicU64; BUCKETS]);
+pub struct LatencyRecorder([AtomicU64; BUCKETS]);
 
 impl Default for LatencyRecorder {
     fn default() -> Self {
@@ -38,8 +42,7 @@ impl Default for LatencyRecorder {
 
 impl LatencyRecorder {
     pub fn record(&self, took: Duration) {
-        let micros = took.as_micros().min(MAX_MICROS.into()) as u64;
-        self.0[bucket_of(micros)].fetch_add(1, Ordering::Relaxed);
+        self.0[bucket_for(took)].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the latencies since the previous call.
@@ -56,9 +59,13 @@ impl LatencyRecorder {
 
 /// The counts of the buckets that are not empty. Managers exchange them, so the buckets must not change.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Latencies(BTreeMap<u8, u64>);
+pub struct Latencies(BTreeMap<u8, u64>);
 
 impl Latencies {
+    pub fn record(&mut self, took: Duration) {
+        *self.0.entry(bucket_for(took) as u8).or_default() += 1;
+    }
+
     pub fn add(&mut self, other: &Self) {
         for (bucket, count) in &other.0 {
             *self.0.entry(*bucket).or_default() += count;

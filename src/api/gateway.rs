@@ -1,0 +1,270 @@
+//! `/api/v1/gateway`: the gateway's listeners, its policy, and the exposed agents with their calls.
+//!
+//! Each manager knows only its own listener and its own counts, so the responding manager asks the others.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use axum::{
+    extract::{Request, State},
+    http::StatusCode,
+    response::Response,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::{
+    api::{
+        App, Routes,
+        openapi::parameters::{Expecting, Fresh, Keyed, Paged},
+        request::{
+            context::json,
+            freshness::{LIST, READ},
+            resource::named,
+        },
+    },
+    api_types::{Changed, ExposedAgent, GatewayCalls, GatewayListener, GatewayView, List},
+    command::{ClusterCommand, Command},
+    gateway::{Counts, MINUTES, Traffic},
+    http::{Code, Problem, params::Paging, precondition},
+    model::{
+        Agent, AgentId, GatewayAddress, GatewayPolicy, MAX_GATEWAY_PATTERNS, ManagerId, Name, Timestamp,
+    },
+    peers::{ConnectionKind, PeerRequest, Peers, QuestionId},
+    security::Action,
+    state,
+};
+
+const AGENTS: &str = "/api/v1/gateway/agents/";
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(in crate::api) fn routes(routes: Routes) -> Routes {
+    routes!(routes: get, set_policy, list_agents, get_agent)
+}
+
+/// This manager's gateway. It has no address if it is off.
+#[derive(Debug, Default)]
+pub(crate) struct GatewayStatus {
+    pub address: Option<GatewayAddress>,
+    pub traffic: Arc<Traffic>,
+}
+
+/// Requests a manager's address, and its counts from the minute `first` on.
+#[derive(Debug, Serialize, Deserialize)]
+struct StatusRequest {
+    agents: Vec<AgentId>,
+    first: u64,
+    /// Otherwise all calls are reported for the first minute.
+    by_minute: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct StatusReport {
+    address: Option<GatewayAddress>,
+    counts: BTreeMap<(AgentId, u64), Counts>,
+}
+
+impl PeerRequest for StatusRequest {
+    const ID: QuestionId = QuestionId(63);
+    type Answer = StatusReport;
+}
+
+impl GatewayStatus {
+    /// Starts responding to the other managers.
+    pub(super) fn answer_peers(self, peers: &Peers) -> Arc<Self> {
+        let status = Arc::new(self);
+        peers.answer(
+            ConnectionKind::FORWARD,
+            &status,
+            |status, _, request: StatusRequest| async move { Ok(status.report(&request)) },
+        );
+        status
+    }
+
+    fn report(&self, request: &StatusRequest) -> StatusReport {
+        let mut counts = BTreeMap::<_, Counts>::new();
+        for agent in &request.agents {
+            for (minute, calls) in self.traffic.of(*agent, request.first) {
+                let minute = if request.by_minute { minute } else { request.first };
+                counts.entry((*agent, minute)).or_default().add(&calls);
+            }
+        }
+        let address = self.address.clone();
+        StatusReport { address, counts }
+    }
+}
+
+/// The reports of all managers that responded.
+struct Survey {
+    request: StatusRequest,
+    reports: BTreeMap<ManagerId, StatusReport>,
+    unanswered: Vec<ManagerId>,
+}
+
+impl Survey {
+    async fn of(app: &App, agents: Vec<AgentId>, by_minute: bool) -> Self {
+        let first = (Traffic::minute() + 1).saturating_sub(MINUTES);
+        let request = StatusRequest {
+            agents,
+            first,
+            by_minute,
+        };
+        let others = app.peers().ask_others(&request, PEER_TIMEOUT).await;
+        let mut reports = others.answered;
+        reports.insert(app.consensus().id(), app.gateway().report(&request));
+        Self {
+            request,
+            reports,
+            unanswered: others.unanswered,
+        }
+    }
+
+    fn addresses(&self) -> impl Iterator<Item = (ManagerId, &GatewayAddress)> {
+        self.reports
+            .iter()
+            .filter_map(|(id, report)| Some((*id, report.address.as_ref()?)))
+    }
+
+    fn calls(&self, agent: AgentId, first: u64, minutes: u64) -> GatewayCalls {
+        let (mut sum, range) = (Counts::default(), (agent, first)..(agent, first + minutes));
+        let all = self
+            .reports
+            .values()
+            .flat_map(|report| report.counts.range(range.clone()));
+        all.for_each(|(_, counts)| sum.add(counts));
+        GatewayCalls {
+            since: Timestamp(first * 60_000),
+            count: sum.latencies.count(),
+            errors: sum.errors,
+            p50_micros: sum.latencies.percentile(50),
+            p99_micros: sum.latencies.percentile(99),
+        }
+    }
+
+    fn view(&self, state: &state::State, agent: &Agent) -> ExposedAgent {
+        let (name, first) = (&agent.spec.name, self.request.first);
+        let expose = agent.spec.expose.clone().unwrap_or_default();
+        let address = self.addresses().next().map(|(_, address)| address);
+        let off = "no manager has a gateway: set `gateway.listen` in their configuration";
+        let minutes = (first..first + MINUTES).filter(|_| self.request.by_minute);
+        ExposedAgent {
+            name: name.clone(),
+            protocol: expose.protocol,
+            auth: expose.auth,
+            url: address.map(|address| address.agent_url(name, expose.protocol)),
+            host_url: address.and_then(|address| address.host_url(name, expose.protocol)),
+            problem: address.map_or_else(|| Some(off.into()), |_| state.exposure_problem(&agent.spec)),
+            calls: self.calls(agent.id, first, MINUTES),
+            minutes: minutes.map(|minute| self.calls(agent.id, minute, 1)).collect(),
+        }
+    }
+}
+
+/// Get the gateway's listeners and policy
+#[utoipa::path(get, path = "/api/v1/gateway", tag = "gateway",
+    operation_id = "gateway.get",
+    params(Fresh),
+    responses((status = 200, body = GatewayView)))]
+async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    let view = app.view(&call.params(READ)?).await?;
+    let (survey, settings) = (
+        Survey::of(&app, Vec::new(), false).await,
+        view.state.gateway_settings(),
+    );
+    let listeners = survey.addresses().map(|(manager, address)| GatewayListener {
+        manager,
+        url: address.url(),
+        domain: address.domain.clone(),
+    });
+    let gateway = GatewayView {
+        listeners: listeners.collect(),
+        unanswered: survey.unanswered,
+        policy: (*settings.policy).clone(),
+        version: settings.version,
+    };
+    Ok(json(StatusCode::OK, view.state.revision(), &gateway))
+}
+
+/// Set the gateway's policy
+///
+/// An agent that may no longer be public requires a token from then on.
+#[utoipa::path(put, path = "/api/v1/gateway/policy", tag = "gateway",
+    operation_id = "gateway.set_policy", security(("token" = ["admin"])),
+    params(Expecting, Keyed),
+    request_body = GatewayPolicy,
+    responses(
+        (status = 200, body = Changed),
+        (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current policy"),
+    ))]
+async fn set_policy(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Admin).await?;
+    call.params(&[])?;
+    let condition = precondition::for_change(call.headers())?;
+    let (policy, body) = call.json::<Arc<GatewayPolicy>>().await?;
+    if policy.public.len() > MAX_GATEWAY_PATTERNS {
+        let detail =
+            format!("`public` is limited to {MAX_GATEWAY_PATTERNS} entries: use patterns such as `web-*`");
+        return Err(Problem::new(Code::InvalidField, detail));
+    }
+    let command = Command::Cluster(ClusterCommand::SetGatewayPolicy { policy, condition });
+    let current = |state: &state::State| {
+        let settings = state.gateway_settings();
+        Some((settings.version, json!(settings.policy)))
+    };
+    let accepted = app.write(call.origin(&body)?, command, current).await?;
+    let revision = accepted.revision;
+    Ok(accepted.json(StatusCode::OK, &Changed { revision }))
+}
+
+/// List the exposed agents
+///
+/// Sorted by name, with their URLs and their calls of the last 15 minutes.
+#[utoipa::path(get, path = "/api/v1/gateway/agents", tag = "gateway",
+    operation_id = "gateway.list_agents",
+    params(Fresh, Paged),
+    responses((status = 200, body = List<ExposedAgent>)))]
+async fn list_agents(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    let params = call.params(LIST)?;
+    let paging = Paging::of(&params)?;
+    let (after, view) = (paging.after::<Name>()?, app.view(&params).await?);
+    let agents = || view.state.exposed_agents(after.as_ref());
+    let selected = agents().filter(|agent| paging.selector.holds(|key| agent.spec.labels.get(key)));
+    let ids = selected.take(paging.limit).map(|agent| agent.id).collect();
+    let survey = Survey::of(&app, ids, false).await;
+    Ok(view.list(
+        &paging,
+        agents(),
+        |agent, key| agent.spec.labels.get(key),
+        |agent| agent.spec.name.to_string(),
+        |agent| survey.view(&view.state, agent),
+    ))
+}
+
+/// Get an exposed agent
+///
+/// Returns its URLs, and its calls in each of the last 15 minutes.
+#[utoipa::path(get, path = "/api/v1/gateway/agents/{name}", tag = "gateway",
+    operation_id = "gateway.get_agent",
+    params(("name" = Name, Path, description = "name or id"), Fresh),
+    responses(
+        (status = 200, body = ExposedAgent),
+        (status = 404, description = "`not_found`: there is no such agent, or it is not exposed"),
+    ))]
+async fn get_agent(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    let name: Name = call.name_in(AGENTS)?;
+    let view = app.view(&call.params(READ)?).await?;
+    let agent = named::<Agent>(&view, &name)?;
+    if agent.spec.expose.is_none() {
+        let detail =
+            format!("agent `{name}` is not exposed: run `quorate agent update {name} --expose http`");
+        return Err(Problem::new(Code::NotFound, detail));
+    }
+    let survey = Survey::of(&app, vec![agent.id], true).await;
+    Ok(json(
+        StatusCode::OK,
+        view.state.revision(),
+        &survey.view(&view.state, agent),
+    ))
+}

@@ -1,0 +1,93 @@
+//! Request and response types for the gateway.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::model::{
+    ExposeAuth, ExposeProtocol, GatewayPolicy, ManagerId, Name, NamePattern, Revision, Timestamp,
+};
+
+/// The requests per second of a caller token that was created without a rate.
+pub const DEFAULT_CALLER_RATE: u32 = 1000;
+
+/// The gateway's listeners and its policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GatewayView {
+    /// The managers that have a gateway. It is empty if none has `gateway.listen` in its configuration.
+    pub listeners: Vec<GatewayListener>,
+    /// The managers that did not respond.
+    #[schema(value_type = Vec<u64>)]
+    pub unanswered: Vec<ManagerId>,
+    /// The policy.
+    pub policy: GatewayPolicy,
+    /// The revision of the policy's last change, or 0 if it was never set.
+    #[schema(value_type = u64)]
+    pub version: Revision,
+}
+
+/// The gateway of one manager.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GatewayListener {
+    /// The manager's id.
+    #[schema(value_type = u64)]
+    pub manager: ManagerId,
+    /// The URL at which callers reach it.
+    pub url: String,
+    /// The domain under which each agent has a host name of its own.
+    pub domain: Option<String>,
+}
+
+/// An agent on the gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ExposedAgent {
+    /// The agent's name.
+    pub name: Name,
+    /// The protocol that it speaks.
+    pub protocol: ExposeProtocol,
+    /// The authentication that its spec requests.
+    pub auth: ExposeAuth,
+    /// The URL to give to clients, at the first manager that has a gateway; null if none has.
+    pub url: Option<String>,
+    /// The URL on the agent's own host name; null unless a domain is configured.
+    pub host_url: Option<String>,
+    /// Why the gateway does not serve the agent as its spec requests, and how to fix that.
+    pub problem: Option<String>,
+    /// The calls through all managers that responded, in the last 15 minutes.
+    pub calls: GatewayCalls,
+    /// The same calls by the minute, oldest first. The last minute is incomplete. It is empty in a list.
+    pub minutes: Vec<GatewayCalls>,
+}
+
+/// The calls to an agent in some period. Managers count them in memory, so a restart resets that manager's share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GatewayCalls {
+    /// The start of the period.
+    pub since: Timestamp,
+    /// The number of authorized requests.
+    pub count: u64,
+    /// The number of them that got a status of 500 or above.
+    pub errors: u64,
+    /// The median time until the response started, in microseconds; null without calls.
+    pub p50_micros: Option<u64>,
+    /// The 99th percentile of that time.
+    pub p99_micros: Option<u64>,
+}
+
+/// A request to create a caller token.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CallerTokenRequest {
+    /// The token's name, which must be unique among tokens.
+    pub name: Name,
+    /// The agents that the token may call. They need not exist yet.
+    #[schema(min_items = 1, max_items = 64)]
+    pub agents: Vec<NamePattern>,
+    /// The requests per second that the token may make through each manager. Defaults to 1000.
+    #[serde(default)]
+    #[schema(minimum = 1, maximum = 1_000_000)]
+    pub rate: Option<u32>,
+    /// Seconds until the token expires. By default it never expires.
+    #[serde(default)]
+    #[schema(minimum = 1, maximum = 316_224_000)]
+    pub expires_in_seconds: Option<u64>,
+}

@@ -1,0 +1,177 @@
+//! Routes the Agent2Agent protocol (1.0, and 0.3 over JSON-RPC), and publishes agent cards.
+//!
+//! A task's id is not changed, because it also appears in push notifications, which do not pass through the gateway. To find the
+//! replica that has a task or a context, the gateway asks each one with the caller's own headers, and remembers the answer.
+
+mod card;
+mod subject;
+
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher, RandomState},
+    mem,
+    sync::Mutex,
+    time::Duration,
+};
+
+use axum::{
+    body::Bytes,
+    extract::Request,
+    http::{HeaderValue, Method},
+    response::Response,
+};
+use futures::{StreamExt, stream};
+use tokio::time::timeout;
+
+use self::subject::{Operation, Probe, Subject};
+use super::{
+    Call,
+    balancer::{Pin, serving},
+    forward::ForwardError,
+    limits::lock,
+    rewrite,
+};
+use crate::http::{Code, Problem, proxy::PublicRequest};
+
+/// The most replicas that are asked for a task, and how many of them at a time.
+const ASKED: usize = 64;
+const AT_ONCE: usize = 8;
+
+/// The time limit for one replica's answer.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The owners that are remembered: from this many to twice as many.
+const REMEMBERED: usize = 32_768;
+
+/// The processes at which tasks and contexts were found recently, by a keyed hash of the agent and the id.
+#[derive(Debug, Default)]
+pub(super) struct Owners {
+    hasher: RandomState,
+    generations: Mutex<[HashMap<u64, Pin>; 2]>,
+}
+
+impl Owners {
+    fn get(&self, key: u64) -> Option<Pin> {
+        lock(&self.generations)
+            .iter()
+            .find_map(|known| known.get(&key).copied())
+    }
+
+    fn put(&self, key: u64, process: Pin) {
+        let [young, old] = &mut *lock(&self.generations);
+        young.insert(key, process);
+        if young.len() >= REMEMBERED {
+            *old = mem::take(young);
+        }
+    }
+}
+
+pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Problem> {
+    let mut request = call.validate(request)?;
+    request.make_local();
+    let (mut body, mut _buffered) = (Bytes::new(), None);
+    if request.method == Method::POST {
+        let data = request.take_body();
+        let (data, permit) = call.read_body(&request.headers, data).await?;
+        request.set_body(data.clone());
+        (body, _buffered) = (data, Some(permit));
+    }
+    let operation = Operation::of(&request.uri, str::from_utf8(&body).unwrap_or_default());
+    let pin = match (call.keyed_replica(&request), &operation) {
+        (Some(pin), _) => pin,
+        (None, Operation::About(subject, probe)) if call.agent.spec.replicas > 1 => {
+            locate(call, &mut request, subject, probe).await?
+        }
+        (None, _) => Pin::Any,
+    };
+    let Operation::Card { is_rpc } = operation else {
+        return Ok(call.forward(request, pin).await?);
+    };
+    rewrite::prepare(&mut request.headers);
+    let is_public = call.gateway.deps.consensus.objects().is_public(&call.agent.spec);
+    let (base, name) = (call.site.base_url(), call.agent.spec.name.clone());
+    let edit = move |message: &str| card::publish(message, is_rpc, (&base, &name), is_public);
+    let response = call.forward(request, pin).await?;
+    Ok(rewrite::messages(response, call.buffer_share(), Box::new(edit)))
+}
+
+/// Finds the replica that has a task or a context.
+async fn locate(
+    call: &Call,
+    request: &mut PublicRequest,
+    subject: &Subject,
+    probe: &Probe,
+) -> Result<Pin, Problem> {
+    let (owners, replicas) = (&call.gateway.owners, call.agent.spec.replicas);
+    let key = owners.hasher.hash_one((call.agent.id, subject));
+    let candidates = candidates(call);
+    let known = owners.get(key).filter(|process| candidates.contains(process));
+    if let Some(ordinal) = known.and_then(Pin::ordinal) {
+        return Ok(Pin::Replica(ordinal));
+    }
+    let mut probes = Vec::new();
+    for pin in candidates {
+        let mut asked = request.sibling(probe.method.clone(), probe.uri.clone(), probe.body.clone());
+        rewrite::prepare(&mut asked.headers);
+        asked
+            .headers
+            .insert("accept", HeaderValue::from_static("application/json"));
+        probes.push(ask(call, asked, pin, probe));
+    }
+    let (mut answers, mut is_certain) = (stream::iter(probes).buffer_unordered(AT_ONCE), true);
+    while let Some((pin, has_it)) = answers.next().await {
+        if let (Some(ordinal), Some(true)) = (pin.ordinal(), has_it) {
+            if let Pin::Process(..) = pin {
+                owners.put(key, pin);
+            }
+            return Ok(Pin::Replica(ordinal));
+        }
+        is_certain &= has_it.is_some();
+    }
+    if !is_certain {
+        // Another replica would report that the task does not exist, or start the conversation anew.
+        let detail = "a replica that may have this task or context did not respond; nothing was sent to the agent, so try again";
+        return Err(Problem::new(Code::AgentUnavailable, detail));
+    }
+    Ok(match subject {
+        Subject::Task(_) => Pin::Any,
+        Subject::Context(id) => Pin::of_key(id.as_bytes(), replicas)
+            .ordinal()
+            .map_or(Pin::Any, Pin::Prefer),
+    })
+}
+
+/// The replicas that may have a task: the running ones and then, if tasks can outlive a process, the others.
+fn candidates(call: &Call) -> Vec<Pin> {
+    let (state, spec) = (call.gateway.deps.consensus.objects(), &call.agent.spec);
+    let agent = state.agent(call.agent.id).unwrap_or(&call.agent);
+    let running = serving(&state, agent).map(|one| (one.replica.ordinal, one.epoch));
+    let mut pins: Vec<_> = running
+        .map(|(ordinal, epoch)| Pin::Process(ordinal, epoch))
+        .collect();
+    let is_running = |ordinal: &u32| pins.iter().any(|pin| pin.ordinal() == Some(*ordinal));
+    let has_saved = |ordinal: &u32| spec.checkpoint.is_some() && agent.is_available(*ordinal);
+    let others: Vec<_> = (1..=spec.replicas)
+        .filter(|one| has_saved(one) && !is_running(one))
+        .collect();
+    pins.extend(others.into_iter().map(Pin::Replica));
+    pins.truncate(ASKED);
+    pins
+}
+
+/// Returns whether a replica has the subject, or `None` if it did not respond.
+async fn ask(call: &Call, request: PublicRequest, pin: Pin, probe: &Probe) -> (Pin, Option<bool>) {
+    let answer = async {
+        let (head, body) = match call.forward(request, pin).await {
+            Ok(response) => response.into_parts(),
+            Err(ForwardError::Gone) => return Some(false),
+            Err(ForwardError::Failed(_)) => return None,
+        };
+        match call.read_body(&head.headers, body).await {
+            Ok((body, _)) => probe.verdict(head.status, str::from_utf8(&body).unwrap_or_default()),
+            // Only a task can be that large.
+            Err(problem) => problem.is(Code::TooLarge).then_some(true),
+        }
+    };
+    (pin, timeout(PROBE_TIMEOUT, answer).await.ok().flatten())
+}

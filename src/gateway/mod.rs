@@ -1,0 +1,243 @@
+//! The gateway: a second listener, through which outside callers reach the agents that have `expose` in their spec.
+//!
+//! ```text
+//!  request ─> site ─> access ─┬─> http, mcp, a2a ─> balancer ─> pooled connection ─> runner ─> replica
+//!           (which   (who may ├─> webhook ─> hub
+//!            agent)   call it) └─> directory
+//! ```
+//!
+//! Guarantees:
+//!
+//! - It has no route of the management API, and connects only to the first port or the socket of an exposed agent.
+//! - A refusal is the same whether the agent is missing, not exposed, or not allowed for the caller.
+//! - It runs on threads of its own, and limits connections, calls and request rates for each source and each token.
+//! - It keeps no routing state that another manager would need, so any manager can serve any request.
+
+mod a2a;
+mod access;
+mod balancer;
+mod directory;
+mod forward;
+mod limits;
+mod listener;
+mod mcp;
+mod pool;
+mod rewrite;
+mod site;
+mod traffic;
+mod webhook;
+
+use std::{fmt, net::IpAddr, sync::Arc, time::Duration};
+
+use axum::{
+    extract::Request,
+    http::{HeaderValue, Method, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use futures::FutureExt;
+use tokio::{runtime::Handle, time::Instant};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use self::{
+    access::Caller,
+    forward::OnStop,
+    limits::{Limits, Permit},
+    listener::Visitor,
+    site::Site,
+};
+pub(crate) use self::{
+    listener::serve,
+    traffic::{Counts, MINUTES, Traffic},
+};
+use crate::{
+    consensus::{Consensus, SharedRead},
+    http::{Code, Problem, semantics},
+    hub::Hub,
+    model::{Agent, Cidr, Expose, ExposeProtocol, GatewayAddress},
+    security::Keyring,
+    session::Streams,
+};
+
+/// The path that load balancers probe. No agent's name starts with `_`.
+const HEALTH: &str = "/_healthz";
+
+/// The gateway's configuration.
+#[derive(Debug, Clone)]
+pub(crate) struct Settings {
+    pub address: GatewayAddress,
+    pub trusted_proxies: Vec<Cidr>,
+    /// The limit on connections, and separately on calls in flight.
+    pub max_connections: usize,
+    /// The same for one source or one token.
+    pub max_per_client: usize,
+    /// Requests per second for a client without a caller token.
+    pub max_rate: u32,
+    /// How long a call waits for a replica.
+    pub wait: Duration,
+}
+
+/// What the gateway needs from the rest of the manager.
+pub(crate) struct Deps {
+    pub consensus: Consensus,
+    pub streams: Arc<Streams>,
+    pub hub: Arc<Hub>,
+    pub keyring: Arc<Keyring>,
+    pub traffic: Arc<Traffic>,
+}
+
+/// What all requests share.
+struct Gateway {
+    settings: Settings,
+    deps: Deps,
+    /// Whether the listener itself uses TLS.
+    is_secure: bool,
+    limits: Limits,
+    balancer: balancer::Balancer,
+    pool: pool::Pool,
+    owners: a2a::Owners,
+    confirm: SharedRead,
+    /// The runtime of the rest of the manager.
+    manager: Handle,
+    stopping: CancellationToken,
+}
+
+impl fmt::Debug for Gateway {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Gateway").field(&self.settings).finish()
+    }
+}
+
+/// An authorized request to an agent.
+#[derive(Debug)]
+struct Call {
+    gateway: Arc<Gateway>,
+    agent: Arc<Agent>,
+    expose: Expose,
+    caller: Caller,
+    site: Site,
+    client: IpAddr,
+    /// Counts the call against the limits, until its response has ended.
+    permit: Arc<Permit>,
+}
+
+fn stopping() -> Problem {
+    Problem::new(
+        Code::OutcomeUnknown,
+        "this manager is stopping: use another manager",
+    )
+}
+
+impl Gateway {
+    /// Runs a task on the manager's runtime. Connections that it opens are shared with the manager, and so must not be driven by
+    /// threads that a flood can keep busy. Returns `None` if the manager has stopped.
+    async fn on_manager<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        AbortOnDropHandle::new(self.manager.spawn(task.boxed()))
+            .await
+            .ok()
+    }
+
+    /// Waits until the local state has every change that was acknowledged before this call, if a quorum can confirm that.
+    async fn catch_up(self: &Arc<Self>) -> bool {
+        let gateway = self.clone();
+        let read = async move { gateway.confirm.up_to_date(&gateway.deps.consensus).await.is_ok() };
+        self.on_manager(read).await == Some(true)
+    }
+
+    async fn answer(self: &Arc<Self>, mut request: Request, visitor: &Visitor) -> Result<Response, Problem> {
+        let client = site::client_address(&request, visitor.source, &self.settings.trusted_proxies);
+        // Before the header is removed, which would hide a second one.
+        let head = semantics::check_head(&request);
+        let credential = access::take_credential(&mut request);
+        let known = credential
+            .as_ref()
+            .and_then(|one| one.verify(&self.deps.consensus.objects()));
+        self.limits.charge(known.as_ref(), client)?;
+        head?;
+        let site = Site::of(&request, &self.settings.address, self.is_secure)?;
+        if site.agent.is_none() && request.uri().path() == HEALTH {
+            return Ok("ok\n".into_response());
+        }
+        if let Some(preflight) = access::preflight(&self.deps.consensus.objects(), &site, &request) {
+            return Ok(preflight);
+        }
+        let mut verdict = access::authorize(&self.deps.consensus.objects(), &site, known);
+        // The token or the agent may have been created through another manager a moment ago.
+        if verdict.is_err() && self.catch_up().await {
+            let state = self.deps.consensus.objects();
+            verdict = access::authorize(&state, &site, credential.and_then(|one| one.verify(&state)));
+        }
+        let (caller, agent) = verdict.map_err(|refusal| refusal.problem(request.headers()))?;
+        visitor.identify(&self.limits, &caller)?;
+        let permit = Arc::new(self.limits.begin_call(&caller, client)?);
+        let Some((expose, agent)) = agent.and_then(|agent| Some((*agent.spec.expose.clone()?, agent))) else {
+            return directory::list(&self.deps.consensus.objects(), &site, &caller, &request);
+        };
+        let call = Call {
+            gateway: self.clone(),
+            agent,
+            expose,
+            caller,
+            site,
+            client,
+            permit,
+        };
+        Ok(call.serve(request).await)
+    }
+}
+
+impl Call {
+    async fn serve(self, request: Request) -> Response {
+        let began = Instant::now();
+        let response = match access::check_origin(&self, request.headers()) {
+            Ok(shared_with) => {
+                let mut response = self.dispatch(request).await.into_response();
+                access::share(&mut response, shared_with);
+                response
+            }
+            Err(problem) => problem.into_response(),
+        };
+        let traffic = &self.gateway.deps.traffic;
+        traffic.record(
+            self.agent.id,
+            response.status().is_server_error(),
+            began.elapsed(),
+        );
+        response
+    }
+
+    async fn dispatch(&self, request: Request) -> Result<Response, Problem> {
+        match self.expose.protocol {
+            ExposeProtocol::Http => self.http(request).await,
+            ExposeProtocol::Mcp | ExposeProtocol::McpStdio => Box::pin(mcp::serve(self, request)).await,
+            ExposeProtocol::A2a => Box::pin(a2a::serve(self, request)).await,
+            ExposeProtocol::Webhook => Box::pin(webhook::serve(self, request)).await,
+        }
+    }
+
+    async fn http(&self, request: Request) -> Result<Response, Problem> {
+        let (uri, is_upgrade) = (request.uri(), request.headers().contains_key(header::UPGRADE));
+        // A page's relative links work only below `/NAME/`.
+        if self.site.has_prefix && request.method() == Method::GET && !uri.path()[1..].contains('/') {
+            let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+            if let (Ok(to), false) = (
+                HeaderValue::try_from(format!("{}/{query}", uri.path())),
+                is_upgrade,
+            ) {
+                return Ok((StatusCode::PERMANENT_REDIRECT, [(header::LOCATION, to)]).into_response());
+            }
+        }
+        let request = self.validate(request)?;
+        let pin = self.keyed_replica(&request);
+        let on_stop = if request.is_upgrade() {
+            OnStop::Yield
+        } else {
+            OnStop::Finish
+        };
+        Ok(self
+            .forward_with(request, pin.unwrap_or_default(), on_stop)
+            .await?)
+    }
+}

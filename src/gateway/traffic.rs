@@ -1,0 +1,70 @@
+//! Counts the calls, errors and latencies of each exposed agent in memory, by the minute.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Mutex,
+    time::{Duration, SystemTime},
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::limits::lock;
+use crate::{
+    model::{AgentId, Timestamp},
+    telemetry::latency::Latencies,
+};
+
+/// The minutes that are kept, including the current one.
+pub(crate) const MINUTES: u64 = 15;
+
+/// The most agents that are counted in one minute.
+const MAX_AGENTS: usize = 10_000;
+
+/// The calls of one agent in some period.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Counts {
+    /// The responses with a status of 500 or above.
+    pub errors: u64,
+    /// For each call, the time until its response started.
+    pub latencies: Latencies,
+}
+
+impl Counts {
+    pub fn add(&mut self, other: &Self) {
+        self.errors += other.errors;
+        self.latencies.add(&other.latencies);
+    }
+}
+
+/// The calls through one manager's gateway, by the minute since the Unix epoch.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic(Mutex<BTreeMap<u64, HashMap<AgentId, Counts>>>);
+
+impl Traffic {
+    /// The current minute.
+    pub fn minute() -> u64 {
+        Timestamp::from(SystemTime::now()).0 / 60_000
+    }
+
+    pub(super) fn record(&self, agent: AgentId, is_error: bool, took: Duration) {
+        let (now, mut minutes) = (Self::minute(), lock(&self.0));
+        if !minutes.contains_key(&now) {
+            minutes.retain(|minute, _| minute.abs_diff(now) < MINUTES);
+        }
+        let agents = minutes.entry(now).or_default();
+        if agents.len() < MAX_AGENTS || agents.contains_key(&agent) {
+            let counts = agents.entry(agent).or_default();
+            counts.errors += u64::from(is_error);
+            counts.latencies.record(took);
+        }
+    }
+
+    /// The counts of an agent from the minute `first` on.
+    pub fn of(&self, agent: AgentId, first: u64) -> Vec<(u64, Counts)> {
+        let minutes = lock(&self.0);
+        let known = minutes
+            .range(first..)
+            .filter_map(|(minute, agents)| Some((*minute, agents.get(&agent)?.clone())));
+        known.collect()
+    }
+}

@@ -1,0 +1,370 @@
+//! How agents are exposed through the gateway, and who may call them. `docs/gateway.md` describes the behaviour.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::model::{
+    AgentKind, AgentSpec, ChangePolicy, Name, NamePattern, Revision, SpecError, encoding::named::named,
+};
+
+/// The maximum number of patterns in a caller token or in the gateway's policy.
+pub const MAX_GATEWAY_PATTERNS: usize = 64;
+
+/// The maximum number of concurrent connections from the gateway into one container. One replica may use half of them.
+pub const GATEWAY_CONNECTIONS: u32 = 1024;
+
+const MAX_ORIGINS: usize = 32;
+
+/// The protocol that an exposed agent speaks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ExposeProtocol {
+    /// HTTP, including streams and WebSockets.
+    #[default]
+    Http,
+    /// The Model Context Protocol over streamable HTTP.
+    Mcp,
+    /// The Model Context Protocol over standard input and output, which the runner bridges to streamable HTTP.
+    McpStdio,
+    /// The Agent2Agent protocol, over JSON-RPC or HTTP+JSON.
+    A2a,
+    /// Each `POST` becomes a durable message in the agent's mailbox.
+    Webhook,
+}
+
+impl ExposeProtocol {
+    /// The path that clients are given, relative to the agent's root.
+    pub fn entry_path(self) -> &'static str {
+        match self {
+            Self::Http => "/",
+            Self::Mcp | Self::McpStdio => "/mcp",
+            Self::A2a | Self::Webhook => "",
+        }
+    }
+}
+
+/// How the gateway authenticates the callers of an agent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ExposeAuth {
+    /// Callers need a caller token that names the agent, or an operator's token.
+    #[default]
+    Token,
+    /// Anyone may call. The gateway's policy must allow this for the agent.
+    None,
+}
+
+/// The format of a webhook's HMAC-SHA256 signature.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum SignatureScheme {
+    /// A signature of the body, in hex or base64 and with an optional `sha256=` prefix. GitHub sends this format.
+    #[default]
+    Body,
+    /// The Standard Webhooks format, which also signs the delivery id and a timestamp.
+    Standard,
+    /// Stripe's format, which also signs a timestamp.
+    Stripe,
+}
+
+/// How the gateway verifies a webhook's signature.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self", deny_unknown_fields)]
+pub struct WebhookSignature {
+    /// The secret that holds the signing key.
+    pub secret: Name,
+    /// The format of the signature.
+    #[serde(default)]
+    pub scheme: SignatureScheme,
+    /// The header with the signature. Defaults to `X-Hub-Signature-256`, `Webhook-Signature` or `Stripe-Signature`, depending on
+    /// the scheme.
+    #[serde(default)]
+    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9-]+$")]
+    pub header: Option<String>,
+}
+
+named!(WebhookSignature, omit & ["scheme", "header"]);
+
+/// Publishes an agent on the gateway.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self", default, deny_unknown_fields)]
+pub struct Expose {
+    /// The protocol that the agent speaks.
+    pub protocol: ExposeProtocol,
+    /// How callers are authenticated.
+    pub auth: ExposeAuth,
+    /// The origins of other sites whose pages may call the agent, such as `https://app.example.com`, or `*` for all.
+    #[schema(max_items = 32)]
+    pub origins: Vec<String>,
+    /// For `webhook`: the signature that each request must have.
+    pub signature: Option<WebhookSignature>,
+    /// For `webhook`: the header with the delivery id. Defaults to the first of `Idempotency-Key`, `Webhook-Id` and
+    /// `X-GitHub-Delivery` that is present.
+    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9-]+$")]
+    pub id_header: Option<String>,
+}
+
+named!(
+    Expose,
+    omit & ["protocol", "auth", "origins", "signature", "id_header"]
+);
+
+impl Expose {
+    /// The size that it adds to [`AgentSpec::bytes`].
+    pub(in crate::model) fn bytes(&self) -> u64 {
+        256 + self.origins.iter().map(|one| 24 + one.len() as u64).sum::<u64>()
+    }
+
+    fn headers(&self) -> impl Iterator<Item = &String> {
+        let signed = self.signature.as_ref().and_then(|one| one.header.as_ref());
+        self.id_header.iter().chain(signed)
+    }
+}
+
+fn is_origin(text: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+-._:[]".contains(&byte);
+    let is_part = |part: &str| !part.is_empty() && part.bytes().all(is_plain);
+    let parts = text.split_once("://");
+    text == "*" || text.len() <= 255 && parts.is_some_and(|(scheme, host)| is_part(scheme) && is_part(host))
+}
+
+fn is_header_name(name: &str) -> bool {
+    (1..=64).contains(&name.len())
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+}
+
+impl AgentSpec {
+    /// The protocol with which the agent is exposed, if it is.
+    pub fn exposed_as(&self) -> Option<ExposeProtocol> {
+        self.expose.as_ref().map(|expose| expose.protocol)
+    }
+
+    /// Whether the gateway forwards calls to its processes.
+    pub fn takes_gateway_calls(&self) -> bool {
+        self.exposed_as()
+            .is_some_and(|protocol| protocol != ExposeProtocol::Webhook)
+    }
+
+    /// Whether its program runs behind the bridge for MCP servers that use standard input and output.
+    pub fn is_bridged(&self) -> bool {
+        self.exposed_as() == Some(ExposeProtocol::McpStdio)
+    }
+
+    /// The longest time that stopping a process takes, in seconds. The gateway's calls get a grace period before the stop signal.
+    pub fn longest_stop_seconds(&self) -> u64 {
+        let periods = 1 + u64::from(self.takes_gateway_calls());
+        self.stop_grace_seconds.saturating_mul(periods)
+    }
+
+    fn is_signalled(&self) -> bool {
+        self.checkpoint.is_some_and(|policy| policy.signal.is_some())
+            || self
+                .inputs()
+                .any(|(_, input)| input.on_change() == ChangePolicy::Signal)
+    }
+
+    pub(in crate::model) fn check_expose(&self) -> Result<(), SpecError> {
+        let Some(expose) = &self.expose else { return Ok(()) };
+        let is_webhook = expose.protocol == ExposeProtocol::Webhook;
+        let rules = [
+            (
+                self.kind == AgentKind::Service || is_webhook,
+                "a job cannot take calls: make it a service, or set `expose.protocol` to `webhook`",
+            ),
+            (
+                expose.origins.len() <= MAX_ORIGINS && expose.origins.iter().all(|one| is_origin(one)),
+                "`expose.origins` takes up to 32 origins without a path, such as `https://app.example.com`, or `*`",
+            ),
+            (
+                is_webhook || expose.signature.is_none() && expose.id_header.is_none(),
+                "`expose.signature` and `expose.id_header` require `expose.protocol` to be `webhook`",
+            ),
+            (
+                expose.headers().all(|name| is_header_name(name)),
+                "a header name in `expose` must be 1 to 64 letters, digits and `-`",
+            ),
+            (
+                !self.is_bridged() || self.ports.is_empty(),
+                "an `mcp-stdio` server listens on no port: remove `ports`, or set `expose.protocol` to `mcp`",
+            ),
+            (
+                !self.is_bridged() || !self.is_signalled(),
+                "an `mcp-stdio` server cannot get signals: remove `checkpoint.signal`, and any `on_change` that sends one",
+            ),
+        ];
+        match rules.into_iter().find(|(holds, _)| !holds) {
+            Some((_, rule)) => Err(SpecError::Rule(rule)),
+            None => Ok(()),
+        }
+    }
+}
+
+/// What a caller token allows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self")]
+pub struct CallerScope {
+    /// The agents that the token may call.
+    pub agents: Vec<NamePattern>,
+    /// The requests per second that the token may make through each manager.
+    pub rate: u32,
+}
+
+named!(CallerScope, omit & []);
+
+/// The cluster's rules for the gateway, which an admin sets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self", deny_unknown_fields)]
+pub struct GatewayPolicy {
+    /// The agents that may set `expose.auth` to `none`.
+    #[schema(max_items = 64)]
+    pub public: Vec<NamePattern>,
+}
+
+named!(GatewayPolicy, omit & []);
+
+impl GatewayPolicy {
+    /// Whether an agent of this name may be called without a token.
+    pub fn allows_public(&self, agent: &Name) -> bool {
+        self.public.iter().any(|pattern| pattern.matches(agent))
+    }
+}
+
+/// The gateway's policy, as the state stores it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct GatewaySettings {
+    /// The policy.
+    pub policy: Arc<GatewayPolicy>,
+    /// The revision of its last change, or 0 if it was never set.
+    pub version: Revision,
+}
+
+named!(GatewaySettings, omit & []);
+
+/// Where callers reach one manager's gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GatewayAddress {
+    /// Whether the URLs use HTTPS.
+    pub secure: bool,
+    /// The host, with a port unless it is the scheme's default.
+    pub authority: String,
+    /// The domain under which each agent has a host name of its own.
+    pub domain: Option<String>,
+}
+
+impl GatewayAddress {
+    /// `https` or `http`.
+    pub fn scheme(&self) -> &'static str {
+        if self.secure { "https" } else { "http" }
+    }
+
+    /// The URL of the gateway itself, without a trailing slash.
+    pub fn url(&self) -> String {
+        format!("{}://{}", self.scheme(), self.authority)
+    }
+
+    /// The URL of an agent below the gateway's host.
+    pub fn agent_url(&self, agent: &Name, protocol: ExposeProtocol) -> String {
+        format!("{}/{agent}{}", self.url(), protocol.entry_path())
+    }
+
+    /// The URL of an agent on its own host name, if a domain is configured.
+    pub fn host_url(&self, agent: &Name, protocol: ExposeProtocol) -> Option<String> {
+        let (scheme, domain, path) = (self.scheme(), self.domain.as_ref()?, protocol.entry_path());
+        let port = &self.authority[self.host().len()..];
+        Some(format!("{scheme}://{agent}.{domain}{port}{path}"))
+    }
+
+    /// The host, without the port.
+    pub fn host(&self) -> &str {
+        match self.authority.rsplit_once(':') {
+            Some((host, port)) if !port.ends_with(']') => host,
+            _ => &self.authority,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn spec(more: &Value) -> AgentSpec {
+        let mut spec = json!({"name": "web", "command": "serve"});
+        spec.as_object_mut()
+            .unwrap()
+            .extend(more.as_object().unwrap().clone());
+        serde_json::from_value(spec).unwrap()
+    }
+
+    #[test]
+    fn fields_that_do_not_fit_the_protocol_are_rejected() {
+        let signed = json!({"secret": "key", "header": "X-Signature"});
+        for valid in [
+            json!({"expose": {}}),
+            json!({"expose": {"protocol": "mcp-stdio", "origins": ["https://a.example:8443", "*"]}}),
+            json!({"kind": "job", "expose": {"protocol": "webhook", "signature": signed}}),
+        ] {
+            assert_eq!(spec(&valid).check(), Ok(()), "{valid}");
+        }
+        for (invalid, named) in [
+            (json!({"kind": "job", "expose": {}}), "a job"),
+            (
+                json!({"expose": {"origins": ["https://a.example/"]}}),
+                "expose.origins",
+            ),
+            (json!({"expose": {"origins": ["null"]}}), "expose.origins"),
+            (json!({"expose": {"signature": signed}}), "expose.signature"),
+            (
+                json!({"expose": {"protocol": "webhook", "id_header": "a b"}}),
+                "header name",
+            ),
+            (
+                json!({"ports": [80], "expose": {"protocol": "mcp-stdio"}}),
+                "ports",
+            ),
+            (
+                json!({"checkpoint": {"signal": "USR1"}, "expose": {"protocol": "mcp-stdio"}}),
+                "signals",
+            ),
+        ] {
+            let error = spec(&invalid).check().unwrap_err().to_string();
+            assert!(error.contains(named), "{invalid}: {error}");
+        }
+    }
+
+    #[test]
+    fn only_a_change_of_what_the_process_serves_restarts_it() {
+        let web = spec(&json!({"expose": {}}));
+        assert!(web.runs_as(&spec(&json!({"expose": {"protocol": "a2a", "auth": "none"}}))));
+        assert!(!web.runs_as(&spec(&json!({}))));
+        assert!(!web.runs_as(&spec(&json!({"expose": {"protocol": "mcp-stdio"}}))));
+        assert!(!web.runs_as(&spec(&json!({"expose": {"protocol": "webhook"}}))));
+    }
+
+    #[test]
+    fn an_agent_has_a_url_by_path_and_one_by_host() {
+        let (name, mcp) = ("tools".parse().unwrap(), ExposeProtocol::Mcp);
+        for (authority, by_host) in [
+            ("gw.example", "https://tools.apps.example/mcp"),
+            ("[::1]", "https://tools.apps.example/mcp"),
+            ("[::1]:8443", "https://tools.apps.example:8443/mcp"),
+        ] {
+            let address = GatewayAddress {
+                secure: true,
+                authority: authority.into(),
+                domain: Some("apps.example".into()),
+            };
+            assert_eq!(
+                address.agent_url(&name, mcp),
+                format!("https://{authority}/tools/mcp")
+            );
+            assert_eq!(address.host_url(&name, mcp).unwrap(), by_host);
+        }
+    }
+}
