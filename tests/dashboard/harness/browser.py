@@ -93,7 +93,7 @@ class Browser:
                 env=env | {"HOME": str(home)},
                 args=[
                     "--no-proxy-server",
-                    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
+                    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost, EXCLUDE *.localhost",
                     "--disable-gpu",
                 ],
                 timeout=3 * PATIENCE * 1000,

@@ -19,7 +19,7 @@ from quorate import NotFound
 PATIENCE = dev.PATIENCE = int(os.environ.get("QUORATE_PATIENCE", "120"))
 
 # The ports after the third manager's are free for other listeners.
-SPARE_PORTS = range(23, 30)
+SPARE_PORTS = range(25, 30)
 
 
 def docker(*args: str) -> str:

@@ -67,6 +67,7 @@ def _add_agents(cluster: Cluster) -> None:
             "GET /products 200",
             replicas=3,
             spread="container",
+            expose={},
             env={"VERSION": version},
             labels={"tier": "frontend"},
             resources={"cpu_millis": 250, "memory_bytes": 1 << 30},

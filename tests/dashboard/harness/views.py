@@ -8,7 +8,7 @@ def _with_tabs(base: str, *tabs: str) -> list[str]:
 def cluster_views() -> list[str]:
     """The views that name no object."""
     return [
-        *("/", "/topology", "/agents", "/deploy", "/stops", "/configs", "/secrets"),
+        *("/", "/topology", "/agents", "/deploy", "/stops", "/gateway", "/configs", "/secrets"),
         *_with_tabs("/messages", "traffic", "topics", "dead-letters", "send"),
         *("/containers", "/engines", "/pools", "/discovery", "/events", "/audit", "/tokens"),
     ]
@@ -16,7 +16,7 @@ def cluster_views() -> list[str]:
 
 def agent_views(name: str) -> list[str]:
     return _with_tabs(
-        f"/agents/{name}", "output", "terminal", "events", "placement", "generations", "checkpoints", "spec", "edit"
+        f"/agents/{name}", "gateway", "output", "terminal", "events", "placement", "generations", "checkpoints", "spec", "edit"
     )
 
 

@@ -11,6 +11,7 @@ import { icon } from "../../ui/icons.js";
 import { card, loaded, pageHeader, tabs } from "../../ui/layout.js";
 import { reasonText } from "../../ui/text.js";
 import { chooseTab } from "../content/tabs.js";
+import { gatewayTab } from "../gateway/tab.js";
 import { eventList } from "../history/event-list.js";
 import { migrate, pause, remove, restart, resume, rollBack, runNow, scale, start, stop } from "./actions.js";
 import { checkpointsTab } from "./checkpoints.js";
@@ -31,6 +32,7 @@ function eventsTab(page, name) {
 /** @type {import("../content/tabs.js").TabEntry<import("./types.js").Tab>[]} */
 const TABS = [
   { id: "", label: "Replicas", open: replicasTab },
+  { id: "gateway", label: "Gateway", open: gatewayTab },
   { id: "output", label: "Output", open: outputTab, role: "operator" },
   { id: "terminal", label: "Terminal", open: terminalTab, role: "operator" },
   { id: "events", label: "Events", open: eventsTab },
@@ -74,6 +76,6 @@ export default function agentView(page) {
   const { links, open } = chooseTab(TABS, path`/agents/${name}`, tab);
   const content = open(page, name);
   const linksFor = (/** @type {import("./types.js").Agent} */ { spec }) =>
-    links.filter(({ label, current }) => label !== "Keys" || spec.keyed || current);
+    links.filter(({ label, current }) => current || ((label !== "Keys" || spec.keyed) && (label !== "Gateway" || spec.expose)));
   return () => loaded(agent, (current) => [header(current), tabs("Agent", linksFor(current)), content(current)]);
 }

@@ -14,10 +14,18 @@ const ROW_HEIGHT = 44;
 const MAX_STROKE = 18;
 
 /** @type {Record<string, string>} */
-const ICONS = { agent: "agent", operator: "token", cluster: "manager", inbox: "inbox", container: "container", topic: "message" };
+const ICONS = {
+  agent: "agent",
+  operator: "token",
+  cluster: "manager",
+  inbox: "inbox",
+  container: "container",
+  topic: "message",
+  webhook: "gateway",
+};
 
 /** @type {Record<string, string>} */
-const NAMELESS = { cluster: "Cluster events", all: "All agents", reply: "Replies" };
+const NAMELESS = { cluster: "Cluster events", all: "All agents", reply: "Replies", webhook: "Webhooks" };
 
 /** @param {Party} party */
 export function partyName({ kind, name }) {

@@ -76,6 +76,35 @@ export const createToken = {
   result: shownOnce,
 };
 
+/** @param {string} text */
+const patternsIn = (text) => text.split(/[\s,]+/).filter(Boolean);
+
+/** @type {Action} */
+export const createCallerToken = {
+  label: "New caller token",
+  icon: "plus",
+  role: "admin",
+  submit: "Create",
+  fields: [
+    { name: "name", label: "Name", required: true, placeholder: "website" },
+    { name: "agents", label: "Agents", required: true, placeholder: "shop-*", help: "The token can only call these." },
+    expiryField("90d"),
+  ],
+  command: ({ name, agents, expires }) => [
+    "token",
+    "create",
+    name || "NAME",
+    option("--agent", patternsIn(agents).join(",") || "PATTERN"),
+    expires !== "never" && ["--expires", expires],
+  ],
+  request: ({ name, agents, expires }) => ({
+    method: "POST",
+    path: "/gateway/tokens",
+    body: { name, agents: patternsIn(agents), expires_in_seconds: LIFETIMES[expires].seconds },
+  }),
+  result: shownOnce,
+};
+
 /**
  * @param {Values} values
  * @returns {string[]}

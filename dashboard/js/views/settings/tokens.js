@@ -18,10 +18,10 @@ function expiry({ expires_at: time }) {
   return time < Date.now() ? badge("expired") : age(time);
 }
 
-/** @type {import("../../ui/table.js").Column<Token & {name: string}>[]} */
+/** @type {import("../../ui/table.js").Column<Token & {name: string, scope?: {agents: string[]}}>[]} */
 const TOKEN_COLUMNS = [
   { title: "Name", cell: (row) => [h("strong", row.name), row.id === session.identity?.token_id && [" ", h("span.tag", "you")]] },
-  { title: "Role", cell: (row) => words(row.role) },
+  { title: "Role", cell: (row) => (row.scope ? `Caller of ${row.scope.agents.join(", ")}` : words(row.role)) },
   { title: "ID", wide: true, optional: true, cell: (row) => h("code", row.id) },
   { title: "Expires", cell: expiry },
   { title: "", cell: (row) => actionButton(revokeToken(row), { small: true }) },
