@@ -1,6 +1,6 @@
 //! Quorate and etcd, measured side by side. `quorate-bench scale` measures Quorate with thousands of runners,
-//! `quorate-bench hub` its messages beside JetStream, `quorate-bench deploy` its bundles and state directories, and
-//! `quorate-bench keys` its keys, timers and sleep.
+//! `quorate-bench hub` its messages beside JetStream, `quorate-bench deploy` its bundles and state directories,
+//! `quorate-bench keys` its keys, timers and sleep, and `quorate-bench gateway` its gateway beside nginx.
 //!
 //! Each **round** starts three members of each system on loopback, in fresh directories of the same disk. In a **turn** one
 //! system is driven with one closed loop: A B A B, never both at once, because the servers and the load generator share
@@ -26,6 +26,7 @@
 //! | `hub` | another measurement: messages between agents, beside JetStream |
 //! | `deploy` | another measurement: `quorate deploy`, large bundles and state directories |
 //! | `keys` | another measurement: keys, commits, timers and sleep |
+//! | `gateway` | another measurement: calls through the gateway, beside nginx |
 #![forbid(unsafe_code)]
 
 mod bundle;
@@ -36,6 +37,7 @@ mod deploy;
 mod etcd;
 mod failover;
 mod figure;
+mod gateway;
 mod grpc;
 mod hub;
 mod keys;
@@ -84,6 +86,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
                     Some(Command::Hub(options)) => hub::run(options).await,
                     Some(Command::Deploy(options)) => deploy::run(options).await,
                     Some(Command::Keys(options)) => keys::run(options).await,
+                    Some(Command::Gateway(options)) => gateway::run(options).await,
                     None => round::run(&arguments.side_by_side).await,
                 }
             } => done,

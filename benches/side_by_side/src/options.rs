@@ -31,6 +31,7 @@ pub enum Command {
     Hub(hub::Options),
     Deploy(deploy::Options),
     Keys(keys::Options),
+    Gateway(crate::gateway::Options),
 }
 
 impl Arguments {
@@ -39,7 +40,7 @@ impl Arguments {
         match &self.command {
             Some(Command::Scale(options)) => options.workers,
             Some(Command::Hub(options)) => options.workers,
-            Some(Command::Deploy(_) | Command::Keys(_)) => machine_cores(),
+            Some(Command::Deploy(_) | Command::Keys(_) | Command::Gateway(_)) => machine_cores(),
             None => self.side_by_side.workers,
         }
     }

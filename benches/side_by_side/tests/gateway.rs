@@ -1,0 +1,43 @@
+//! The gateway's benchmark runs briefly, and reports every figure. Times are not checked.
+
+use std::{env, fs, path::Path, process::Command};
+
+use serde_json::Value;
+
+#[test]
+fn every_route_to_the_agent_is_measured() {
+    let nginx = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/nginx/bin/nginx");
+    if !nginx.exists() || Command::new("wrk").output().is_err() {
+        assert!(
+            env::var_os("CI").is_none(),
+            "nginx or wrk is missing: run .ci/prepare test"
+        );
+        return eprintln!("skipped: nginx or wrk is missing");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let json = dir.path().join("figures.json");
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate-bench"))
+        .args("gateway --rounds 1 --seconds 1 --nginx".split(' '))
+        .arg(nginx)
+        .arg("--dir")
+        .arg(dir.path().join("data"))
+        .arg("--json")
+        .arg(&json)
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+
+    let report: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
+    let figures = report["figures"].as_array().unwrap();
+    assert_eq!(figures.len(), 12, "{report}");
+    assert!(
+        figures
+            .iter()
+            .all(|figure| figure["values"].as_array().unwrap().len() == 1),
+        "{report}"
+    );
+}
