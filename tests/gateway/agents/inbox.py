@@ -1,0 +1,17 @@
+"""Prints each message as a line of JSON."""
+
+import json
+
+from quorate import Agent
+
+agent = Agent()
+
+
+@agent.on_message
+def received(message):
+    data = message.payload
+    body = {"bytes": len(data)} if isinstance(data, bytes) else data
+    print(json.dumps({"from": message.sender, "to": message.to, "headers": message.headers, "body": body}), flush=True)
+
+
+agent.run()

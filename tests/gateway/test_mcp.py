@@ -1,0 +1,112 @@
+"""Versions 1 and 2 of the official MCP clients and servers, over HTTP and behind the bridge, with two replicas each."""
+
+import json
+import re
+import subprocess
+import time
+
+from gateway_case import HERE, MANAGERS, GatewayTest, deploy_example
+from harness import until
+
+STATELESS, WITH_SESSIONS = "2026-07-28", "2025-11-25"
+ACCEPT = {"Accept": "application/json, text/event-stream"}
+HELLO = {"protocolVersion": WITH_SESSIONS, "capabilities": {}, "clientInfo": {"name": "test", "version": "1"}}
+META = {"io.modelcontextprotocol/protocolVersion": STATELESS, "io.modelcontextprotocol/clientCapabilities": {}}
+
+
+def rpc(method, params=None):
+    return {"jsonrpc": "2.0", "id": "mine", "method": method, "params": params or {}}
+
+
+class Mcp(GatewayTest):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        for name, protocol in (("old", "mcp"), ("old-stdio", "mcp-stdio")):
+            program = {"command": cls.python("mcp1"), "args": [str(HERE / "agents/mcp1_server.py"), protocol]}
+            cls.cluster.deploy(name, **program, expose={"protocol": protocol}, replicas=2)
+        cls.printed = deploy_example(cls.cluster, "mcp")
+
+    def post(self, agent, message, headers=None, **options):
+        return self.call(f"/{agent}/mcp", "POST", message, ACCEPT | (headers or {}), **options)
+
+    def output(self, agent):
+        return [line["text"] for line in self.cluster.client.logs(agent)]
+
+    def begin(self, agent):
+        """Returns the header of a new session, and its replica."""
+        reply = self.post(agent, rpc("initialize", HELLO))
+        session = {"Mcp-Session-Id": reply.headers["Mcp-Session-Id"]}
+        self.assertEqual(self.post(agent, {"jsonrpc": "2.0", "method": "notifications/initialized"}, session).status, 202)
+        return session, reply.replica
+
+    def test_each_client_works_with_each_server_through_every_manager(self):
+        self.assertIn(f"url: {self.urls[0]}/tools/mcp ", self.printed)
+        expected = [
+            {
+                "tools": ["add", "count", "order"],
+                "results": [str(number + 10), f"counted to {number}", "ordered tea", "ordered ink", "ordered jam"],
+                "progress": list(range(1, number + 1)),
+            }
+            for number in (1, 2, 3)
+        ]
+        for agent in ("tools", "tools-stdio", "old", "old-stdio"):
+            for sdk, mode in (("mcp1", "legacy"), ("mcp2", "legacy"), ("mcp2", "auto")):
+                with self.subTest(agent=agent, sdk=sdk, mode=mode):
+                    seen = self.run_client(sdk, "mcp_client.py", mode, agent, *self.urls)
+                    self.assertEqual(seen["clients"], expected)
+                    is_stateless = mode == "auto" and agent.startswith("tools")
+                    self.assertEqual(seen["version"], STATELESS if is_stateless else WITH_SESSIONS)
+                    if is_stateless:
+                        self.assertEqual(seen["replicas"], [f"{agent}/1", f"{agent}/2"])
+
+    def test_a_session_stays_with_its_replica_and_gets_404_when_that_is_gone(self):
+        for agent in ("old", "old-stdio"):
+            session, replica = self.begin(agent)
+            answered = {self.post(agent, rpc("ping"), session, manager=manager).replica for manager in MANAGERS * 4}
+            self.assertEqual(answered, {replica})
+            self.cluster.cli("agent", "migrate", agent, "--replica", replica[-1])
+            for manager in MANAGERS:
+                self.assertEqual(self.post(agent, rpc("ping"), session, manager=manager).status, 404)
+            self.assertEqual(self.post(agent, rpc("ping"), self.begin(agent)[0]).status, 200)
+
+    def test_an_unknown_or_ended_session_gets_404(self):
+        session, _ = self.begin("tools-stdio")
+        tag = session["Mcp-Session-Id"].partition(".")[0]
+        self.assertEqual(self.call("/tools-stdio/mcp", "DELETE", headers=session).status, 200)
+        for given in (session["Mcp-Session-Id"], f"{tag}.other", "r9e1.other", "other"):
+            self.assertEqual(self.post("tools-stdio", rpc("ping"), {"Mcp-Session-Id": given}).status, 404, given)
+
+    def test_a_foreign_origin_is_refused(self):
+        for origin, status in ((self.urls[0], 200), ("http://other.example", 403), ("null", 403)):
+            self.assertEqual(self.post("tools", rpc("initialize", HELLO), {"Origin": origin}).status, status, origin)
+
+    def test_the_bridge_validates_stateless_requests(self):
+        headers = {"MCP-Protocol-Version": STATELESS, "Mcp-Method": "tools/call", "Mcp-Name": "=?base64?YWRk?="}
+        add = rpc("tools/call", {"name": "add", "arguments": {"a": 10**20, "b": 1}, "_meta": META})
+        reply = self.post("tools-stdio", json.dumps(add, indent=2), headers).json
+        self.assertEqual((reply["id"], reply["result"]["content"][0]["text"]), ("mine", str(10**20 + 1)))
+        for message, changed, expected in (
+            (add, {"Mcp-Name": "order"}, (400, -32020)),
+            (rpc("no/such", {"_meta": META}), {"Mcp-Method": "no/such"}, (404, -32601)),
+            (rpc("tools/list"), {}, (400, -32602)),
+            (json.dumps([add]), {}, (400, -32700)),
+        ):
+            reply = self.post("tools-stdio", message, headers | changed)
+            self.assertEqual((reply.status, reply.json["error"]["code"]), expected)
+
+    def test_the_programs_of_a_stdio_server_end_with_it(self):
+        marker = f"{time.time():.6f}"
+        script = f"""sleep {marker} & read line; echo '{{"jsonrpc": "2.0", "id": 0, "result": {{}}}}'"""
+        self.cluster.deploy("leaky", command="sh", args=["-c", script], expose={"protocol": "mcp-stdio"})
+        self.assertEqual(self.post("leaky", rpc("initialize", HELLO)).json["error"]["code"], -32603)
+        until("its child has ended", lambda: subprocess.run(["pgrep", "-f", f"^sleep {marker}"], check=False).returncode == 1)
+
+    def test_stray_output_of_a_stdio_server_goes_to_its_log(self):
+        until("the banner is logged", lambda: "a banner that is not JSON" in self.output("old-stdio"))
+
+    def test_a_stdio_server_that_cannot_start_fails_its_replica(self):
+        program = {"command": "sh", "args": ["-c", "echo no API key >&2; exit 3"], "restart": "never"}
+        self.cluster.deploy("broken", wait=False, **program, expose={"protocol": "mcp-stdio"})
+        until("it has exited", lambda: re.search("status 3", self.cluster.client.agent("broken")["reason"]))
+        self.assertIn("no API key", self.output("broken"))
