@@ -180,6 +180,21 @@ impl Clocks {
     }
 }
 
+/// How many milliseconds a clock is ahead that showed `theirs` during a round trip that began at `mine`.
+///
+/// It is zero if the clocks may be equal. A link that is slower in one direction would otherwise move log time, and fire timers early.
+fn offset(theirs: Timestamp, mine: Timestamp, round_trip: Duration) -> i64 {
+    let rounding = Duration::from_millis(1);
+    if (mine..=mine.after(round_trip + rounding)).contains(&theirs) {
+        return 0;
+    }
+    // Times are far below 2^63.
+    theirs
+        .0
+        .cast_signed()
+        .wrapping_sub(mine.after(round_trip / 2).0.cast_signed())
+}
+
 fn is_far(ahead: i64) -> bool {
     ahead.unsigned_abs() > FAR_OFF
 }
@@ -202,11 +217,9 @@ impl Core {
         let asked = self.others().into_iter().map(async |(id, member)| {
             let (mine, began) = (self.clocks.own(), Instant::now());
             let answer = self.peers.control(id, &member).ask(&ClockRequest, ANSWER).await;
-            let mine = mine.after(began.elapsed() / 2);
-            // Times are far below 2^63.
             answer
                 .ok()
-                .map(|theirs| (id, theirs.0.cast_signed().wrapping_sub(mine.0.cast_signed())))
+                .map(|theirs| (id, offset(theirs, mine, began.elapsed())))
         });
         let answers = join_all(asked).await.into_iter().flatten();
         let ahead = answers.chain([(self.me.id, 0)]).collect();
@@ -244,6 +257,12 @@ pub(in crate::consensus) async fn run(core: Arc<Core>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_asymmetric_link_is_not_taken_for_a_clock_offset() {
+        let offset_of = |theirs| offset(Timestamp(theirs), Timestamp(1000), Duration::from_millis(200));
+        assert_eq!([1000, 1190, 900, 6100].map(offset_of), [0, 0, -200, 5000]);
+    }
 
     const YEAR: i64 = 365 * 24 * 3_600_000;
     const NOW: Timestamp = Timestamp(1_700_000_000_000);
