@@ -144,7 +144,7 @@ pub mod dev;
 #[cfg(feature = "program")]
 pub mod engine;
 #[cfg(feature = "program")]
-mod gateway;
+pub mod gateway;
 #[cfg(feature = "program")]
 pub mod http;
 #[cfg(feature = "program")]

@@ -31,7 +31,6 @@ mod deprecated;
 mod engines;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-mod gateway;
 mod hub;
 mod liveness;
 mod migrations;
@@ -53,11 +52,11 @@ use self::{
     cluster::member_status::MemberStatusPoller,
     request::{metrics::ReadMetrics, quotas::Quotas},
 };
+pub(crate) use self::{cluster::gateway::GatewayStatus, request::serving::serve_with_gateway};
 pub use self::{
     cluster::peer_queries::PeerQueries,
     request::{cache_shapes::ApiShapes, serving::serve},
 };
-pub(crate) use self::{gateway::GatewayStatus, request::serving::serve_with_gateway};
 pub use crate::api_types as types;
 pub use crate::http::{Hosts, Limits, Transport};
 use crate::{
@@ -354,7 +353,7 @@ fn routes() -> Routes {
     let routes = engines::registry::routes(routes);
     let routes = engines::networks::routes(routes);
     let routes = cluster::events::routes(routes);
-    let routes = gateway::routes(routes);
+    let routes = cluster::gateway::routes(routes);
     let routes = hub::messages::routes(routes);
     let routes = hub::watch::routes(routes);
     let routes = hub::stats::routes(routes);

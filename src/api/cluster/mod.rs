@@ -4,6 +4,7 @@ pub(super) mod activity;
 pub(super) mod backup;
 pub(super) mod dashboard;
 pub(super) mod events;
+pub(super) mod gateway;
 pub(super) mod health;
 pub(super) mod managers;
 pub(super) mod member_status;

@@ -70,7 +70,7 @@ impl PeerRequest for StatusRequest {
 
 impl GatewayStatus {
     /// Starts responding to the other managers.
-    pub(super) fn answer_peers(self, peers: &Peers) -> Arc<Self> {
+    pub(in crate::api) fn answer_peers(self, peers: &Peers) -> Arc<Self> {
         let status = Arc::new(self);
         peers.answer(
             ConnectionKind::FORWARD,
