@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from email.message import Message
-from http.client import HTTPConnection, HTTPResponse
+from http.client import HTTPConnection, HTTPResponse, IncompleteRead
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -136,6 +136,11 @@ class GatewayTest(unittest.TestCase):
             connection.request(method, path, body, sent | (headers or {}))
             with connection.getresponse() as response:
                 yield response
+
+    def assert_cut_off(self, ticks: HTTPResponse) -> None:
+        """Fails unless a stream of `echo.py` ends with an error."""
+        with self.assertRaises((IncompleteRead, ConnectionError)):
+            until("the stream ends", lambda: not ticks.read(5))
 
     def call(self, path: str, *args: Any, **options: Any) -> Reply:
         with self.stream(path, *args, **options) as response:

@@ -4,7 +4,6 @@ import ssl
 import subprocess
 from base64 import b64encode
 from contextlib import closing
-from http.client import IncompleteRead
 from socket import create_connection
 from urllib.parse import urlsplit
 
@@ -82,7 +81,7 @@ class Access(GatewayTest):
         with self.stream("/bank/?ticks=1", token=token, manager=3) as ticks:
             self.assertEqual(ticks.status, 200)
             self.cluster.cli("token", "revoke", "brief", "--yes")
-            self.assertRaises((IncompleteRead, ConnectionError), ticks.read)
+            self.assert_cut_off(ticks)
         self.assertEqual(self.call("/bank/", token=token, manager=3).status, 401)
 
     def test_only_an_admin_can_let_an_agent_be_public(self):

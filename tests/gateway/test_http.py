@@ -8,7 +8,7 @@ import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from http.client import HTTPSConnection, IncompleteRead
+from http.client import HTTPSConnection
 from urllib.parse import urlencode, urlsplit
 
 from gateway_case import MANAGERS, GatewayTest
@@ -149,7 +149,7 @@ class Http(GatewayTest):
             )
             self.assertEqual(proxied.getresponse().status, 200)
             self.cluster.cli("agent", "pause", "runaway", "--wait=100s")
-            self.assertRaises((IncompleteRead, ConnectionError), ticks.read)
+            self.assert_cut_off(ticks)
         reply = self.call("/runaway/")
         self.assertEqual((reply.status, reply.json["code"]), (503, "agent_unavailable"))
 
