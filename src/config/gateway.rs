@@ -92,7 +92,7 @@ impl GatewayConfig {
     }
 
     /// Where callers reach a gateway that listens on the port `bound`.
-    pub(crate) fn address(&self, api: Option<&Address>, bound: u16) -> Option<GatewayAddress> {
+    pub fn address(&self, api: Option<&Address>, bound: u16) -> Option<GatewayAddress> {
         let (secure, address) = self.reached_at(api, bound)?;
         let (authority, usual) = (address.to_string(), format!(":{}", default_port(secure)));
         Some(GatewayAddress {
