@@ -8,13 +8,18 @@ use std::{
 };
 
 use openraft::{Config, SnapshotPolicy, storage::RaftLogReader};
-use tokio::{sync::Semaphore, task::JoinHandle, time::Instant};
+use tokio::{
+    sync::{Notify, Semaphore},
+    task::JoinHandle,
+    time::Instant,
+};
 use tracing::warn;
 
 use super::{
     cluster::{
         bootstrap::{self, BootstrapMode},
         clocks::{self, Clock, Clocks},
+        early_election,
         finalize::is_newer,
         membership,
         status::{self, Fatal, Halt},
@@ -46,7 +51,8 @@ use crate::{
 pub struct RaftSettings {
     /// Between a leader's heartbeats.
     pub heartbeat: Duration,
-    /// A follower campaigns after `election_max` and a random time between these two.
+    /// A follower campaigns after `election_max` and a random time between these two. It skips the random time if the
+    /// leader's connection has closed.
     pub election_min: Duration,
     /// See `election_min`.
     pub election_max: Duration,
@@ -240,6 +246,7 @@ impl Consensus {
             terms,
             began: Instant::now(),
             silent_since: AtomicU64::new(0),
+            leader_disconnected: Notify::new(),
             committed: AtomicU64::new(u64::MAX),
             fatal: fatal.clone(),
         };
@@ -266,6 +273,7 @@ impl Consensus {
             spawn_boxed(show_objects(handle.clone())),
             spawn_boxed(clocks::run(core.clone())),
             spawn_boxed(step_down::run(core.clone())),
+            spawn_boxed(early_election::run(core.clone(), settings.election_max)),
             spawn_boxed(trim::run(core.clone(), settings.snapshot_every)),
         ];
         Ok((handle, Running { core, tasks }))

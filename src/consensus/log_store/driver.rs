@@ -98,6 +98,7 @@ fn look<C: RaftTypeConfig>(
         if let Some(queue) = queue.upgrade()
             && looks == 0
         {
+            shared.view().queue_committed(&queue);
             // Refused only if the writer has just ended.
             let _ = queue.send(Op {
                 work: Work::Mark,

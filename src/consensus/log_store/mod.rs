@@ -4,7 +4,7 @@
 //!  openraft ── append, truncate, purge, vote ──> LogStore ──queue──> Writer (one thread)
 //!     ^                                            │ view: tail, index     │ rows
 //!     └── entries: tail, else rows <───────────────┘                       v
-//!                                                              LogDisk (sled) + watermark
+//!                                                              LogDisk (journal, sled) + watermark
 //! ```
 //!
 //! Guarantees:
@@ -32,7 +32,6 @@ mod raft;
 mod read;
 mod row;
 mod shared;
-mod sled_disk;
 mod tail;
 #[cfg(test)]
 pub(super) mod tests;
@@ -40,11 +39,10 @@ mod traffic;
 mod watermark;
 mod writer;
 
-pub use disk::{Change, LogDisk, MAX_MARK};
+pub use disk::{Change, LogDisk, MAX_MARK, SledDisk};
 pub use error::{Damage, LoadError, OpenError};
 pub use row::RowError;
 pub use shared::{Failure, FatalHook};
-pub use sled_disk::SledDisk;
 pub use tail::TailLimits;
 pub use writer::Writer;
 
@@ -55,7 +53,7 @@ use shared::Shared;
 use std::fmt;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use writer::{Done, Op, Work};
@@ -92,7 +90,7 @@ impl<C: RaftTypeConfig> LogStore<C> {
     /// # Errors
     /// See [`OpenError`]: in use, damaged, or the file system refused.
     pub fn open(dir: &Path, fatal: FatalHook) -> Result<Self, OpenError> {
-        let disk = SledDisk::open(dir)?;
+        let disk = disk::JournaledDisk::open(dir)?;
         let (store, writer) =
             Self::on_disk(Arc::new(disk), TailLimits::default(), fatal).map_err(|e| OpenError::of(dir, e))?;
         driver::spawn(writer, store.queue.downgrade(), driver::Watch::default())
@@ -181,8 +179,15 @@ impl<C: RaftTypeConfig> LogStore<C> {
         done.await.map_err(|_| shared::Stop::Closed.error())?
     }
 
+    /// See [`LogDisk::enable_journal`].
+    pub fn enable_journal(&self) {
+        let disk = self.shared.disk.read().unwrap_or_else(PoisonError::into_inner);
+        disk.iter().for_each(|disk| disk.enable_journal());
+    }
+
     /// Has the watermark brought up to date with what is durable.
     pub fn refresh_watermark(&self) {
+        self.shared.view().queue_committed(&self.queue);
         // Refused only if the writer has ended.
         let _ = self.submit(Work::Mark, Done::Nobody);
     }

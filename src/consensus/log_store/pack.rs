@@ -8,11 +8,47 @@ use super::row::{self, Head, MAX_COUNT, MAX_PAYLOAD, RowError};
 use super::writer::Writer;
 use super::{LogIdOf, log_index};
 use openraft::RaftTypeConfig;
+use serde::Serialize;
 use std::io;
 use std::sync::PoisonError;
 
 /// Rows dropped in one background step.
 const DROPS_A_STEP: usize = 64;
+
+/// The entries of one append, in the form that they have in rows.
+#[derive(Debug, Default)]
+pub(super) struct Encoded {
+    payload: Vec<u8>,
+    /// Where each entry ends.
+    ends: Vec<usize>,
+}
+
+impl Encoded {
+    pub fn of<E: Serialize>(entries: &[E]) -> io::Result<Self> {
+        let mut encoded = Self::default();
+        for entry in entries {
+            row::push_entry(&mut encoded.payload, entry).map_err(io::Error::other)?;
+            encoded.ends.push(encoded.payload.len());
+        }
+        Ok(encoded)
+    }
+
+    pub fn count(&self) -> usize {
+        self.ends.len()
+    }
+
+    /// The size of the entries, without their length prefixes.
+    pub fn bytes(&self) -> usize {
+        self.payload.len() - self.count() * row::LENGTH
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &[u8]> {
+        let starts = [0].into_iter().chain(self.ends.iter().copied());
+        starts
+            .zip(&self.ends)
+            .map(|(start, end)| &self.payload[start..*end])
+    }
+}
 
 /// The row that is being filled. It never outlives its turn.
 #[derive(Debug)]
@@ -38,18 +74,12 @@ impl Packer {
 impl<C: RaftTypeConfig> Writer<C> {
     /// Packs entries into rows. The last row may stay open until [`flush_rows`](Self::flush_rows), so that
     /// small appends of one turn share it.
-    pub(super) fn append(&mut self, first: u64, entries: &[C::Entry]) -> io::Result<()> {
-        for (index, entry) in (first..).zip(entries) {
-            if self.packer.count == MAX_COUNT {
+    pub(super) fn append(&mut self, first: u64, encoded: &Encoded) -> io::Result<()> {
+        for (index, entry) in (first..).zip(encoded.entries()) {
+            if self.packer.count == MAX_COUNT || self.packer.payload.len() + entry.len() > MAX_PAYLOAD {
                 self.flush_rows()?;
             }
-            let start = self.packer.payload.len();
-            row::push_entry(&mut self.packer.payload, entry).map_err(io::Error::other)?;
-            if self.packer.payload.len() > MAX_PAYLOAD && self.packer.count > 0 {
-                let own = self.packer.payload.split_off(start);
-                self.flush_rows()?;
-                self.packer.payload = own;
-            }
+            self.packer.payload.extend_from_slice(entry);
             if self.packer.count == 0 {
                 self.packer.first = index;
             }
@@ -57,9 +87,6 @@ impl<C: RaftTypeConfig> Writer<C> {
             if self.packer.payload.len() > MAX_PAYLOAD {
                 self.flush_rows()?;
             }
-        }
-        if let Some(last) = entries.last() {
-            self.written.durable = Some(super::entry_log_id::<C>(last));
         }
         Ok(())
     }

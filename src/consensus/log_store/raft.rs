@@ -1,5 +1,6 @@
 //! openraft's traits, on the store.
 
+use super::pack::Encoded;
 use super::read::Limit;
 use super::writer::{Done, Work};
 use super::{LogIdOf, LogStore, VoteOf, entry_index, entry_log_id};
@@ -132,8 +133,13 @@ where
     }
 
     async fn save_committed(&mut self, committed: Option<LogIdOf<C>>) -> Result<(), io::Error> {
-        self.shared.view().committed.clone_from(&committed);
-        committed.map_or(Ok(()), |id| self.submit(Work::Committed(id), Done::Nobody))
+        let mut view = self.shared.view();
+        view.committed.clone_from(&committed);
+        view.is_committed_deferred = view.is_busy;
+        match committed.filter(|_| !view.is_busy) {
+            Some(id) => self.submit(Work::Committed(id), Done::Nobody),
+            None => Ok(()),
+        }
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogIdOf<C>>, io::Error> {
@@ -146,11 +152,12 @@ where
         I::IntoIter: OptionalSend,
     {
         let entries: Arc<Vec<C::Entry>> = Arc::new(entries.into_iter().collect());
-        let sizes = entries.iter().map(postcard::experimental::serialized_size);
-        let bytes = sizes.sum::<Result<usize, _>>().map_err(io::Error::other)?;
+        let encoded = Encoded::of(&entries)?;
+        let bytes = encoded.bytes();
         // The queue's order must be the view's order, so it is filled under the view's lock.
         let mut view = self.shared.view();
         view.check_running()?;
+        view.queue_committed(&self.queue);
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             // Nothing to write, but it is completed in its turn.
             return self.submit(Work::Mark, Done::Raft(callback));
@@ -166,19 +173,20 @@ where
         if view.last.is_none() {
             view.origin = first;
         }
-        view.last = Some(entry_log_id::<C>(last));
-        let batch = view.tail.push(first, Arc::clone(&entries), bytes);
+        let last = entry_log_id::<C>(last);
+        view.last = Some(last.clone());
+        let batch = view.tail.push(first, entries, bytes);
         failpoint!("append");
         planted!(AcknowledgedBeforeLocalSync => {
             callback.io_completed(Ok(()));
-            return self.submit(Work::Append { batch, first, entries, bytes }, Done::Nobody);
+            return self.submit(Work::Append { batch, first, last, encoded }, Done::Nobody);
         });
         self.submit(
             Work::Append {
                 batch,
                 first,
-                entries,
-                bytes,
+                last,
+                encoded,
             },
             Done::Raft(callback),
         )
@@ -211,6 +219,7 @@ where
         } else {
             id
         };
+        view.queue_committed(&self.queue);
         view.tail.purge(id.index);
         view.purged = Some(id.clone());
         if view.last.as_ref().is_none_or(|last| last.index < id.index) {

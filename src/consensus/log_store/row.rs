@@ -38,7 +38,7 @@ const LOG: &[u8] = b"l|";
 const FORMAT: u8 = 6;
 const HEAD: usize = 25;
 const VALUE_HEAD: usize = 5;
-const LENGTH: usize = 4;
+pub(super) const LENGTH: usize = 4;
 
 /// Why bytes read back are not what was written.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]

@@ -4,10 +4,12 @@ use super::disk::LogDisk;
 use super::index::Index;
 use super::row::RowError;
 use super::tail::{Tail, TailLimits};
+use super::writer::{Done, Op, Work};
 use super::{LogIdOf, VoteOf};
 use openraft::RaftTypeConfig;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use tokio::sync::mpsc::UnboundedSender;
 
 /// Why the log cannot go on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,6 +30,10 @@ pub(super) struct View<C: RaftTypeConfig> {
     /// The last vote that is durable.
     pub vote: Option<VoteOf<C>>,
     pub committed: Option<LogIdOf<C>>,
+    /// Whether `committed` has yet to be queued. Waking the writer for each commit would slow a busy log down.
+    pub is_committed_deferred: bool,
+    /// See [`Traffic`](super::traffic::Traffic).
+    pub is_busy: bool,
     pub purged: Option<LogIdOf<C>>,
     /// The last log id; the purged one if the log is empty.
     pub last: Option<LogIdOf<C>>,
@@ -64,6 +70,8 @@ impl<C: RaftTypeConfig> View<C> {
         Self {
             vote: None,
             committed: None,
+            is_committed_deferred: false,
+            is_busy: false,
             purged: None,
             last: None,
             durable: None,
@@ -71,6 +79,23 @@ impl<C: RaftTypeConfig> View<C> {
             tail: Tail::new(limits),
             index: Index::default(),
             stopped: None,
+        }
+    }
+
+    /// Returns the committed id once, if it was deferred.
+    pub fn take_deferred_committed(&mut self) -> Option<LogIdOf<C>> {
+        let is_deferred = std::mem::take(&mut self.is_committed_deferred);
+        self.committed.clone().filter(|_| is_deferred)
+    }
+
+    /// Queues the committed id if it was deferred. Call it before queueing an append, a purge or a mark.
+    pub fn queue_committed(&mut self, queue: &UnboundedSender<Op<C>>) {
+        if let Some(id) = self.take_deferred_committed() {
+            // Refused only if the writer has ended, which the next operation reports.
+            let _ = queue.send(Op {
+                work: Work::Committed(id),
+                done: Done::Nobody,
+            });
         }
     }
 

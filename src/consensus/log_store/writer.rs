@@ -20,7 +20,7 @@
 
 use super::disk::LogDisk;
 use super::load::Loaded;
-use super::pack::Packer;
+use super::pack::{Encoded, Packer};
 use super::row;
 use super::shared::{Shared, Stop};
 use super::traffic::Traffic;
@@ -49,9 +49,8 @@ pub(super) enum Work<C: RaftTypeConfig> {
     Append {
         batch: u64,
         first: u64,
-        entries: Arc<Vec<C::Entry>>,
-        /// Encoded size.
-        bytes: usize,
+        last: LogIdOf<C>,
+        encoded: Encoded,
     },
     Vote(VoteOf<C>),
     Committed(LogIdOf<C>),
@@ -186,6 +185,9 @@ impl<C: RaftTypeConfig> Writer<C> {
             rest.push(op);
         }
         self.run(rest);
+        if let Some(id) = self.shared.view().take_deferred_committed() {
+            self.committed = Some(id);
+        }
         if !self.failed
             && let Err(e) = self
                 .put_committed()
@@ -223,10 +225,13 @@ impl<C: RaftTypeConfig> Writer<C> {
             ops.push(op);
         }
         self.run(ops);
-        if self.traffic.is_busy() {
+        let mut view = self.shared.view();
+        view.is_busy = self.traffic.is_busy();
+        if view.is_busy {
             // A busy log soon purges its rows.
-            self.shared.view().index.forget_runs();
+            view.index.forget_runs();
         }
+        drop(view);
         if self.drop_to.is_some() {
             self.tidy_or_fail();
         }
@@ -267,15 +272,16 @@ impl<C: RaftTypeConfig> Writer<C> {
             Work::Append {
                 batch,
                 first,
-                entries,
-                bytes,
+                last,
+                encoded,
             } => {
                 turn.sync = true;
                 self.traffic.appended();
-                self.append(first, &entries)?;
+                self.append(first, &encoded)?;
+                self.written.durable = Some(last);
                 failpoint!("rows");
-                turn.entries += entries.len();
-                turn.bytes += bytes;
+                turn.entries += encoded.count();
+                turn.bytes += encoded.bytes();
                 turn.written.push(batch);
                 Ok(())
             }
@@ -310,6 +316,7 @@ impl<C: RaftTypeConfig> Writer<C> {
                 planted!(VoteLogReordered => self.write_late_vote()?;);
                 self.traffic.marked();
                 self.put_committed()?;
+                self.disk.tick()?;
                 self.mark()
             }
             Work::Sync => {

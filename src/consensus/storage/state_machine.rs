@@ -108,6 +108,9 @@ impl StateMachine {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.shared.in_snapshot.store(state.bytes(), Ordering::Relaxed);
+        if state.is_v2() {
+            self.files.log.enable_journal();
+        }
         let mut current = self.shared.lock();
         *current = state;
         self.shared.publish(&current);
@@ -122,7 +125,7 @@ impl StateMachine {
         failpoint!("apply");
         let mut answers: Vec<(ApplyResponder<TypeConfig>, Reply)> = Vec::with_capacity(chunk.len());
         let mut current = self.shared.lock();
-        let before = *current.tables();
+        let (before, was_v2) = (*current.tables(), current.is_v2());
         for (entry, responder) in chunk.drain(..) {
             self.applied = Some(entry.log_id);
             let reply = apply_entry(&mut current, &mut self.membership, entry);
@@ -132,7 +135,11 @@ impl StateMachine {
         if touched.meets(Tables::OBJECTS) {
             self.shared.publish(&current);
         }
+        let became_v2 = !was_v2 && current.is_v2();
         drop(current);
+        if became_v2 {
+            self.files.log.enable_journal();
+        }
         self.announce(revision, touched);
         failpoint!("applied");
         answers

@@ -64,3 +64,13 @@ async fn a_new_cluster_has_its_version_before_it_is_founded() {
         Versions::of_managers().highest()
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_the_latest_version_journals_its_log() {
+    let managers = three(&Net::default()).await;
+    managers[0].put("a", "1").await.unwrap();
+    for manager in &managers {
+        let journal = manager.dir.path().join("raft/journal");
+        eventually("the journal exists", || journal.exists()).await;
+    }
+}

@@ -111,7 +111,7 @@ async fn small_appends_seldom_change_the_length_of_the_file_and_its_zeros_hide_n
         store.blocking_append([entry(1, index, 1000)]).await.unwrap();
         lengths.insert(fs::metadata(dir.path().join("db")).unwrap().len());
     }
-    let steps = lengths.last().unwrap().div_ceil(sled_disk::GROWTH) as usize;
+    let steps = lengths.last().unwrap().div_ceil(disk::sled_disk::GROWTH) as usize;
     // A large flush leaves the length where it ends, and so does that of sled's own thread.
     assert!((2..=4 * steps).contains(&lengths.len()), "{lengths:?}");
     store.close().await;

@@ -282,3 +282,15 @@ async fn a_leaders_stream_ends_when_the_vote_changes() {
     assert!(matches!(ended, LeaderBoundedStreamError::LeaderChanged(_)));
     assert!(seen < 4000);
 }
+
+#[tokio::test]
+async fn the_last_committed_id_of_a_busy_log_is_stored() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = open(dir.path());
+    for index in 0..100 {
+        append(&mut store, entries(1, index..index + 1, 50)).await;
+        store.save_committed(Some(id(1, index))).await.unwrap();
+    }
+    store.close().await;
+    assert_eq!(open(dir.path()).read_committed().await.unwrap(), Some(id(1, 99)));
+}

@@ -21,8 +21,8 @@
 //! is written. A second power cut within the few milliseconds of the opening itself is not covered: the
 //! watermark then refuses what is left, and the manager is joined anew.
 
-use super::{
-    disk::{Change, LogDisk},
+use super::{Change, LogDisk};
+use crate::consensus::log_store::{
     error::{Damage, OpenError},
     watermark::{WatermarkError, WatermarkFile},
 };
@@ -39,7 +39,7 @@ use std::time::{Duration, Instant};
 /// never becomes a blob file.
 const SEGMENT: usize = 8 << 20;
 /// The file's length is made a multiple of this. Segments are one.
-pub(super) const GROWTH: u64 = 256 << 10;
+pub(in crate::consensus::log_store) const GROWTH: u64 = 256 << 10;
 /// A flush of more bytes than this gains less from the zeros than they cost.
 const SMALL_FLUSH: usize = 32 << 10;
 /// The log is read back rarely; recent entries are in the tail.
@@ -49,6 +49,9 @@ const FLUSH_EVERY: Duration = Duration::from_millis(500);
 /// How long a store of this process that was just dropped may still hold the lock.
 const LOCK_PATIENCE: Duration = Duration::from_secs(3);
 const LOCK_RETRY: Duration = Duration::from_millis(20);
+/// The tree and the key of the journal's generation. Older releases ignore other trees, but would report an unknown row as damage.
+const JOURNAL: &str = "journal";
+const GENERATION: &str = "generation";
 
 /// The real disk.
 #[derive(Debug)]
@@ -115,6 +118,30 @@ impl SledDisk {
         })
     }
 
+    /// The generation of the journal that continues this database; `None` if it never had one.
+    pub(super) fn generation(&self) -> io::Result<Option<Vec<u8>>> {
+        guard(|| {
+            if !self.db.tree_names().iter().any(|name| name == JOURNAL.as_bytes()) {
+                return Ok(None);
+            }
+            Ok(self
+                .db
+                .open_tree(JOURNAL)?
+                .get(GENERATION)?
+                .map(|found| found.to_vec()))
+        })
+    }
+
+    /// Stores the journal's generation. It becomes durable in order with the rows.
+    pub(super) fn set_generation(&self, generation: &[u8]) -> io::Result<()> {
+        guard(|| {
+            self.db
+                .open_tree(JOURNAL)?
+                .insert(GENERATION, generation)
+                .map(drop)
+        })
+    }
+
     /// Appends zeros up to the next step, if sled has written beyond the last one.
     fn grow(&self) -> io::Result<()> {
         let mut file = &self.file;
@@ -156,6 +183,12 @@ impl LogDisk for SledDisk {
     }
 
     fn apply(&self, changes: Vec<Change>) -> io::Result<()> {
+        // A batch takes a global lock and writes a manifest.
+        match changes.as_slice() {
+            [Change::Put(key, row)] => return self.put(key, row),
+            [Change::Remove(key)] => return self.remove(key),
+            _ => {}
+        }
         let mut batch = sled::Batch::default();
         for change in changes {
             match change {

@@ -1,10 +1,19 @@
 //! What the log needs of a disk.
 //!
 //! The log's rules (what is written in which order, when it is durable, when it is acknowledged) live
-//! in [`Writer`](super::Writer) and know only this trait. [`SledDisk`](super::SledDisk) is the real
-//! one; a simulation can put an in-memory disk behind it that loses what was not synced.
+//! in [`Writer`](super::Writer) and know only this trait. The real disk is a [`SledDisk`] with
+//! a journal in front; a simulation can put an in-memory disk behind it that loses what was not synced.
+
+mod journal;
+mod journaled_disk;
+pub(super) mod sled_disk;
+#[cfg(test)]
+mod tests;
 
 use std::io;
+
+pub(super) use self::journaled_disk::JournaledDisk;
+pub use self::sled_disk::SledDisk;
 
 /// One change of an atomic batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +22,22 @@ pub enum Change {
     Put(Vec<u8>, Vec<u8>),
     /// Remove a row by its key.
     Remove(Vec<u8>),
+}
+
+impl Change {
+    pub(super) fn key(&self) -> &[u8] {
+        match self {
+            Self::Put(key, _) | Self::Remove(key) => key,
+        }
+    }
+
+    /// The new row; `None` for a removal.
+    pub(super) fn row(&self) -> Option<&[u8]> {
+        match self {
+            Self::Put(_, row) => Some(row),
+            Self::Remove(_) => None,
+        }
+    }
 }
 
 /// Rows in key order, and one small record beside them.
@@ -46,6 +71,16 @@ pub trait LogDisk: Send + Sync + 'static {
     /// Replaces the record: durable when it returns, and never lost or mixed up by a crash (then
     /// the one before is still there). At most [`MAX_MARK`] bytes.
     fn write_mark(&self, mark: &[u8]) -> io::Result<()>;
+
+    /// Allows the disk to keep recent changes in a journal. Releases before cluster version 2 would not read it, so this is
+    /// called only once the cluster cannot be rolled back to them. It may be called from any thread.
+    fn enable_journal(&self) {}
+
+    /// Called about once a second. The disk starts to write the changes that it holds in memory, so that those which no `sync`
+    /// follows, such as removals, take effect too.
+    fn tick(&self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Most bytes in the record beside the rows.

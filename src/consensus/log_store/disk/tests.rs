@@ -1,0 +1,209 @@
+//! Tests of the journal. A crash is a copy of the journal beside an earlier or the current copy of sled's files.
+
+use std::{collections::BTreeMap, fs, os::unix::fs::FileExt, path::Path};
+
+use rand::{Rng, SeedableRng, rngs::StdRng};
+use tempfile::TempDir;
+
+use super::{Change, JournaledDisk, LogDisk, SledDisk, journal, journaled_disk::MAX_RECORD};
+use crate::consensus::log_store::{Damage, OpenError};
+
+type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+
+fn with_journal() -> (TempDir, JournaledDisk) {
+    let dir = TempDir::new().unwrap();
+    let disk = JournaledDisk::open(dir.path()).unwrap();
+    // A log without a watermark is created again when it is opened.
+    disk.write_mark(b"mark").unwrap();
+    disk.enable_journal();
+    disk.sync().unwrap();
+    (dir, disk)
+}
+
+fn copy(from: &Path) -> TempDir {
+    let to = TempDir::new().unwrap();
+    for file in fs::read_dir(from)
+        .unwrap()
+        .flatten()
+        .filter(|entry| entry.path().is_file())
+    {
+        fs::copy(file.path(), to.path().join(file.file_name())).unwrap();
+    }
+    to
+}
+
+/// The files of `sled`, with the journal of `live`.
+fn crashed(sled: &Path, live: &Path) -> TempDir {
+    let dir = copy(sled);
+    fs::copy(live.join(journal::NAME), dir.path().join(journal::NAME)).unwrap();
+    dir
+}
+
+fn rows_of(disk: &dyn LogDisk) -> Rows {
+    let mut rows = Rows::new();
+    disk.scan(&mut |key, row| rows.insert(key.to_vec(), row.to_vec()).is_none())
+        .unwrap();
+    rows
+}
+
+fn recovered(dir: &TempDir) -> Rows {
+    rows_of(&JournaledDisk::open(dir.path()).unwrap())
+}
+
+fn rows(pairs: &[(&str, &str)]) -> Rows {
+    pairs
+        .iter()
+        .map(|(key, row)| (key.as_bytes().to_vec(), row.as_bytes().to_vec()))
+        .collect()
+}
+
+#[test]
+fn synced_changes_survive_although_sled_has_none_of_them() {
+    let (dir, disk) = with_journal();
+    let before = copy(dir.path());
+    disk.put(b"a", b"1").unwrap();
+    disk.put(b"b", b"2").unwrap();
+    disk.sync().unwrap();
+    disk.apply(vec![
+        Change::Remove(b"a".into()),
+        Change::Put(b"c".into(), Vec::new()),
+    ])
+    .unwrap();
+    disk.sync().unwrap();
+    disk.put(b"unsynced", b"4").unwrap();
+    assert_eq!(
+        recovered(&crashed(before.path(), dir.path())),
+        rows(&[("b", "2"), ("c", "")])
+    );
+}
+
+#[test]
+fn a_torn_record_is_dropped_whole() {
+    let (dir, disk) = with_journal();
+    let before = copy(dir.path());
+    disk.put(b"a", b"1").unwrap();
+    disk.sync().unwrap();
+    disk.put(b"a", b"2").unwrap();
+    disk.put(b"b", b"last").unwrap();
+    disk.sync().unwrap();
+    let crash = crashed(before.path(), dir.path());
+    let path = crash.path().join(journal::NAME);
+    let end = fs::read(&path)
+        .unwrap()
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .unwrap();
+    let file = fs::File::options().write(true).open(path).unwrap();
+    file.write_all_at(&[0], end as u64).unwrap();
+    assert_eq!(recovered(&crash), rows(&[("a", "1")]));
+}
+
+#[test]
+fn a_damaged_record_before_the_last_one_is_reported() {
+    let (dir, disk) = with_journal();
+    for row in [b"1", b"2"] {
+        disk.put(b"a", row).unwrap();
+        disk.sync().unwrap();
+    }
+    drop(disk);
+    let file = fs::File::options()
+        .write(true)
+        .open(dir.path().join(journal::NAME))
+        .unwrap();
+    file.write_all_at(&[0xff], 25).unwrap();
+    let opened = JournaledDisk::open(dir.path());
+    assert!(matches!(opened, Err(OpenError::Damaged { .. })), "{opened:?}");
+}
+
+#[test]
+fn old_records_do_not_undo_changes_that_bypassed_the_journal() {
+    let (dir, disk) = with_journal();
+    disk.put(b"a", b"old").unwrap();
+    disk.sync().unwrap();
+    let large = "x".repeat(MAX_RECORD);
+    disk.put(b"a", large.as_bytes()).unwrap();
+    disk.sync().unwrap();
+    assert!(recovered(&copy(dir.path())) == rows(&[("a", &large)]));
+}
+
+#[test]
+fn random_changes_are_readable_at_once_and_survive_several_passes_over_the_journal() {
+    let (mut random, mut expected) = (StdRng::seed_from_u64(1), Rows::new());
+    let (dir, disk) = with_journal();
+    for step in 1..=1200 {
+        let key = vec![random.random_range(0..40_u8)];
+        if random.random_ratio(1, 5) {
+            disk.remove(&key).unwrap();
+            expected.remove(&key);
+        } else {
+            let size = if step == 100 {
+                MAX_RECORD
+            } else {
+                random.random_range(0..6000)
+            };
+            let row = vec![random.random::<u8>(); size];
+            disk.put(&key, &row).unwrap();
+            expected.insert(key.clone(), row);
+        }
+        assert!(
+            disk.get(&key).unwrap().as_ref() == expected.get(&key),
+            "step {step}"
+        );
+        if step % 4 == 0 {
+            disk.sync().unwrap();
+        }
+        if step % 200 == 0 {
+            assert!(recovered(&copy(dir.path())) == expected, "step {step}");
+        }
+    }
+}
+
+#[test]
+fn a_tick_hands_unsynced_changes_to_sled() {
+    let (dir, disk) = with_journal();
+    disk.put(b"a", b"1").unwrap();
+    disk.put(b"b", b"2").unwrap();
+    disk.sync().unwrap();
+    disk.remove(b"a").unwrap();
+    disk.tick().unwrap();
+    drop(disk);
+    assert_eq!(rows_of(&SledDisk::open(dir.path()).unwrap()), rows(&[("b", "2")]));
+}
+
+#[test]
+fn a_missing_or_short_journal_is_damage() {
+    let (dir, disk) = with_journal();
+    drop(disk);
+    let path = dir.path().join(journal::NAME);
+    let is_damaged = || {
+        let opened = JournaledDisk::open(dir.path());
+        matches!(
+            opened,
+            Err(OpenError::Damaged {
+                source: Damage::MissingFile(_),
+                ..
+            })
+        )
+    };
+    fs::write(&path, [0; 100]).unwrap();
+    assert!(is_damaged());
+    fs::remove_file(&path).unwrap();
+    assert!(is_damaged());
+}
+
+#[test]
+fn until_the_journal_is_enabled_sled_alone_has_every_synced_change() {
+    let dir = TempDir::new().unwrap();
+    let disk = JournaledDisk::open(dir.path()).unwrap();
+    disk.write_mark(b"mark").unwrap();
+    for key in ["a", "b"] {
+        disk.put(key.as_bytes(), b"1").unwrap();
+        disk.sync().unwrap();
+    }
+    assert!(!dir.path().join(journal::NAME).exists());
+    let crash = copy(dir.path());
+    assert_eq!(
+        rows_of(&SledDisk::open(crash.path()).unwrap()),
+        rows(&[("a", "1"), ("b", "1")])
+    );
+}
