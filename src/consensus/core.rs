@@ -17,7 +17,7 @@ use openraft::{
     raft::SnapshotResponse,
 };
 use tokio::{
-    sync::{Semaphore, oneshot},
+    sync::{Notify, Semaphore, oneshot},
     time::{Instant, timeout},
 };
 
@@ -77,6 +77,8 @@ pub(super) struct Core {
     pub began: Instant,
     /// When a leader was last heard, in milliseconds after `began`; zero before the first time.
     pub silent_since: AtomicU64,
+    /// Notified when the leader closes the connection that carries its heartbeats.
+    pub leader_disconnected: Notify,
     /// How far the log is committed, as a leader last said; the greatest number before the first time.
     pub committed: AtomicU64,
     /// Called when this manager must not go on.
@@ -139,6 +141,11 @@ impl Core {
         };
         *kept = Some(links.clone());
         Route::There(links)
+    }
+
+    /// The leader, as far as is known here.
+    pub fn leader(&self) -> Option<ManagerId> {
+        self.raft.server_metrics().borrow_watched().current_leader
     }
 
     /// Returns once `leader` leads no more, as far as is known here.
@@ -364,6 +371,12 @@ impl Members for Core {
 
     fn cluster_version(&self) -> u16 {
         self.shared.published.load().cluster_version()
+    }
+
+    fn disconnected(&self, id: ManagerId) {
+        if self.leader() == Some(id) {
+            self.leader_disconnected.notify_one();
+        }
     }
 }
 

@@ -104,6 +104,8 @@ pub trait Members: Send + Sync + 'static {
     fn others(&self) -> BTreeMap<ManagerId, Member>;
     /// The cluster version: there is nothing to say to a manager that speaks only older ones.
     fn cluster_version(&self) -> u16;
+    /// Called when a manager's control connection to this one has ended.
+    fn disconnected(&self, _id: ManagerId) {}
 }
 
 /// This manager's identity on every connection.

@@ -57,6 +57,9 @@ impl Peers {
             None => self.answer_all(caller, stream).await,
         }
         debug!(peer = caller.from, lane = ?caller.lane, "a peer connection closed");
+        if let Some(members) = self.members().filter(|_| caller.lane == ConnectionKind::CONTROL) {
+            members.disconnected(caller.from);
+        }
     }
 
     /// Returns once the other end of a connection was removed from the cluster. Where managers join it may ask why.

@@ -2,6 +2,7 @@
 
 pub(super) mod bootstrap;
 pub(super) mod clocks;
+pub(super) mod early_election;
 mod fetching;
 pub(super) mod finalize;
 pub(super) mod membership;

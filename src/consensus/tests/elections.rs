@@ -67,3 +67,36 @@ fn a_manager_that_voted_in_a_term_votes_for_nobody_else_in_it() {
     let vote = |id| types::Vote::from_leader_id(RaftLeaderId::new(5, id), false);
     assert!(PartialOrd::partial_cmp(&vote(2), &vote(1)).is_none());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_connection_to_the_leader_starts_an_election_without_the_timeout() {
+    let net = Net::default();
+    let mut managers = three(&net).await;
+    for manager in &managers {
+        manager.running.core.raft.runtime_config().elect(false);
+    }
+    // The followers have had heartbeats by then, and so a connection that can close.
+    tokio::time::sleep(SOME_HEARTBEATS).await;
+    managers.remove(leader(&managers)).stop(&net).await;
+    let leads = |manager: &Manager| manager.consensus.watch_leadership().borrow().is_some();
+    eventually("a follower is the leader", || managers.iter().any(leads)).await;
+    managers[0].put("k", "v").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_connection_does_not_depose_a_leader_that_is_alive() {
+    let managers = three(&Net::default()).await;
+    for manager in &managers {
+        manager.running.core.raft.runtime_config().elect(false);
+    }
+    managers[0].put("k", "v").await.unwrap();
+    let leader = &managers[leader(&managers)].consensus;
+    let term = leader.status().term;
+    let follower = managers
+        .iter()
+        .find(|one| one.consensus.id() != leader.id())
+        .unwrap();
+    crate::peers::Members::disconnected(&*follower.running.core, leader.id());
+    tokio::time::sleep(SOME_HEARTBEATS).await;
+    assert!(managers.iter().all(|one| one.consensus.status().term == term));
+}
