@@ -10,6 +10,7 @@ mod counter;
 pub mod end;
 pub mod example_agent;
 pub mod hold;
+mod memory;
 pub mod parent;
 mod recover;
 mod signals;
@@ -89,6 +90,7 @@ fn run_manager(config: ManagerConfig) -> u8 {
     let manager = async {
         let shutdown = shutdown()?;
         spawn_boxed(metrics.clone().upkeep());
+        spawn_boxed(memory::release_periodically());
         let render = Arc::new(move || metrics.render());
         let ran = counting_repeats(node::run(config, render, Arc::new(end::halt), shutdown)).await;
         Ok(ran.map_or_else(|error| end::failed(&error, end::of_node(&error)), |()| end::OK))

@@ -4,6 +4,8 @@
 //! 50 GiB of log, of which sled holds every row in memory. Behind the snapshot raft drops all but the newest entries by
 //! their number; where they hold many bytes, all but the newest part of them goes here.
 //!
+//! A log that has stopped growing has a lower limit, so an idle manager releases that memory and restarts quickly.
+//!
 //! All managers come to an entry at the same moment. Were all to write then, nobody's disk would be free for the log, and
 //! no write would be acknowledged meanwhile. So they [take turns](super::snapshot_scheduler), unless one is long overdue.
 //!
@@ -25,6 +27,12 @@ use crate::{
 /// of the work.
 const BOUND: usize = 256 << 20;
 
+/// The limit of an idle log, unless a quarter of the last snapshot is more.
+const IDLE_BOUND: usize = 16 << 20;
+
+/// A log is idle when it has grown by less than so many bytes for so long.
+const IDLE: (usize, Duration) = (256 << 10, Duration::from_secs(3));
+
 /// The part of a disk that this may be, where that is less.
 const DISK_PART: u64 = 16;
 
@@ -40,7 +48,9 @@ struct LogStatus {
     /// The size of the log, and its limit.
     bytes: usize,
     bound: usize,
-    /// The start of the log's newest part, which is a quarter of the limit. Set only when the log exceeds the limit.
+    /// The limit that applies now. It is lower than `bound` while the log is idle.
+    wanted: usize,
+    /// The start of the log's newest part, which is a quarter of that limit. Set only when the log exceeds it.
     keep_from: Option<Revision>,
     /// The last entry that a snapshot covers.
     covered: Option<Revision>,
@@ -79,7 +89,7 @@ impl LogStatus {
     fn due(self) -> Step {
         let past = |covered: Option<Revision>| covered.map_or(0, |last| last + 1);
         let since = past(self.applied).saturating_sub(past(self.covered));
-        let large = self.bytes > self.bound;
+        let large = self.bytes > self.wanted;
         let last = self.keep_from.and_then(|from| from.checked_sub(1));
         if since >= self.every.saturating_mul(2) {
             return Step::SnapshotNow;
@@ -94,14 +104,38 @@ impl LogStatus {
     }
 }
 
-fn look(core: &Core, every: u64) -> LogStatus {
+/// Detects that the log has stopped growing.
+struct Growth {
+    bytes: usize,
+    since: Instant,
+}
+
+impl Growth {
+    fn is_idle(&mut self, bytes: usize, now: Instant) -> bool {
+        if bytes >= self.bytes + IDLE.0 {
+            (self.bytes, self.since) = (bytes, now);
+        }
+        self.bytes = self.bytes.min(bytes);
+        now - self.since >= IDLE.1
+    }
+}
+
+fn look(core: &Core, every: u64, growth: &mut Growth) -> LogStatus {
     let snapshot = core.snapshots.latest().map_or(0, |file| file.bytes());
     let of_disk = core.rooms.disk().map_or(u64::MAX, |size| size / DISK_PART);
     let least = usize::try_from(of_disk).unwrap_or(usize::MAX).min(BOUND);
-    let bound = usize::try_from(snapshot).unwrap_or(usize::MAX).max(least);
-    let bytes = core.log.bytes();
-    let keep_from = (bytes > bound).then(|| core.log.newest(bound / 4));
+    let snapshot = usize::try_from(snapshot).unwrap_or(usize::MAX);
+    let (bound, bytes) = (snapshot.max(least), core.log.bytes());
     let followers = followers(&core.raft);
+    let idle_bound = IDLE_BOUND.max(snapshot / 4).min(bound);
+    // A follower that is catching up must not lose the entries that it needs next.
+    let is_needed = || {
+        let kept = core.log.newest(idle_bound / 4);
+        followers.values().any(|one| one.healthy && one.matched < kept)
+    };
+    let is_idle = growth.is_idle(bytes, Instant::now()) && bytes > idle_bound && !is_needed();
+    let wanted = if is_idle { idle_bound } else { bound };
+    let keep_from = (bytes > wanted).then(|| core.log.newest(wanted / 4));
     let metrics = core.raft.metrics();
     let metrics = metrics.borrow_watched();
     let covered = metrics.snapshot.as_ref().map(|id| id.index);
@@ -110,6 +144,7 @@ fn look(core: &Core, every: u64) -> LogStatus {
     LogStatus {
         bytes,
         bound,
+        wanted,
         keep_from: keep_from.flatten(),
         covered,
         applied: metrics.last_applied.as_ref().map(|id| id.index),
@@ -128,9 +163,13 @@ pub(in crate::consensus) async fn run(core: Arc<Core>, every: u64) {
     // What was covered when a snapshot was last asked for: until that changes, it is being made.
     let mut asked_at = None;
     let mut not_taken_at = Instant::now();
+    let mut growth = Growth {
+        bytes: 0,
+        since: Instant::now(),
+    };
     loop {
         looks.tick().await;
-        let mut look = look(&core, every);
+        let mut look = look(&core, every, &mut growth);
         if !look.is_taken {
             not_taken_at = Instant::now();
         }
@@ -167,6 +206,7 @@ mod tests {
         let look = LogStatus {
             bytes,
             bound: 100,
+            wanted: 100,
             keep_from,
             covered,
             applied: Some(applied),
@@ -203,5 +243,40 @@ mod tests {
         assert_eq!(step(1, Some(0), Some(99), 199), Step::Snapshot);
         assert_eq!(step(1, Some(0), Some(99), 299), Step::SnapshotNow);
         assert_eq!(step(201, Some(7), Some(5), 9), Step::SnapshotNow);
+    }
+
+    #[test]
+    fn an_idle_log_is_trimmed_at_the_lower_limit_and_waits_for_its_turn() {
+        let idle = |covered, is_taken| {
+            let status = LogStatus {
+                bytes: 90,
+                bound: 100,
+                wanted: 10,
+                keep_from: Some(7),
+                covered,
+                applied: Some(9),
+                every: 100,
+                fits: true,
+                is_taken,
+            };
+            status.step()
+        };
+        assert_eq!(idle(None, false), Step::Snapshot);
+        assert_eq!(idle(None, true), Step::Nothing);
+        assert_eq!(idle(Some(9), false), Step::Purge(6));
+    }
+
+    #[test]
+    fn a_log_is_idle_until_it_grows_again() {
+        let ((much, long), began) = (IDLE, Instant::now());
+        let mut growth = Growth {
+            bytes: 0,
+            since: began,
+        };
+        assert!(!growth.is_idle(10 * much, began + long));
+        assert!(growth.is_idle(10 * much + 1, began + 2 * long));
+        // A purge does not hide the next growth.
+        assert!(growth.is_idle(much, began + 2 * long));
+        assert!(!growth.is_idle(2 * much, began + 3 * long));
     }
 }

@@ -95,12 +95,50 @@ impl Sub for KeyUsage {
     }
 }
 
-/// A [`StateValue`] in less memory: it names its pack by a number.
+/// A [`StateValue`] in less memory. With only two variants it is no larger than a string.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredSlot", into = "StoredSlot")]
 enum Slot {
+    Inline(Arc<str>),
+    /// The number of a pack, and the position in it. `None` if there is no state.
+    Packed(Option<Arc<(u32, Extent)>>),
+}
+
+impl Slot {
+    fn pack(&self) -> Option<u32> {
+        match self {
+            Self::Packed(place) => place.as_ref().map(|place| place.0),
+            Self::Inline(_) => None,
+        }
+    }
+}
+
+/// The form of a [`Slot`] in snapshots.
+#[derive(Serialize, Deserialize)]
+enum StoredSlot {
     Null,
     Inline(Arc<str>),
     Packed(u32, Extent),
+}
+
+impl From<StoredSlot> for Slot {
+    fn from(stored: StoredSlot) -> Self {
+        match stored {
+            StoredSlot::Null => Self::Packed(None),
+            StoredSlot::Inline(json) => Self::Inline(json),
+            StoredSlot::Packed(pack, extent) => Self::Packed(Some(Arc::new((pack, extent)))),
+        }
+    }
+}
+
+impl From<Slot> for StoredSlot {
+    fn from(slot: Slot) -> Self {
+        match slot {
+            Slot::Packed(None) => Self::Null,
+            Slot::Inline(json) => Self::Inline(json),
+            Slot::Packed(Some(place)) => Self::Packed(place.0, place.1),
+        }
+    }
 }
 
 /// One key, or the state of one replica.
@@ -174,7 +212,7 @@ impl Index {
         if usage.unpacked > 0 {
             self.unpacked.insert((record.version, owner.clone()));
         }
-        if let Slot::Packed(pack, _) = record.slot {
+        if let Some(pack) = record.slot.pack() {
             *self.live.entry(pack).or_default() += usage.bytes;
         }
     }
@@ -185,7 +223,7 @@ impl Index {
         if usage.unpacked > 0 {
             self.unpacked.remove(&(record.version, owner.clone()));
         }
-        if let Slot::Packed(pack, _) = record.slot {
+        if let Some(pack) = record.slot.pack() {
             *self.live.entry(pack).or_default() -= usage.bytes;
             self.shrunk.push(pack);
         }
@@ -236,10 +274,11 @@ impl KeyStore {
     /// The state of one of this store's records.
     pub fn value(&self, record: &Record) -> StateValue {
         match &record.slot {
-            Slot::Null => StateValue::Null,
+            Slot::Packed(None) => StateValue::Null,
             Slot::Inline(json) => StateValue::Inline(json.clone()),
             // A pack is removed only after its last state.
-            Slot::Packed(pack, extent) => {
+            Slot::Packed(Some(place)) => {
+                let (pack, extent) = &**place;
                 let blob = self.packs.get(pack);
                 blob.map_or(StateValue::Null, |blob| StateValue::Packed(*blob, *extent))
             }
@@ -309,9 +348,11 @@ impl KeyStore {
         value: &StateValue,
     ) {
         let slot = match value {
-            StateValue::Null => Slot::Null,
+            StateValue::Null => Slot::Packed(None),
             StateValue::Inline(json) => Slot::Inline(json.clone()),
-            StateValue::Packed(blob, extent) => Slot::Packed(self.pack_number(*blob), *extent),
+            StateValue::Packed(blob, extent) => {
+                Slot::Packed(Some(Arc::new((self.pack_number(*blob), *extent))))
+            }
         };
         let record = Record {
             version,
