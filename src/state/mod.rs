@@ -39,6 +39,7 @@ use self::{
         idempotency::IdempotencyCache,
         index::Index,
         part::{Part, part},
+        touched::Written,
     },
 };
 use crate::{
@@ -145,6 +146,7 @@ pub struct State {
     key_stores: OrdMap<AgentId, Arc<KeyStore>>,
     gateway: GatewaySettings,
     index: Index,
+    written: Written,
 }
 
 /// All of the state that can't be computed, but for single numbers and texts: each part once, in the order of snapshots.

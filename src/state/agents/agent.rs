@@ -208,6 +208,7 @@ impl State {
         self.index.note_agent(&agent);
         let replicas = agent.replica_ids();
         let agent = Arc::new(agent);
+        self.written.agents.push(agent.id);
         self.agents.insert(agent.id, agent.clone());
         self.follow_spec(&agent);
         self.follow_desired(&agent);
@@ -220,6 +221,7 @@ impl State {
         self.drop_key_store(id);
         self.drop_hold(id);
         if let Some(old) = self.agents.remove(&id) {
+            self.written.agents.push(id);
             self.index.forget_agent(&old);
             self.drop_checkpoints(id);
             old.replica_ids().for_each(|id| self.note_replica(id));

@@ -160,6 +160,7 @@ impl State {
     /// that is to be forgotten takes it along.
     pub(in crate::state) fn end_placement(&mut self, known: &Arc<Placement>, reason: Option<Arc<str>>) {
         self.index.forget_placement(known, self.holding(known).as_deref());
+        self.written.placements.push(known.id);
         self.placements.remove(&known.id);
         if known.role == PlacementRole::Active {
             self.release_letters(
@@ -217,6 +218,7 @@ impl State {
         let placement = Arc::new(placement);
         self.index
             .note_placement(&placement, self.holding(&placement).as_deref());
+        self.written.placements.push(placement.id);
         self.placements.insert(placement.id, placement);
     }
 
@@ -233,6 +235,7 @@ impl State {
     pub(super) fn observe_placement(&mut self, old: &Placement, mut new: Placement) {
         new.version = self.revision;
         self.index.restarts = self.index.restarts - u64::from(old.restarts) + u64::from(new.restarts);
+        self.written.placements.push(new.id);
         self.placements.insert(new.id, Arc::new(new));
         self.touch_agent(old.replica.agent);
     }
@@ -296,9 +299,14 @@ pub(in crate::state) fn of_replica<'a>(
     placements: &'a Placements,
     by_replica: &'a ByReplica,
 ) -> impl Iterator<Item = &'a Arc<Placement>> {
-    let all = (replica, PlacementId(0))..=(replica, PlacementId(u64::MAX));
-    let ids = by_replica.range(all);
-    ids.filter_map(|(_, id)| placements.get(id))
+    // There are two at most, and `range` would allocate two cursors.
+    let mut from = Some(0);
+    let ids = std::iter::from_fn(move || {
+        let (of, id) = by_replica.get_next(&(replica, PlacementId(from?)))?;
+        from = id.0.checked_add(1);
+        (*of == replica).then_some(id)
+    });
+    ids.filter_map(|id| placements.get(id))
 }
 
 /// The placement under which a replica acts.

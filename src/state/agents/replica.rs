@@ -54,6 +54,7 @@ impl State {
     /// Gives an agent a new version.
     pub(super) fn touch_agent(&mut self, id: AgentId) -> Option<&mut Agent> {
         let agent = Arc::make_mut(self.agents.get_mut(&id)?);
+        self.written.agents.push(id);
         agent.version = self.revision;
         Some(agent)
     }

@@ -54,7 +54,7 @@ impl SleepIndex {
 
     /// Schedules a check of the agent's load for the end of the current entry.
     pub(in crate::state) fn recheck(&mut self, agent: AgentId) {
-        if of_agent(&self.asleep, agent).next().is_some() {
+        if !self.asleep.is_empty() && of_agent(&self.asleep, agent).next().is_some() {
             self.unchecked.insert(agent);
         }
     }

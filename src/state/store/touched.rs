@@ -3,6 +3,8 @@
 //! No command says beforehand what it touches: the tables are held against what they were before it. So nobody can
 //! forget to say it, and a command that changes nothing touches nothing, and wakes nobody who waits for a change. Only the
 //! cluster's own few fields are not compared: each accepted command about them counts as a change.
+//!
+//! Agents and placements are too many to search for differences, so their few writers record the keys in [`Written`].
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -12,7 +14,7 @@ use super::idempotency::IdempotencyCache;
 use crate::{
     model::{
         Agent, AgentId, AgentState, Container, ContainerId, ContainerState, Engine, EngineId, Migration,
-        MigrationId, Name, ObjectKind, Pool, PoolId, ReplicaId, Revision, Tables,
+        MigrationId, Name, ObjectKind, Placement, PlacementId, Pool, PoolId, ReplicaId, Revision, Tables,
     },
     state::{
         Index, PARTS, State, access::audit::Audit, agents::replica::ReplicaStatus, cluster::events::Events,
@@ -46,6 +48,13 @@ impl TableRevisions {
         let changed = |kind: &ObjectKind| self.0[*kind as usize] != older.0[*kind as usize];
         ObjectKind::ALL.into_iter().filter(changed).collect()
     }
+}
+
+/// The keys of the agents and placements that the current command has written. Debug builds check that none is missing.
+#[derive(Debug, Clone, Default)]
+pub(in crate::state) struct Written {
+    pub agents: Vec<AgentId>,
+    pub placements: Vec<PlacementId>,
 }
 
 /// An object as it was and as it is; `None` while it was not there.
@@ -91,29 +100,50 @@ impl State {
 
     /// Finds what a command about anything but configs has changed, counts it, and notes which tables that touched.
     pub(in crate::state) fn note_changes(&mut self, before: &Self, cluster: bool) -> Changed {
+        let written = std::mem::take(&mut self.written);
+        let placements = changes_at(written.placements, &before.placements, &self.placements);
+        let agents = changes_at(written.agents, &before.agents, &self.agents);
         let changed = Changed {
             containers: changes(&before.containers, &self.containers),
-            agents: self.changed_agents(before),
+            agents: self.changed_agents(before, agents, &placements),
             engines: changes(&before.engines, &self.engines),
             migrations: changes(&before.migrations, &self.migrations),
             pools: changes(&before.pools, &self.pools),
         };
-        let parts = PARTS.iter().filter(|part| !part.kinds.is_empty());
+        // Tables that are known to have changed are not compared again.
+        let known = [
+            (ObjectKind::Cluster, cluster),
+            (ObjectKind::Container, !changed.containers.is_empty()),
+            (ObjectKind::Agent, !changed.agents.is_empty()),
+            (ObjectKind::Placement, !placements.is_empty()),
+        ];
+        let known: Tables = known
+            .into_iter()
+            .filter(|(_, is)| *is)
+            .map(|(kind, _)| kind)
+            .collect();
+        let parts = PARTS
+            .iter()
+            .filter(|part| !part.kinds.is_empty() && !known.meets(Tables::of(part.kinds)));
         let touched = parts.filter(|part| (part.differs)(before, self));
         let touched = touched.flat_map(|part| part.kinds).copied();
-        let touched = touched.chain(cluster.then_some(ObjectKind::Cluster)).collect();
+        let touched = touched.chain(known.kinds()).collect();
         self.tables.note(touched, self.revision);
         self.count(&changed);
         changed
     }
 
-    fn changed_agents(&self, before: &Self) -> Vec<AgentChange> {
-        let placements = changes(&before.placements, &self.placements).into_iter();
+    fn changed_agents(
+        &self,
+        before: &Self,
+        agents: Vec<Change<AgentId, Agent>>,
+        placements: &[Change<PlacementId, Placement>],
+    ) -> Vec<AgentChange> {
         let reported: BTreeSet<_> = placements
-            .filter_map(|(_, was, is)| Some(is.or(was)?.replica))
+            .iter()
+            .filter_map(|(_, was, is)| Some(is.as_ref().or(was.as_ref())?.replica))
             .collect();
-        let agents = changes(&before.agents, &self.agents).into_iter();
-        let changed = agents.filter_map(|(id, was, is)| {
+        let changed = agents.into_iter().filter_map(|(id, was, is)| {
             let (was, is) = (was.as_deref(), is.as_deref());
             let larger = was.into_iter().chain(is).max_by_key(|one| one.replicas.len())?;
             let of = |ordinal| ReplicaId { agent: id, ordinal };
@@ -179,6 +209,23 @@ fn changes<K: Ord + Copy, V: PartialEq>(
         DiffItem::Update { old, new } => (*new.0, Some(old.1.clone()), Some(new.1.clone())),
     });
     items.collect()
+}
+
+/// Like [`changes`], for tables that can differ only at `keys`.
+fn changes_at<K: Ord + Copy, V: PartialEq>(
+    mut keys: Vec<K>,
+    before: &OrdMap<K, Arc<V>>,
+    now: &OrdMap<K, Arc<V>>,
+) -> Vec<Change<K, V>> {
+    keys.sort_unstable();
+    keys.dedup();
+    let pairs = keys.into_iter().map(|key| (key, before.get(&key), now.get(&key)));
+    let differing = pairs.filter(|(_, was, is)| was != is);
+    let found: Vec<_> = differing
+        .map(|(key, was, is)| (key, was.cloned(), is.cloned()))
+        .collect();
+    debug_assert!(found == changes(before, now), "a write was not recorded");
+    found
 }
 
 /// How many containers and replicas there are in which state. Kept in step with each change.
