@@ -22,7 +22,7 @@ use tokio::{
 
 use super::requests::{ForwardError, Propose};
 use crate::{
-    command::{IdempotencyKey, Proposal, Reply},
+    command::{Command, HubCommand, IdempotencyKey, Proposal, Reply},
     consensus::{
         core::{Core, LeaderLinks, Route},
         error::ProposeError,
@@ -76,8 +76,7 @@ pub(in crate::consensus) async fn run(core: Arc<Core>, mut queue: mpsc::Unbounde
                 .for_each(Pending::give_up);
             continue;
         };
-        // What keeps the cluster going waits behind nobody's large specs.
-        waiting.sort_by_key(|p| p.proposal.by.is_client());
+        waiting.sort_by_key(|p| rank(&p.proposal));
         // Raft batches by itself: the leader's own proposals need no places.
         let mut place = (!matches!(core.route(), Route::Here)).then_some(place);
         for batch in by_bytes(mem::take(&mut waiting)) {
@@ -87,6 +86,14 @@ pub(in crate::consensus) async fn run(core: Arc<Core>, mut queue: mpsc::Unbounde
                 drop(place);
             });
         }
+    }
+}
+
+/// The order of the proposals that wait together: the cluster's own commands, then those of clients, then batches of messages.
+fn rank(proposal: &Proposal) -> u8 {
+    match proposal.command {
+        Command::Hub(HubCommand::Batch(_)) => 2,
+        _ => proposal.by.is_client().into(),
     }
 }
 
@@ -395,4 +402,34 @@ fn latest(batch: &[Pending]) -> Instant {
         .map(|p| p.deadline)
         .max()
         .unwrap_or_else(Instant::now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        command::{ClusterCommand, Principal},
+        model::{Timestamp, TokenId},
+    };
+
+    #[test]
+    fn batches_of_messages_go_after_the_commands_of_the_cluster_and_of_clients() {
+        let rank_of = |by, command| {
+            rank(&Proposal {
+                at: Timestamp::default(),
+                by,
+                key: None,
+                command,
+            })
+        };
+        let client = Principal::Token {
+            id: TokenId(1),
+            name: "ops".parse().unwrap(),
+            from: None,
+        };
+        let control = || Command::Cluster(ClusterCommand::Finalize { version: 2 });
+        let of_client = rank_of(client, control());
+        assert!(rank_of(Principal::Manager, control()) < of_client);
+        assert!(of_client < rank_of(Principal::Manager, Command::Hub(HubCommand::Batch(Vec::new()))));
+    }
 }
