@@ -27,6 +27,7 @@ const LOOK: Duration = Duration::from_millis(50);
 pub enum System {
     Quorate,
     Etcd,
+    Nomad,
     /// Quorate as it was before a change.
     Baseline,
 }
@@ -36,6 +37,7 @@ impl fmt::Display for System {
         f.pad(match self {
             Self::Quorate => "Quorate",
             Self::Etcd => "etcd",
+            Self::Nomad => "Nomad",
             Self::Baseline => "baseline",
         })
     }

@@ -49,6 +49,11 @@ impl Figure {
         self
     }
 
+    /// Not a number if there are no values.
+    pub fn median(&self) -> f64 {
+        Spread::of(self.values.clone()).map_or(f64::NAN, |spread| spread.median)
+    }
+
     fn cells(&self) -> Option<[String; 3]> {
         let (spread, unit) = (Spread::of(self.values.clone())?, format!(" {}", self.unit));
         let unit = unit.trim_end();

@@ -1,6 +1,7 @@
 //! Quorate and etcd, measured side by side. `quorate-bench scale` measures Quorate with thousands of runners,
 //! `quorate-bench hub` its messages beside JetStream, `quorate-bench deploy` its bundles and state directories,
-//! `quorate-bench keys` its keys, timers and sleep, and `quorate-bench gateway` its gateway beside nginx.
+//! `quorate-bench keys` its keys, timers and sleep, `quorate-bench gateway` its gateway beside nginx, and `quorate-bench nomad` its
+//! deploys beside Nomad.
 //!
 //! Each **round** starts three members of each system on loopback, in fresh directories of the same disk. In a **turn** one
 //! system is driven with one closed loop: A B A B, never both at once, because the servers and the load generator share
@@ -27,6 +28,7 @@
 //! | `deploy` | another measurement: `quorate deploy`, large bundles and state directories |
 //! | `keys` | another measurement: keys, commits, timers and sleep |
 //! | `gateway` | another measurement: calls through the gateway, beside nginx |
+//! | `nomad` | another measurement: deploys, the memory of tasks and failover, beside Nomad |
 #![forbid(unsafe_code)]
 
 mod bundle;
@@ -43,6 +45,7 @@ mod hub;
 mod keys;
 mod load;
 mod machine;
+mod nomad;
 mod options;
 mod process;
 mod progress;
@@ -60,6 +63,10 @@ use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::options::{Arguments, Command};
+
+/// The load generator shares the cores with the servers, so its own cost narrows every ratio.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     match measure(&Arguments::parse()) {
@@ -87,6 +94,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
                     Some(Command::Deploy(options)) => deploy::run(options).await,
                     Some(Command::Keys(options)) => keys::run(options).await,
                     Some(Command::Gateway(options)) => gateway::run(options).await,
+                    Some(Command::Nomad(options)) => nomad::run(options).await,
                     None => round::run(&arguments.side_by_side).await,
                 }
             } => done,

@@ -32,6 +32,7 @@ pub enum Command {
     Deploy(deploy::Options),
     Keys(keys::Options),
     Gateway(crate::gateway::Options),
+    Nomad(crate::nomad::Options),
 }
 
 impl Arguments {
@@ -40,7 +41,9 @@ impl Arguments {
         match &self.command {
             Some(Command::Scale(options)) => options.workers,
             Some(Command::Hub(options)) => options.workers,
-            Some(Command::Deploy(_) | Command::Keys(_) | Command::Gateway(_)) => machine_cores(),
+            Some(Command::Deploy(_) | Command::Keys(_) | Command::Gateway(_) | Command::Nomad(_)) => {
+                machine_cores()
+            }
             None => self.side_by_side.workers,
         }
     }
@@ -87,7 +90,7 @@ pub struct Options {
     #[arg(long, value_name = "BIN")]
     pub quorate: Option<PathBuf>,
     /// The etcd binary
-    #[arg(long, value_name = "BIN", default_value = "etcd")]
+    #[arg(long, value_name = "BIN", default_value = "target/etcd/bin/etcd")]
     pub etcd: PathBuf,
     /// HTTP/2 connections to each etcd member that its clients share, or `each`: one a client
     #[arg(long, value_name = "N|each", default_value = "2")]

@@ -111,6 +111,10 @@ impl Process {
         machine::anonymous_memory(Path::new(&format!("/proc/{}/status", self.group)))
     }
 
+    pub fn pid(&self) -> i32 {
+        self.group.as_raw()
+    }
+
     /// Where what it prints goes.
     pub fn log(&self) -> &Path {
         &self.log

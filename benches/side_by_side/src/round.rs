@@ -197,8 +197,8 @@ impl Programs {
                     versions.insert(System::Etcd, spoken);
                 }
                 Err(_) => eprintln!(
-                    "{} does not run, so only Quorate is measured; on Debian and Ubuntu `apt-get install \
-                     etcd-server` installs it, elsewhere give its path with --etcd",
+                    "{} does not run, so only Quorate is measured; on Debian `.ci/prepare bench` \
+                     fetches it, elsewhere give its path with --etcd",
                     options.etcd.display()
                 ),
             }

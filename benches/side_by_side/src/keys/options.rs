@@ -30,7 +30,7 @@ pub struct Options {
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = count(MOST))]
     pub large_keys: usize,
     /// Idle time before the managers' memory is read
-    #[arg(long, value_name = "SECONDS", default_value_t = 10.0, value_parser = positive_seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 20.0, value_parser = positive_seconds)]
     pub settle: f64,
     /// Keys that get messages, in the rows `throughput` and `latency`
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = count(MOST))]

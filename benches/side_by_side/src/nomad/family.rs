@@ -1,0 +1,40 @@
+//! A process and its descendants, read from `/proc`.
+
+use std::fs;
+
+/// The ids of `root` and of all processes below it.
+pub fn of(root: i32) -> Vec<i32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let parents: Vec<(i32, u64)> = ids
+        .filter_map(|id| Some((id, field(id, "status", "PPid:")?)))
+        .collect();
+    let (mut family, mut next) = (vec![root], 0);
+    while let Some(&parent) = family.get(next) {
+        family.extend(
+            parents
+                .iter()
+                .filter(|(_, of)| *of == parent as u64)
+                .map(|(id, _)| id),
+        );
+        next += 1;
+    }
+    family
+}
+
+/// The proportional set size of `root` and its descendants in bytes, without the tasks themselves, which are `sleep`.
+pub fn overhead(root: i32) -> u64 {
+    let is_task =
+        |id: &i32| fs::read_to_string(format!("/proc/{id}/comm")).is_ok_and(|name| name.trim() == "sleep");
+    let helpers = of(root).into_iter().filter(|id| !is_task(id));
+    helpers
+        .filter_map(|id| field(id, "smaps_rollup", "Pss:"))
+        .sum::<u64>()
+        * 1024
+}
+
+fn field(id: i32, file: &str, key: &str) -> Option<u64> {
+    let text = fs::read_to_string(format!("/proc/{id}/{file}")).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(key))?;
+    line.split_whitespace().next()?.parse().ok()
+}
