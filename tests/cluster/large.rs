@@ -153,6 +153,10 @@ async fn all_agents_of_one_container_start_though_they_are_many_and_their_specs_
     let started = begun.elapsed();
     // Each is a process, with a keeper that is a child of the runner.
     assert_eq!(children(runner.pid()).len(), count);
+    // The runner learns of this from the changes to its list.
+    client.delete_agent("a7", Condition::default()).await.unwrap();
+    let one_less = async || children(runner.pid()).len() == count - 1;
+    cluster.eventually("only the deleted agent stops", one_less).await;
     show_time(&format!("{count} agents deployed"), deployed);
     show_time(&format!("{count} agents run"), started);
     for (who, memory) in [("a manager", manager), ("the runner", in_runner)] {

@@ -280,7 +280,7 @@ impl Runner {
     async fn serve(&mut self, mut reader: Reader, mut writer: Writer, end: &CancellationToken) {
         let mut waiting: VecDeque<(u64, Instant)> = VecDeque::new();
         let (mut beat_at, mut patient_until) = (Instant::now(), Instant::now() + PATIENCE);
-        let mut renew_at = None;
+        let (mut renew_at, mut list) = (None, Vec::new());
         loop {
             let sent = tokio::select! {
                 () = end.cancelled() => return,
@@ -321,15 +321,12 @@ impl Runner {
                     }
                     // So few that a list is one part.
                     Ok(Some(FromManager::Desired { placements, .. })) => {
-                        let news: Vec<_> = placements.iter().filter_map(|a| self.assigned(a)).collect();
-                        if placements.len() < self.reports.len() || placements.iter().any(|a| !a.run) {
-                            self.told.wrong.push(format!("{} is to stop an agent", self.about.name));
-                        }
-                        let mut sent = Ok(());
-                        for report in news {
-                            sent = sent.and(writer.send(&FromRunner::Report(report)).await);
-                        }
-                        sent
+                        list = placements;
+                        self.follow(&list, &mut writer).await
+                    }
+                    Ok(Some(FromManager::DesiredChanges { changes, .. })) => {
+                        list = changes.apply(list);
+                        self.follow(&list, &mut writer).await
                     }
                     Ok(Some(FromManager::Echo { number })) => writer.send(&FromRunner::Echo { number }).await,
                     _ => return,
@@ -339,6 +336,19 @@ impl Runner {
                 return;
             }
         }
+    }
+
+    async fn follow(&mut self, list: &[Assignment], writer: &mut Writer) -> Result<(), wire::WireError> {
+        let news: Vec<_> = list.iter().filter_map(|a| self.assigned(a)).collect();
+        if list.len() < self.reports.len() || list.iter().any(|a| !a.run) {
+            self.told
+                .wrong
+                .push(format!("{} is to stop an agent", self.about.name));
+        }
+        for report in news {
+            writer.send(&FromRunner::Report(report)).await?;
+        }
+        Ok(())
     }
 
     fn acknowledged(&mut self, sent: Instant) {

@@ -7,6 +7,7 @@ pub(super) mod host_info;
 pub(super) mod incarnation;
 pub(super) mod isolation;
 pub(super) mod labels;
+mod list_changes;
 mod runner_version;
 pub(super) mod sample;
 pub mod session;

@@ -11,6 +11,7 @@ use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+pub use super::list_changes::ListChanges;
 pub use crate::model::agents::report::PlacementReport;
 use crate::model::{
     AgentId, AgentSpec, BundleId, Capabilities, Checkpoint, ContainerId, Generation, HostInfo,
@@ -28,6 +29,9 @@ pub const TAILS_VERSION: u16 = 12;
 
 /// The version that added commits and the addresses of keys to the calls of the hub.
 pub const COMMITS_VERSION: u16 = 12;
+
+/// The version that added [`FromManager::DesiredChanges`].
+pub const CHANGES_VERSION: u16 = 12;
 
 /// The versions that a process offers and takes: [`PROTOCOL`], and where it plays the next version one more.
 pub fn spoken() -> Versions {
@@ -313,6 +317,14 @@ pub enum FromManager {
     },
     /// Acknowledges [`FromRunner::Output`]. The manager delays it to limit the rate of output.
     OutputAck,
+    /// The next list of placements, as changes to the last whole list of this session. It takes effect like the last part of
+    /// [`Self::Desired`].
+    DesiredChanges {
+        /// The revision the list was read at.
+        revision: Revision,
+        /// At most [`LIST_PART`] changes.
+        changes: ListChanges,
+    },
 }
 
 /// A placement that a container shall have.

@@ -1,4 +1,4 @@
-//! The list of placements as it arrives: specs and inputs, then the list in parts.
+//! The list of placements as it arrives: specs and inputs, then the list in parts, or its changes.
 //!
 //! Whatever is out of order ends the session, and the next one begins with everything.
 
@@ -10,7 +10,7 @@ use std::{
 use crate::{
     model::{
         AgentId, AgentSpec, Checkpoint, Generation, InputKey, InputValue, PlacementId, Revision,
-        session::Assignment,
+        session::{Assignment, ListChanges},
     },
     runner::{agents::inputs::Inputs, error::SessionError},
 };
@@ -29,6 +29,8 @@ pub(in crate::runner) struct IncomingList {
     checkpoints: BTreeMap<PlacementId, Checkpoint>,
     revision: Revision,
     parts: Vec<Assignment>,
+    /// The last whole list of this session.
+    whole: Option<Vec<Assignment>>,
 }
 
 impl IncomingList {
@@ -89,6 +91,20 @@ impl IncomingList {
         known.collect()
     }
 
+    /// Applies changes to the last whole list, and returns the new one.
+    ///
+    /// # Errors
+    /// When there is no such list, another one is arriving, or [`Self::part`] rejects the result.
+    pub(in crate::runner) fn changes(
+        &mut self,
+        revision: Revision,
+        changes: ListChanges,
+    ) -> Result<Option<Vec<Listed>>, SessionError> {
+        let old = self.whole.take().filter(|_| self.parts.is_empty());
+        let old = old.ok_or(SessionError::Unexpected("changes without a whole placement list"))?;
+        self.part(revision, changes.apply(old), true)
+    }
+
     /// Takes a part of a list, and gives the list if it is whole.
     ///
     /// # Errors
@@ -121,6 +137,7 @@ impl IncomingList {
             .collect();
         let told = |one: &Assignment| Some((one.placement, *self.checkpoints.get(&one.placement)?));
         self.checkpoints = parts.iter().filter_map(told).collect();
+        self.whole = Some(parts.clone());
         let whole = parts.into_iter().map(|one| {
             let spec = self.specs.get(&named(&one));
             let spec = spec.ok_or(SessionError::Unexpected(
@@ -174,6 +191,28 @@ mod tests {
                 .len(),
             1
         );
+    }
+
+    #[test]
+    fn changes_apply_to_the_last_whole_list_only() {
+        let changes = || ListChanges {
+            changed: vec![assigned(3, 1)],
+            removed: vec![PlacementId(1)],
+        };
+        let mut arriving = IncomingList::default();
+        for n in 1..=2 {
+            arriving.spec(AgentId(n), 1, spec()).unwrap();
+        }
+        arriving.changes(6, ListChanges::default()).unwrap_err();
+        arriving
+            .part(7, vec![assigned(1, 1), assigned(2, 1)], true)
+            .unwrap();
+        arriving.spec(AgentId(3), 1, spec()).unwrap();
+        let whole = arriving.changes(8, changes()).unwrap().unwrap();
+        let ids: Vec<_> = whole.iter().map(|(one, ..)| one.placement.0).collect();
+        assert_eq!(ids, [2, 3]);
+        arriving.part(9, vec![assigned(2, 1)], false).unwrap();
+        arriving.changes(9, changes()).unwrap_err();
     }
 
     #[test]

@@ -20,13 +20,13 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     link::{AHEAD, Link, dial},
-    list::IncomingList,
+    list::{IncomingList, Listed},
     pace::{PATIENCE, next_heartbeat},
     reports::{Latest, SentReports},
 };
 use crate::{
     model::{
-        ContainerId,
+        ContainerId, Revision,
         session::{FromManager, FromRunner, LIST_PART, TAILS_VERSION, spoken},
     },
     runner::{
@@ -342,12 +342,12 @@ impl<'a> Session<'a> {
                 last,
             } => {
                 let list = self.arriving.part(revision, placements, last)?;
-                let supervisor = self.runner.supervisor.as_mut();
-                if let (Some(list), Some(supervisor)) = (list, supervisor)
-                    && supervisor.take(revision, list)
-                {
-                    self.runner.lease.list_taken();
-                }
+                self.take_list(revision, list);
+                Ok(())
+            }
+            FromManager::DesiredChanges { revision, changes } => {
+                let list = self.arriving.changes(revision, changes)?;
+                self.take_list(revision, list);
                 Ok(())
             }
             FromManager::Certificate { container, chain } => self.renewal.issued(container, chain),
@@ -380,6 +380,15 @@ impl<'a> Session<'a> {
             FromManager::Admitted { .. } => {
                 Err(SessionError::Unexpected("a response meant for a joining manager"))
             }
+        }
+    }
+
+    /// Puts a list of placements into effect, if it is whole.
+    fn take_list(&mut self, revision: Revision, list: Option<Vec<Listed>>) {
+        if let (Some(list), Some(supervisor)) = (list, self.runner.supervisor.as_mut())
+            && supervisor.take(revision, list)
+        {
+            self.runner.lease.list_taken();
         }
     }
 

@@ -6,19 +6,19 @@ use crate::{
     state::State,
 };
 
-/// A container's placements as its runner is told of them, by id.
-pub(super) fn assignments(state: &State, id: ContainerId) -> Vec<Assignment> {
+/// Converts the placements of one container to the list for its runner.
+pub(super) fn assignments(state: &State, placements: &[&Placement]) -> Vec<Assignment> {
     // Who has taken the room of others starts once they have ended.
-    let crowded_since = state
-        .placements_in(id)
+    let crowded_since = placements
+        .iter()
         .filter_map(|placement| placement.displaced)
         .min();
-    let placements = state.placements_in(id).filter_map(|placement| {
+    let placements = placements.iter().filter_map(|placement| {
         let run = state.shall_run(placement);
         // A process that ended for good is not started again, not even by a new start of the runner.
         let held_back =
             placement.is_terminal() || crowded_since.is_some_and(|since| came(state, placement) >= since);
-        (!(run && held_back)).then(|| Assignment {
+        (!(run && held_back)).then_some(Assignment {
             placement: placement.id,
             replica: placement.replica,
             epoch: placement.epoch,
@@ -101,7 +101,8 @@ mod tests {
     fn only_what_a_runner_can_tell_apart_makes_another_list() {
         let mut bench = StateFixture::with_containers(1);
         let list = |bench: &StateFixture| -> Vec<_> {
-            let all = assignments(&bench.state, ID).into_iter();
+            let placements: Vec<_> = bench.state.placements_in(ID).map(|one| &**one).collect();
+            let all = assignments(&bench.state, &placements).into_iter();
             all.map(|one| (one.placement, one.epoch, one.run)).collect()
         };
         bench.waiting(7, "", 0);

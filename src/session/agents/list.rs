@@ -1,13 +1,13 @@
 //! The list of a container's placements on its way to the runner: specs, inputs and checkpoints first, each once, then the list in
-//! parts. A list that has begun is sent whole, so that one gets through however often there is another.
+//! parts, or only its changes. A list that has begun is sent whole, so that one gets through however often there is another.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::{
     consensus::MAX_PROPOSAL_BYTES,
     model::{
-        AgentId, ContainerId, Generation, InputKey, InputValue, PlacementId, Revision,
-        session::{Assignment, FromManager, LIST_PART, MAX_FRAME_BYTES},
+        AgentId, ContainerId, Generation, InputKey, InputValue, Placement, PlacementId, Revision,
+        session::{Assignment, CHANGES_VERSION, FromManager, LIST_PART, ListChanges, MAX_FRAME_BYTES},
     },
     security::{Keyring, SecurityError},
     state::State,
@@ -18,13 +18,18 @@ use super::desired::assignments;
 // What the log has taken can be told: a spec in a frame is hardly larger than in the command that deployed it.
 const _: () = assert!(MAX_PROPOSAL_BYTES + (1 << 10) < MAX_FRAME_BYTES);
 
+/// A list of up to this many placements takes a few hundred bytes, and is always sent whole.
+const SHORT_LIST: usize = 16;
+
 /// What a session has told, and is telling, of its container's placements.
 #[derive(Default)]
 pub(in crate::session) struct Lists {
+    /// Whether the runner understands [`FromManager::DesiredChanges`].
+    takes_changes: bool,
     /// The list that was begun last.
     told: Option<Vec<Assignment>>,
-    /// The specs that the runner has once that list is whole.
-    specs: BTreeSet<(AgentId, Generation)>,
+    /// The specs that the runner has once that list is whole, each with the inputs that it names.
+    specs: BTreeMap<(AgentId, Generation), Vec<InputKey>>,
     /// The same of configs and secrets, with their versions.
     inputs: BTreeMap<InputKey, Revision>,
     /// The versions of the checkpoints that the runner was told of.
@@ -41,11 +46,21 @@ struct UnderWay {
     revision: Revision,
     /// Specs, inputs and checkpoints.
     ahead: VecDeque<FromManager>,
+    /// What is sent in place of the list.
+    changes: Option<ListChanges>,
     /// How much of the list is sent.
     sent: usize,
 }
 
 impl Lists {
+    /// For a session of this protocol version.
+    pub(in crate::session) fn new(version: u16) -> Self {
+        Self {
+            takes_changes: version >= CHANGES_VERSION,
+            ..Self::default()
+        }
+    }
+
     /// Whether the first list was begun.
     pub(in crate::session) fn begun(&self) -> bool {
         self.told.is_some()
@@ -58,26 +73,10 @@ impl Lists {
 
     /// Begins with the list as it is in a state, if it is another one than before. None may be under way.
     pub(in crate::session) fn begin(&mut self, state: &State, id: ContainerId, keyring: &Keyring) {
-        let list = assignments(state, id);
-        let (mut specs, mut inputs, mut ahead) = (BTreeSet::new(), BTreeSet::new(), VecDeque::new());
-        for assignment in &list {
-            let (agent, generation) = (assignment.replica.agent, assignment.generation);
-            if specs.insert((agent, generation))
-                && let Some(spec) = state
-                    .agent(agent)
-                    .and_then(|agent| agent.spec_of(generation))
-                    .cloned()
-            {
-                inputs.extend(spec.inputs().map(|(key, _)| key));
-                if !self.specs.contains(&(agent, generation)) {
-                    ahead.push_back(FromManager::Spec {
-                        agent,
-                        generation,
-                        spec,
-                    });
-                }
-            }
-        }
+        let placements: Vec<_> = state.placements_in(id).map(|one| &**one).collect();
+        let list = assignments(state, &placements);
+        let mut ahead = self.new_specs(state, &list);
+        let inputs: BTreeSet<_> = self.specs.values().flatten().cloned().collect();
         self.inputs.retain(|key, _| inputs.contains(key));
         self.lacks_key = false;
         ahead.extend(
@@ -86,17 +85,44 @@ impl Lists {
                 .filter_map(|key| self.news(state, key, keyring)),
         );
         ahead.extend(self.new_checkpoints(state, &list));
-        ahead.extend(self.new_prefetches(state, id));
+        ahead.extend(self.new_prefetches(state, id, &placements));
         if self.told.as_ref() == Some(&list) && ahead.is_empty() {
             return;
         }
-        self.specs = specs;
+        let is_long = self.takes_changes && list.len() > SHORT_LIST;
+        let told = self.told.as_ref().filter(|_| is_long);
+        let changes = told
+            .map(|told| ListChanges::between(told, &list))
+            .filter(|changes| changes.count() < list.len().min(LIST_PART));
         self.told = Some(list);
         self.under_way = Some(UnderWay {
             revision: state.revision(),
             ahead,
+            changes,
             sent: 0,
         });
+    }
+
+    /// The frames with those specs of a list that the runner does not have. Specs that the list does not name are forgotten.
+    fn new_specs(&mut self, state: &State, list: &[Assignment]) -> VecDeque<FromManager> {
+        let (mut before, mut frames) = (std::mem::take(&mut self.specs), VecDeque::new());
+        for one in list {
+            let key @ (agent, generation) = (one.replica.agent, one.generation);
+            let send = || {
+                let spec = state.agent(agent)?.spec_of(generation)?.clone();
+                let inputs = spec.inputs().map(|(key, _)| key).collect();
+                frames.push_back(FromManager::Spec {
+                    agent,
+                    generation,
+                    spec,
+                });
+                Some(inputs)
+            };
+            self.specs
+                .entry(key)
+                .or_insert_with(|| before.remove(&key).or_else(send).unwrap_or_default());
+        }
+        frames
     }
 
     /// The frames with those latest checkpoints that the runner was not told of.
@@ -121,13 +147,18 @@ impl Lists {
     }
 
     /// The frames with those pending prefetches that the runner was not told of.
-    fn new_prefetches(&mut self, state: &State, id: ContainerId) -> Vec<FromManager> {
+    fn new_prefetches(
+        &mut self,
+        state: &State,
+        id: ContainerId,
+        placements: &[&Placement],
+    ) -> Vec<FromManager> {
         let (before, mut frames) = (std::mem::take(&mut self.prefetches), Vec::new());
         // The runner may have been downgraded since it was asked.
         let understands = state
             .container(id)
             .is_some_and(|one| !one.capabilities.has_old_runner());
-        for placement in state.placements_in(id).filter(|_| understands) {
+        for placement in placements.iter().filter(|_| understands) {
             let Some(asked) = placement
                 .prefetch
                 .as_deref()
@@ -173,6 +204,10 @@ impl Lists {
         };
         if let Some(frame) = under_way.ahead.pop_front() {
             return Some(frame);
+        }
+        if let Some(changes) = under_way.changes.take() {
+            let revision = self.under_way.take()?.revision;
+            return Some(FromManager::DesiredChanges { revision, changes });
         }
         let rest = list.get(under_way.sent..).unwrap_or_default();
         let part = rest.get(..LIST_PART).unwrap_or(rest);
@@ -258,6 +293,35 @@ mod tests {
             (1, 1, 2),
             "the list before did not name it"
         );
+    }
+
+    #[test]
+    fn only_the_changes_of_a_long_list_are_sent_unless_the_runner_is_old() {
+        let mut bench = StateFixture::with_containers(1);
+        for n in 1..=20 {
+            bench.waiting(n, "", 0);
+            assert!(bench.place(n, 1));
+        }
+        let (mut new, mut old) = (Lists::new(CHANGES_VERSION), Lists::new(CHANGES_VERSION - 1));
+        for lists in [&mut new, &mut old] {
+            assert_eq!(counted(&frames(lists, &bench)), (20, 1, 20));
+        }
+        for n in [3, 5] {
+            bench.desire(n, Desired::Stopped).unwrap();
+        }
+        bench.report(1, 5, crate::model::AgentState::Stopped).unwrap();
+        assert_eq!(counted(&frames(&mut old, &bench)), (0, 1, 19));
+        let sent = frames(&mut new, &bench);
+        let [FromManager::DesiredChanges { changes, .. }] = &sent[..] else {
+            panic!("{sent:?}");
+        };
+        let changed: Vec<_> = changes
+            .changed
+            .iter()
+            .map(|one| (one.placement, one.run))
+            .collect();
+        assert_eq!(changed, [(PlacementId(3), false)]);
+        assert_eq!(changes.removed, [PlacementId(5)]);
     }
 
     /// Above 4 MiB the last placed agents once did not start, and nothing but a line in a log said so.

@@ -9,7 +9,7 @@ use crate::model::{
         Address, Delivery, Disposition, Fetch, FetchResult, HubCall, HubError, HubErrorKind, HubFrame,
         HubResponse, Message, OutgoingMessage, ProcessIdentity, SendAck, SendResult,
     },
-    session::PlacementReport,
+    session::{ListChanges, PlacementReport},
 };
 
 fn replica() -> ReplicaId {
@@ -105,6 +105,7 @@ fn of_manager(frame: &FromManager) -> &'static str {
         FromManager::Prefer { .. } => "prefer",
         FromManager::Prefetch { .. } => "prefetch",
         FromManager::OutputAck => "output-ack",
+        FromManager::DesiredChanges { .. } => "desired-changes",
     }
 }
 
@@ -197,7 +198,7 @@ fn frames_of_managers_stay_as_they_were_written() {
         },
         FromManager::Desired {
             revision: 400,
-            placements: vec![assignment],
+            placements: vec![assignment.clone()],
             last: true,
         },
         FromManager::Refused {
@@ -240,6 +241,13 @@ fn frames_of_managers_stay_as_they_were_written() {
             bundles: vec!["ab".repeat(32).parse().unwrap()],
         },
         FromManager::OutputAck,
+        FromManager::DesiredChanges {
+            revision: 400,
+            changes: ListChanges {
+                changed: vec![assignment],
+                removed: vec![PlacementId(2)],
+            },
+        },
     ];
     let named = frames.into_iter().map(|frame| (of_manager(&frame), frame));
     stays("session/tests/golden/from_manager.txt", named);

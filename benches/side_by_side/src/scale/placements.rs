@@ -10,7 +10,7 @@ use std::{
 
 use quorate::model::{
     AgentId, AgentState, Generation, PlacementId, Revision,
-    session::{Assignment, PlacementReport},
+    session::{Assignment, ListChanges, PlacementReport},
 };
 
 use super::session::Failure;
@@ -23,6 +23,8 @@ pub struct Placements {
     /// The list that is arriving, and its revision.
     parts: Vec<Assignment>,
     revision: Revision,
+    /// The last whole list.
+    whole: Vec<Assignment>,
     latest: BTreeMap<PlacementId, PlacementReport>,
     /// The number of the last report.
     reported: u64,
@@ -70,7 +72,14 @@ impl Placements {
             ));
         }
         self.specs = named;
-        Ok(Some(self.follow(&list)))
+        let news = self.follow(&list);
+        self.whole = list;
+        Ok(Some(news))
+    }
+
+    /// Returns the last whole list with changes applied.
+    pub fn changed(&mut self, changes: ListChanges) -> Vec<Assignment> {
+        changes.apply(mem::take(&mut self.whole))
     }
 
     /// Puts a whole list into effect, and gives the reports that are new.

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use quorate::{
     model::{
         ContainerId, IncarnationClaim, Revision,
-        session::{FromManager, FromRunner, Hello, LIST_PART, PROTOCOL},
+        session::{Assignment, FromManager, FromRunner, Hello, LIST_PART, PROTOCOL},
     },
     runner::pace::{PATIENCE, SAMPLE, Tour, next_heartbeat},
     security::{self, JoinToken, KeyRequest, Leaf, Trust},
@@ -297,13 +297,10 @@ impl Runner {
                 revision,
                 placements,
                 last,
-            } => {
-                let Some(news) = self.placements.part(revision, placements, last)? else {
-                    return Ok(());
-                };
-                self.applied = revision;
-                self.access.ledger.note(self.number, &news);
-                link.report(news).await
+            } => self.take_part(revision, placements, last, link).await,
+            FromManager::DesiredChanges { revision, changes } => {
+                let list = self.placements.changed(changes);
+                self.take_part(revision, list, true, link).await
             }
             FromManager::Lease { .. }
             | FromManager::RenewCertificate
@@ -312,6 +309,21 @@ impl Runner {
             | FromManager::Prefer { .. } => Ok(()),
             other => Err(Failure::Unexpected(format!("{other:?}"))),
         }
+    }
+
+    async fn take_part(
+        &mut self,
+        revision: Revision,
+        part: Vec<Assignment>,
+        last: bool,
+        link: &mut Link,
+    ) -> Result<(), Failure> {
+        let Some(news) = self.placements.part(revision, part, last)? else {
+            return Ok(());
+        };
+        self.applied = revision;
+        self.access.ledger.note(self.number, &news);
+        link.report(news).await
     }
 
     async fn beat(&mut self, link: &mut Link, waiting: &mut VecDeque<(u64, Instant)>) -> Result<(), Failure> {
