@@ -48,6 +48,7 @@ OFFERED = {
     "/pools/batch": {"operator": CONTAINER, "admin": "Delete, Edit"},
     "/pools/batch/spec": {"admin": "Delete, Edit"},
     "/pools/batch/events": {"admin": "Delete, Edit"},
+    "/gateway": {"admin": "New caller token"},
     "/events": {"viewer": "Export"},
     "/audit": {"admin": "Export"},
     "/tokens": {"admin": "New API token, New join token, Revoke"},

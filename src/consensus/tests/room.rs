@@ -184,15 +184,17 @@ async fn what_is_deleted_makes_room() {
     let one = Manager::start_with(&net, 1, 101, dir, first, settings).await;
     founded(std::slice::from_ref(&one)).await;
     let value = "x".repeat(256 << 10);
-    for n in 0..80 {
+    // The log stays under its idle limit. Trimming it would also make room, and the snapshot would not have to shrink.
+    let count = 60;
+    for n in 0..count {
         one.put(&format!("k{n}"), &value).await.unwrap();
     }
     one.running.core.raft.trigger().snapshot().await.unwrap();
     eventually("there is a snapshot", || one.has_snapshot()).await;
-    // Another snapshot of 20 MiB would leave too little of it.
+    // Another snapshot of 15 MiB would leave too little of it.
     leave(&one, 70);
     put_until(&one, |written| matches!(written, Err(ProposeError::NoRoom(_)))).await;
-    for n in 0..80 {
+    for n in 0..count {
         let delete = Command::Config(ConfigCommand::Delete {
             name: format!("k{n}").parse().unwrap(),
             condition: Precondition::Any,

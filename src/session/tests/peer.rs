@@ -24,6 +24,8 @@ pub(super) struct Peer {
     pub writer: FramedWriter<WriteHalf<TlsStream<TcpStream>>>,
     /// What came of specs.
     pub specs: BTreeMap<(AgentId, Generation), Arc<AgentSpec>>,
+    /// The last whole list.
+    list: Vec<Assignment>,
 }
 
 impl Peer {
@@ -33,6 +35,7 @@ impl Peer {
             reader: FramedReader::new(read, MAX_FRAME_BYTES),
             writer: FramedWriter::new(write, MAX_FRAME_BYTES),
             specs: BTreeMap::new(),
+            list: Vec::new(),
         }
     }
 
@@ -103,8 +106,13 @@ impl Peer {
                 } => {
                     list.extend(placements);
                     if last {
+                        self.list.clone_from(&list);
                         return (revision, list);
                     }
+                }
+                FromManager::DesiredChanges { revision, changes } => {
+                    self.list = changes.apply(self.list.clone());
+                    return (revision, self.list.clone());
                 }
                 other => panic!("no list: {other:?}"),
             }
