@@ -63,6 +63,14 @@ class AgentStreams(DashboardTest):
         expect(lines(page).last).to_have_text("line 300 Error(a)")
         expect(lines(page).last).to_be_in_viewport()
 
+        # A resize does not pause the output, even if a scroll event is pending.
+        page.get_by_role("log").evaluate(
+            "(log) => { log.style.height = log.style.minHeight = '100px'; log.dispatchEvent(new Event('scroll')); }"
+        )
+        expect(lines(page).last).to_be_in_viewport()
+        expect(page.get_by_text("Following", exact=True)).to_be_visible()
+        page.get_by_role("log").evaluate("(log) => { log.style.height = log.style.minHeight = ''; }")
+
         search = page.get_by_label("Search the output")
         search.fill("error(")
         expect(page.locator("mark")).to_have_text(["Error("] * 3)

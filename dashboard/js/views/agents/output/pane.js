@@ -21,6 +21,9 @@ function marked(text, pattern) {
   return [parts.map((part, index) => (index % 2 ? h("mark", part) : part)), rest];
 }
 
+/** @param {HTMLElement} element */
+const sizeOf = (element) => `${element.clientWidth}x${element.clientHeight}`;
+
 export class Pane {
   /** @type {{lines: Line[], total: number, byScroll: boolean} | null} The lines that stay on screen while paused. */
   paused = null;
@@ -34,6 +37,8 @@ export class Pane {
   /** @type {WeakMap<Line, string>} */
   #times = new WeakMap();
   #shouldReveal = false;
+  /** The size of the element after its last resize. */
+  #size = "";
 
   /** @param {import("./log.js").Log} log */
   constructor(log) {
@@ -68,12 +73,18 @@ export class Pane {
   /** @param {Filter} filter */
   view(filter) {
     const onscroll = (/** @type {any} */ { target }) => {
+      // A resize moves the end too, but only the user's scrolling pauses the output.
+      if (sizeOf(target) !== this.#size) return;
       const isAtEnd = target.scrollHeight - target.scrollTop - target.clientHeight < 8;
       if (!isAtEnd) this.pause(true);
       else if (this.paused?.byScroll && !this.current) this.resume();
     };
-    const ref = () => {
+    const ref = (/** @type {HTMLElement} */ element) => {
       this.#rendered.settings = "";
+      new ResizeObserver(() => {
+        this.#size = sizeOf(element);
+        if (!this.paused) element.scrollTop = element.scrollHeight;
+      }).observe(element);
     };
     const after = (/** @type {HTMLElement} */ element) => this.#update(element, filter);
     return h("div.log", { role: "log", "aria-live": "off", "aria-label": "Output", tabindex: 0, onscroll, ref, after });
