@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::session::Assignment;
 use crate::model::PlacementId;
 
-/// What turns one list of placements into the next. Both lists are sorted by placement id.
+/// The changes from one list of placements to the next. Both lists are sorted by placement id.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ListChanges {
     /// The placements that are new or different.

@@ -46,7 +46,7 @@ struct UnderWay {
     revision: Revision,
     /// Specs, inputs and checkpoints.
     ahead: VecDeque<FromManager>,
-    /// What is sent in place of the list.
+    /// The changes to send instead of the whole list, if any.
     changes: Option<ListChanges>,
     /// How much of the list is sent.
     sent: usize,
