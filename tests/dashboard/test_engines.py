@@ -1,7 +1,10 @@
 """The views of engines and pools, and every action in them, with a real Docker Engine."""
 
+import re
+
 from actions import ActionTest, choose, row
 from harness import expect, until
+from harness.managers import docker
 
 
 class Engines(ActionTest):
@@ -34,6 +37,18 @@ class Engines(ActionTest):
         expect(page.get_by_role("button", name="Remove")).to_have_count(0)
         page.get_by_role("navigation", name="Engine").get_by_role("link", name="Events").click()
         expect(page.get_by_role("table")).to_contain_text("Connected")
+
+    def test_the_overview_links_to_all_containers_without_a_runner(self) -> None:
+        image = self.cluster.image
+        names = [f"{image}-waiting-{number}" for number in range(4)]
+        for name in names:
+            docker("run", "--detach", "--name", name, "--label", "quorate.enable=true", image, "/bin/sleep", "86400")
+            self.addCleanup(docker, "rm", "--force", name)
+            self.cluster.wait_for_container(name, "candidate")
+        page = self.open("/?problems=all")
+        problems = page.get_by_role("listitem").filter(has_text="Awaiting runner")
+        problems.get_by_role("link", name=re.compile(r"^\d+ more$")).click()
+        expect(page.locator("tbody td:first-child").filter(has_text=f"{image}-waiting")).to_have_text(names)
 
     def test_life_of_a_pool(self) -> None:
         self.expect_status(404)

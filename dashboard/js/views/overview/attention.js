@@ -40,7 +40,7 @@ const LISTS = {
   container_lost: "/containers?state=lost",
   container_suspect: "/containers?state=suspect",
   awaiting_approval: "/discovery",
-  awaiting_runner: "/containers?state=registered",
+  awaiting_runner: "/containers?state=candidate",
   agent_crash_loop: "/agents?state=crash_loop",
   agent_failed: "/agents?state=failed",
   agent_unschedulable: "/agents?state=unschedulable",
