@@ -317,6 +317,17 @@ class Agents(ActionTest):
         expect(page.get_by_role("table", name="Runs")).to_contain_text(re.compile("Succeeded.*Started manually"))
         self.assertEqual([run["result"] for run in self.client.agent("leap-day")["schedule"]["runs"]], ["succeeded"])
 
+    def test_a_sleeping_agent_is_marked_and_can_be_woken(self) -> None:
+        self.cluster.deploy("dozer", wait=False, sleep_after_seconds=1)
+        page = self.open("/agents", role="operator")
+        expect(row(page, "dozer")).to_contain_text("Sleeping")
+        self.visit(page, "/agents/dozer")
+        expect(page.locator(".page-header")).to_contain_text("Sleeping")
+        epoch = self.client.agent("dozer")["epoch"]
+        page.get_by_role("button", name="Wake").click()
+        self.submit(page, "Wake", "quorate agent start dozer")
+        until("a replica is placed again", lambda: self.client.agent("dozer")["epoch"] > epoch)
+
     def test_keys_are_filtered_edited_and_deleted(self) -> None:
         self.cluster.deploy("carts", keyed=True)
         for key in ("eu/a&b", "eu/c", "us/d"):

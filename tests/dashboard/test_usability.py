@@ -17,17 +17,19 @@ ROLES = ("viewer", "operator", "admin")
 AGENT = "Delete, Edit, Pause, Restart, Scale, Stop"
 WEB = f"{AGENT}, Migrate, Roll back"
 CONTAINER = "Cordon, Drain, Remove"
+KEYS = "/agents/chat/keys?key=alice"
 
 # The actions that each role adds to those of the previous role, as in docs/roles.md. Other views have none.
 OFFERED = {
     "/": {"admin": "Make leader"},
-    "/agents": {"operator": "Delete, Deploy, Pause, Restart, Resume, Scale, Start, Stop"},
+    "/agents": {"operator": "Delete, Deploy, Pause, Restart, Resume, Scale, Start, Stop, Wake"},
     **{path: {"operator": WEB} for path in agent_views("web")},
     "/agents/web/terminal": {"operator": f"{WEB}, Connect"},
     "/agents/web/spec": {"operator": f"{WEB}, Download"},
     "/agents/web/edit": {"operator": "Apply, Discard"},
     "/agents/counter/checkpoints": {"operator": f"{AGENT}, Migrate, Download"},
     "/agents/trainer/placement": {"operator": AGENT},
+    KEYS: {"operator": f"{AGENT}, Wake, Delete key, Download, Edit state"},
     "/deploy": {"operator": "Deploy"},
     "/stops": {"operator": "Review and stop"},
     "/messages": {"operator": "Purge"},
@@ -57,7 +59,7 @@ OFFERED = {
 # The views that viewers cannot open, with the role that can.
 RESTRICTED = {
     **dict.fromkeys(("/agents/web/output", "/agents/web/terminal", "/agents/web/edit", "/deploy"), "operator"),
-    **dict.fromkeys(("/messages/dead-letters", "/messages/send", "/configs/settings"), "operator"),
+    **dict.fromkeys(("/messages/dead-letters", "/messages/send", "/configs/settings", KEYS), "operator"),
     **dict.fromkeys(("/audit", "/tokens"), "admin"),
 }
 
@@ -124,7 +126,7 @@ class Usability(DashboardTest):
             self.visit(page, path)
             with self.subTest(path):
                 self.check_offers(page, path, "admin")
-                if "/counter/" not in path and "/trainer/" not in path:
+                if not re.match("/agents/(counter|trainer|chat)/", path):
                     self.assertLessEqual(links(page, ".tabs a"), set(VIEWS), "add the tab to harness/views.py")
             self.check_appearance(page, path)
             # All tabs of an object have the same actions in their header.

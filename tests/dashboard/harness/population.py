@@ -15,6 +15,7 @@ STATES = {
     "shop-mailer": "paused",
     "trainer": "pending",
     "backup": "stopped",
+    "chat": "stopped",
     "import": "failed",
 }
 
@@ -60,6 +61,9 @@ def _add_agents(cluster: Cluster) -> None:
     job = {"wait": False, "kind": "job", "command": "sh", "restart": "never", "labels": {"tier": "batch"}}
     deploy("backup", args=["-c", "echo 'saved 42 tables'"], **job)
     deploy("import", args=["-c", "echo 'line 17: unknown column' >&2; exit 3"], **job)
+    deploy("chat", wait=False, keyed=True, sleep_after_seconds=1, labels={"tier": "backend"})
+    for user in ("alice", "bob"):
+        cluster.client.put_state(f"chat@{user}", {"turns": [f"Hello, I am {user.title()}.", "How can I help?"]})
     for version in ("1.0", "1.1", "1.2"):
         deploy(
             "web",

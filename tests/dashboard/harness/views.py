@@ -27,7 +27,7 @@ def container_views(name: str) -> list[str]:
 def populated_views(with_docker: bool) -> list[str]:
     """Every view, with objects of the population."""
     views = [*cluster_views(), *agent_views("web"), "/agents/counter/checkpoints", "/agents/trainer/placement"]
-    views += [*container_views("runner-1"), "/configs/settings"]
+    views += ["/agents/chat/keys?key=alice", *container_views("runner-1"), "/configs/settings"]
     if with_docker:
         views += [*_with_tabs("/engines/local", "networks", "events"), *_with_tabs("/pools/batch", "spec", "events")]
     return views
