@@ -1,8 +1,9 @@
 //! Commits, timers and keys. Each test plays the agent's process, through the local API of a real replica.
 
 mod backup;
+mod packs;
 
-use std::{fs, time::SystemTime};
+use std::time::SystemTime;
 
 use quorate::{
     client::{KeyFilter, Page},
@@ -10,7 +11,10 @@ use quorate::{
 };
 use serde_json::{Value, json};
 
-use crate::stage::{IDLE, Stage};
+use crate::{
+    stage::{IDLE, Stage},
+    support::{Cluster, setup::Setup},
+};
 
 struct Process {
     http: reqwest::Client,
@@ -49,9 +53,14 @@ impl Process {
     }
 }
 
-/// The keyed agent `bank`, and its only process. It needs no lease, so a slow election does not restart it.
 async fn with_bank(keys: Value) -> Option<(Stage, Process)> {
-    let stage = Stage::with(&["box"]).await?;
+    with_bank_on(Cluster::of(3), keys).await
+}
+
+/// The keyed agent `bank`, and its only process. It needs no lease, so a slow election does not restart it.
+async fn with_bank_on(managers: Setup, keys: Value) -> Option<(Stage, Process)> {
+    let mut stage = Stage::of(managers).await?;
+    stage.add("box", "").await;
     let script = format!("echo $QUORATE_API_URL $QUORATE_API_TOKEN > /tmp/new; mv /tmp/new /tmp/api; {IDLE}");
     let fields = json!({"keyed": true, "on_disconnect": "at_least_once", "keys": keys, "local_api": "loopback", "mailbox": {"ack_seconds": 600}});
     stage.deploy("bank", &script, fields).await;
@@ -253,69 +262,4 @@ async fn an_idle_key_expires() {
     process.ok("commit", json!({"key": "idle", "state": 1})).await;
     let is_gone = async || process.state("idle").await["version"] == 0;
     stage.cluster.eventually("the key expires", is_gone).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn large_states_move_to_packs_and_a_lost_pack_affects_only_its_keys() {
-    let Some((stage, process)) = with_bank(json!({})).await else {
-        return;
-    };
-    let state = |n: usize| json!(format!("{n:03}").repeat(40_000));
-    for n in 0..80 {
-        process
-            .ok("commit", json!({"key": format!("k{n:02}"), "state": state(n)}))
-            .await;
-    }
-    let packs = |at: usize| -> Vec<_> {
-        let files = fs::read_dir(stage.cluster.data_dir(at).join("blobs")).unwrap();
-        files
-            .map(|file| file.unwrap().path())
-            .filter(|path| path.is_file())
-            .collect()
-    };
-    let is_packed = async || {
-        let status = stage.ok("cluster status -o json").await;
-        let used = serde_json::from_str::<Value>(&status).unwrap()["blobs"]["bytes"].as_u64();
-        used.unwrap() > 0 && (0..3).all(|at| packs(at).len() == 1)
-    };
-    stage
-        .cluster
-        .eventually("all managers have the pack", is_packed)
-        .await;
-    // Only one manager keeps an intact copy.
-    for at in 0..2 {
-        let pack = packs(at).remove(0);
-        fs::write(&pack, vec![b'7'; fs::metadata(&pack).unwrap().len() as usize]).unwrap();
-    }
-    for at in 0..3 {
-        let read = stage
-            .cluster
-            .patient_client(at)
-            .state("bank", &key("k01"))
-            .await
-            .unwrap();
-        assert!(serde_json::from_str::<Value>(read.state.get()).unwrap() == state(1));
-    }
-    process.ok("hub/send", json!({"to": "bank@k02"})).await;
-    assert!(process.next().await["state"] == state(2));
-
-    (0..3)
-        .flat_map(packs)
-        .for_each(|pack| fs::remove_file(pack).unwrap());
-    for to in ["bank@k03", "bank@k79"] {
-        process.ok("hub/send", json!({"to": to})).await;
-    }
-    assert_eq!(process.next().await["key"], "k79");
-    let is_lost = async || stage.ok("key ls bank --lost -o name").await.contains("k03");
-    stage.cluster.eventually("the loss is reported", is_lost).await;
-    stage.ok("key put bank@k03 --value 3").await;
-    // Its next attempt may be 30 seconds away.
-    let delivered = match process.ok("hub/receive", json!({"wait_seconds": 30})).await["messages"].get(0) {
-        Some(message) => message.clone(),
-        None => process.next().await,
-    };
-    assert_eq!(
-        (&delivered["state"], &delivered["attempt"]),
-        (&json!(3), &json!(1))
-    );
 }
