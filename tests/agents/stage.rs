@@ -226,6 +226,17 @@ impl Stage {
     pub async fn running(&self, name: &str) -> AgentView {
         self.reaches(name, AgentState::Running, "").await
     }
+
+    /// Waits until the cluster's summary lists a problem of this type, with these words in its name or reason.
+    pub async fn needs_attention(&self, problem: &str, words: &str) {
+        let is_listed = async || {
+            let answer = self.client.get("/api/v1/cluster/summary").await.unwrap();
+            let summary: Value = serde_json::from_slice(&answer.body).unwrap();
+            let mut items = summary["attention"]["items"].as_array().unwrap().iter();
+            items.any(|item| item["problem"] == problem && item.to_string().contains(words))
+        };
+        self.cluster.eventually(problem, is_listed).await;
+    }
 }
 
 pub fn epochs(agent: &AgentView) -> Vec<u64> {

@@ -267,6 +267,9 @@ async fn a_runner_with_a_copied_directory_ends_and_the_first_one_notices_nothing
         .until("a key that exists twice", |found| found.cloned.is_some())
         .await;
     assert_eq!(container.state, ContainerState::Ready);
+    let summary = manager.client.get("/api/v1/cluster/summary").await.unwrap();
+    let summary: serde_json::Value = serde_json::from_slice(&summary.body).unwrap();
+    assert_eq!(summary["attention"]["problems"]["container_cloned"], 1);
     let after = manager.agent("agent-1", AgentState::Running).await;
     assert_eq!((after.epoch, after.restarts), (before.epoch, 0));
     assert!(lives(pid) && pid_in(&pids).await == pid, "it was started again");

@@ -101,6 +101,9 @@ async fn a_broken_update_of_ten_replicas_leaves_nine_alone() {
     let broken = "agent update web --wait --set health.kind=ready -- echo no database >&2; exit 3";
     stage.fails(broken, 1, "generation 2 failed: replica").await;
     let after = rollout(&stage, "web", RolloutState::Reverted).await;
+    stage
+        .needs_attention("rollout_reverted", "generation 2 failed")
+        .await;
     let same = after
         .replicas
         .iter()
@@ -173,6 +176,9 @@ async fn bounds_and_ways_out(stage: &Stage) {
     let paused = rollout(stage, "four", RolloutState::Paused).await;
     let reason = &paused.rollout.as_ref().unwrap().reason;
     assert!(reason.contains("is not healthy after 1 s"), "{reason}");
+    stage
+        .needs_attention("rollout_failed", "is not healthy after 1 s")
+        .await;
     let generations = |agent: &AgentView| {
         agent
             .replicas

@@ -168,6 +168,7 @@ async fn a_drain_of_everything_stops_nobody_unless_it_is_forced() {
         .fails("container drain -l !none --deadline 1s", 1, "cannot move one/1")
         .await;
     drain_is(&stage, host, Some(DrainState::Paused)).await;
+    stage.needs_attention("drain_stuck", "missed its deadline").await;
     stage
         .ok(&format!(
             "container drain {host} --deadline 1s --on-deadline abort --no-wait"

@@ -1,10 +1,19 @@
 //! Tests the digests and the attention list on states that are hard to reach in a running cluster.
 
+use std::{sync::Arc, time::Duration};
+
 use super::{attention::attention, digests::Digests, reasons::Output};
 use crate::{
     api_types::{AgentView, AttentionType, Severity},
-    model::{AgentState, ContainerId, ContainerState, Desired, ObservedState},
-    state::{State, fixture::StateFixture},
+    command::{AgentCommand, AgentEdit, Command, PoolCommand, PoolStep, Precondition},
+    model::{
+        AgentId, AgentState, ContainerId, ContainerState, Desired, HealthStatus, ObservedState, PoolId,
+        PoolSpec,
+    },
+    state::{
+        State, UNSCHEDULABLE_AFTER,
+        fixture::{StateFixture, replica, spec},
+    },
 };
 
 fn digests_of(state: &State) -> Digests {
@@ -83,4 +92,92 @@ fn many_problems_of_one_type_hide_no_other_type() {
         (9, 7, 1, 1)
     );
     assert_eq!(found.problems["container_lost"], 7);
+}
+
+/// The fixture's clock is its revision, in milliseconds.
+fn pass(fixture: &mut StateFixture, time: Duration) {
+    fixture.revision += u64::try_from(time.as_millis()).unwrap();
+}
+
+fn assert_only_problem(fixture: &StateFixture, problem: AttentionType, name: &str, words: &str) {
+    let found = attention(&fixture.state, &digests_of(&fixture.state), Output::Visible, 2);
+    let [item] = &found.items[..] else {
+        panic!("{found:?}");
+    };
+    assert_eq!((item.problem, item.name.as_deref()), (problem, Some(name)));
+    assert!(item.reason.contains(words), "{item:?}");
+}
+
+#[test]
+fn a_crash_loop_is_a_problem_until_the_agent_is_stopped() {
+    let mut fixture = StateFixture::with_containers(1);
+    fixture.deploy(1, |_| {}).unwrap();
+    // The replica is moved five times first.
+    for _ in 0..6 {
+        pass(&mut fixture, Duration::from_secs(60));
+        let advance = AgentCommand::Advance(vec![AgentId(1)]);
+        fixture.apply(Command::Agent(advance)).unwrap();
+        assert!(fixture.place(1, 1));
+        fixture.report(1, 1, AgentState::CrashLoop).unwrap();
+    }
+    assert_only_problem(&fixture, AttentionType::AgentCrashLoop, "a1", "seen");
+    fixture.desire(1, Desired::Stopped).unwrap();
+    let found = attention(&fixture.state, &digests_of(&fixture.state), Output::Visible, 2);
+    assert_eq!(found.total, 0);
+}
+
+#[test]
+fn an_unschedulable_agent_is_a_problem() {
+    let mut fixture = StateFixture::with_containers(1);
+    fixture.waiting(1, "zone=nowhere", 0);
+    pass(&mut fixture, UNSCHEDULABLE_AFTER);
+    let command = AgentCommand::Unschedulable {
+        replicas: vec![replica(1)],
+        reason: "no container has zone=nowhere".into(),
+    };
+    fixture.apply(Command::Agent(command)).unwrap();
+    assert_only_problem(&fixture, AttentionType::AgentUnschedulable, "a1", "zone=nowhere");
+}
+
+#[test]
+fn an_update_that_fits_nowhere_is_a_problem() {
+    let mut fixture = StateFixture::new();
+    fixture.ready(1);
+    fixture.deploy(1, |_| {}).unwrap();
+    assert!(fixture.place(1, 1));
+    fixture.report(1, 1, AgentState::Running).unwrap();
+    pass(&mut fixture, Duration::from_secs(60));
+    let mut moved = spec("a1");
+    moved.constraints = "zone=nowhere".parse().unwrap();
+    let command = AgentCommand::Change {
+        id: AgentId(1),
+        change: AgentEdit::Update(Arc::new(moved)),
+        condition: Precondition::Any,
+    };
+    fixture.apply(Command::Agent(command)).unwrap();
+    assert_only_problem(&fixture, AttentionType::RolloutStalled, "a1", "zone=nowhere");
+}
+
+#[test]
+fn an_unhealthy_container_is_a_problem() {
+    let mut fixture = StateFixture::with_containers(1);
+    fixture.observe_known(1, ObservedState::Running, Some(HealthStatus::Unhealthy));
+    assert_only_problem(&fixture, AttentionType::ContainerUnhealthy, "c1", "health check");
+}
+
+#[test]
+fn a_pool_that_cannot_grow_is_a_problem() {
+    let mut fixture = StateFixture::new();
+    fixture.engine(1).unwrap();
+    let (id, mut spec) = (PoolId(1), PoolSpec::named("batch".parse().unwrap()));
+    (spec.engines, spec.image, spec.max) = (vec!["e1".parse().unwrap()], "image".into(), 1);
+    let spec = Arc::new(spec);
+    fixture
+        .apply(Command::Pool(PoolCommand::Create { id, spec }))
+        .unwrap();
+    let step = PoolStep::Trouble(Some("no such image".into()));
+    fixture
+        .apply(Command::Pool(PoolCommand::Step { id, step }))
+        .unwrap();
+    assert_only_problem(&fixture, AttentionType::PoolFailing, "batch", "no such image");
 }

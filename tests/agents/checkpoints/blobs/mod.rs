@@ -88,6 +88,7 @@ async fn scrubbing_repairs_unread_copies_and_a_loss_is_reported_until_it_is_acce
     let accept = format!("agent checkpoint rm shop {}", lost.version);
     assert!(losses(&stage, 2).await.contains(&accept));
     stage.fails("cluster health", 1, "not healthy").await;
+    stage.needs_attention("data_lost", "2 stored files").await;
 
     checkpoint(&stage, "replaced").await;
     assert!(losses(&stage, 1).await.contains(&accept));
