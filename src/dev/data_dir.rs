@@ -116,6 +116,7 @@ impl DataDir {
     pub async fn open(args: &DevArgs) -> Result<Self, DataDirError> {
         let root = std::path::absolute(&args.data).map_err(at(&args.data))?;
         files::claim_dir(&root)?;
+        hide_from_git(&root)?;
         let held = hold(&root)?;
         let made = made(&root, args)?;
         let dir = Self {
@@ -390,6 +391,14 @@ fn at(path: &Path) -> impl Fn(io::Error) -> DataDirError {
         path: path.to_owned(),
         source,
     }
+}
+
+/// Keeps the tokens and keys out of commits. A directory that is not empty may hold the user's files, and is left as it is.
+fn hide_from_git(root: &Path) -> Result<(), DataDirError> {
+    if fs::read_dir(root).map_err(at(root))?.next().is_none() {
+        files::write(&root.join(".gitignore"), b"*\n", Access::Public)?;
+    }
+    Ok(())
 }
 
 fn hold(root: &Path) -> Result<Flock<File>, DataDirError> {

@@ -210,6 +210,22 @@ fn a_cluster_serves_goes_on_and_ends_whole() {
     });
 }
 
+#[test]
+fn git_ignores_a_new_directory_but_not_the_users_files() {
+    let dir = TempDir::new().unwrap();
+    let git = |args: &[&str]| Command::new("git").args(args).current_dir(&dir).output().unwrap();
+    assert!(git(&["init"]).status.success());
+    fs::create_dir(dir.path().join("project")).unwrap();
+    fs::write(dir.path().join("project/main.py"), "").unwrap();
+    for name in ["new", "project"] {
+        let ports = free_ports();
+        let args = ["--managers", "1", "--port", &ports.first.to_string()];
+        assert_eq!(Dev::start(&dir.path().join(name), &args).stop(), Some(0));
+    }
+    let untracked = git(&["ls-files", "--others", "--exclude-standard", "new", "*.py"]);
+    assert_eq!(String::from_utf8(untracked.stdout).unwrap(), "project/main.py\n");
+}
+
 /// It ended as a removed manager does, and was started again for ever. The next `quorate dev` waited for it for ever.
 #[test]
 fn a_removed_manager_stays_down() {
