@@ -2,5 +2,5 @@
 FROM scratch
 COPY quorate /quorate
 ENTRYPOINT ["/quorate"]
-# 7400 is for API clients, 7401 for other managers and 7402 for runners.
-EXPOSE 7400 7401 7402
+# 7400 is for API clients, 7401 for other managers, 7402 for runners and 7404 for the gateway, if it is enabled.
+EXPOSE 7400 7401 7402 7404
