@@ -317,8 +317,8 @@ pub enum FromManager {
     },
     /// Acknowledges [`FromRunner::Output`]. The manager delays it to limit the rate of output.
     OutputAck,
-    /// The next list of placements, as changes to the last whole list of this session. It takes effect like the last part of
-    /// [`Self::Desired`].
+    /// The next list of placements, as changes to the previous list of this session, which may itself have come as changes.
+    /// It takes effect like the last part of [`Self::Desired`].
     DesiredChanges {
         /// The revision the list was read at.
         revision: Revision,

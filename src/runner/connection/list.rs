@@ -29,7 +29,7 @@ pub(in crate::runner) struct IncomingList {
     checkpoints: BTreeMap<PlacementId, Checkpoint>,
     revision: Revision,
     parts: Vec<Assignment>,
-    /// The last whole list of this session.
+    /// The current list of this session, with all changes applied.
     whole: Option<Vec<Assignment>>,
 }
 
@@ -91,7 +91,7 @@ impl IncomingList {
         known.collect()
     }
 
-    /// Applies changes to the last whole list, and returns the new one.
+    /// Applies changes to the current list, and returns the new one.
     ///
     /// # Errors
     /// When there is no such list, another one is arriving, or [`Self::part`] rejects the result.

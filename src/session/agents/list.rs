@@ -1,5 +1,5 @@
 //! The list of a container's placements on its way to the runner: specs, inputs and checkpoints first, each once, then the list in
-//! parts, or only its changes. A list that has begun is sent whole, so that one gets through however often there is another.
+//! parts, or only its changes. Each list is finished before the next begins, so that frequent changes cannot starve the runner.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
