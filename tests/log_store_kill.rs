@@ -95,8 +95,9 @@ async fn child_appender() {
         store.truncate_after(Some(last)).await.unwrap();
     }
     println!("from {next}");
-    // Bounded, or the queue would outrun the disk.
-    let (submitted, mut waiting) = tokio::sync::mpsc::channel(64);
+    // Bounded, or the queue would outrun the disk. Only a short queue keeps a sync small enough for the journal.
+    let queued = if term.is_multiple_of(2) { 1 } else { 64 };
+    let (submitted, mut waiting) = tokio::sync::mpsc::channel(queued);
     let append = async move {
         loop {
             let count = 1 + next % 40;
