@@ -89,6 +89,22 @@ class Overview(ActionTest):
         page.get_by_role("combobox", name="Search").fill("audit")
         expect(page.get_by_text("Nothing has this name or id.")).to_be_visible()
 
+    def test_keys_work_before_the_next_frame(self) -> None:
+        page = self.open(role="viewer")
+        page.evaluate("() => { window.requestAnimationFrame = () => 0; }")
+        page.keyboard.type("/pools")
+        search = page.get_by_role("combobox", name="Search")
+        expect(search).to_have_value("pools")
+        # A closed dialog holds the focus until the browser's next layout, which can come after the next key.
+        page.evaluate(
+            """() => navigation.addEventListener("currententrychange", async () => {
+                await Promise.resolve();
+                document.activeElement.dispatchEvent(new KeyboardEvent("keydown", {key: "/", bubbles: true}));
+            }, {once: true})"""
+        )
+        page.get_by_role("option", name="Pools").click()
+        expect(search).to_have_value("")
+
     def test_lift_the_circuit_breaker(self) -> None:
         page = self.open("/?problems=all", role="operator")
         for runner in self.cluster.runners:

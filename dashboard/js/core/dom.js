@@ -165,7 +165,7 @@ function listen(mounted, name, isListening) {
     ((/** @type {Event} */ event) => {
       const result = mounted.props[`on${event.type}`]?.(event);
       if (result instanceof Promise) result.finally(redraw);
-      queueMicrotask(draw);
+      redrawNow();
     });
   listeners.set(mounted, listener);
   mounted.node.addEventListener(name.slice(2), listener);
@@ -217,6 +217,11 @@ let isScheduled = false;
 export function mount(parent, view) {
   draw = () => render(parent, view());
   draw();
+}
+
+/** Renders the page before the next input event. */
+export function redrawNow() {
+  queueMicrotask(draw);
 }
 
 /** Renders the page before the next frame. Event handlers do not need to call it. */

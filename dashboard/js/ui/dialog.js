@@ -1,6 +1,7 @@
 // The page's modal dialog. The native element traps the focus, and restores it on close.
+// Opening and closing do not wait for a frame: a key that is pressed meanwhile would go to the wrong element.
 
-import { h, redraw } from "../core/dom.js";
+import { h, redrawNow } from "../core/dom.js";
 import { iconButton } from "./text.js";
 
 /**
@@ -22,15 +23,17 @@ let lastId = 0;
 export function openDialog(dialog) {
   closeDialog();
   current = { ...dialog, id: ++lastId };
+  redrawNow();
 }
 
 export function closeDialog() {
   const closed = current;
+  if (!closed) return;
   current = null;
   element?.close();
   element = null;
-  closed?.onClose?.();
-  redraw();
+  closed.onClose?.();
+  redrawNow();
 }
 
 export function isDialogOpen() {
