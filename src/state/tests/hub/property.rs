@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use proptest::{prelude::*, test_runner::TestRunner};
+use proptest::prelude::*;
 use serde_json::json;
 
 use super::fixture::*;
@@ -15,7 +15,10 @@ use crate::{
         Commit, DeadReason, Delivery, Disposition, HubCaller, HubErrorKind, HubResponse, MessagePriority,
         OrderingKey, OutgoingMessage, Sender,
     },
-    state::tests::{property::fitting::one_of, *},
+    state::tests::{
+        property::{fitting::one_of, sampling::run_until_covered},
+        *,
+    },
 };
 
 const ACK_MILLIS: u64 = 5_000;
@@ -336,11 +339,6 @@ fn one_run(entries: Vec<(u8, u64, u64)>, cut: usize) -> BTreeSet<String> {
 #[test]
 fn any_calls_among_any_moves_lose_nothing_and_keep_the_order() {
     let reached = RefCell::new(BTreeSet::new());
-    let mut runner = TestRunner::new(ProptestConfig {
-        cases: 80,
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    });
     let seconds = prop_oneof![6 => Just(0), 3 => 1..3u64, 1 => Just(6)];
     let entries = proptest::collection::vec((0..22u8, 0..2_000_000u64, seconds), 1..200);
     let run = |(entries, cut)| {
@@ -348,10 +346,7 @@ fn any_calls_among_any_moves_lose_nothing_and_keep_the_order() {
         reached.borrow_mut().extend(more);
         Ok(())
     };
-    if let Err(failure) = runner.run(&(entries, 0..80usize), run) {
-        panic!("{failure}");
-    }
-    for word in [
+    let words = [
         "Acknowledged",
         "Attempts",
         "Committed",
@@ -361,10 +356,10 @@ fn any_calls_among_any_moves_lose_nothing_and_keep_the_order() {
         "NotHeld",
         "Rejected",
         "Resent",
-    ] {
-        assert!(
-            reached.borrow().contains(word),
-            "these runs prove too little: {reached:?}"
-        );
-    }
+    ];
+    let coverage = || {
+        let is_complete = words.iter().all(|word| reached.borrow().contains(*word));
+        is_complete.then_some(()).ok_or_else(|| format!("{reached:?}"))
+    };
+    run_until_covered(80, &(entries, 0..80usize), run, coverage);
 }

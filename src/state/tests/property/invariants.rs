@@ -1,150 +1,19 @@
 //! Property tests: any sequence of commands preserves the invariants, and a snapshot is equivalent to the log that it replaces.
 
-use std::{
-    cell::RefCell,
-    collections::BTreeMap,
-    sync::atomic::{AtomicU64, Ordering},
-};
-
-use proptest::{prelude::*, test_runner::TestRunner};
+use proptest::prelude::*;
 
 use super::{
     commands::{for_all_names, proposal},
     fitting::fit,
     key_commands, keys,
+    outcomes::Reached,
+    sampling::run_until_covered,
 };
 use crate::{
     command::ClusterCommand,
     model::{DisconnectPolicy, HealthStatus, MigrationStep, ObjectKind, PlacementRole, Tables},
     state::tests::*,
 };
-
-/// How often the runs came where it matters: runs that prove nothing are a failure.
-#[derive(Debug, Default)]
-struct Reached {
-    placed: AtomicU64,
-    together: AtomicU64,
-    fenced: AtomicU64,
-    lost: AtomicU64,
-    reported: AtomicU64,
-    replayed: AtomicU64,
-    taken_over: AtomicU64,
-    /// A verdict that only the breaker refused.
-    held: AtomicU64,
-    settled: AtomicU64,
-    /// A placement that only a cordon refused.
-    cordoned: AtomicU64,
-    /// An adoption with a token.
-    adopted: AtomicU64,
-    /// Replicas of one agent placed side by side.
-    several: AtomicU64,
-    /// A start of a runner that did not get the place of another one.
-    kept_out: AtomicU64,
-    /// A container that was stopped in order and forgotten.
-    forgotten: AtomicU64,
-    /// The outcomes of commits, timers, schedules and sleep.
-    keys: RefCell<BTreeMap<&'static str, u64>>,
-}
-
-impl Reached {
-    fn note(&self, before: &State, after: &State, command: &Command, reply: &Reply) {
-        let count = |counter: &AtomicU64, happened: bool| {
-            counter.fetch_add(u64::from(happened), Ordering::Relaxed);
-        };
-        keys::count_outcomes(&mut self.keys.borrow_mut(), (before, after), command, reply);
-        let done = reply.result.is_ok();
-        count(
-            &self.placed,
-            matches!(reply.result, Ok(Outcome::Placed { made: 1.., .. })),
-        );
-        count(&self.replayed, reply.replayed);
-        let kept_out = matches!(reply.result, Ok(Outcome::NotAdmitted { .. }));
-        count(&self.kept_out, kept_out);
-        let busy = |state: &State| {
-            state
-                .containers(None)
-                .filter(|c| state.placed(c.id).is_some())
-                .count()
-        };
-        let crowd =
-            |c: &&std::sync::Arc<Container>| after.placed(c.id).is_some_and(|p| p.placements.len() > 1);
-        count(&self.together, after.containers(None).any(|c| crowd(&c)));
-        let freed = busy(after) < busy(before);
-        match command {
-            Command::Container(ContainerCommand::Judge { fenced, state, .. }) if done => {
-                count(&self.fenced, *fenced && freed);
-                count(&self.lost, !fenced && *state == ContainerState::Lost);
-            }
-            Command::Agent(AgentCommand::Report { .. }) => {
-                count(&self.reported, !before.agents.ptr_eq(&after.agents));
-            }
-            Command::Container(ContainerCommand::Enroll { id, .. }) => {
-                let taken = after.containers.len() == before.containers.len();
-                count(
-                    &self.taken_over,
-                    taken && matches!(reply.result, Ok(Outcome::Enrolled(got)) if got == *id),
-                );
-            }
-            Command::Container(ContainerCommand::Judge { state, .. }) if *state == ContainerState::Lost => {
-                let open = before.breaker().open.is_some();
-                let mut closed = before.clone();
-                closed.breaker.open = None;
-                let (revision, term) = (after.revision(), after.term());
-                let counts =
-                    |state: &mut State| state.apply(revision, term, &unkeyed(command)).result.is_ok();
-                count(&self.held, open && counts(&mut closed));
-            }
-            Command::Agent(AgentCommand::Place(bindings)) => {
-                let kept_out = |binding: &Binding| {
-                    before
-                        .replica(binding.replica)
-                        .is_some_and(|r| r.epoch == binding.after && r.active.is_none())
-                        && before
-                            .container(binding.container)
-                            .is_some_and(|c| c.state == ContainerState::Ready && c.cordoned.is_some())
-                };
-                count(&self.cordoned, bindings.iter().any(kept_out));
-                let several = after
-                    .agents(None)
-                    .any(|agent| after.placements_of(agent.id).count() > 1);
-                count(&self.several, several);
-            }
-            Command::Container(ContainerCommand::Adopt { token, .. }) => {
-                count(&self.adopted, done && token.is_some());
-            }
-            Command::Container(ContainerCommand::Forget { .. }) => {
-                count(&self.forgotten, after.containers.len() < before.containers.len());
-            }
-            Command::Cluster(ClusterCommand::CloseBreaker { .. } | ClusterCommand::LiftBreaker { .. }) => {
-                count(&self.settled, done);
-            }
-            _ => {}
-        }
-    }
-
-    fn check(&self) {
-        let all = [
-            &self.placed,
-            &self.together,
-            &self.fenced,
-            &self.lost,
-            &self.reported,
-            &self.replayed,
-            &self.taken_over,
-            &self.held,
-            &self.settled,
-            &self.cordoned,
-            &self.adopted,
-            &self.several,
-            &self.kept_out,
-            &self.forgotten,
-        ];
-        let enough = all.iter().all(|n| n.load(Ordering::Relaxed) >= 20);
-        let enough = enough && self.keys.borrow().values().all(|n| *n >= 20);
-        println!("{self:?}");
-        assert!(enough, "these runs prove too little: {self:?}");
-    }
-}
 
 /// What most worlds have: two engines, a join token and three containers that are ready.
 pub(in crate::state::tests) fn world() -> Vec<Command> {
@@ -509,12 +378,6 @@ fn one_run(
 #[test]
 fn any_commands_keep_the_invariants() {
     let reached = Reached::default();
-    let mut runner = TestRunner::new(ProptestConfig {
-        cases: 2_000,
-        max_shrink_iters: 5_000,
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    });
     let entries = || proptest::collection::vec(proposal(), 1..80).boxed();
     let worlds = prop_oneof![
         3 => (entries(), Just(Vec::new())),
@@ -522,8 +385,5 @@ fn any_commands_keep_the_invariants() {
         3 => (key_commands::entries().boxed(), Just([world(), key_commands::world()].concat())),
     ];
     let run = |((entries, world), cut)| one_run(&reached, entries, world, cut);
-    if let Err(failure) = runner.run(&(worlds, 0..80usize), run) {
-        panic!("{failure}");
-    }
-    reached.check();
+    run_until_covered(2_000, &(worlds, 0..80usize), run, || reached.coverage());
 }

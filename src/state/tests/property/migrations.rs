@@ -2,10 +2,10 @@
 
 use std::{cell::RefCell, collections::BTreeSet, time::Duration};
 
-use proptest::{prelude::*, test_runner::TestRunner};
+use proptest::prelude::*;
 use serde_json::json;
 
-use super::fitting::one_of;
+use super::{fitting::one_of, sampling::run_until_covered};
 use crate::{
     command::{AgentEdit, MigrationCommand, Move, Selection},
     model::{Desired, MigrationStep, OnDeadline},
@@ -134,20 +134,17 @@ fn one_run(entries: Vec<(u8, u64, u64)>, reached: &mut BTreeSet<MigrationStep>) 
 fn any_commands_keep_the_invariants_at_every_step_of_a_migration() {
     use MigrationStep::*;
     let reached = RefCell::new(BTreeSet::new());
-    let mut runner = TestRunner::new(ProptestConfig {
-        cases: 250,
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    });
     let seconds = prop_oneof![20 => 0..3u64, 1 => Just(45u64)];
     let entries = proptest::collection::vec((0..KINDS, 0..60_000u64, seconds), 1..70);
     let run = |entries| {
         one_run(entries, &mut reached.borrow_mut());
         Ok(())
     };
-    if let Err(failure) = runner.run(&entries, run) {
-        panic!("{failure}");
-    }
     let all = BTreeSet::from([Prepare, Freeze, Verify, Release, Undo, Done, Undone, Failed]);
-    assert_eq!(reached.into_inner(), all, "these runs prove too little");
+    let coverage = || {
+        (*reached.borrow() == all)
+            .then_some(())
+            .ok_or_else(|| format!("{reached:?}"))
+    };
+    run_until_covered(250, &entries, run, coverage);
 }

@@ -9,3 +9,5 @@ mod key_commands;
 mod keys;
 pub(super) mod migration_commands;
 pub(super) mod migrations;
+mod outcomes;
+pub(super) mod sampling;
