@@ -115,8 +115,12 @@ impl DataDir {
     /// Prepares the directory, new or known, and checks that the ports are free.
     pub async fn open(args: &DevArgs) -> Result<Self, DataDirError> {
         let root = std::path::absolute(&args.data).map_err(at(&args.data))?;
+        let is_new = !root.exists();
         files::claim_dir(&root)?;
-        hide_from_git(&root)?;
+        if is_new {
+            // Keeps the tokens and keys out of commits. An existing directory may be the user's project, even if it is empty.
+            files::write(&root.join(".gitignore"), b"*\n", Access::Public)?;
+        }
         let held = hold(&root)?;
         let made = made(&root, args)?;
         let dir = Self {
@@ -391,14 +395,6 @@ fn at(path: &Path) -> impl Fn(io::Error) -> DataDirError {
         path: path.to_owned(),
         source,
     }
-}
-
-/// Keeps the tokens and keys out of commits. A directory that is not empty may hold the user's files, and is left as it is.
-fn hide_from_git(root: &Path) -> Result<(), DataDirError> {
-    if fs::read_dir(root).map_err(at(root))?.next().is_none() {
-        files::write(&root.join(".gitignore"), b"*\n", Access::Public)?;
-    }
-    Ok(())
 }
 
 fn hold(root: &Path) -> Result<Flock<File>, DataDirError> {

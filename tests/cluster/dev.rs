@@ -216,12 +216,12 @@ fn git_ignores_a_new_directory_but_not_the_users_files() {
     let git = |args: &[&str]| Command::new("git").args(args).current_dir(&dir).output().unwrap();
     assert!(git(&["init"]).status.success());
     fs::create_dir(dir.path().join("project")).unwrap();
-    fs::write(dir.path().join("project/main.py"), "").unwrap();
     for name in ["new", "project"] {
         let ports = free_ports();
         let args = ["--managers", "1", "--port", &ports.first.to_string()];
         assert_eq!(Dev::start(&dir.path().join(name), &args).stop(), Some(0));
     }
+    fs::write(dir.path().join("project/main.py"), "").unwrap();
     let untracked = git(&["ls-files", "--others", "--exclude-standard", "new", "*.py"]);
     assert_eq!(String::from_utf8(untracked.stdout).unwrap(), "project/main.py\n");
 }
