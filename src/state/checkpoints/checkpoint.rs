@@ -164,10 +164,7 @@ impl State {
         if total <= quota || blob.weight() <= freed {
             return Ok(());
         }
-        Err(Rejection::Quota(format!(
-            "checkpoints would use {total} bytes in total, over the quota of {quota}: remove some, lower `checkpoint.keep`, \
-             or raise `blobs.quota` on the managers"
-        )))
+        Err(over_quota(total, quota))
     }
 
     /// Checks that `bytes` more fit into the quota.
@@ -179,10 +176,7 @@ impl State {
         if total <= quota || bytes == 0 {
             return Ok(());
         }
-        Err(Rejection::Quota(format!(
-            "checkpoints and bundles would use {total} bytes in total, over the quota of {quota}: delete checkpoints or \
-             agents, or raise `blobs.quota` on the managers"
-        )))
+        Err(over_quota(total, quota))
     }
 
     /// The checkpoints of a replica that stay when the next one comes.
@@ -277,7 +271,7 @@ impl State {
         self.index.blobs.contains_key(&id)
     }
 
-    /// The number of bytes that checkpoints and bundles count towards the quota.
+    /// The number of bytes that checkpoints, bundles and packed states count towards the quota.
     pub fn blob_bytes(&self) -> u64 {
         self.index.blob_bytes
     }
@@ -316,4 +310,11 @@ impl Index {
             self.blobs.insert(blob.id, (blob, names - 1));
         }
     }
+}
+
+fn over_quota(total: u64, quota: u64) -> Rejection {
+    Rejection::Quota(format!(
+        "checkpoints, bundles and states of keys would use {total} bytes in total, over the quota of {quota}: delete some, \
+         lower `checkpoint.keep`, or raise `blobs.quota` on the managers"
+    ))
 }

@@ -163,6 +163,24 @@ fn the_quota_refuses_only_what_would_take_more() {
 }
 
 #[test]
+fn a_refusal_names_everything_that_counts_towards_the_quota() {
+    let (mut bench, by) = running(json!({}));
+    let checkpoint = put(
+        &mut bench,
+        by,
+        Stored {
+            quota: 0,
+            ..stored(1)
+        },
+    )
+    .unwrap_err();
+    for refusal in [checkpoint, bench.state.room_for_blobs(1, 0).unwrap_err()] {
+        let text = refusal.to_string();
+        assert!(text.contains("checkpoints, bundles and states of keys"), "{text}");
+    }
+}
+
+#[test]
 fn a_blob_that_may_have_been_collected_is_never_named() {
     let (mut bench, by) = running(json!({}));
     let collect = |before| Command::Checkpoint(CheckpointCommand::Collect { before });
