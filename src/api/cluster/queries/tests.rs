@@ -181,3 +181,10 @@ fn a_pool_that_cannot_grow_is_a_problem() {
         .unwrap();
     assert_only_problem(&fixture, AttentionType::PoolFailing, "batch", "no such image");
 }
+
+#[test]
+fn a_full_hub_is_a_problem() {
+    let state = StateFixture::with_full_hub().state;
+    let found = attention(&state, &digests_of(&state), Output::Hidden, 2);
+    assert_eq!(found.problems.get("hub_full"), Some(&1), "{found:?}");
+}

@@ -25,6 +25,17 @@ fn send(bench: &mut StateFixture, to: &str, bytes: u64) -> bool {
     sent.is_ok()
 }
 
+impl StateFixture {
+    /// A cluster whose hub has only its reserve left. No mailbox is at its own limit.
+    pub(crate) fn with_full_hub() -> Self {
+        let mut bench = with_stuck_subscribers(2);
+        for n in 0..1800 {
+            send(&mut bench, &format!("inbox:i{}", n % 600), 300_000);
+        }
+        bench
+    }
+}
+
 #[test]
 fn broadcasts_that_nobody_reads_leave_room_for_an_empty_mailbox() {
     for version in [1, 2] {
