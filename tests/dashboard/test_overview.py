@@ -3,7 +3,8 @@
 import re
 
 from actions import ActionTest
-from harness import expect
+from harness import expect, until, wait_for_view
+from harness.browser import sign_in_link
 
 
 class Overview(ActionTest):
@@ -104,6 +105,19 @@ class Overview(ActionTest):
         )
         page.get_by_role("option", name="Pools").click()
         expect(search).to_have_value("")
+
+    def test_a_closed_view_is_gone_while_the_next_one_loads(self) -> None:
+        page, held = self.new_page(), []
+        page.route("**/views/stops/list.js", lambda route: held.append(route))
+        page.goto(sign_in_link(self.cluster.endpoints[0], self.cluster.ca, self.cluster.token("operator"), "/agents"))
+        wait_for_view(page)
+        self.assertEqual(page.get_by_label("Label selector").count(), 1)
+        page.get_by_role("link", name="Emergency stop").click()
+        self.assertEqual(page.get_by_label("Label selector").count(), 0)
+        # Playwright runs the route's handler only during a call to the page.
+        until("the view is requested", lambda: page.title() and held)
+        held[0].continue_()
+        expect(page.get_by_role("heading", level=1)).to_have_text("Emergency stop")
 
     def test_lift_the_circuit_breaker(self) -> None:
         page = self.open("/?problems=all", role="operator")

@@ -2,7 +2,7 @@
 
 import { connection } from "../api/connection.js";
 import { can, session } from "../api/session.js";
-import { h, redraw, VNode } from "../core/dom.js";
+import { h, redraw, redrawNow, VNode } from "../core/dom.js";
 import { Page } from "../core/page.js";
 import { currentPath, href, match } from "../core/router.js";
 import { DESTINATIONS, ROUTES } from "../routes.js";
@@ -10,12 +10,15 @@ import { closeDialog } from "../ui/dialog.js";
 import { empty, pageHeader } from "../ui/layout.js";
 
 /** @typedef {import("../core/page.js").View} View */
+/** @typedef {import("../routes.js").Route} Route */
 
 /** @type {{path: string, page: Page, render: ReturnType<View>} | null} */
 let open = null;
 /** @type {string | null} The path that is open, or whose module is being loaded. */
 let wanted = null;
 let isPreloaded = false;
+/** @type {Map<Route, View>} */
+const loaded = new Map();
 
 /** @param {string} path */
 function routeOf(path) {
@@ -37,22 +40,31 @@ function problemView(title, text, action = h("a.button", { href: href("/") }, "G
   return () => () => [pageHeader({ title }), empty({ icon: "warn", title: text, action })];
 }
 
+/** @param {Route} route */
+async function load(route) {
+  const view = (await route.load()).default;
+  loaded.set(route, view);
+  return view;
+}
+
+/** @param {unknown} error */
+function unavailableView(error) {
+  reportError(error);
+  const url = connection.origin + location.pathname + location.search;
+  const reload = h("a.button", { href: url }, `Reload from ${new URL(url).host}`);
+  return problemView("View unavailable", "The manager that served this page did not send the view.", reload);
+}
+
 /**
- * @param {import("../routes.js").Route | undefined} route
- * @returns {Promise<View>}
+ * Returns a promise only if the view's module has not been loaded yet.
+ * @param {Route | undefined} route
+ * @returns {View | Promise<View>}
  */
-async function viewOf(route) {
+function viewOf(route) {
   if (!route) return problemView("Page not found", "No view has this address.");
   const { role = "viewer" } = route;
   if (!can(role)) return problemView("Not allowed", `This view needs the ${role} role, and yours is ${session.identity?.role}.`);
-  try {
-    return (await route.load()).default;
-  } catch (error) {
-    reportError(error);
-    const url = connection.origin + location.pathname + location.search;
-    const reload = h("a.button", { href: url }, `Reload from ${new URL(url).host}`);
-    return problemView("View unavailable", "The manager that served this page did not send the view.", reload);
-  }
+  return loaded.get(route) ?? load(route).catch(unavailableView);
 }
 
 /** Starts loading the first view while the sign-in is in progress. `showView` reports a failure. */
@@ -63,18 +75,21 @@ export function preloadView() {
 /** Loads all other views, so that they still open after the manager that served the page has died. */
 async function preloadOthers() {
   isPreloaded = true;
-  for (const route of ROUTES) await Promise.allSettled([route.load()]);
+  for (const route of ROUTES) await Promise.allSettled([load(route)]);
 }
 
 export async function showView() {
   const path = currentPath();
   redraw();
   if (path === wanted) return;
-  wanted = path;
+  // The previous view disappears at once: input into it would be lost, or change the query of the new URL.
   closeDialog();
-  open?.page.close();
+  closeView();
+  redrawNow();
+  wanted = path;
   const route = routeOf(path);
-  const view = await viewOf(route);
+  const found = viewOf(route);
+  const view = found instanceof Promise ? await found : found;
   if (wanted !== path) return;
   open?.page.close();
   const page = new Page((route && match(route.pattern, path)) ?? {});
@@ -123,7 +138,7 @@ export function outlet() {
   if (!open) return h("main", { id: "main", "aria-busy": true });
   const { path, page, render } = open;
   page.sync();
-  const isBusy = page.loading || path !== wanted;
+  const isBusy = page.loading;
   if (!isBusy && !isPreloaded) preloadOthers();
   const content = render();
   // A view whose object could not be loaded has no heading of its own.
