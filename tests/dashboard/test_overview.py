@@ -114,6 +114,7 @@ class Overview(ActionTest):
         self.assertEqual(page.get_by_label("Label selector").count(), 1)
         page.get_by_role("link", name="Emergency stop").click()
         self.assertEqual(page.get_by_label("Label selector").count(), 0)
+        self.assertEqual(page.get_by_role("main").get_by_role("img", name="Loading").count(), 1)
         # Playwright runs the route's handler only during a call to the page.
         until("the view is requested", lambda: page.title() and held)
         held[0].continue_()

@@ -7,7 +7,7 @@ import { Page } from "../core/page.js";
 import { currentPath, href, match } from "../core/router.js";
 import { DESTINATIONS, ROUTES } from "../routes.js";
 import { closeDialog } from "../ui/dialog.js";
-import { empty, pageHeader } from "../ui/layout.js";
+import { empty, pageHeader, skeleton } from "../ui/layout.js";
 
 /** @typedef {import("../core/page.js").View} View */
 /** @typedef {import("../routes.js").Route} Route */
@@ -135,7 +135,7 @@ function hasHeader(content) {
 }
 
 export function outlet() {
-  if (!open) return h("main", { id: "main", "aria-busy": true });
+  if (!open) return h("main", { id: "main", "aria-busy": true }, skeleton());
   const { path, page, render } = open;
   page.sync();
   const isBusy = page.loading;

@@ -102,6 +102,11 @@ export function notice(tone, ...children) {
   return h("div.notice", { class: `tone-${tone}`, role: tone === "bad" ? "alert" : null }, icon(tone), h("div", children));
 }
 
+/** A placeholder for content that is loading. */
+export function skeleton() {
+  return h("div.skeleton", { role: "img", "aria-label": "Loading" }, h("div"), h("div"), h("div"));
+}
+
 /**
  * Renders a resource's data, or a placeholder, or the error that took the data's place.
  * @template T
@@ -116,7 +121,7 @@ export function loaded(resource, content) {
     const isOld = error && connectionState() === "live";
     return [isOld && notice("warn", "This data is out of date. ", reasonText(error.message)), content(data)];
   }
-  if (!error) return h("div.skeleton", { role: "img", "aria-label": "Loading" }, h("div"), h("div"), h("div"));
+  if (!error) return skeleton();
   const retry = error.transient && h("button.button", { type: "button", onclick: () => resource.refresh() }, "Try again");
   const title = { 403: "Your role cannot see this", 404: "Not found" }[error.status] ?? "This could not be loaded";
   return empty({ icon: error.status === 404 ? "search" : "warn", title, text: reasonText(error.message), action: retry });
