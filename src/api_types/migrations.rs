@@ -50,7 +50,7 @@ pub struct Received {
     pub max_part: usize,
 }
 
-/// The storage used by all checkpoints and bundles.
+/// The storage used by checkpoints, bundles and states of keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BlobUsage {
     /// The bytes that count against the quota.

@@ -74,10 +74,11 @@ fn seconds(ahead: i64) -> String {
     format!("{sign}{}.{} s", tenths / 10, tenths % 10)
 }
 
-/// What checkpoints take, and which manager lacks some. Nothing where there are none.
+/// The use of the blob quota, and the managers that lack blobs. Empty if there are no blobs.
 fn of_blobs(status: &ClusterStatus) -> String {
     let (taken, quota) = (bytes(status.blobs.bytes), bytes(status.blobs.quota));
-    let all = (status.blobs.bytes > 0).then(|| format!("checkpoints use {taken} of {quota}\n"));
+    let all = (status.blobs.bytes > 0)
+        .then(|| format!("checkpoints, bundles and states of keys use {taken} of {quota}\n"));
     let each = status.managers.iter().filter_map(|manager| {
         let (id, has) = (manager.id, manager.blobs.filter(|has| has.missing + has.damaged > 0)?);
         let (missing, damaged) = (has.missing, has.damaged);

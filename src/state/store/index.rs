@@ -65,7 +65,7 @@ pub(in crate::state) struct Index {
     pub joined: OrdMap<JoinTokenId, usize>,
     /// The blobs that are named, and by how many checkpoints, bundles and letters.
     pub blobs: OrdMap<BlobId, (Blob, u32)>,
-    /// The sum of what all checkpoints and bundles take.
+    /// The total size of checkpoints, bundles and packed states.
     pub blob_bytes: u64,
     /// Which agents have a generation with which bundle.
     pub bundle_pins: OrdSet<(BundleId, AgentId)>,
