@@ -189,5 +189,5 @@ class Cluster(dev.Cluster):
 
     def deploy_script(self, name: str, script: Path, *args: str, **spec: Any) -> str:
         """Deploys a Python script that can import the `quorate` package."""
-        env = {"PYTHONPATH": str(dev.PACKAGE / "src"), "PYTHONPYCACHEPREFIX": sys.pycache_prefix or str(self.home)}
+        env = {"PYTHONPATH": str(dev.PACKAGE / "src"), "PYTHONDONTWRITEBYTECODE": "1"}
         return self.deploy(name, **{"command": sys.executable, "args": ["-u", str(script), *args], "env": env, **spec})
