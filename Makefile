@@ -21,7 +21,7 @@ export TEST_CARGO = env -u MAKEFLAGS -u MFLAGS CARGO_INCREMENTAL=$(CARGO_INCREME
 	RUSTFLAGS='$(STATIC) -C relocation-model=static' $(CARGO)
 export TEST_FLAGS = --workspace --locked --target $(TARGET) --features quorate/failpoints,quorate/planted,quorate/fuzzing
 
-SIMULATION_CARGO = env -u MAKEFLAGS -u MFLAGS RUSTFLAGS='--cfg tokio_unstable' nice -n 5 $(CARGO)
+SIMULATION_CARGO = env -u MAKEFLAGS -u MFLAGS RUSTFLAGS='--cfg tokio_unstable' nice -n 10 $(CARGO)
 SIMULATION_FLAGS = --profile simulation --package quorate --no-default-features --features simulation --test simulation --locked
 SIMULATE = SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) $(SIMULATION_CARGO) test $(SIMULATION_FLAGS) -- --nocapture $(ARGS)
 
@@ -59,10 +59,10 @@ inspected:
 
 # What runs in real time. The tests that catch planted bugs have just passed without them.
 real: static
-	@# Tests wait a lot: there are more of them than processors.
+	@# Tests wait a lot, so two run on each processor. More would not help: an idle, unoptimised cluster takes a tenth of one.
 	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
 		echo "$(CARGO) nextest run"; \
-		NEXTEST_TEST_THREADS=$${NEXTEST_TEST_THREADS:-$$(($$(nproc) * 5 / 2))} \
+		NEXTEST_TEST_THREADS=$${NEXTEST_TEST_THREADS:-$$(($$(nproc) * 2))} \
 			$(TEST_CARGO) nextest run $(TEST_FLAGS) --no-fail-fast $(ARGS); \
 	else \
 		echo "$(CARGO) test (cargo-nextest, which is not installed, gives tests that measure the machine for themselves)"; \
