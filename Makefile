@@ -59,7 +59,7 @@ inspected:
 
 # What runs in real time. The tests that catch planted bugs have just passed without them.
 real: static
-	@# Tests wait a lot, so two run on each processor. More would not help: an idle, unoptimised cluster takes a tenth of one.
+	@# Tests wait a lot, so two run on each processor. That nearly saturates it, and each further test adds the load of its cluster.
 	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
 		echo "$(CARGO) nextest run"; \
 		NEXTEST_TEST_THREADS=$${NEXTEST_TEST_THREADS:-$$(($$(nproc) * 2))} \

@@ -9,7 +9,7 @@ use std::{
 use super::{invariants::unkeyed, keys};
 use crate::{command::ClusterCommand, state::tests::*};
 
-/// How often the runs came where it matters: runs that prove nothing are a failure.
+/// The number of times that each required outcome occurred. Runs that reach too few of them fail.
 #[derive(Debug, Default)]
 pub(super) struct Reached {
     placed: AtomicU64,
