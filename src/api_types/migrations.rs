@@ -50,7 +50,7 @@ pub struct Received {
     pub max_part: usize,
 }
 
-/// The storage used by checkpoints, bundles and states of keys.
+/// The storage used by checkpoints, bundles and large states of keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BlobUsage {
     /// The bytes that count against the quota.

@@ -8,7 +8,7 @@ use crate::model::{Breaker, ManagerId, MassSilence, Revision, Timestamp};
 /// The status of the cluster, as seen by one manager.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
-    /// The storage used by checkpoints, bundles and states of keys.
+    /// The storage used by checkpoints, bundles and large states of keys.
     #[serde(default)]
     pub blobs: crate::api_types::BlobUsage,
     /// The cluster's id; null until the cluster is bootstrapped.

@@ -78,7 +78,7 @@ fn seconds(ahead: i64) -> String {
 fn of_blobs(status: &ClusterStatus) -> String {
     let (taken, quota) = (bytes(status.blobs.bytes), bytes(status.blobs.quota));
     let all = (status.blobs.bytes > 0)
-        .then(|| format!("checkpoints, bundles and states of keys use {taken} of {quota}\n"));
+        .then(|| format!("checkpoints, bundles and large states of keys use {taken} of {quota}\n"));
     let each = status.managers.iter().filter_map(|manager| {
         let (id, has) = (manager.id, manager.blobs.filter(|has| has.missing + has.damaged > 0)?);
         let (missing, damaged) = (has.missing, has.damaged);

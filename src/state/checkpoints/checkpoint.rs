@@ -314,7 +314,7 @@ impl Index {
 
 fn over_quota(total: u64, quota: u64) -> Rejection {
     Rejection::Quota(format!(
-        "checkpoints, bundles and states of keys would use {total} bytes in total, over the quota of {quota}: delete some, \
-         lower `checkpoint.keep`, or raise `blobs.quota` on the managers"
+        "checkpoints, bundles and large states of keys would use {total} bytes in total, over the quota of {quota}: \
+         delete checkpoints, keys or agents, lower `checkpoint.keep`, or raise `blobs.quota` on the managers"
     ))
 }

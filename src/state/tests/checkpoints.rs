@@ -176,7 +176,11 @@ fn a_refusal_names_everything_that_counts_towards_the_quota() {
     .unwrap_err();
     for refusal in [checkpoint, bench.state.room_for_blobs(1, 0).unwrap_err()] {
         let text = refusal.to_string();
-        assert!(text.contains("checkpoints, bundles and states of keys"), "{text}");
+        assert!(
+            text.contains("checkpoints, bundles and large states of keys"),
+            "{text}"
+        );
+        assert!(text.contains("delete checkpoints, keys or agents"), "{text}");
     }
 }
 

@@ -36,7 +36,10 @@ async fn large_states_move_to_packs_and_a_lost_pack_affects_only_its_keys() {
         .eventually("all managers have the pack", is_packed)
         .await;
     let status = stage.ok("cluster status").await;
-    assert!(status.contains("bundles and states of keys use "), "{status}");
+    assert!(
+        status.contains("bundles and large states of keys use "),
+        "{status}"
+    );
     // Only one manager keeps an intact copy.
     for at in 0..2 {
         let pack = packs(at).remove(0);
