@@ -113,6 +113,7 @@ fn error_codes_are_kept() {
 }
 
 #[test]
+#[ignore = "make test-system: needs Redis"]
 fn redis_keys_are_kept() {
     assert_kept("redis");
 }

@@ -2,7 +2,8 @@
 
     cd tests/compat && python3 -B -m surface.record BINARY SOURCE surface/RELEASE
 
-A file has one line for each entry: its name, a tab, and its type. Needs redis-server.
+A file has one line for each entry: its name, a tab, and its type. The part `redis` needs redis-server and
+redis-cli; the others need only Python.
 """
 
 import argparse
