@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing, contextmanager
 from http import HTTPStatus
 from typing import Any
 
-from fixtures.processes import ANY_PORTS, Api, Process, eventually, mock_engine, settings
+from fixtures.processes import ANY_PORTS, Api, Process, archive, eventually, mock_engine, settings, upload
 
 from . import openapi
 from .release import Entries, Release
@@ -25,6 +25,8 @@ AGENT = {
     "stop_grace_seconds": 1,
 }
 MESSAGE = {"to": "probe", "text": "hello", "key": "k", "headers": {"a": "b"}}
+TIMER = {"name": "report", "cron": "0 9 29 2 *", "timezone": "UTC", "missed": "skip", "json": 1}
+COMMIT = {"id": "first", "if_version": 0, "state": 1, "ack": [], "send": [MESSAGE], "timers": {"set": [TIMER], "cancel": ["x"]}}
 # In this order each call has what it needs. The last two find nobody who answers.
 LOCAL_CALLS: list[tuple[str, str, object]] = [
     ("GET", "self", None),
@@ -46,9 +48,18 @@ LOCAL_CALLS: list[tuple[str, str, object]] = [
     ("POST", "hub/extend", {"numbers": [999999]}),
     ("POST", "hub/ack", {"numbers": [999999]}),
     ("POST", "hub/nack", {"numbers": [999999], "delay_seconds": 1, "dead": False, "reason": "x"}),
+    ("POST", "commit", COMMIT),
+    ("GET", "state", None),
     ("GET", "hub/stream?max=1", None),
     ("POST", "hub/request?timeout=1", MESSAGE),
     ("GET", "agents/probe/path", None),
+]
+# The calls of a keyed agent. Its only message is the firing of the first timer, which carries the key's state.
+KEYED_TIMERS = [{"name": "now", "after_seconds": 0, "json": 1}, {"name": "daily", "every_seconds": 86400}]
+KEYED_CALLS: list[tuple[str, str, object]] = [
+    ("POST", "commit", {"key": "k", "state": 1, "delete": False, "timers": {"set": KEYED_TIMERS}}),
+    ("POST", "hub/receive", {"wait_seconds": 30}),
+    ("GET", "state?key=k", None),
 ]
 
 
@@ -81,7 +92,7 @@ def cluster(release: Release, more: dict[str, str]) -> Iterator[Api]:
         yield api
 
 
-def deploy(release: Release, api: Api, **more: str) -> dict[str, str]:
+def deploy(release: Release, api: Api, **more: object) -> dict[str, str]:
     """Starts an agent, and returns its environment."""
     spec: dict[str, Any] = AGENT | more
     out = release.scratch / f"{spec['name']}.env"
@@ -119,34 +130,45 @@ def error_codes(release: Release) -> Entries:
     return declared | openapi.error_codes(description(release))
 
 
+def local_call(env: dict[str, str], method: str, path: str, body: object) -> Iterator[tuple[str, str]]:
+    """The status, headers and JSON fields of one call at the socket of the agent that has this environment."""
+    name = f"{method} /v1/{path}"
+    with closing(http.client.HTTPConnection("localhost")) as connection:
+        connection.sock = socket.socket(socket.AF_UNIX)
+        connection.sock.settimeout(60)
+        connection.sock.connect(env["QUORATE_API_SOCKET"])
+        headers = {"Authorization": f"Bearer {env['QUORATE_API_TOKEN']}"}
+        if isinstance(body, dict):
+            headers["Content-Type"] = "application/json"
+        connection.request(method, f"/v1/{path}", json.dumps(body) if body else None, headers)
+        response = connection.getresponse()
+        media = response.getheader("Content-Type", "")
+        yield name, f"{response.status} {media}".strip()
+        for header, _ in response.getheaders():
+            if header.lower().startswith(("etag", "quorate-")):
+                yield f"{name} header {header.lower()}", "header"
+        if media.endswith("json"):
+            yield from shape(f"{name} answer", json.load(response))
+
+
 def local_api(release: Release) -> Entries:
     entries: Entries = {}
     with cluster(release, {}) as api:
         env = deploy(release, api)
-        for method, path, body in LOCAL_CALLS:
-            name = f"{method} /v1/{path}"
-            with closing(http.client.HTTPConnection("localhost")) as connection:
-                connection.sock = socket.socket(socket.AF_UNIX)
-                connection.sock.settimeout(60)
-                connection.sock.connect(env["QUORATE_API_SOCKET"])
-                headers = {"Authorization": f"Bearer {env['QUORATE_API_TOKEN']}"}
-                if isinstance(body, dict):
-                    headers["Content-Type"] = "application/json"
-                connection.request(method, f"/v1/{path}", json.dumps(body) if body else None, headers)
-                response = connection.getresponse()
-                media = response.getheader("Content-Type", "")
-                entries[name] = f"{response.status} {media}".strip()
-                for header, _ in response.getheaders():
-                    if header.lower().startswith(("etag", "quorate-")):
-                        entries[f"{name} header {header.lower()}"] = "header"
-                if media.endswith("json"):
-                    entries.update(shape(f"{name} answer", json.load(response)))
+        for call in LOCAL_CALLS:
+            entries.update(local_call(env, *call))
+        env = deploy(release, api, name="keyed", keyed=True)
+        for call in KEYED_CALLS:
+            entries.update((f"keyed {name}", kind) for name, kind in local_call(env, *call))
     return entries
 
 
 def agent_variables(release: Release) -> Entries:
     with cluster(release, {}) as api:
         env = deploy(release, api) | deploy(release, api, name="tcp", local_api="loopback")
+        bundle = upload(api, archive({"file": "content"}))
+        bundles = {"code": bundle, "dependencies": bundle}
+        env |= deploy(release, api, name="project", bundles=bundles, checkpoint={"directory": True})
     # An agent gets this one only in a container with a GPU.
     gpu = re.findall(r'"(QUORATE_GPU|CUDA_VISIBLE_DEVICES)"', release.text("src/runner/**/*.rs"))
     return {f"agent {name}": "set" for name in (*env, *gpu)}

@@ -81,14 +81,15 @@ def members(name: str, cls: type) -> Pairs:
 
 def names_and_signatures(release: Release) -> Entries:
     sys.path.insert(0, str(release.source / "python/src"))
-    package = importlib.import_module("quorate")
     entries: Entries = {}
-    for name in package.__all__:
-        value = getattr(package, name)
-        if inspect.isclass(value):
-            entries.update(members(name, value))
-        elif callable(value):
-            entries.update(function(name, value))
-        else:
-            entries[name] = type(value).__name__
+    for module, prefix in (("quorate", ""), ("quorate.testing", "testing.")):
+        package = importlib.import_module(module)
+        for name in package.__all__:
+            value = getattr(package, name)
+            if inspect.isclass(value):
+                entries.update(members(prefix + name, value))
+            elif callable(value):
+                entries.update(function(prefix + name, value))
+            else:
+                entries[prefix + name] = type(value).__name__
     return entries
