@@ -129,8 +129,9 @@ async fn other_clients_get_full_answers() {
         (&full["state"], &full["spec"]["kind"]),
         (&json!("paused"), &json!("job"))
     );
-    // As curl, Python's `http.client` and generated clients.
+    // As the client of 2d45dbd3, curl, Python's `http.client` and generated clients.
     for (name, value) in [
+        ("user-agent", "quorate/0.2.0"),
         ("user-agent", "curl/8"),
         ("accept-encoding", "identity"),
         ("accept", "application/json"),

@@ -3,7 +3,7 @@
 import json
 import shlex
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -78,6 +78,31 @@ COMMANDS: dict[str, list[tuple[str, str]]] = {
         ("hub stats", ""),
         ("hub dead-letters ls", ""),
     ],
+    "2d45dbd3": [
+        ("cluster activity", ""),
+        ("deploy project --name deployed-{release} -- /bin/sh run.sh", ""),
+        ("agent exec deployed-{release} -- /bin/cat greeting", "hello"),
+        ("agent history deployed-{release}", ""),
+        ("agent rm deployed-{release}", ""),
+        ("agent get leap-day", "Europe/Berlin"),
+        ("key put cart@{release} --value 4711", ""),
+        ("key get cart@{release} --state", "4711"),
+        ("key ls cart", "{release}"),
+        ("hub send cart@{release} hello", ""),
+        ("key get cart@{release}", "hello"),
+        ("hub mailbox purge cart@{release} --yes", ""),
+        ("key rm cart@{release}", ""),
+        ("hub traffic", ""),
+        ("token create caller-{release} --agent cart --rate 10", ""),
+        ("token ls", "caller-{release}"),
+        ("gateway allow site", ""),
+        ("gateway status", "site"),
+        ("gateway ls", "webhook"),
+        ("gateway disallow site", ""),
+        ("emergency stop -l tier=web --dry-run", "featured"),
+        ("emergency ls", ""),
+        ("pool images", ""),
+    ],
 }
 
 
@@ -140,8 +165,8 @@ def check_release(cluster: Cluster, release: str, binary: Path) -> list[str]:
     return failures
 
 
-def run(new: Path) -> None:
-    binaries = {release: builds.binary(release) for release in builds.RELEASES}
+def run(new: Path, releases: Sequence[str]) -> None:
+    binaries = {release: builds.binary(release) for release in releases}
     with temporary_cluster() as cluster:
         progress("starting a new cluster with agents that use newer features")
         new = cluster.add_binary("new", new)

@@ -186,6 +186,10 @@ class Cluster:
             items += page["items"]
         return items
 
+    def version(self) -> int:
+        """Returns the cluster version, which only finalizing raises."""
+        return int(self.get("cluster/status")["version"])
+
     def require_alive(self) -> None:
         for process in self.processes():
             code = process.exit_code()

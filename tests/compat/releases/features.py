@@ -1,11 +1,16 @@
-"""Commits, keys, timers, schedules and sleep in an upgraded cluster: rejected before it is finalized, and working afterwards."""
+"""The features of each cluster version, as an upgrade checks them.
+
+Those of the old release's version are used before the upgrade, and their data must survive each round. Those of later versions
+must be rejected before the cluster is finalized, and work afterwards.
+"""
 
 import json
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
+import objects
 from cluster import MANAGERS, RUNNERS, Cluster
 from harness import Failure, progress, require, until
 
@@ -28,12 +33,26 @@ LOCAL_CALL = (
 )
 
 
-class Features:
-    """Uses the features through the new binary's command line, and through the local API of running agents."""
+class Features(Protocol):
+    """The features that one cluster version added."""
 
-    def __init__(self, cluster: Cluster, new: Path) -> None:
+    def require_rejected(self) -> None:
+        """Checks that each use fails with the advice to finalize, and creates nothing."""
+
+    def use(self) -> None:
+        """Uses each feature, and leaves no message waiting."""
+
+    def require_kept(self) -> None:
+        """Checks that every manager has the results of `use`."""
+
+
+class Version2:
+    """Commits, keys, timers, schedules and sleep, through a binary's command line and the local API of running agents."""
+
+    def __init__(self, cluster: Cluster, binary: Path) -> None:
         self._cluster = cluster
-        self._cli = partial(cluster.cli, new)
+        self._cli = partial(cluster.cli, binary)
+        self._wait_for_replicas = partial(objects.wait_for_replicas, cluster)
 
     def _deploy(self, name: str) -> None:
         spec = self._cluster.directory / f"{name}.json"
@@ -46,15 +65,7 @@ class Features:
     def _receive(self, agent: str) -> Any:
         return until(f"{agent} has a message", lambda: self._call(agent, "hub/receive", {"wait_seconds": 5})["messages"])[0]
 
-    def _wait_for_replicas(self, name: str, *states: str) -> None:
-        def current() -> list[str]:
-            replicas = self._cluster.get(f"agents/{name}")["replicas"]
-            return sorted("sleeping" if one.get("sleeping") else one["state"] for one in replicas)
-
-        until(f"the replicas of agent {name} are {states}", lambda: current() == sorted(states))
-
     def require_rejected(self) -> None:
-        """Checks that each use fails with the advice to finalize, and creates nothing."""
         uses: dict[str, Callable[[], object]] = {f"agent {name}": partial(self._deploy, name) for name in SPECS}
         uses["a commit"] = partial(self._call, OLD_AGENT, "commit", {"state": 1})
         uses["a timer"] = partial(self._call, OLD_AGENT, "commit", {"timers": {"set": [{"name": "t", "after_seconds": 1}]}})
@@ -72,7 +83,6 @@ class Features:
         progress(f"  {len(uses)} uses of new features were rejected")
 
     def use(self) -> None:
-        """Uses each feature, and leaves no message waiting."""
         for name in SPECS:
             self._deploy(name)
         self._use_timer()
@@ -122,7 +132,6 @@ class Features:
         self._cli("hub", "mailbox", "purge", "elastic", "--yes")
 
     def require_kept(self) -> None:
-        """Checks that every manager has the results of `use`."""
         expected = {
             f"{OLD_AGENT}/state?replica=1": ("nudged", []),
             "ledger/state?key=alice": (-5, ["audit"]),
@@ -134,3 +143,15 @@ class Features:
                 found = (read["state"], [timer["name"] for timer in read["timers"]])
                 require(found == wanted, f"manager {manager} has {found} at {path}, not {wanted}")
         self._wait_for_replicas("sleeper", "sleeping")
+
+
+# By cluster version. A new version needs an entry.
+FEATURES: dict[int, Callable[[Cluster, Path], Features]] = {2: Version2}
+
+
+def between(cluster: Cluster, binary: Path, after: int, up_to: int) -> list[Features]:
+    """Returns the features of the versions after `after`, up to and including `up_to`."""
+    versions = range(after + 1, up_to + 1)
+    for version in versions:
+        require(version in FEATURES, f"cluster version {version} has no checks; add them to FEATURES in {__file__}")
+    return [FEATURES[version](cluster, binary) for version in versions]

@@ -11,6 +11,15 @@ SPECS = HERE / "specs"
 # The states in which `populate` leaves the agents of `specs/ccbb41c.yaml`.
 STATES = {"featured": "running", "paused": "paused", "finished": "stopped", "failed": "failed"}
 
+# The states in which it leaves the replicas of `specs/2d45dbd3.yaml`, and of the agent that has a bundle.
+REPLICAS = {
+    "cart": ["running"],
+    "site": ["running"],
+    "dozing": ["sleeping"],
+    "scaling": ["running", "sleeping"],
+    "bundled": ["running"],
+}
+
 
 def apply(cluster: Cluster, binary: Path, specs: Iterable[Path]) -> None:
     for spec in sorted(specs):
@@ -19,6 +28,27 @@ def apply(cluster: Cluster, binary: Path, specs: Iterable[Path]) -> None:
 
 def wait_for_state(cluster: Cluster, name: str, state: str) -> None:
     until(f"agent {name} is {state}", lambda: cluster.get(f"agents/{name}")["state"] == state)
+
+
+def wait_for_replicas(cluster: Cluster, name: str, *states: str) -> None:
+    def current() -> list[str]:
+        replicas = cluster.get(f"agents/{name}")["replicas"]
+        return sorted("sleeping" if one.get("sleeping") else one["state"] for one in replicas)
+
+    until(f"the replicas of agent {name} are {states}", lambda: current() == sorted(states))
+
+
+def populate_version_2(cluster: Cluster, binary: Path) -> None:
+    """Deploys the directory `project` as a bundle, and adds a key and a caller token."""
+    project = cluster.directory / "project"
+    project.mkdir()
+    (project / "greeting").write_text("hello")
+    (project / "run.sh").write_text("exec sleep 100000\n")
+    cluster.cli(binary, "deploy", project, "--name", "bundled", "--", "/bin/sh", "run.sh")
+    cluster.cli(binary, "key", "put", "cart@alice", "--value", '{"items": 1}')
+    cluster.cli(binary, "token", "create", "for-callers", "--agent", "site")
+    for name, states in REPLICAS.items():
+        wait_for_replicas(cluster, name, *states)
 
 
 def populate(cluster: Cluster, binary: Path, specs: Iterable[Path]) -> None:
@@ -35,3 +65,5 @@ def populate(cluster: Cluster, binary: Path, specs: Iterable[Path]) -> None:
     cluster.cli(binary, "hub", "inbox", "put", "audit", "--subscribe", "shop.>")
     cluster.cli(binary, "hub", "send", "topic:shop.sold", "one")
     cluster.cli(binary, "token", "create", "for-agents", "--role", "agent")
+    if cluster.version() >= 2:
+        populate_version_2(cluster, binary)

@@ -7,6 +7,7 @@ exception that is no longer needed.
 
 import re
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 import builds
@@ -73,8 +74,8 @@ def check_release(release: str, current: Path) -> list[str]:
     return problems + [f"{file.relative_to(ROOT)}: remove the unused `{line}`" for line in sorted(exceptions - findings.keys())]
 
 
-def run() -> None:
+def run(releases: Sequence[str]) -> None:
     current = builds.current_rustdoc()
-    problems = [problem for release in builds.RELEASES for problem in check_release(release, current)]
+    problems = [problem for release in releases for problem in check_release(release, current)]
     advice = "the public Rust API differs from a release; restore each item, or keep its old name as a #[deprecated] alias"
     require(not problems, "\n".join([f"{advice}:", *problems]))

@@ -6,12 +6,13 @@ others have purged the entries that it lacks, so that it needs a snapshot from a
 
 import json
 import signal
+from collections.abc import Sequence
 from pathlib import Path
 
 import builds
+import features
 import objects
 from cluster import MANAGERS, RUNNERS, Cluster, temporary_cluster
-from features import Features
 from harness import progress, require, until
 from load import Load
 
@@ -37,6 +38,9 @@ class Upgrade:
         self._starts = cluster.directory / "starts"
         self._deploy_witnesses()
         self._agents = [agent["name"] for agent in cluster.items("agents")]
+        self._features = features.between(cluster, old, 1, cluster.version())
+        for released in self._features:
+            released.use()
         self._before = self._observe()
 
     def _deploy_witnesses(self) -> None:
@@ -61,6 +65,9 @@ class Upgrade:
             seen[f"the processes of agent on-{runner}"] = {pid: Path("/proc", pid).exists() for pid in pids}
         seen["the checkpoint of agent paused"] = self.cluster.cli(self._old, "agent", "checkpoint", "get", "paused")
         seen["the secrets"] = [(one["name"], one["version"]) for one in self.cluster.items("secrets")]
+        if "bundled" in self._agents:
+            seen["the key cart@alice"] = self.cluster.get("agents/cart/state?key=alice")
+            seen["the caller tokens"] = [(one["id"], one["scope"]) for one in self.cluster.items("tokens") if one.get("scope")]
         seen["the waiting messages"] = {
             one["address"]: one["waiting"] for one in self.cluster.items("hub/mailboxes") if one["waiting"]
         }
@@ -69,6 +76,8 @@ class Upgrade:
     def verify(self) -> None:
         self.cluster.require_alive()
         self.load.verify()
+        for used in self._features:
+            used.require_kept()
         for what, now in self._observe().items():
             require(now == self._before[what], f"{what} changed from {self._before[what]} to {now}")
 
@@ -130,19 +139,25 @@ class Upgrade:
         self.replace_runner(last, binary)
         self.verify()
 
-    def finalize(self, new: Path) -> None:
-        """Finalizes, uses every feature, and restarts each manager on the result."""
-        features = Features(self.cluster, new)
-        features.require_rejected()
-        answer = json.loads(until("the cluster is finalized", lambda: self.cluster.cli(new, "cluster", "finalize", "-o", "json")))
+    def _spoken_version(self) -> int | None:
         spoken = {manager["version"] for manager in self.cluster.get("cluster/status")["managers"]}
-        require(spoken == {answer["version"]}, f"the cluster has version {answer['version']}, but its managers speak {spoken}")
+        return spoken.pop() if len(spoken) == 1 else None
+
+    def finalize(self, new: Path) -> None:
+        """Finalizes, uses the features that this enables, if any, and restarts each manager on the result."""
+        before, newest = self.cluster.version(), until("the managers speak one version", self._spoken_version)
+        added = features.between(self.cluster, new, before, newest)
+        for one in added:
+            one.require_rejected()
+        answer = json.loads(until("the cluster is finalized", lambda: self.cluster.cli(new, "cluster", "finalize", "-o", "json")))
+        require(answer["version"] == newest, f"the cluster has version {answer['version']}, but its managers speak {newest}")
         progress(f"  the cluster version was {answer['before']}, and is {answer['version']}")
         objects.apply(self.cluster, new, objects.SPECS.glob("*.yaml"))
-        features.use()
+        for one in added:
+            one.use()
+        self._features += added
         for manager in MANAGERS:
             self.replace_manager(manager, new)
-        features.require_kept()
 
 
 def upgrade_from(release: str, new: Path) -> None:
@@ -165,6 +180,9 @@ def upgrade_from(release: str, new: Path) -> None:
         progress(f"all {len(upgrade.load.acknowledged)} acknowledged writes are on every manager, and no agent was restarted")
 
 
-def run(new: Path) -> None:
-    for release in UPGRADABLE:
-        upgrade_from(release, new)
+def run(new: Path, releases: Sequence[str]) -> None:
+    for release in releases:
+        if release in UPGRADABLE:
+            upgrade_from(release, new)
+        else:
+            progress(f"{release} has no rolling upgrade")

@@ -1,0 +1,21 @@
+# Agents that use what 2d45dbd3 added to ccbb41c. They need cluster version 2.
+# A spec file cannot upload a bundle, so `objects.py` deploys the agent that has one.
+agents:
+  - name: cart
+    command: /bin/sleep
+    args: ["100000"]
+    keyed: true
+    keys: { max_keys: 100, expire: 90d }
+    allow: { send: ["cart@eu/*"] }
+    expose: { protocol: webhook }
+  - name: site
+    command: /bin/sleep
+    args: ["100000"]
+    expose: { protocol: http, origins: ["https://app.example.org"] }
+    checkpoint: { directory: true, every: 1h }
+  - { name: dozing, command: /bin/sleep, args: ["100000"], sleep_after: 1s }
+  - { name: scaling, command: /bin/sleep, args: ["100000"], replicas: 2, autoscale: { min: 1, target: 5 } }
+  - name: leap-day
+    kind: job
+    command: /bin/true
+    schedule: { cron: "0 3 29 2 *", timezone: Europe/Berlin, overlap: queue, missed: skip }
