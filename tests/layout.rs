@@ -10,7 +10,7 @@ use std::{
 /// Libraries with one user each.
 const OWNED: [(&str, &[&str]); 12] = [
     ("flate2", &["archive"]),
-    ("tar", &["archive"]),
+    ("tar", &["archive", "engine"]),
     ("zstd", &["archive"]),
     ("hickory_resolver", &["model"]),
     ("age", &["security"]),

@@ -18,7 +18,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 use super::{
-    archive::{self, Entry},
+    archive::Upload,
     inside::{InsideError, Run, RunningContainer, of_end},
     install_dir::{InstallDir, install_dirs},
     resident::runner_in,
@@ -342,16 +342,12 @@ impl Way {
         program: &Program,
         owner: u32,
     ) -> Result<(), InsideError> {
-        let (_, size) = archive::open(program.path()).await?;
         let data = self.data.rsplit('/').next().unwrap_or_default();
-        let headers = [
-            archive::header(&format!("{HOME}/"), Entry::Directory, 0o755, 0),
-            archive::header(&format!("{HOME}/{data}/"), Entry::Directory, 0o700, owner),
-            archive::header(&format!("{HOME}/quorate"), Entry::File(size), 0o755, 0),
-        ];
-        let headers = headers.into_iter().collect::<Option<Vec<_>>>();
-        let headers = headers.ok_or_else(|| InsideError::Failed("the binary is too large".into()))?;
-        inside.upload(&self.dir.path, headers, program.path(), size).await
+        let mut upload = Upload::new();
+        upload.directory(&format!("{HOME}/"), 0o755, 0)?;
+        upload.directory(&format!("{HOME}/{data}/"), 0o700, owner)?;
+        let name = format!("{HOME}/quorate");
+        inside.upload(&self.dir.path, upload, &name, program.path()).await
     }
 
     /// With the container's own `sh`. The paths are arguments, so that no name is taken for a command.

@@ -3,10 +3,8 @@
 //! Its first process is the `quorate` binary, which only waits, so the image needs no program of its own for that. The image's
 //! entry point is saved beside the binary, where the runner finds it. Copying both again is harmless.
 
-use bytes::Bytes;
-
 use super::{
-    archive::{self, Entry},
+    archive::Upload,
     inside::{InsideError, RunningContainer},
     program::Program,
 };
@@ -44,21 +42,15 @@ pub(in crate::engine) async fn install(
         entrypoint: config.entrypoint.unwrap_or_default(),
         cmd: config.cmd.unwrap_or_default(),
     };
-    let mut json = serde_json::json!(entry_point).to_string().into_bytes();
-    let (length, (_, size)) = (json.len(), archive::open(program.path()).await?);
-    json.resize(length.next_multiple_of(archive::BLOCK), 0);
-    let header = |path: &str, entry, mode| archive::header(path.trim_start_matches('/'), entry, mode, 0);
-    let parts = [
-        header("/.quorate/", Entry::Directory, 0o755),
-        header(ENTRY_POINT_FILE, Entry::File(length as u64), 0o644),
-        Some(Bytes::from(json)),
-        header(BINARY, Entry::File(size), 0o755),
-    ];
-    let parts: Option<Vec<_>> = parts.into_iter().collect();
-    let parts = parts.ok_or_else(|| InsideError::Failed("the binary is too large".into()))?;
+    let mut upload = Upload::new();
+    upload.directory("/.quorate/", 0o755, 0)?;
+    upload.file(
+        ENTRY_POINT_FILE,
+        serde_json::json!(entry_point).to_string().as_bytes(),
+    )?;
     let inside = RunningContainer {
         connection: connection.clone(),
         container: container.to_owned(),
     };
-    inside.upload("/", parts, program.path(), size).await
+    inside.upload("/", upload, BINARY, program.path()).await
 }

@@ -11,14 +11,13 @@ use bollard::{
         DownloadFromContainerOptionsBuilder, TopOptionsBuilder, UploadToContainerOptionsBuilder,
     },
 };
-use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt as _};
 use tokio::{
     io::{AsyncWrite, AsyncWriteExt as _},
     time::timeout,
 };
 
-use super::archive::{self, First};
+use super::archive::{self, First, Upload};
 use crate::{
     engine::connection::{
         calls::{Connection, limited},
@@ -127,22 +126,18 @@ impl RunningContainer {
         first.ok_or_else(|| InsideError::Failed(format!("{path} is not a file")))
     }
 
-    /// Unpacks these headers, and the file's content for the last one, under a directory. Goes to what
-    /// the container's own root and volumes hold, not to what is mounted over them in it.
+    /// Unpacks an upload under a directory, with `program` as its last entry, `name`. The engine writes to the container's
+    /// root file system and volumes, not to anything that is mounted over them inside the container.
     pub(super) async fn upload(
         &self,
         under: &str,
-        headers: Vec<Bytes>,
-        path: &Path,
-        size: u64,
+        upload: Upload,
+        name: &str,
+        program: &Path,
     ) -> Result<(), InsideError> {
-        let (file, found) = archive::open(path).await?;
-        if found != size {
-            return Err(InsideError::Failed("the binary has just changed".into()));
-        }
         let options = UploadToContainerOptionsBuilder::new().path(under).build();
         let docker = self.connection.docker.clone().with_timeout(UPLOAD);
-        let body = body_try_stream(archive::stream(headers, file, size));
+        let body = body_try_stream(upload.finish(name, program).await?);
         within(
             UPLOAD,
             docker.upload_to_container(&self.container, Some(options), body),
@@ -162,7 +157,7 @@ impl RunningContainer {
 
     /// Runs a program to its end with a file as its input, and gives its output.
     pub(super) async fn feed(&self, run: Run<'_>, path: &Path) -> Result<String, InsideError> {
-        let (mut file, _) = archive::open(path).await?;
+        let mut file = tokio::fs::File::open(path).await?;
         let id = self.create(run, Attached::Both).await?;
         let (output, mut input) = self.attach(&id).await?;
         let send = async {

@@ -26,12 +26,13 @@ async fn proven(answers: &[Answer], dir: &str) -> Result<(), ProofError> {
 
 /// An archive with a file of this text, as text: the engine for tests answers nothing else.
 fn archive(text: &str) -> &'static str {
-    use crate::engine::adoption::archive::{Entry, header};
-    let header = header("engine-proof", Entry::File(text.len() as u64), 0o600, 0).unwrap();
-    let mut bytes = header.to_vec();
-    bytes.extend(text.as_bytes());
-    bytes.resize(bytes.len().next_multiple_of(512) + 1024, 0);
-    String::from_utf8(bytes).unwrap().leak()
+    let mut header = tar::Header::new_gnu();
+    header.set_size(text.len() as u64);
+    let mut archive = tar::Builder::new(Vec::new());
+    archive
+        .append_data(&mut header, "engine-proof", text.as_bytes())
+        .unwrap();
+    String::from_utf8(archive.into_inner().unwrap()).unwrap().leak()
 }
 
 #[tokio::test]
