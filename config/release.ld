@@ -13,7 +13,7 @@ SECTIONS {
         *(.text.*3fmt5Debug3fmt*)
         *(.text.*5gimli* .text.*9addr2line* .text.*11miniz_oxide* .text.*14rustc_demangle*)
         *(.text.*12regex_syntax* .text.*14regex_automata* .text.*11tungstenite* .text.*3url* .text.*4idna*)
-        *(.text.*5tls12* .text.*6chrono* .text.*7console* .text.*12clap_builder6output*)
+        *(.text.*5tls12* .text.*7console* .text.*12clap_builder6output*)
     }
     .text.commands : {
         *(.text.*7quorate3cli* .text.*_3cli[0-9]* .text.*7quorate3dev* .text.*7quorate6client*)

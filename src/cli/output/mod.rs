@@ -377,12 +377,12 @@ pub fn age(then: Timestamp) -> String {
     span(now().since(then).as_secs())
 }
 
-/// A moment in UTC, as RFC 3339 has it.
+/// Formats a time as RFC 3339, in UTC and with milliseconds.
 pub fn moment(at: Timestamp) -> String {
     let time = i64::try_from(at.0)
         .ok()
-        .and_then(chrono::DateTime::from_timestamp_millis);
-    or_dash(time.map(|time| time.format("%FT%T%.3fZ")))
+        .and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
+    or_dash(time.map(|time| format!("{time:.3}")))
 }
 
 /// The moment so long ago.

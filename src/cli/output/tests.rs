@@ -76,3 +76,10 @@ fn figures_are_for_people() {
         "at_least_once"
     );
 }
+
+#[test]
+fn a_time_is_shown_in_utc_with_three_decimals() {
+    assert_eq!(moment(Timestamp(0)), "1970-01-01T00:00:00.000Z");
+    assert_eq!(moment(Timestamp(1_700_000_000_120)), "2023-11-14T22:13:20.120Z");
+    assert_eq!(moment(Timestamp(u64::MAX)), "-");
+}

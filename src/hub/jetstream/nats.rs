@@ -167,10 +167,9 @@ impl NatsStream {
                 let Some(sequence) = number("Nats-Sequence").filter(is_later).filter(|_| follows) else {
                     break;
                 };
-                let at =
-                    header("Nats-Time-Stamp").and_then(|at| chrono::DateTime::parse_from_rfc3339(at).ok());
-                let at = at
-                    .and_then(|at| at.timestamp_millis().try_into().ok())
+                let at = header("Nats-Time-Stamp")
+                    .and_then(|at| at.parse::<jiff::Timestamp>().ok())
+                    .and_then(|at| at.as_millisecond().try_into().ok())
                     .map(Timestamp);
                 read.push(NatsMessage {
                     sequence,
