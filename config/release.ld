@@ -18,7 +18,7 @@ SECTIONS {
     .text.commands : {
         *(.text.*7quorate3cli* .text.*_3cli[0-9]* .text.*7quorate3dev* .text.*7quorate6client*)
         *(.text.*13clap_complete* .text.*11clap_mangen* .text.*11comfy_table* .text.*9indicatif*)
-        *(.text.*7reqwest* .text.*13serde_yaml_ng* .text.*14unsafe_libyaml* .text.*serde_json_path*)
+        *(.text.*7reqwest* .text.*serde_json_path*)
     }
     .text.cache : { *(.text.*5redis* .text.*7combine* .text.*7quorate5cache*) }
     .text.engine : { *(.text.*7bollard* .text.*13bollard_stubs* .text.*7quorate6engine*) }
