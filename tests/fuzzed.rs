@@ -93,7 +93,7 @@ fn changed(random: &mut StdRng, seeds: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "writes fuzz/corpus"]
+#[ignore = "not a test: it writes fuzz/corpus"]
 fn seeds_are_written_for_fuzzing() {
     for (name, _, seeds) in targets() {
         let dir = format!("{}/fuzz/corpus/{name}", env!("CARGO_MANIFEST_DIR"));

@@ -58,10 +58,11 @@ async fn term_of(store: &mut Store, index: u64) -> Option<u64> {
     found.first().map(|entry| entry.log_id.leader_id.term)
 }
 
-/// Not a test of its own: the process that is killed. It never ends by itself.
+/// The process that is killed. It never exits by itself.
 #[tokio::test]
+#[ignore = "not a test: another test runs it as a child process"]
 async fn child_appender() {
-    let Some(dir) = std::env::var_os(DIR) else { return };
+    let dir = std::env::var_os(DIR).unwrap();
     let mut store = open(Path::new(&dir));
     let term = store
         .read_vote()
@@ -194,7 +195,7 @@ impl Promised {
 
 fn spawn(dir: &Path) -> Child {
     Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "child_appender", "--nocapture"])
+        .args(["--exact", "child_appender", "--ignored", "--nocapture"])
         .env(DIR, dir)
         .stdout(Stdio::piped())
         .spawn()
@@ -203,9 +204,6 @@ fn spawn(dir: &Path) -> Child {
 
 #[tokio::test]
 async fn nothing_acknowledged_is_lost_when_the_process_is_killed() {
-    if std::env::var_os(DIR).is_some() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let mut promised = Promised::default();
     let mut durable = 0;

@@ -1,7 +1,6 @@
-//! Every workload against a real cluster of which one manager dies: everything holds, and the report says so.
+//! Short runs of the harness against real managers. They need neither root nor namespaces.
 //!
-//! The cluster is `quorate dev`, so neither root nor namespaces are needed. `LOAD_SECONDS` makes it longer; where
-//! something does not hold, the run's directory is left and named.
+//! `LOAD_SECONDS` extends the run of all workloads. A failed run keeps its directory and prints the path.
 
 mod support;
 
@@ -15,7 +14,7 @@ use jepsen::workload::{self, AgentFiles, Endpoint, Pace, WorkloadContext};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
-use support::{PATIENCE, agent_files, client, endpoints, start};
+use support::{PATIENCE, agent_files, binary, client, endpoints, start};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -122,4 +121,19 @@ async fn every_workload_holds_while_a_leader_dies() {
         eprintln!("everything of it is in {}", dir.keep().display());
     }
     assert!(summary.passes());
+}
+
+#[test]
+fn a_run_with_kills_and_partitions_passes() {
+    let store = tempfile::tempdir().expect("there is room");
+    let run = "run --network loopback --workload register,set --nemesis kill-leader,partition-leader --strikes 1 --rate 100";
+    let status = std::process::Command::new(env!("CARGO_BIN_EXE_jepsen"))
+        .args(run.split(' '))
+        .arg("--binary")
+        .arg(binary())
+        .arg("--store")
+        .arg(store.path())
+        .status()
+        .expect("it starts");
+    assert!(status.success(), "the report is in {}", store.keep().display());
 }

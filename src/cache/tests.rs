@@ -275,6 +275,7 @@ fn deeds() -> impl Strategy<Value = Vec<(u64, Deed)>> {
 }
 
 #[test]
+#[ignore = "make test-system: needs Redis"]
 fn two_leaders_in_any_order_end_at_the_newest() {
     let server = RedisServer::start();
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -292,6 +293,7 @@ fn two_leaders_in_any_order_end_at_the_newest() {
 }
 
 #[tokio::test]
+#[ignore = "make test-system: needs Redis"]
 async fn a_late_write_of_an_old_leader_is_refused_by_each_guard() {
     let server = RedisServer::start();
     let keys = Keys::new("quorate", "one");
@@ -361,6 +363,7 @@ async fn a_late_write_of_an_old_leader_is_refused_by_each_guard() {
 
 /// It was shown as `current`: what a script had written before Redis refused to publish it needed no message the next time.
 #[tokio::test]
+#[ignore = "make test-system: needs Redis"]
 async fn who_may_not_publish_does_not_write() {
     let server = RedisServer::start();
     let allow = async |channels: &str| {

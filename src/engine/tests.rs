@@ -42,19 +42,12 @@ struct Yard {
 }
 
 impl Yard {
-    /// `None`, with the reason printed, where no engine answers; in CI that is a failure.
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         let image = format!("quorate-test-{:016x}", rand::random::<u64>());
-        match Self::import(&image) {
-            Ok(()) => Some(Self {
-                image,
-                made: Default::default(),
-            }),
-            Err(why) if std::env::var_os("CI").is_some() => panic!("no engine to test with: {why}"),
-            Err(why) => {
-                eprintln!("skipped: no engine to test with: {why}");
-                None
-            }
+        Self::import(&image).expect("this test needs a Docker Engine");
+        Self {
+            image,
+            made: Default::default(),
         }
     }
 
@@ -196,8 +189,9 @@ fn measured(what: &str, begun: Instant) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn the_life_of_a_container_is_told_as_it_happens() {
-    let Some(yard) = Yard::new() else { return };
+    let yard = Yard::new();
     let mut watched = here();
     watched.listed().await;
     watched.listed().await;
@@ -243,8 +237,9 @@ async fn the_life_of_a_container_is_told_as_it_happens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_container_without_the_label_is_never_told_of() {
-    let Some(yard) = Yard::new() else { return };
+    let yard = Yard::new();
     let before = yard.run(&[]);
     let refused = yard.run(&["quorate.enable=false"]);
     let there = yard.run(&["quorate.enable=true"]);

@@ -271,10 +271,16 @@ mod tests {
             fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
             refused("run `chmod go-w");
         }
-        if Uid::effective().is_root() {
-            std::os::unix::fs::chown(&path, Some(61_200), None).unwrap();
-            refused("it belongs to user 61200, and this process runs as user 0: run `chown");
-        }
+    }
+
+    #[test]
+    #[ignore = "make test-system: needs root"]
+    fn a_directory_of_another_user_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        std::os::unix::fs::chown(&dir, Some(61_200), None).unwrap();
+        let error = claim_dir(dir.path()).unwrap_err().to_string();
+        let expected = "it belongs to user 61200, and this process runs as user 0: run `chown";
+        assert!(error.contains(expected), "{error}");
     }
 
     #[test]

@@ -68,10 +68,9 @@ async fn rolled_out(stage: &Stage, state: RolloutState) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn code_comes_back_with_a_rollback_after_a_container_and_a_manager_are_killed() {
-    let Some(mut stage) = Stage::with(&["a", "b"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a", "b"]).await;
     deploy(&stage, &archive(&stage, "one", 3 << 20, None)).await;
     let first = stage.running("app").await.container_name.unwrap();
     prints(&stage, "one").await;
@@ -94,10 +93,9 @@ async fn code_comes_back_with_a_rollback_after_a_container_and_a_manager_are_kil
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_backup_holds_the_code_of_earlier_generations_and_state_directories() {
-    let Some(mut stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a"]).await;
     let job = "agent run --name job --set checkpoint.directory=true -- cd $QUORATE_STATE_DIR; printf x >>runs; cat runs";
     assert_eq!(stage.ok(job).await, "x");
     deploy(&stage, &archive(&stage, "one", 2 << 20, None)).await;
@@ -119,10 +117,9 @@ async fn a_backup_holds_the_code_of_earlier_generations_and_state_directories() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_bundle_that_cannot_be_unpacked_leaves_the_old_process_running() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     stage.add("small", "--tmpfs /data:size=6m,mode=755").await;
     deploy(&stage, &archive(&stage, "one", 0, None)).await;
     let before = epochs(&stage.running("app").await);
@@ -143,9 +140,7 @@ async fn a_bundle_that_cannot_be_unpacked_leaves_the_old_process_running() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_resumes_at_another_manager_and_is_verified() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with_processes(&[]).await;
     let (path, blob) = archive(&stage, "one", 3 << 20, None);
     let (id, bytes) = (BundleId(blob.id), fs::read(&path).unwrap());
 

@@ -33,9 +33,7 @@ async fn offered(home: &Path, line: &str, env: &[(&str, &str)]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bash_offers_the_names_of_the_cluster_that_is_named_and_says_nothing_of_errors() {
-    let Some(stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&[]).await;
     for name in ["web", "worker", "db"] {
         stage.deploy(name, IDLE, json!({})).await;
     }

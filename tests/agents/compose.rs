@@ -55,6 +55,7 @@ async fn differences(stage: &Stage, options: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_compose_service_runs_in_its_image_and_follows_its_file() {
     let label = format!("test={:016x}", rand::random::<u64>());
     let binary = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/static/quorate");
@@ -62,9 +63,7 @@ async fn a_compose_service_runs_in_its_image_and_follows_its_file() {
         .set("adoption.enabled", true)
         .set("adoption.binary", binary.display())
         .set("adoption.selector", &label);
-    let Some(stage) = Stage::of(managers).await else {
-        return;
-    };
+    let stage = Stage::of(managers).await;
     let Fixture { stage, label } = &Fixture { stage, label };
     let (image, project) = (stage.image(), stage.cluster.bundle().join("shop"));
     stage.ok("engine add local unix:///var/run/docker.sock").await;
@@ -108,9 +107,7 @@ async fn a_compose_service_runs_in_its_image_and_follows_its_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn apply_and_update_keep_uploaded_code_unless_told_otherwise() {
-    let Some(stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&[]).await;
     let write = |name: &str, text: &[u8]| fs::write(stage.cluster.bundle().join(name), text).unwrap();
     let archive = Packer::new(Vec::new(), MAX_BUNDLE_BYTES).finish().unwrap();
     write("code", &archive);

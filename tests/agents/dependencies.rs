@@ -10,7 +10,10 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{stage::Stage, support::Cluster};
+use crate::{
+    stage::Stage,
+    support::{Cluster, tools::installed},
+};
 
 const PYTHON: &str = "/usr/bin/python3";
 
@@ -25,16 +28,14 @@ struct Site {
 }
 
 impl Site {
-    async fn start() -> Option<Self> {
-        let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/uv/bin");
+    async fn start() -> Self {
+        let tools = installed("uv/bin");
         let libraries = format!("/lib/{ARCH}-linux-gnu");
-        if !tools.join("uv").exists() || !Path::new(PYTHON).exists() || !Path::new(&libraries).exists() {
-            let why = "this test needs Debian's python3, and the uv that `.ci/prepare test` installs";
-            assert!(std::env::var_os("CI").is_none(), "{why}");
-            eprintln!("skipped: {why}");
-            return None;
-        }
-        let mut stage = Stage::of(Cluster::of(3)).await?;
+        assert!(
+            Path::new(PYTHON).exists() && Path::new(&libraries).exists(),
+            "this test needs Debian's python3"
+        );
+        let mut stage = Stage::of(Cluster::of(3)).await;
         let python = fs::canonicalize(PYTHON).unwrap();
         let standard = format!("/usr/lib/{}", python.file_name().unwrap().display());
         let loader = if ARCH == "x86_64" {
@@ -51,7 +52,7 @@ impl Site {
             .cluster
             .eventually("the container is inspected", is_inspected)
             .await;
-        Some(Self { stage, tools })
+        Self { stage, tools }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -116,8 +117,9 @@ impl Site {
 }
 
 #[tokio::test]
+#[ignore = "make test-system: needs Docker, uv"]
 async fn uv_installs_from_each_kind_of_input() {
-    let Some(site) = Site::start().await else { return };
+    let site = Site::start().await;
     let uv = &site.tools;
 
     // A native wheel, a src layout, the project's own script, the embedded package, and bytecode.
@@ -203,8 +205,9 @@ async fn uv_installs_from_each_kind_of_input() {
 }
 
 #[tokio::test]
+#[ignore = "make test-system: needs Docker, uv"]
 async fn pip_installs_where_uv_is_missing() {
-    let Some(site) = Site::start().await else { return };
+    let site = Site::start().await;
     let (pip, wrapper) = (
         &site.path("pip"),
         format!("#!/bin/sh\nexec {}/python3 \"$@\"", site.tools.display()),

@@ -1,7 +1,7 @@
 //! The gateway, with the official MCP and A2A clients and with Chromium.
 
 crate::python_modules::modules! {
-    "tests/gateway":
+    "tests/gateway", "make test-system: needs a browser, the MCP and A2A SDKs":
     test_a2a,
     test_access,
     test_browser,

@@ -31,7 +31,7 @@ impl Drop for Fixture {
 }
 
 impl Fixture {
-    async fn new() -> Option<Self> {
+    async fn new() -> Self {
         let label = format!("test={:016x}", rand::random::<u64>());
         let binary = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/static/quorate");
         let managers = Cluster::of(3)
@@ -39,7 +39,7 @@ impl Fixture {
             .set("adoption.binary", binary.display())
             .set("adoption.selector", &label)
             .set("adoption.grace", "1s");
-        let stage = Stage::of(managers).await?;
+        let stage = Stage::of(managers).await;
         let image = format!("{}-app", stage.image());
         // It has no `sleep` on its PATH, and its health check never passes.
         let import = format!(
@@ -55,7 +55,7 @@ impl Fixture {
         let made = made.output().unwrap();
         assert!(made.status.success(), "{made:?}");
         stage.ok("engine add local unix:///var/run/docker.sock").await;
-        Some(Self { stage, label, image })
+        Self { stage, label, image }
     }
 
     fn containers(&self) -> Vec<String> {
@@ -87,10 +87,9 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn an_agent_runs_its_image_in_a_container_that_comes_and_goes_with_it() {
-    let Some(fixture) = Fixture::new().await else {
-        return;
-    };
+    let fixture = Fixture::new().await;
     let Fixture { stage, label, image } = &fixture;
     let (code, said) = fixture.deploy(json!({"name": "web", "image": image})).await;
     assert!(code != Some(0) && said.contains("no image policy"), "{said}");
@@ -148,10 +147,9 @@ async fn an_agent_runs_its_image_in_a_container_that_comes_and_goes_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_pool_mounts_volumes_and_replaces_its_container_only_with_one_that_works() {
-    let Some(fixture) = Fixture::new().await else {
-        return;
-    };
+    let fixture = Fixture::new().await;
     let Fixture { stage, label, image } = &fixture;
     let models = tempfile::tempdir().unwrap();
     fs::write(models.path().join("name"), "large\n").unwrap();
@@ -204,10 +202,9 @@ async fn a_pool_mounts_volumes_and_replaces_its_container_only_with_one_that_wor
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_pool_shrinks_to_zero_while_its_agent_sleeps_and_grows_for_a_message() {
-    let Some(fixture) = Fixture::new().await else {
-        return;
-    };
+    let fixture = Fixture::new().await;
     let Fixture { stage, label, .. } = &fixture;
     let pool = format!(
         "--engine local --image {} --max 1 --network host --label {label}",

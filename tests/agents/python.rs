@@ -1,33 +1,28 @@
 //! The Python package. Its tests are in `python/tests`, and start a `quorate dev` of their own.
 
 use std::{
+    ffi::OsStr,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use crate::{stage::QUORATE, support::ports::Ports};
+use crate::{
+    stage::QUORATE,
+    support::{ports::Ports, tools::installed},
+};
 
 pub fn at(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-pub fn skip(why: &str) {
-    assert!(std::env::var_os("CI").is_none(), "{why}");
-    eprintln!("skipped: {why}");
+/// The environment that `make tools` creates, with mypy and flit_core.
+fn tools_python() -> PathBuf {
+    installed("python/bin/python")
 }
 
-/// Whether there is the environment that `.ci/prepare` makes.
-pub fn has_python() -> bool {
-    let is_there = at("target/python/bin/mypy").exists();
-    if !is_there {
-        skip("target/python is not there, `.ci/prepare test` makes it");
-    }
-    is_there
-}
-
-/// A module of that environment as a program, which writes nothing into the tree.
-fn python(module: &str) -> Command {
-    let mut command = Command::new(at("target/python/bin/python"));
+/// Runs a module as a program, without writing into the tree.
+fn python(interpreter: impl AsRef<OsStr>, module: &str) -> Command {
+    let mut command = Command::new(interpreter);
     command.args(["-m", module]).current_dir(at("python"));
     command
         .env("PYTHONDONTWRITEBYTECODE", "1")
@@ -35,9 +30,9 @@ fn python(module: &str) -> Command {
     command
 }
 
-/// `unittest` with the package's sources, because another test may be installing the package just now.
+/// `unittest` with the package's sources. It needs only the standard library.
 pub fn from_source() -> Command {
-    let mut command = python("unittest");
+    let mut command = python("python3", "unittest");
     command.env("PYTHONPATH", at("python/src"));
     command
 }
@@ -58,40 +53,40 @@ pub fn unittest(command: &mut Command, module: &str, program: &Path) {
 }
 
 #[test]
+#[ignore = "make test-system: needs mypy"]
 fn the_package_and_its_examples_are_typed() {
-    if has_python() {
-        passes(python("mypy").arg("--cache-dir").arg(at("target/python/cache")));
-    }
+    passes(
+        python(tools_python(), "mypy")
+            .arg("--cache-dir")
+            .arg(at("target/python/cache")),
+    );
 }
 
 #[test]
+#[ignore = "make test-system: needs flit"]
 fn the_installed_package_works_with_a_cluster() {
-    if has_python() {
-        let install = "install --quiet --no-index --no-build-isolation --force-reinstall .";
-        passes(python("pip").args(install.split(' ')));
-        unittest(&mut python("unittest"), "test_package", Path::new(QUORATE));
-    }
+    let install = "install --quiet --no-index --no-build-isolation --force-reinstall .";
+    passes(python(tools_python(), "pip").args(install.split(' ')));
+    unittest(
+        &mut python(tools_python(), "unittest"),
+        "test_package",
+        Path::new(QUORATE),
+    );
 }
 
 #[test]
 fn the_fake_cluster_behaves_like_a_real_one() {
-    if has_python() {
-        for module in ["test_testing", "test_contract"] {
-            unittest(&mut from_source(), module, Path::new(QUORATE));
-        }
+    for module in ["test_testing", "test_contract"] {
+        unittest(&mut from_source(), module, Path::new(QUORATE));
     }
 }
 
 #[test]
 fn keyed_agents_survive_crashes_and_do_not_delay_each_other() {
-    if has_python() {
-        unittest(&mut from_source(), "test_keys", Path::new(QUORATE));
-    }
+    unittest(&mut from_source(), "test_keys", Path::new(QUORATE));
 }
 
 #[test]
 fn classes_of_keys_work_without_a_cluster() {
-    if has_python() {
-        unittest(&mut from_source(), "test_keyed_classes", Path::new(QUORATE));
-    }
+    unittest(&mut from_source(), "test_keyed_classes", Path::new(QUORATE));
 }

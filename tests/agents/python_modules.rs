@@ -3,15 +3,13 @@
 use std::{collections::BTreeSet, fs, process::Command};
 
 use crate::{
-    python::{at, passes, skip},
+    python::{at, passes},
     stage::QUORATE,
-    support::ports::Ports,
+    support::{ports::Ports, tools::installed},
 };
 
 pub fn run(directory: &str, module: &str) {
-    if !at("target/playwright/bin/playwright").exists() {
-        return skip("Playwright is not installed; run `.ci/prepare browser`");
-    }
+    installed("playwright/bin/playwright");
     let ports = Ports::take(30);
     passes(
         Command::new(at(directory).join("run"))
@@ -31,11 +29,12 @@ pub fn assert_all_listed(directory: &str, modules: &[&str]) {
     assert_eq!(found, listed, "update the `modules!` of {directory}");
 }
 
-/// Defines one test for each Python module of a directory.
+/// Defines one test for each Python module of a directory. The second argument is the reason for `#[ignore]`.
 macro_rules! modules {
-    ($directory:literal: $($module:ident,)*) => {
+    ($directory:literal, $reason:literal: $($module:ident,)*) => {
         $(
             #[test]
+            #[ignore = $reason]
             fn $module() {
                 crate::python_modules::run($directory, stringify!($module));
             }

@@ -1,10 +1,11 @@
-//! Three managers, containers of busybox with runners in them, and the command line.
+//! Three managers, the command line, and runners: in Docker containers of busybox, or as plain processes.
 
 use std::{
     fs,
     process::{Output, Stdio},
 };
 
+use nix::sys::signal::Signal;
 use quorate::{
     client::{Client, types::AgentView},
     dev::docker::{self, docker},
@@ -13,7 +14,7 @@ use quorate::{
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
 
-use crate::support::{Cluster, PATIENCE, setup::Setup};
+use crate::support::{Cluster, PATIENCE, runner::Runner, setup::Setup, tools::require_docker};
 
 pub const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -30,6 +31,8 @@ pub struct Stage {
     /// The name of the image, and the beginning of its containers' names on the engine.
     id: String,
     containers: Vec<String>,
+    has_image: bool,
+    processes: Vec<Runner>,
 }
 
 impl Drop for Stage {
@@ -42,33 +45,60 @@ impl Drop for Stage {
             }
             let _ = docker(&["rm", "--force", name]);
         }
-        let _ = docker(&["rmi", "--force", &self.id]);
+        if self.has_image {
+            let _ = docker(&["rmi", "--force", &self.id]);
+        }
+        // A killed runner would leave its agents running.
+        for runner in &self.processes {
+            runner.signal(Signal::SIGTERM);
+        }
+        for runner in &mut self.processes {
+            runner.wait();
+        }
     }
 }
 
 impl Stage {
-    /// With containers of these names; `None` where this machine can't have any.
-    pub async fn with(containers: &[&str]) -> Option<Self> {
-        let mut stage = Self::of(Cluster::of(3)).await?;
+    /// Three managers, and Docker containers with these names.
+    pub async fn with(containers: &[&str]) -> Self {
+        let mut stage = Self::of(Cluster::of(3)).await;
         for name in containers {
             stage.add(name, "").await;
         }
-        Some(stage)
+        stage
     }
 
-    pub async fn of(managers: Setup) -> Option<Self> {
-        let usable = cfg!(target_feature = "crt-static") && fs::exists("/bin/busybox").unwrap();
-        let lacks =
-            (!usable).then(|| "it takes busybox and a static build, as `make test` has them".to_owned());
-        if let Some(why) = lacks.or_else(docker::missing) {
-            assert!(std::env::var_os("CI").is_none(), "{why}");
-            eprintln!("skipped: {why}");
-            return None;
+    /// Three managers, and runner processes with these names. Agents then run the programs of this machine.
+    pub async fn with_processes(runners: &[&str]) -> Self {
+        let mut stage = Self::without_docker(Cluster::of(3)).await;
+        for name in runners {
+            stage.add_process(name).await;
         }
-        let (cluster, id) = (
-            managers.start().await,
-            format!("quorate-agents-{:08x}", rand::random::<u32>()),
+        stage
+    }
+
+    pub async fn without_docker(managers: Setup) -> Self {
+        let cluster = managers.start().await;
+        Self {
+            client: cluster.client_of_all(),
+            cluster,
+            id: format!("quorate-agents-{:08x}", rand::random::<u32>()),
+            containers: Vec::new(),
+            has_image: false,
+            processes: Vec::new(),
+        }
+    }
+
+    /// These managers, and an image for Docker containers.
+    pub async fn of(managers: Setup) -> Self {
+        require_docker();
+        let usable = cfg!(target_feature = "crt-static") && fs::exists("/bin/busybox").unwrap();
+        assert!(
+            usable,
+            "this test needs busybox and a static build: run `make tools test-system`"
         );
+        let mut stage = Self::without_docker(managers).await;
+        let id = &stage.id;
         let image = format!(
             "umask 022; mkdir -p image/bin image/etc; cd image; mkdir -m 1777 tmp; cp /bin/busybox bin; \
              ln -s busybox bin/sh; echo app:x:1234:1234::/:/bin/sh > etc/passwd; \
@@ -76,15 +106,21 @@ impl Stage {
         );
         let made = Command::new("sh")
             .args(["-ec", &image])
-            .current_dir(cluster.dir.path())
+            .current_dir(stage.cluster.dir.path())
             .output();
         assert!(made.await.unwrap().status.success());
-        Some(Self {
-            client: cluster.client_of_all(),
-            cluster,
-            id,
-            containers: Vec::new(),
-        })
+        stage.has_image = true;
+        stage
+    }
+
+    /// Starts a runner as a process on this machine.
+    pub async fn add_process(&mut self, name: &str) {
+        self.processes
+            .push(Runner::start_with(&self.cluster, name, |command| {
+                // Agents keep the test's user, so a test behaves the same for root and for other users.
+                command.env("QUORATE_AGENTS_SEPARATION", "privileges");
+            }));
+        self.cluster.ready(name).await;
     }
 
     /// Starts a container whose first process is its runner, with more options of `docker run`.

@@ -22,10 +22,9 @@ async fn latest_version(stage: &Stage, agent: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn files_follow_a_replica_through_a_crash_a_move_and_a_killed_container() {
-    let Some(stage) = Stage::with(&["a", "b"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a", "b"]).await;
     let script = "cd $QUORATE_STATE_DIR; trap 'printf stop, >>log; exit' TERM; printf start, >>log; \
         [ -d sub ] || { mkdir sub; head -c 3000000 /dev/urandom >sub/big; md5sum sub/big >sum; ln -s sub link; exit 1; }; \
         md5sum -sc sum && touch link/mine && echo $(cat log); sleep 1000 & wait";
@@ -73,10 +72,9 @@ async fn files_follow_a_replica_through_a_crash_a_move_and_a_killed_container() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_job_saves_before_it_is_done_and_a_failed_save_is_reported() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     let job = "agent run --name job --set checkpoint.directory=true -- cd $QUORATE_STATE_DIR; printf x >>runs; cat runs";
     assert_eq!(stage.ok(job).await, "x");
     assert!(latest_version(&stage, "job").await > 0);

@@ -6,19 +6,13 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::support::{Cluster, runner::Runner};
+use crate::support::{Cluster, runner::Runner, tools::installed};
 
 const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/config/prometheus");
 
-/// Has promtool judge something, where `.ci/prepare` has installed it.
+/// Runs a check of promtool, which must pass.
 fn promtool(args: &[&str], input: impl Into<Stdio>) {
-    let judge = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/promtool/bin/promtool");
-    if !judge.exists() {
-        let missing = format!("{} is not there, `.ci/prepare test` installs it", judge.display());
-        assert!(std::env::var_os("CI").is_none(), "{missing}");
-        return eprintln!("skipped: {missing}");
-    }
-    let judged = Command::new(judge)
+    let judged = Command::new(installed("promtool/bin/promtool"))
         .args(args)
         .current_dir(RULES)
         .stdin(input)
@@ -29,6 +23,7 @@ fn promtool(args: &[&str], input: impl Into<Stdio>) {
 }
 
 #[test]
+#[ignore = "make test-system: needs promtool"]
 fn the_alert_rules_fire_when_they_should() {
     promtool(&["check", "rules", "alerts.yml"], Stdio::null());
     promtool(&["test", "rules", "alerts_test.yml"], Stdio::null());
@@ -36,6 +31,7 @@ fn the_alert_rules_fire_when_they_should() {
 
 /// A rule about a metric that is not there never fires. promtool refuses names with other units than the base ones.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs promtool"]
 async fn a_manager_shows_what_the_rules_ask_for_under_the_usual_names() {
     let cluster = Cluster::start(1).await;
     let _runner = Runner::start(&cluster, "box");

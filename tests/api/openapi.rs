@@ -2,19 +2,14 @@
 
 use std::{path::Path, process::Command};
 
-use crate::manager::Manager;
+use crate::{manager::Manager, support::tools::installed};
 
-/// `.ci/prepare` installs the judge, and `schemathesis.toml` says what it has to know.
+/// `schemathesis.toml` configures the checks.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Schemathesis"]
 async fn the_api_does_what_its_description_says() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let judge = root.join("target/schemathesis/bin/schemathesis");
-    if !judge.exists() {
-        let missing = format!("{} is not there, `.ci/prepare test` installs it", judge.display());
-        assert!(std::env::var_os("CI").is_none(), "{missing}");
-        eprintln!("skipped: {missing}");
-        return;
-    }
+    let judge = installed("schemathesis/bin/schemathesis");
     let manager = Manager::start().await;
     let dir = tempfile::tempdir().unwrap();
     let ca = dir.path().join("ca.pem");

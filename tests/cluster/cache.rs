@@ -178,6 +178,7 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Redis"]
 async fn redis_shows_the_cluster_through_floods_and_losses() {
     let mut fixture = Fixture::start().await;
 
@@ -224,6 +225,7 @@ async fn redis_shows_the_cluster_through_floods_and_losses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Redis"]
 async fn over_tls_redis_is_who_the_ca_says_and_nobody_else() {
     let redis = RedisServer::start_secured();
     let setup = Cluster::of(3).set("redis.ca_file", redis.ca_file().display());
@@ -245,6 +247,7 @@ async fn over_tls_redis_is_who_the_ca_says_and_nobody_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Redis"]
 async fn what_others_write_below_the_prefix_is_mended_and_changes_no_other_answer() {
     let fixture = Fixture::start().await;
     let first = fixture.client.containers(&Page::default()).await.unwrap().items[0].clone();
@@ -308,6 +311,7 @@ async fn what_others_write_below_the_prefix_is_mended_and_changes_no_other_answe
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Redis"]
 async fn cached_reads_page_select_and_wait_like_the_others() {
     let fixture = Fixture::start_with(
         RedisServer::start(),
@@ -364,6 +368,7 @@ async fn cached_reads_page_select_and_wait_like_the_others() {
 
 /// Environments lay in Redis in clear, and every viewer read them, and all configs.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Redis"]
 async fn what_may_be_a_secret_is_for_operators_and_never_in_redis() {
     const SECRET: &str = "swordfish";
     const AGENT: &str = "/api/v1/agents/web?consistency=cached";

@@ -19,7 +19,10 @@ use quorate::{client::Client, dev::docker, security::install_crypto};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::{adoption::yard, support::ports::Ports};
+use crate::{
+    adoption::yard,
+    support::{ports::Ports, tools::require_docker},
+};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -211,6 +214,7 @@ fn a_cluster_serves_goes_on_and_ends_whole() {
 }
 
 #[test]
+#[ignore = "make test-system: needs git"]
 fn git_ignores_a_new_directory_but_not_the_users_files() {
     let dir = TempDir::new().unwrap();
     let git = |args: &[&str]| Command::new("git").args(args).current_dir(&dir).output().unwrap();
@@ -343,8 +347,9 @@ fn python_image(name: &str, work: &Path) -> String {
 
 /// Containers stayed candidates for ever, and nothing said why.
 #[test]
+#[ignore = "make test-system: needs Docker"]
 fn the_readme_leads_to_an_agent_in_a_container_of_ones_own() {
-    let Some(program) = yard::program() else { return };
+    let program = yard::program();
     let dir = TempDir::new().unwrap();
     let (place, said) = (dir.path().join("quorate-dev"), dir.path().join("said"));
     let made = Made(format!("quorate-readme-{:08x}", rand::random::<u32>()));
@@ -427,12 +432,9 @@ fn the_demonstration_works_with_processes() {
 }
 
 #[test]
+#[ignore = "make test-system: needs Docker"]
 fn the_demonstration_works_with_containers_and_leaves_none() {
-    if let Some(why) = docker::missing() {
-        assert!(std::env::var_os("CI").is_none(), "no engine to test with: {why}");
-        eprintln!("skipped: no engine to test with: {why}");
-        return;
-    }
+    require_docker();
     let (words, pid) = demo(&[]);
     assert!(
         words.contains("(docker kill)") && words.contains("All steps succeeded"),

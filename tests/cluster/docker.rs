@@ -24,6 +24,7 @@ use crate::support::{
     Cluster, PATIENCE,
     engine::{Behind, Socket},
     figures::show_time,
+    tools::require_docker,
 };
 
 /// The last heartbeat that came may be this old, on a busy machine.
@@ -204,16 +205,6 @@ fn noticed(what: &str, done: &Done, noticed: u128, not_before: u64) {
     );
 }
 
-/// Whether there is an engine to test with; in CI there has to be.
-fn has_engine() -> bool {
-    let missing = docker::missing();
-    if let Some(why) = &missing {
-        assert!(env::var_os("CI").is_none(), "no engine to test with: {why}");
-        eprintln!("skipped: no engine to test with: {why}");
-    }
-    missing.is_none()
-}
-
 async fn watch(client: &Client, url: &str) {
     let engine = EngineRequest {
         name: "here".parse().unwrap(),
@@ -238,10 +229,9 @@ fn join_token(cluster: &Cluster) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn what_becomes_of_containers_is_noticed_and_they_come_back_as_themselves() {
-    if !has_engine() {
-        return;
-    }
+    require_docker();
     // A new leader gives everyone a fresh window, which is for other tests: one that loses its place here, because the
     // machine is busy, would be late by right.
     let patient = Cluster::of(3).set("raft.election_min", "3s");
@@ -307,10 +297,9 @@ async fn engine(
 /// All its containers were lost and fenced within a second, with their sessions open: their exclusive agents were started
 /// elsewhere while the first copies lived.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn an_engine_that_is_replaced_under_its_address_ends_no_container() {
-    if !has_engine() {
-        return;
-    }
+    require_docker();
     let cluster = Cluster::start(1).await;
     let client = cluster.client_of_all();
     let mut made = Made::new(&cluster);

@@ -171,36 +171,43 @@ async fn converges(cluster: &Cluster, after: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: failpoints"]
 async fn dying_around_the_log_loses_nothing() {
     crash_at_each(&LOG).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: failpoints"]
 async fn dying_around_a_vote_loses_nothing() {
     crash_at_each(&VOTE).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: failpoints"]
 async fn dying_around_apply_loses_nothing() {
     crash_at_each(&APPLY).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: failpoints"]
 async fn dying_around_a_snapshot_loses_nothing() {
     crash_at_each(&SNAPSHOT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: failpoints"]
 async fn dying_around_the_installation_of_a_snapshot_loses_nothing() {
     crash_at_each(&INSTALL).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: failpoints"]
 async fn dying_around_a_purge_loses_nothing() {
     crash_at_each(&PURGE).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: failpoints"]
 async fn dying_around_an_answer_loses_nothing() {
     crash_at_each(&ANSWER).await;
 }
@@ -208,6 +215,7 @@ async fn dying_around_an_answer_loses_nothing() {
 /// A leader that was cut off has entries which nobody else has. Killed while another one's snapshot took their place, it
 /// came back to a snapshot and a log that contradicted each other, and took itself for damaged.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: failpoints"]
 async fn dying_between_a_snapshot_and_the_truncation_for_it_leaves_one_history() {
     let short = Cluster::of(3).set("raft.snapshot_every", SNAPSHOT_EVERY);
     // A leader that nobody hears takes writes for as long as an election takes.
@@ -301,6 +309,7 @@ fn newest_snapshot(cluster: &Cluster, at: usize) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "make test-faults: failpoints"]
 fn there_is_a_crash_at_every_point() {
     let all = [&LOG[..], &VOTE, &APPLY, &SNAPSHOT, &INSTALL, &PURGE, &ANSWER];
     let crashes: Vec<_> = all.into_iter().flatten().map(|(point, ..)| *point).collect();

@@ -59,6 +59,7 @@ async fn places(cluster: &Cluster) -> BTreeMap<String, (Option<ContainerId>, Rev
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: floods"]
 async fn nobody_is_misjudged_and_no_agent_restarted_when_the_leader_of_two_hundred_is_killed() {
     let windows = if measuring() { WINDOWS } else { PATIENT };
     let mut setup = Cluster::of(3);
@@ -168,6 +169,7 @@ async fn too_much(runner: &Runner) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: floods"]
 async fn a_crowd_a_flood_and_too_much_at_once_disturb_nobody_else() {
     let cluster = Cluster::start(1).await;
     let access = ManagerAccess::of(&cluster, 1);

@@ -165,10 +165,9 @@ impl Reader {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs NATS"]
 async fn topics_in_jetstream_keep_our_promises() {
-    let Some(mut servers) = NatsServers::new() else {
-        return;
-    };
+    let mut servers = NatsServers::new();
     let topics = [
         ("ticks.>", "TICKS"),
         ("single.>", "SINGLE"),
@@ -226,10 +225,9 @@ async fn create_stream(cluster: &Cluster, nats: &async_nats::Client, name: &str,
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs NATS"]
 async fn a_full_account_is_reported_as_a_full_mailbox() {
-    let Some(mut servers) = NatsServers::new() else {
-        return;
-    };
+    let mut servers = NatsServers::new();
     servers.account_limits = "{ max_file: 10000 }";
     (0..3).for_each(|at| servers.run(at, true));
     let topics = format!("[{}]", servers.topics("ticks.>", "TICKS"));

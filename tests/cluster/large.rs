@@ -37,6 +37,7 @@ fn show_trips(what: &str, told: &[RunnerReport], from: Instant, to: Instant) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: floods"]
 async fn a_large_stream_breaks_no_session_and_takes_no_more_memory_than_its_credit() {
     let (size, others, still) = match measuring() {
         true => (1_024 * MIB, 200, Duration::from_secs(10)),
@@ -118,6 +119,7 @@ async fn running(client: &Client) -> usize {
 
 /// Above 4 MiB of specs the last placed agents once did not start.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: floods"]
 async fn all_agents_of_one_container_start_though_they_are_many_and_their_specs_large() {
     let count = if measuring() { 5_000 } else { 600 };
     let cluster = Cluster::start(3).await;
@@ -170,6 +172,7 @@ async fn all_agents_of_one_container_start_though_they_are_many_and_their_specs_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: floods"]
 async fn checkpoints_take_disk_and_no_memory() {
     let replicas: u32 = if measuring() { 10_000 } else { 150 };
     let cluster = Cluster::start(3).await;

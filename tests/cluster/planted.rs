@@ -202,6 +202,7 @@ async fn search(bug: &str, check: impl AsyncFn(&str) -> Result<(), String>) -> O
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: planted bugs"]
 async fn answers_before_a_quorum_has_it_are_caught() {
     let bugs = [
         "commit-on-append",
@@ -212,21 +213,25 @@ async fn answers_before_a_quorum_has_it_are_caught() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: planted bugs"]
 async fn a_log_that_is_not_flushed_is_caught() {
     catches(&["skip-flush"], a_kill_of_all_loses_nothing).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: planted bugs"]
 async fn a_read_that_does_not_wait_for_apply_is_caught() {
     catches(&["read-before-apply"], a_late_manager_shows_nothing_old).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: planted bugs"]
 async fn a_wiped_manager_that_comes_back_is_caught() {
     catches(&["wiped-manager-readmitted"], a_wiped_manager_stays_out).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: planted bugs"]
 async fn a_write_that_is_made_again_without_a_key_is_caught() {
     catches(&["retry-without-key"], a_write_without_a_key_is_made_once).await;
 }

@@ -100,9 +100,7 @@ class GatewayTest(unittest.TestCase):
     def python(cls, environment: str) -> str:
         """The interpreter that has the packages of `target/mcp1` or `target/mcp2`."""
         python = ROOT / "target" / environment / "bin/python"
-        if not python.exists():
-            assert "CI" not in os.environ, "run `.ci/prepare test`"
-            raise unittest.SkipTest("run `.ci/prepare test`")
+        assert python.exists(), f"{python} is missing: run `make tools`"
         return str(python)
 
     def run_client(self, environment: str, script: str, *args: str) -> Any:

@@ -17,6 +17,7 @@ use quorate::{
 use crate::support::{
     Cluster,
     runner::{Runner, log_of},
+    tools::require_root,
 };
 
 /// What one agent keeps in its environment and in its directory, and no other may have.
@@ -154,11 +155,9 @@ async fn got(cluster: &Cluster, name: &str, separation: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs root"]
 async fn an_agent_gets_nothing_of_its_runner_and_of_other_agents() {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("skipped: only root can give agents users of their own");
-        return;
-    }
+    require_root();
     let cluster = Cluster::start(1).await;
     fs::set_permissions(cluster.dir.path(), Permissions::from_mode(0o711)).unwrap();
     let suid = cluster.dir.path().join("id");
@@ -199,12 +198,10 @@ async fn an_agent_gets_nothing_of_its_runner_and_of_other_agents() {
 
 /// Agents of a runner that may do little still start, and it says what they lack.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs root"]
 async fn a_runner_that_is_not_root_keeps_agents_from_gaining_anything() {
     const USER: u32 = 61_100;
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("skipped: only root can start a runner that is another user");
-        return;
-    }
+    require_root();
     let cluster = Cluster::start(1).await;
     let dir = cluster.dir.path();
     fs::set_permissions(dir, Permissions::from_mode(0o711)).unwrap();

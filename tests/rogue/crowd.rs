@@ -124,6 +124,7 @@ pub async fn ask_for_all(port: u16, access: Arc<ManagerAccess>, count: Arc<Atomi
 /// After the leader's death no other manager got through to the next one for as long as strangers stood at the peer port:
 /// writes failed for 10 to 14 s.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: floods"]
 async fn a_crowd_at_all_ports_delays_no_manager_no_runner_and_no_client() {
     machine::raise_open_files().unwrap();
     // Elections that nobody has caused would be those of a busy machine.
@@ -197,6 +198,7 @@ async fn a_crowd_at_all_ports_delays_no_manager_no_runner_and_no_client() {
 
 /// One viewer had all thousand watches, and the admin who wanted to see what was wrong got 429.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: floods"]
 async fn one_viewer_does_not_take_all_watches() {
     let cluster = Cluster::start(1).await;
     let admin = cluster.client(0);

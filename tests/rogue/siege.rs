@@ -214,6 +214,7 @@ fn show_writes(what: &str, all: &[Duration]) -> Duration {
 
 /// Each of them alone has once stopped the managers, or made everybody wait.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: floods"]
 async fn all_who_attack_at_once_cost_no_leader_no_write_and_little_memory() {
     machine::raise_open_files().unwrap();
     let (within, mut setup) = (

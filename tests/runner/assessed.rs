@@ -173,12 +173,9 @@ impl Drop for Docker {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "make test-system: needs Docker"]
 async fn a_docker_containers_limits_are_seen() {
-    if let Some(why) = docker::missing() {
-        assert!(std::env::var_os("CI").is_none(), "no engine to test with: {why}");
-        eprintln!("skipped: no engine to test with: {why}");
-        return;
-    }
+    assert_eq!(docker::missing(), None, "this test needs a Docker Engine");
     let manager = Manager::start().await;
     let dir = tempfile::tempdir().unwrap();
     let id = format!("quorate-assessed-{:08x}", rand::random::<u32>());

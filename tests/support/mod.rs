@@ -12,6 +12,7 @@ pub mod redis;
 pub mod runner;
 pub mod setup;
 mod signal;
+pub mod tools;
 
 use std::{
     collections::BTreeSet,

@@ -4,17 +4,15 @@
 
 use std::{
     fs::{self, File},
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Child, Command, Stdio},
 };
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::ports::Ports;
+use super::{ports::Ports, tools::installed};
 
-/// Where `.ci/prepare` installs it.
-const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/nats/bin/nats-server");
 const PASSWORD: &str = "open-sesame";
 
 pub struct NatsServers {
@@ -32,13 +30,8 @@ impl Drop for NatsServers {
 }
 
 impl NatsServers {
-    /// None of them runs yet. It is `None` where the program is missing, which CI does not allow.
-    pub fn new() -> Option<Self> {
-        if !Path::new(PROGRAM).exists() {
-            assert!(std::env::var_os("CI").is_none(), "there is no {PROGRAM}");
-            eprintln!("skipped: there is no nats-server; `.ci/prepare test` installs it");
-            return None;
-        }
+    /// Creates the servers without starting them.
+    pub fn new() -> Self {
         let (dir, ports) = (TempDir::new().unwrap(), Ports::take(6));
         let servers = Self {
             dir,
@@ -47,7 +40,7 @@ impl NatsServers {
             account_limits: "enabled",
         };
         fs::write(servers.password_file(), format!("{PASSWORD}\n")).unwrap();
-        Some(servers)
+        servers
     }
 
     fn password_file(&self) -> PathBuf {
@@ -93,7 +86,7 @@ accounts {{
             .append(true)
             .open(dir.join("log"))
             .unwrap();
-        let mut command = Command::new(PROGRAM);
+        let mut command = Command::new(installed("nats/bin/nats-server"));
         command.arg("--config").arg(dir.join("nats.conf"));
         self.children[at] = Some(
             command

@@ -1,19 +1,15 @@
 //! The gateway's benchmark runs briefly, and reports every figure. Times are not checked.
 
-use std::{env, fs, path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use serde_json::Value;
 
 #[test]
+#[ignore = "make test-system: needs nginx, wrk"]
 fn every_route_to_the_agent_is_measured() {
     let nginx = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/nginx/bin/nginx");
-    if !nginx.exists() || Command::new("wrk").output().is_err() {
-        assert!(
-            env::var_os("CI").is_none(),
-            "nginx or wrk is missing: run .ci/prepare test"
-        );
-        return eprintln!("skipped: nginx or wrk is missing");
-    }
+    let is_installed = nginx.exists() && Command::new("wrk").output().is_ok();
+    assert!(is_installed, "nginx or wrk is missing: run `make tools`");
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("figures.json");
     let output = Command::new(env!("CARGO_BIN_EXE_quorate-bench"))

@@ -6,10 +6,12 @@ use std::{path::Path, process::Command};
 use serde_json::Value;
 
 #[test]
+#[ignore = "make test-system: needs NATS"]
 fn every_row_of_the_hub_is_measured() {
     let dir = tempfile::tempdir().unwrap();
     let (json, data) = (dir.path().join("figures.json"), dir.path().join("data"));
     let nats = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/nats/bin/nats-server");
+    assert!(nats.exists(), "nats-server is missing: run `make tools`");
     let ended = Command::new(env!("CARGO_BIN_EXE_quorate-bench"))
         .args(["hub", "--rounds", "1", "--seconds", "0.1", "--warmup", "0.05"])
         .args([
@@ -39,9 +41,8 @@ fn every_row_of_the_hub_is_measured() {
     let figures: Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
     let rows = figures["rows"].as_array().unwrap();
     let of = |system: &str| rows.iter().filter(|row| row["system"] == system).count();
-    let beside = if nats.exists() { 3 } else { 0 };
     let counts = ["quorate", "jetstream-always", "jetstream-default"].map(of);
-    assert_eq!(counts, [11, beside, beside], "{figures}");
+    assert_eq!(counts, [11, 3, 3], "{figures}");
     let last = rows.last().unwrap();
     assert_eq!(last["row"], "deploy-saturated", "{figures}");
     assert_eq!(last["rounds"][0]["count"], 6, "{figures}");

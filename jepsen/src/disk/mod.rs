@@ -282,14 +282,12 @@ mod tests {
 
     use super::*;
 
-    fn mounted() -> Option<(tempfile::TempDir, Disk)> {
-        if !nix::unistd::geteuid().is_root() || !Path::new("/dev/fuse").exists() {
-            eprintln!("skipped: only root mounts, and /dev/fuse is needed");
-            return None;
-        }
+    fn mounted() -> (tempfile::TempDir, Disk) {
+        let can_mount = nix::unistd::geteuid().is_root() && Path::new("/dev/fuse").exists();
+        assert!(can_mount, "this test needs root and /dev/fuse");
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::mount(dir.path(), &Arc::new(Ledger::open().unwrap())).unwrap();
-        Some((dir, disk))
+        (dir, disk)
     }
 
     fn cut(disk: &Disk) -> Dropped {
@@ -299,8 +297,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: needs root, FUSE"]
     fn a_program_finds_what_it_synced_after_a_cut() {
-        let Some((dir, disk)) = mounted() else { return };
+        let (dir, disk) = mounted();
         let path = dir.path().join("a");
         let mut file = File::create(&path).unwrap();
         file.write_all(b"kept").unwrap();
@@ -317,8 +316,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: needs root, FUSE"]
     fn a_full_slow_or_failing_disk_is_one() {
-        let Some((dir, disk)) = mounted() else { return };
+        let (dir, disk) = mounted();
         let path = dir.path().join("a");
         let mut file = File::create(&path).unwrap();
         disk.fill_up(8 << 10);
@@ -344,8 +344,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: needs root, FUSE"]
     fn directories_list_and_rename_as_usual() {
-        let Some((dir, _disk)) = mounted() else { return };
+        let (dir, _disk) = mounted();
         let sub = dir.path().join("sub");
         fs::create_dir(&sub).unwrap();
         for number in 0..500 {

@@ -16,13 +16,10 @@ const SILENT: Duration = Duration::from_millis(1500);
 /// The timeout of steps that must succeed. A lost ARP request or SYN is sent again only after a second.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-async fn net(nodes: u64) -> Option<Arc<Bridge>> {
-    if let Err(why) = permitted().await {
-        eprintln!("skipped: namespaces are not permitted here: {why:#}");
-        return None;
-    }
+async fn net(nodes: u64) -> Arc<Bridge> {
+    permitted().await.expect("this test needs network namespaces");
     let ledger = Arc::new(Ledger::open().unwrap());
-    Some(Arc::new(Bridge::make(ledger, nodes).await.unwrap()))
+    Arc::new(Bridge::make(ledger, nodes).await.unwrap())
 }
 
 /// Runs `work` on a thread inside a namespace.
@@ -73,8 +70,9 @@ fn is_silent(stream: &mut TcpStream) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs root, iptables"]
 async fn a_cut_link_is_silent_in_the_directions_that_were_cut_and_counts() {
-    let Some(net) = net(2).await else { return };
+    let net = net(2).await;
     let (one, two) = (net.hosts[0].clone(), net.hosts[1].clone());
     echo(&two);
     let filter = Filter::new(Arc::clone(&net));
@@ -97,8 +95,9 @@ async fn a_cut_link_is_silent_in_the_directions_that_were_cut_and_counts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs root, iptables"]
 async fn a_connection_is_made_although_its_first_packet_was_dropped() {
-    let Some(net) = net(2).await else { return };
+    let net = net(2).await;
     let (one, two) = (net.hosts[0].clone(), net.hosts[1].clone());
     echo(&two);
     let filter = Filter::new(Arc::clone(&net));
@@ -112,8 +111,9 @@ async fn a_connection_is_made_although_its_first_packet_was_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs root, iptables"]
 async fn a_bad_link_delays_and_loses_packets_of_connections_that_exist() {
-    let Some(net) = net(2).await else { return };
+    let net = net(2).await;
     let (one, two) = (net.hosts[0].clone(), net.hosts[1].clone());
     echo(&two);
     let links = Links::open(Arc::clone(&net)).await.unwrap();

@@ -33,7 +33,7 @@ impl Drop for Dev {
 }
 
 /// The product's binary, which is built beside this test.
-fn binary() -> PathBuf {
+pub fn binary() -> PathBuf {
     let test = std::env::current_exe().expect("a test has a path");
     let beside = test
         .parent()

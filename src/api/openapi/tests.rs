@@ -282,22 +282,11 @@ fn lists_refer_to_what_is_in_them() {
     }
 }
 
-/// `.ci/prepare` installs the judge.
 #[test]
+#[ignore = "make test-system: needs openapi-spec-validator"]
 fn the_description_is_valid_openapi() {
     let judge = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/openapi/bin/openapi-spec-validator");
-    if !judge.exists() {
-        assert!(
-            std::env::var_os("CI").is_none(),
-            "{} is not there",
-            judge.display()
-        );
-        eprintln!(
-            "skipped: {} is not there, `.ci/prepare test` installs it",
-            judge.display()
-        );
-        return;
-    }
+    assert!(judge.exists(), "{} is missing: run `make tools`", judge.display());
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, description().to_string()).unwrap();
     let judged = Command::new(judge).arg(file.path()).output().unwrap();

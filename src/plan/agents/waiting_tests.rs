@@ -159,7 +159,7 @@ proptest! {
 /// Not a test of speed, which would depend on the machine: prints it for whoever asks with
 /// `cargo test --release plan_speed -- --ignored --nocapture`.
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "not a test: a measurement"]
 #[allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,

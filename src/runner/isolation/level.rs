@@ -321,6 +321,17 @@ mod tests {
     }
 
     #[test]
+    fn no_placement_has_a_user_in_a_directory_that_others_cannot_enter() {
+        let dir = tempfile::tempdir().unwrap();
+        let home = dir.path().join("data/agents");
+        fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
+        let closed = Isolator::find(&AgentsConfig::default(), &home);
+        assert!(!closed.told.own_users && closed.told.unprivileged && !closed.told.reason.is_empty());
+        assert_eq!(closed.prepare(&home.join("p-1"), None).unwrap().own_user, None);
+    }
+
+    #[test]
+    #[ignore = "make test-system: needs root"]
     fn each_placement_has_a_user_and_keeps_it() {
         let dir = tempfile::tempdir().unwrap();
         let home = dir.path().join("data/agents");
@@ -337,11 +348,7 @@ mod tests {
             })
         };
         let closed = found();
-        assert!(!closed.told.own_users && closed.told.unprivileged && !closed.told.reason.is_empty());
         assert_eq!(users(&closed), [None, None]);
-        if !Uid::effective().is_root() {
-            return;
-        }
         let reason = &closed.told.reason;
         assert!(reason.contains("other users cannot enter"), "{reason}");
         pass(dir.path()).unwrap();
@@ -357,34 +364,41 @@ mod tests {
         assert_eq!(again.users_in(&home), [one, two].into_iter().flatten().collect());
     }
 
+    fn prepare_as(dir: &Path, user: &str) -> Result<Workplace, String> {
+        let home = dir.join("data/agents");
+        Isolator::find(&AgentsConfig::default(), &home).prepare(&home.join("p-1"), Some(user))
+    }
+
+    fn assert_refused(dir: &Path, user: &str, words: &str) {
+        let why = prepare_as(dir, user).unwrap_err();
+        assert!(why.contains(words), "{why}");
+    }
+
     #[test]
-    fn a_spec_gets_its_user_where_that_is_nobody_else_s() {
-        let dir = tempfile::tempdir().unwrap();
-        let home = dir.path().join("data/agents");
-        let config = AgentsConfig::default();
-        let prepared = |asked: &str| Isolator::find(&config, &home).prepare(&home.join("p-1"), Some(asked));
-        let refused = |asked: &str, words: &str| {
-            let why = prepared(asked).unwrap_err();
-            assert!(why.contains(words), "{why}");
-        };
-        // Who can't give users away has one.
-        fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
+    fn without_separate_users_a_spec_can_name_only_the_runners_user() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path();
+        fs::set_permissions(dir, Permissions::from_mode(0o700)).unwrap();
         let own = Uid::effective().to_string();
-        assert_eq!(prepared(&own).unwrap().confinement.user, None);
-        refused("1234", "cannot run as user `1234` in this container: ");
-        refused("no-such-user", "the container has no user `no-such-user`");
-        if !Uid::effective().is_root() {
-            return;
-        }
-        pass(dir.path()).unwrap();
-        let place = prepared("1234").unwrap();
+        assert_eq!(prepare_as(dir, &own).unwrap().confinement.user, None);
+        assert_refused(dir, "1234", "cannot run as user `1234` in this container: ");
+        assert_refused(dir, "no-such-user", "the container has no user `no-such-user`");
+    }
+
+    #[test]
+    #[ignore = "make test-system: needs root"]
+    fn a_spec_gets_its_user_where_that_is_nobody_else_s() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path();
+        pass(dir).unwrap();
+        let place = prepare_as(dir, "1234").unwrap();
         assert_eq!(place.confinement.user, Some(Account::alone(1234)));
         assert_eq!(
             (place.own_user, fs::metadata(&place.dir).unwrap().uid()),
             (None, 1234)
         );
-        refused("root", "that is the runner's user");
-        let others = (config.first_user_id + 1).to_string();
-        refused(&others, "reserved for agents' own users");
+        assert_refused(dir, "root", "that is the runner's user");
+        let others = (AgentsConfig::default().first_user_id + 1).to_string();
+        assert_refused(dir, &others, "reserved for agents' own users");
     }
 }

@@ -20,10 +20,9 @@ async fn put(stage: &Stage, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn one_manager_that_is_behind_becomes_a_cluster_and_epochs_only_grow() {
-    let Some(mut stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a"]).await;
     // A runner that tries the lost managers first is not given up.
     stage.ok("cluster liveness set --lost 15s --fence 15s").await;
     assert!(stage.fed("secret put key", b"sealed").await.status.success());

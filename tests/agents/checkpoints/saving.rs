@@ -75,10 +75,8 @@ async fn starts_with(stage: &Stage, name: &str, checkpoint: &CheckpointView) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_saves_on_conditions_and_within_bounds_and_old_ones_are_collected() {
-    let Some(mut stage) = Stage::of(Cluster::of(3).set("blobs.quota", "1MiB")).await else {
-        return;
-    };
-    stage.add("a", "").await;
+    let mut stage = Stage::without_docker(Cluster::of(3).set("blobs.quota", "1MiB")).await;
+    stage.add_process("a").await;
     let fields = json!({"local_api": "loopback", "checkpoint": {"keep": 2, "every_seconds": 1}});
     stage
         .deploy("one", &format!("cat $QUORATE_CHECKPOINT; echo; {IDLE}"), fields)
@@ -128,10 +126,9 @@ async fn an_agent_saves_on_conditions_and_within_bounds_and_old_ones_are_collect
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_checkpoint_is_fetched_and_mended_and_nobody_starts_without_it() {
-    let Some(mut stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a"]).await;
     stage.deploy("one", SUMS, json!({})).await;
     stage.ok("agent pause one --wait").await;
     stage.cluster.kill(0);
@@ -158,10 +155,9 @@ async fn a_checkpoint_is_fetched_and_mended_and_nobody_starts_without_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_backup_is_restored_onto_empty_managers_and_what_runs_is_taken_up() {
-    let Some(mut stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a"]).await;
     stage.ok("cluster liveness set --lost 15s --fence 15s").await;
     assert!(stage.fed("secret put key", b"sealed").await.status.success());
     let secrets = json!({"secrets": [{"name": "key", "env": "KEY"}]});

@@ -65,10 +65,9 @@ async fn prints(stage: &Stage, agent: &str, line: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker, git"]
 async fn an_edit_is_deployed_and_a_rollback_restores_the_old_code() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     let project = Project::new(&stage, "greeter");
     project.says("hello");
     for line in ["init -q", "add .", "commit -qm first"] {
@@ -117,9 +116,7 @@ async fn an_edit_is_deployed_and_a_rollback_restores_the_old_code() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_program_shows_its_output_and_the_old_code_returns() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     let project = Project::new(&stage, "web");
     project.write("quorate.toml", "update = { settle = '5s' }");
     let crash = "echo Traceback >&2; echo NameError >&2; exit 1";
@@ -139,9 +136,7 @@ async fn a_failing_program_shows_its_output_and_the_old_code_returns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_deploys_each_change_and_survives_a_broken_project() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     let project = Project::new(&stage, "live");
     let settings = "command = 'sh run.sh'\nbuild = 'date +%N > built'";
     project.write("quorate.toml", settings);
@@ -163,10 +158,9 @@ async fn watch_deploys_each_change_and_survives_a_broken_project() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker, Node.js"]
 async fn other_languages_are_deployed_through_a_build() {
-    let Some(mut stage) = Stage::with(&["bare"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["bare"]).await;
     let project = Project::new(&stage, "native");
     project.write(
         "main.c",
@@ -183,11 +177,10 @@ async fn other_languages_are_deployed_through_a_build() {
     project.write("main.c", "int main(void) { return missing; }\n");
     stage.fails("deploy native", 1, "the build has failed").await;
 
-    if !fs::exists("/usr/bin/node").unwrap() {
-        assert!(std::env::var_os("CI").is_none(), "/usr/bin/node is missing");
-        eprintln!("skipped: there is no /usr/bin/node to mount into a container");
-        return;
-    }
+    assert!(
+        fs::exists("/usr/bin/node").unwrap(),
+        "/usr/bin/node is missing: run `make tools`"
+    );
     let mounts = ["/usr", "/lib", "/lib64"]
         .into_iter()
         .filter(|dir| fs::exists(dir).unwrap());
@@ -209,9 +202,7 @@ async fn other_languages_are_deployed_through_a_build() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unusual_files_are_bundled_or_reported() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     let project = Project::new(&stage, "files");
     project.write(
         "run.sh",

@@ -21,10 +21,9 @@ const BEATS: &str =
 const MEASURED_BEATS: usize = 300;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn bad_specs_are_refused_and_bad_agents_hurt_only_themselves() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     stage.add("a", "--pids-limit 400").await;
     let no_cpu = json!({"resources": {"cpu_millis": 0}, "local_api": "loopback"});
     stage

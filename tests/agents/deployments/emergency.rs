@@ -13,10 +13,9 @@ use crate::stage::{IDLE, Stage};
 const SLEEPERS: &str = "echo $(ps -o args | awk '$1 == \"sleep\" { print $2 }' | sort)";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_stop_survives_a_leader_change_and_resumes_exactly_its_agents() {
-    let Some(mut stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a"]).await;
     for (name, seconds, team) in [("web", 1001, "x"), ("idle", 1002, "x"), ("other", 1003, "y")] {
         let fields = json!({"labels": {"team": team}, "on_disconnect": "at_least_once"});
         stage.deploy(name, &format!("exec sleep {seconds}"), fields).await;
@@ -76,10 +75,9 @@ async fn a_stop_survives_a_leader_change_and_resumes_exactly_its_agents() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_stop_fails_its_wait_and_names_a_replica_that_it_cannot_reach() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     stage
         .deploy("web", IDLE, json!({"on_disconnect": "at_least_once"}))
         .await;
@@ -97,9 +95,7 @@ async fn a_stop_fails_its_wait_and_names_a_replica_that_it_cannot_reach() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_requests_stop_nothing_and_a_covered_job_is_not_run_again() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     stage.ok("agent run --name nightly -- true").await;
     let long = format!("stop --all --reason {}", "x".repeat(201));
     for (line, code, words) in [

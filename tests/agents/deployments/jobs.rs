@@ -10,10 +10,9 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_job_gives_its_output_and_exit_code_and_can_run_again() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     for count in ["1", "2"] {
         let line =
             r"agent run --name count --user app -- echo >> /tmp/n; wc -l < /tmp/n; printf '\377'; exit 7";
@@ -70,10 +69,9 @@ async fn a_job_gives_its_output_and_exit_code_and_can_run_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn an_agent_finds_its_containers_environment_and_nothing_of_its_runner() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     let options = "-e API_KEY=theirs -e MODE=theirs -e QUORATE_CAPACITY_GPUS=3 --workdir /etc";
     stage
         .add_running("a", options, "exec quorate runner 7</etc/passwd")
@@ -107,10 +105,9 @@ async fn an_agent_finds_its_containers_environment_and_nothing_of_its_runner() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn memory_is_limited_as_the_container_allows_and_death_by_it_is_told() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     let greedy = "exec dd if=/dev/zero of=/dev/null bs=900M count=1";
     stage
         .add(
@@ -138,10 +135,9 @@ async fn memory_is_limited_as_the_container_allows_and_death_by_it_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn what_has_ended_is_started_by_policy_or_by_verb_and_a_run_outlives_its_manager() {
-    let Some(mut stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a"]).await;
     let second_try = "test -e ~/tried || { touch ~/tried; exit 1; }";
     stage
         .deploy("retried", second_try, json!({"restart": "on_failure"}))
@@ -192,9 +188,7 @@ async fn what_has_ended_is_started_by_policy_or_by_verb_and_a_run_outlives_its_m
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scheduled_job_runs_at_its_times_and_by_hand() {
     use quorate::model::RunResult;
-    let Some(stage) = Stage::with(&["box"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["box"]).await;
     stage
         .fails(
             "agent deploy --name bad --schedule often -- true",

@@ -22,9 +22,7 @@ use crate::{
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_secret_restarts_nothing() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     assert!(stage.fed("secret put key -", b"one").await.status.success());
     stage
         .deploy("web", IDLE, json!({"secrets": [{"name": "key", "env": "KEY"}]}))
@@ -41,9 +39,7 @@ async fn the_same_secret_restarts_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_that_fits_nowhere_fails_its_wait_and_keeps_the_replica() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     stage
         .deploy("web", IDLE, json!({"update": {"settle_seconds": 0}}))
         .await;
@@ -65,10 +61,9 @@ async fn an_update_that_fits_nowhere_fails_its_wait_and_keeps_the_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_drain_fails_if_a_moved_replica_does_not_start() {
-    let Some(mut stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a"]).await;
     stage
         .deploy(
             "web",
@@ -84,10 +79,9 @@ async fn a_drain_fails_if_a_moved_replica_does_not_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_rebalance_fails_if_a_moved_replica_does_not_start() {
-    let Some(mut stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a"]).await;
     stage
         .deploy(
             "web",
@@ -115,9 +109,7 @@ fn fails_where_broken(replicas: u32) -> serde_json::Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_fails_if_its_input_cannot_be_read() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     let mut command = stage.command("container exec -i a -- cat");
     let output = command.stdin(File::open("/").unwrap()).output().await.unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
@@ -129,9 +121,7 @@ async fn exec_fails_if_its_input_cannot_be_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_audit_finds_an_exec_by_name_and_by_id() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     stage.deploy("web", IDLE, json!({})).await;
     let agent = stage.running("web").await.id.to_string();
     let container = stage.client.container("a").await.unwrap().id.to_string();
@@ -155,10 +145,9 @@ async fn the_audit_finds_an_exec_by_name_and_by_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn an_agent_does_not_get_the_calls_for_its_neighbours_port() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     let (ports, caller) = (Ports::take(2), Caller::of_manager(&stage, 0));
     let (own, taken) = (ports.first, ports.first + 1);
     stage.deploy("pay", IDLE, json!({"ports": [taken]})).await;
@@ -177,10 +166,9 @@ async fn an_agent_does_not_get_the_calls_for_its_neighbours_port() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn calls_to_and_from_a_migrated_replica_go_on_during_its_grace() {
-    let Some(stage) = Stage::with(&["a", "b"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a", "b"]).await;
     let fields = json!({
         "ports": [Target::default().listen().await], "on_disconnect": "at_least_once",
         "local_api": "loopback", "stop_grace_seconds": 600,

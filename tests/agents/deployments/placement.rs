@@ -6,8 +6,8 @@ use crate::stage::{IDLE, Stage};
 
 /// Three containers. `a` is the emptiest, `b` has the fewest capabilities, and `c` is the fullest and was given an agent
 /// longest ago. `a` and `b` are in one zone.
-async fn unequal() -> Option<Stage> {
-    let mut stage = Stage::with(&[]).await?;
+async fn unequal() -> Stage {
+    let mut stage = Stage::with(&[]).await;
     let camera = "-e QUORATE_CAPABILITIES=camera";
     for (name, has, labels, used) in [
         ("c", camera, "zone=y", 500),
@@ -25,7 +25,7 @@ async fn unequal() -> Option<Stage> {
         stage.deploy(&format!("in-{name}"), IDLE, fields).await;
         stage.running(&format!("in-{name}")).await;
     }
-    Some(stage)
+    stage
 }
 
 /// The containers in which so many replicas with these fields run, in the order of their names.
@@ -43,10 +43,9 @@ async fn homes(stage: &Stage, replicas: usize, mut fields: Value) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn each_strategy_and_each_preference_leads_to_other_containers() {
-    let Some(stage) = unequal().await else {
-        return;
-    };
+    let stage = unequal().await;
     // No two have the same result, so each line fails for any other strategy.
     for (strategy, expected) in [
         ("least_loaded", "aaab"),

@@ -29,10 +29,9 @@ fn kept(now: &AgentView, before: &AgentView) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn an_agent_is_scaled_updated_rolled_back_paused_and_restarted() {
-    let Some(mut stage) = Stage::with(&["a", "b"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a", "b"]).await;
     let fields =
         json!({"replicas": 2, "spread": "container", "env": {"V": "1"}, "update": {"settle_seconds": 0}});
     stage.deploy("web", IDLE, fields).await;
@@ -87,9 +86,7 @@ async fn an_agent_is_scaled_updated_rolled_back_paused_and_restarted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broken_update_of_ten_replicas_leaves_nine_alone() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     stage
         .deploy(
             "web",
@@ -117,10 +114,9 @@ async fn a_broken_update_of_ten_replicas_leaves_nine_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn who_displaces_another_starts_once_that_one_has_ended() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     stage.add("a", "-e QUORATE_CAPACITY_CPU_MILLIS=100").await;
     let script = "trap 'sleep 1; echo left > /tmp/low; exit' USR1; echo runs > /tmp/low; sleep 1000 & wait";
     let fields = json!({"resources": {"cpu_millis": 100}, "preemptible": true, "stop_signal": "USR1"});
@@ -136,10 +132,9 @@ async fn who_displaces_another_starts_once_that_one_has_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_rollout_keeps_to_its_policy_and_a_newer_spec_gets_past_a_broken_one() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     tokio::join!(
         bounds_and_ways_out(&stage),
         settling(&stage),
@@ -254,10 +249,9 @@ async fn files_in_each_form(stage: &Stage) {
 
 /// It counted as a restart, and the roll-out was reverted.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_lease_that_runs_out_stops_only_exclusive_agents_and_fails_no_rollout() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     // The replicas keep their placements, however late the runner is back.
     stage.ok("cluster liveness set --fence 10m").await;
     let script =

@@ -33,9 +33,7 @@ async fn begin(stage: &Stage, line: &str) -> Child {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_fails_when_another_change_undoes_its_own() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     for (name, other, expected) in [
         ("one", "rollback", "was updated again"),
         ("two", "stop", "two is stopped"),
@@ -66,9 +64,7 @@ async fn a_wait_fails_when_another_change_undoes_its_own() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_sees_a_late_crash_and_the_end_of_a_job() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     let crash = "agent deploy --name crash --set update.settle=1m --wait -- sleep 3; exit 1";
     let failing = "agent deploy --name failing --set kind=job --restart never --wait -- sleep 3; exit 3";
     let good = "agent deploy --name good --set kind=job --wait -- sleep 3";
@@ -90,9 +86,7 @@ async fn a_wait_sees_a_late_crash_and_the_end_of_a_job() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_signal_to_run_removes_its_job() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     let mut signals = vec![Signal::SIGTERM];
     // Under `nohup` the command inherits that SIGHUP is ignored.
     let nohup = quorate::model::hangup::is_ignored(&std::fs::read_to_string("/proc/self/status").unwrap());

@@ -32,14 +32,9 @@ class Main {
 
 /// The program's arguments are the MiB to fill and the seconds to keep them.
 async fn is_limited_by_what_it_uses(program: &str, options: &str, file: &str, source: &str) {
-    if Command::new(program).arg("--version").output().is_err() {
-        assert!(std::env::var_os("CI").is_none(), "{program} is not installed");
-        eprintln!("skipped: {program} is not installed");
-        return;
-    }
-    let Some(stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let is_installed = Command::new(program).arg("--version").output().is_ok();
+    assert!(is_installed, "{program} is missing: run `make tools`");
+    let stage = Stage::with_processes(&[]).await;
     let _runner = Runner::start_with(&stage.cluster, "a", |command| {
         command.env("QUORATE_AGENTS_SEPARATION", "privileges");
     });
@@ -60,11 +55,13 @@ async fn python_with_200_threads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Node.js"]
 async fn node_with_an_untouched_buffer() {
     is_limited_by_what_it_uses("node", "", "main.js", NODE).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Java"]
 async fn java_with_a_heap_above_the_limit() {
     is_limited_by_what_it_uses(
         "java",
@@ -76,10 +73,9 @@ async fn java_with_a_heap_above_the_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn processes_count_together_and_shared_pages_count_once() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     let run = "agent run --rm --memory 64MiB --";
     let forks = r"data=$(head -c 8000000 /dev/zero | tr '\0' x)
         for _ in $(seq 20); do (sleep 2; echo -n .) & done; wait";

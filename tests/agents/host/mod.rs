@@ -40,10 +40,9 @@ const INTENDED: [&str; 9] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_program_sees_what_it_sees_under_docker_run() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     let options = "--hostname box --workdir /srv --group-add 777 -e LANG=C.UTF-8 --ulimit stack=4194304";
     // The full name is Latin-1.
     let setup = r"mkdir -p /home/app; chown 1234 /home/app /srv

@@ -8,7 +8,7 @@ use tokio::process::Command;
 use super::{Cleanup, docker_sh};
 use crate::{
     stage::{QUORATE, Stage},
-    support::{Cluster, nats::NatsServers, ports::Ports},
+    support::{Cluster, ports::Ports, tools::installed},
 };
 
 /// glibc can resolve nothing here. The first name server is down, and the second one is Docker's.
@@ -43,10 +43,9 @@ echo connected
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn names_resolve_from_hosts_and_dns_whatever_nsswitch_says() {
-    let Some(stage) = Stage::of(Cluster::of(1)).await else {
-        return;
-    };
+    let stage = Stage::of(Cluster::of(1)).await;
     let network = stage.on_engine("names");
     let _network = Cleanup(format!("network rm {network}"));
     docker(&["network", "create", "--internal", &network]).unwrap();
@@ -59,26 +58,21 @@ async fn names_resolve_from_hosts_and_dns_whatever_nsswitch_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs NATS"]
 async fn a_nats_certificate_is_checked_against_the_configured_name() {
-    let Some(_installed) = NatsServers::new() else {
-        return;
-    };
     let (dir, ports) = (tempfile::tempdir().unwrap(), Ports::take(1));
     let (port, path) = (ports.first, dir.path().display());
     let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     fs::write(dir.path().join("cert"), identity.cert.pem()).unwrap();
     fs::write(dir.path().join("key"), identity.signing_key.serialize_pem()).unwrap();
     fs::write(dir.path().join("password"), "secret").unwrap();
-    let _server = Command::new(concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/target/nats/bin/nats-server"
-    ))
-    .args(format!("-a 127.0.0.1 -p {port} -js -sd . --tls --tlscert cert --tlskey key").split(' '))
-    .current_dir(&dir)
-    .stderr(Stdio::null())
-    .kill_on_drop(true)
-    .spawn()
-    .unwrap();
+    let _server = Command::new(installed("nats/bin/nats-server"))
+        .args(format!("-a 127.0.0.1 -p {port} -js -sd . --tls --tlscert cert --tlskey key").split(' '))
+        .current_dir(&dir)
+        .stderr(Stdio::null())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
     for (host, expected) in [
         ("localhost", "it does not exist: create it in NATS"),
         ("127.0.0.1", "not valid for"),

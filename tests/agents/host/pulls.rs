@@ -26,8 +26,8 @@ struct Fixture {
     authorization: watch::Receiver<String>,
 }
 
-async fn fixture() -> Option<Fixture> {
-    let stage = Stage::of(Cluster::of(1)).await?;
+async fn fixture() -> Fixture {
+    let stage = Stage::of(Cluster::of(1)).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let repository = format!("{}/app", listener.local_addr().unwrap());
     let (sender, authorization) = watch::channel(String::new());
@@ -43,19 +43,18 @@ async fn fixture() -> Option<Fixture> {
     tokio::spawn(axum::serve(listener, registry).into_future());
     let endpoint = Endpoint::new("unix:///var/run/docker.sock".parse().unwrap(), "/nowhere".into());
     let engine = PoolEngine::open(&endpoint).await.unwrap();
-    Some(Fixture {
+    Fixture {
         stage,
         engine,
         repository,
         authorization,
-    })
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn any_password_reaches_the_registry() {
-    let Some(fixture) = fixture().await else {
-        return;
-    };
+    let fixture = fixture().await;
     for login in ["ann:plain", "ann:???>>>~~~:ü"] {
         let secret = RegistryLogin::new(login.to_owned());
         fixture
@@ -71,10 +70,9 @@ async fn any_password_reaches_the_registry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_pinned_image_that_lost_its_name_is_found_by_id() {
-    let Some(fixture) = fixture().await else {
-        return;
-    };
+    let fixture = fixture().await;
     let mut spec = PoolSpec::named("pinned".parse().unwrap());
     spec.command = vec!["/bin/busybox".into(), "true".into()];
     let pool = Pool {

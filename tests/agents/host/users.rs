@@ -2,18 +2,18 @@
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
-use nix::unistd::Uid;
-
-use crate::{stage::Stage, support::runner::Runner};
+use crate::{
+    stage::Stage,
+    support::{runner::Runner, tools::require_root},
+};
 
 /// Prints the user id if the user database agrees with the environment.
 const LOOK_UP: &str = r#"[ "$(whoami) $(id -gn) $(eval echo ~$USER)" = "$USER $USER $HOME" ] && id -u"#;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_user_is_in_its_containers_passwd_while_its_agent_is_there() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     let stale = "echo 'agent-40007:*:40007:40007:Quorate agent:/gone:/bin/sh' >>/etc/passwd
         printf 'agent-40007:x:40007:\nstaff:x:50:' >/etc/group; exec quorate runner";
     stage.add_running("a", "--init", stale).await;
@@ -28,10 +28,9 @@ async fn a_user_is_in_its_containers_passwd_while_its_agent_is_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn an_agent_runs_without_an_entry_where_passwd_must_not_change() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     for (name, options) in [
         ("a", "--tmpfs /etc:ro"),
         ("b", "-e QUORATE_AGENTS_UNNAMED_USERS=true"),
@@ -46,16 +45,15 @@ async fn an_agent_runs_without_an_entry_where_passwd_must_not_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs root, nss-systemd"]
 async fn a_user_on_a_machine_is_registered_with_systemd() {
     let nsswitch = fs::read_to_string("/etc/nsswitch.conf").unwrap_or_default();
-    if !Uid::effective().is_root() || !nsswitch.contains(" systemd") {
-        assert!(std::env::var_os("CI").is_none(), "it needs root and nss-systemd");
-        eprintln!("skipped: it needs root and nss-systemd");
-        return;
-    }
-    let Some(stage) = Stage::with(&[]).await else {
-        return;
-    };
+    require_root();
+    assert!(
+        nsswitch.contains(" systemd"),
+        "nss-systemd is missing: run `make tools`"
+    );
+    let stage = Stage::with_processes(&[]).await;
     fs::set_permissions(stage.cluster.dir.path(), fs::Permissions::from_mode(0o711)).unwrap();
     let _runner = Runner::start(&stage.cluster, "a");
     stage.cluster.ready("a").await;
@@ -72,10 +70,9 @@ async fn a_user_on_a_machine_is_registered_with_systemd() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn only_an_agent_with_gpus_can_open_and_see_them() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     // Copies of /dev/null, with the names and permissions of GPUs.
     let devices = "mkdir /dev/dri; for name in kfd dri/renderD128 dri/renderD129; do mknod -m 660 /dev/$name c 1 3; done
         chgrp 44 /dev/kfd; chgrp 109 /dev/dri/*; echo root:x:0:0::/:/bin/sh >>/etc/passwd; echo disk:x:6:root >/etc/group

@@ -12,6 +12,7 @@ use quorate::{
 use serde_json::{Value, json};
 
 use crate::{
+    processes::local_api::LocalApi,
     stage::{IDLE, Stage},
     support::{Cluster, setup::Setup},
 };
@@ -53,23 +54,21 @@ impl Process {
     }
 }
 
-async fn with_bank(keys: Value) -> Option<(Stage, Process)> {
+async fn with_bank(keys: Value) -> (Stage, Process) {
     with_bank_on(Cluster::of(3), keys).await
 }
 
 /// The keyed agent `bank`, and its only process. It needs no lease, so a slow election does not restart it.
-async fn with_bank_on(managers: Setup, keys: Value) -> Option<(Stage, Process)> {
-    let mut stage = Stage::of(managers).await?;
-    stage.add("box", "").await;
-    let script = format!("echo $QUORATE_API_URL $QUORATE_API_TOKEN > /tmp/new; mv /tmp/new /tmp/api; {IDLE}");
+async fn with_bank_on(managers: Setup, keys: Value) -> (Stage, Process) {
+    let mut stage = Stage::without_docker(managers).await;
+    stage.add_process("box").await;
     let fields = json!({"keyed": true, "on_disconnect": "at_least_once", "keys": keys, "local_api": "loopback", "mailbox": {"ack_seconds": 600}});
-    stage.deploy("bank", &script, fields).await;
-    stage.shows("box", "ls /tmp/api", "/tmp/api").await;
-    let written = stage.inside("box", "cat /tmp/api");
-    let (url, token) = written.trim().split_once(' ').unwrap();
+    stage.deploy("bank", IDLE, fields).await;
+    stage.running("bank").await;
+    let LocalApi { address, token } = LocalApi::of(&stage, "bank").await;
     let http = reqwest::Client::builder().no_proxy().build().unwrap();
-    let (url, token) = (url.into(), token.into());
-    Some((stage, Process { http, url, token }))
+    let url = format!("http://{address}");
+    (stage, Process { http, url, token })
 }
 
 fn key(text: &str) -> StateOwner {
@@ -78,9 +77,7 @@ fn key(text: &str) -> StateOwner {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_and_its_timer_survive_the_leader() {
-    let Some((mut stage, process)) = with_bank(json!({})).await else {
-        return;
-    };
+    let (mut stage, process) = with_bank(json!({})).await;
     let name = "a@b/../c d ü\u{1b}";
     process
         .ok("hub/send", json!({"to": format!("bank@{name}"), "json": 5}))
@@ -165,9 +162,7 @@ async fn a_commit_and_its_timer_survive_the_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_lists_reads_replaces_and_deletes_keys() {
-    let Some((stage, process)) = with_bank(json!({"max_keys": 3})).await else {
-        return;
-    };
+    let (stage, process) = with_bank(json!({"max_keys": 3})).await;
     for name in ["eu/b", "us/a", "eu/a"] {
         stage
             .ok(&format!("key put bank@{name} --create --value [1]"))
@@ -256,9 +251,7 @@ async fn an_operator_lists_reads_replaces_and_deletes_keys() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_key_expires() {
-    let Some((stage, process)) = with_bank(json!({"expire": "1s"})).await else {
-        return;
-    };
+    let (stage, process) = with_bank(json!({"expire": "1s"})).await;
     process.ok("commit", json!({"key": "idle", "state": 1})).await;
     let is_gone = async || process.state("idle").await["version"] == 0;
     stage.cluster.eventually("the key expires", is_gone).await;

@@ -15,11 +15,11 @@ use crate::{
 const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
 /// `shop-web` in container `a` and `shop-db` in `b`, each with these fields more.
-async fn two_agents(web: Value, db: Value) -> Option<(Stage, LocalApi, LocalApi)> {
-    let mut stage = Stage::of(Cluster::of(3)).await?;
+async fn two_agents(web: Value, db: Value) -> (Stage, LocalApi, LocalApi) {
+    let mut stage = Stage::without_docker(Cluster::of(3)).await;
     let mut apis = Vec::new();
     for (name, container, mut fields) in [("shop-web", "a", web), ("shop-db", "b", db)] {
-        stage.add(container, "").await;
+        stage.add_process(container).await;
         stage
             .ok(&format!("container label {container} --label box={container}"))
             .await;
@@ -28,8 +28,8 @@ async fn two_agents(web: Value, db: Value) -> Option<(Stage, LocalApi, LocalApi)
         stage.running(name).await;
         apis.push(LocalApi::of(&stage, name).await);
     }
-    let (db, web) = (apis.pop()?, apis.pop()?);
-    Some((stage, web, db))
+    let (db, web) = (apis.pop().unwrap(), apis.pop().unwrap());
+    (stage, web, db)
 }
 
 impl LocalApi {
@@ -77,14 +77,11 @@ impl LocalApi {
 #[tokio::test(flavor = "multi_thread")]
 async fn agents_reach_each_other_by_every_kind_of_address() {
     let allow = json!({"allow": {"send": ["all", "container:b"]}});
-    let Some((stage, web, db)) = two_agents(
+    let (stage, web, db) = two_agents(
         allow,
         json!({"subscribe": ["shop.sold.*", "cluster.container.*"]}),
     )
-    .await
-    else {
-        return;
-    };
+    .await;
     for transient in [false, true] {
         for to in ["shop-db", "shop-db/1", "container:b", "topic:shop.sold.eu", "all"] {
             let sent = json!({"to": to, "json": {"n": 1}, "headers": {"a": "b"}, "traceparent": TRACE, "transient": transient});
@@ -171,9 +168,7 @@ async fn agents_reach_each_other_by_every_kind_of_address() {
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_calls_are_refused_clearly_and_lies_are_audited() {
     let small = json!({"mailbox": {"max_messages": 3, "max_attempts": 2, "ack_seconds": 1}});
-    let Some((stage, web, db)) = two_agents(json!({}), small).await else {
-        return;
-    };
+    let (stage, web, db) = two_agents(json!({}), small).await;
     let many: Vec<_> = (0..10_000).map(|n| format!("shop.{n}")).collect();
     for (verb, body, code) in [
         (
@@ -262,9 +257,7 @@ async fn bad_calls_are_refused_clearly_and_lies_are_audited() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_its_reply_and_a_subscription_outlive_every_manager() {
-    let Some((mut stage, web, db)) = two_agents(json!({}), json!({})).await else {
-        return;
-    };
+    let (mut stage, web, db) = two_agents(json!({}), json!({})).await;
     db.ok("subscribe", json!({"topics": ["shop.price"]})).await;
     let asking = tokio::spawn(async move {
         web.ok("request?timeout=60", json!({"to": "topic:shop.price", "id": "q"}))
@@ -289,9 +282,7 @@ async fn a_request_its_reply_and_a_subscription_outlive_every_manager() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn traffic_names_the_agents_that_send_requests_and_replies() {
-    let Some((stage, web, db)) = two_agents(json!({}), json!({})).await else {
-        return;
-    };
+    let (stage, web, db) = two_agents(json!({}), json!({})).await;
     for transient in [false, true] {
         let request = json!({"to": "shop-db/1", "text": "price?", "transient": transient});
         tokio::join!(web.ok("request", request), db.reply("7"));

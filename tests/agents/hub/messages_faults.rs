@@ -40,10 +40,9 @@ fn assert_in_order_and_marked(told: &[EvidenceLine], accepted: u64) -> usize {
 
 /// `make measure` sends 100,000, kills a manager every 5 s and moves the receiver every 10 s. Otherwise the faults follow each other at once.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn every_accepted_message_arrives_in_order_or_is_a_dead_letter() {
-    let Some(mut stage) = Stage::of(Cluster::of(3)).await else {
-        return;
-    };
+    let mut stage = Stage::of(Cluster::of(3)).await;
     let (wanted, pause) = if figures::measuring() {
         (100_000, 5)
     } else {

@@ -21,10 +21,9 @@ async fn awake(stage: &Stage, name: &str, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn messages_and_timers_wake_an_agent_with_its_files() {
-    let Some(mut stage) = Stage::with(&["box"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["box"]).await;
     // It keeps the texts in its state directory, sets a timer for `remind`, and takes a moment to stop once `/tmp/slow` exists.
     let script = format!(
         r#"{API}; cd $QUORATE_STATE_DIR
@@ -64,10 +63,9 @@ async fn messages_and_timers_wake_an_agent_with_its_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn calls_wake_and_scale_an_agent_and_a_busy_notice_keeps_it_awake() {
-    let Some(stage) = Stage::with(&["box"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["box"]).await;
     // The server listens only a second after its start. `/cgi-bin/wait` responds when `/tmp/go` exists.
     let script = format!(
         r#"{API}; mkdir -p cgi-bin; echo hello > index.html

@@ -27,10 +27,9 @@ async fn rolls_out(stage: &Stage, script: &str, fields: Value, end: RolloutState
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_new_generation_stands_by_before_the_old_one_stops_and_a_broken_one_stops_nothing() {
-    let Some(mut stage) = Stage::of(Cluster::of(3)).await else {
-        return;
-    };
+    let mut stage = Stage::of(Cluster::of(3)).await;
     stage.add_sharing("a", SIZE).await;
     let count = format!("exec {COUNT}");
     stage.count("one", standby(400, "1")).await;
@@ -60,10 +59,9 @@ async fn a_new_generation_stands_by_before_the_old_one_stops_and_a_broken_one_st
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn who_is_displaced_moves_first_if_there_is_room_and_is_stopped_if_not() {
-    let Some(mut stage) = Stage::of(Cluster::of(3)).await else {
-        return;
-    };
+    let mut stage = Stage::of(Cluster::of(3)).await;
     stage.add_sharing("a", SIZE).await;
     stage.count("one", standby(400, "1")).await;
     stage.counts_in("one", "a").await;

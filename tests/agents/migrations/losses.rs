@@ -69,20 +69,18 @@ async fn lose_both(stage: &mut Stage, leader: usize, how: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn without_proof_the_next_leader_waits_for_the_fence() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     agent_in_a(&mut stage, "").await;
     let leader = stage.cluster.leader().await;
     lose_both(&mut stage, leader, "no proof").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn the_next_leader_takes_the_engines_word() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     // Silence alone would take longer than this test waits.
     stage.ok("cluster liveness set --fence 10m").await;
     agent_in_a(&mut stage, "--label quorate.enable=true").await;

@@ -39,10 +39,9 @@ async fn drain_is(stage: &Stage, container: &str, state: Option<DrainState>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_replica_moves_with_its_count_and_what_can_not_be_done_is_refused() {
-    let Some(mut stage) = Stage::of(Cluster::of(3)).await else {
-        return;
-    };
+    let mut stage = Stage::of(Cluster::of(3)).await;
     stage.add_sharing("a", "").await;
     stage
         .count("one", json!({"resources": {"cpu_millis": 200}}))
@@ -85,10 +84,9 @@ async fn a_replica_moves_with_its_count_and_what_can_not_be_done_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_drain_has_a_planned_downtime_and_loses_no_count() {
-    let Some(mut stage) = Stage::of(Cluster::of(3)).await else {
-        return;
-    };
+    let mut stage = Stage::of(Cluster::of(3)).await;
     stage.add_sharing("a", "").await;
     stage.add_sharing("b", "").await;
     for handover in ["cold", "standby"] {
@@ -131,10 +129,9 @@ fn assert_never_fewer(stage: &Stage, fewest: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn two_drains_at_once_keep_the_budget() {
-    let Some(mut stage) = Stage::of(Cluster::of(3)).await else {
-        return;
-    };
+    let mut stage = Stage::of(Cluster::of(3)).await;
     for name in ["a", "b", "c", "d", "e"] {
         stage.add_sharing(name, "").await;
     }
@@ -157,10 +154,9 @@ async fn two_drains_at_once_keep_the_budget() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_drain_of_everything_stops_nobody_unless_it_is_forced() {
-    let Some(stage) = Stage::with(&["a", "b"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a", "b"]).await;
     stage.deploy("one", IDLE, json!({})).await;
     let one = stage.running("one").await;
     let host = one.container_name.as_deref().unwrap();
@@ -191,10 +187,9 @@ async fn a_drain_of_everything_stops_nobody_unless_it_is_forced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_runner_that_is_told_to_end_has_its_agents_moved_first() {
-    let Some(mut stage) = Stage::of(Cluster::of(3)).await else {
-        return;
-    };
+    let mut stage = Stage::of(Cluster::of(3)).await;
     stage.add("a", "-e QUORATE_DRAIN_ON_STOP=1m").await;
     stage.deploy("one", IDLE, json!({})).await;
     stage.running("one").await;
@@ -207,10 +202,9 @@ async fn a_runner_that_is_told_to_end_has_its_agents_moved_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_rebalance_fills_a_new_container_within_its_bound_and_does_not_swing() {
-    let Some(mut stage) = Stage::of(Cluster::of(3)).await else {
-        return;
-    };
+    let mut stage = Stage::of(Cluster::of(3)).await;
     let size = "-e QUORATE_CAPACITY_CPU_MILLIS=1000 -e QUORATE_CAPACITY_MEMORY=64GiB";
     stage.add("a", size).await;
     let fields = json!({"replicas": 7, "on_disconnect": "at_least_once", "resources": {"cpu_millis": 100}});
@@ -244,9 +238,7 @@ async fn a_rebalance_fills_a_new_container_within_its_bound_and_does_not_swing()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_that_returns_gets_sessions_again_and_a_new_container_gets_replicas() {
     let managers = Cluster::of(3).set("rebalance.every", "1s");
-    let Some(mut stage) = Stage::of(managers).await else {
-        return;
-    };
+    let mut stage = Stage::of(managers).await;
     stage.cluster.kill(0);
     let start = |number| Runner::start(&stage.cluster, &format!("box-{number}"));
     let mut runners = vec![start(0)];
@@ -278,10 +270,9 @@ async fn a_manager_that_returns_gets_sessions_again_and_a_new_container_gets_rep
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn all_replicas_of_a_container_that_dies_go_on_elsewhere_from_their_checkpoints() {
-    let Some(mut stage) = Stage::of(Cluster::of(3)).await else {
-        return;
-    };
+    let mut stage = Stage::of(Cluster::of(3)).await;
     let replicas: usize = if measuring() { 200 } else { 10 };
     stage.add_sharing("a", "").await;
     let script = "exec quorate example-agent --count --every 20000 --fill 65536 --evidence /shared/evidence";
@@ -328,9 +319,7 @@ async fn all_replicas_of_a_container_that_dies_go_on_elsewhere_from_their_checkp
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_example_in_python_is_moved_with_its_database() {
-    let Some(stage) = Stage::of(Cluster::of(3)).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&[]).await;
     let _runners = ["a", "b"].map(|name| {
         Runner::start_with(&stage.cluster, name, |runner| {
             runner.env("PATH", "/usr/bin:/bin");

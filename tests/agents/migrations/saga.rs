@@ -41,8 +41,8 @@ const HOLDS: [&str; 5] = [
 ];
 
 /// Five migrations, each held at another step.
-async fn at_each_step() -> Option<Stage> {
-    let mut stage = Stage::of(Cluster::of(3)).await?;
+async fn at_each_step() -> Stage {
+    let mut stage = Stage::of(Cluster::of(3)).await;
     stage.add_sharing("a", "").await;
     for (name, step, _) in STEPS {
         let check = "[ ! -e /shared/hold-$QUORATE_AGENT-check-$HERE ]";
@@ -72,7 +72,7 @@ async fn at_each_step() -> Option<Stage> {
         }
         stage.steps_to(name, step).await;
     }
-    Some(stage)
+    stage
 }
 
 async fn assert_still_held(stage: &Stage) {
@@ -103,10 +103,9 @@ async fn lose(stage: &Stage, container: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_new_leader_goes_on_at_every_step() {
-    let Some(mut stage) = at_each_step().await else {
-        return;
-    };
+    let mut stage = at_each_step().await;
     let leader = stage.cluster.leader().await;
     stage.cluster.kill(leader);
     stage.ok("container label a --label after=election").await;
@@ -116,8 +115,9 @@ async fn a_new_leader_goes_on_at_every_step() {
 
 /// A new start of a runner is told everything again, and reports everything again.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn every_step_is_repeated_by_an_operator_and_by_runners_that_come_back() {
-    let Some(stage) = at_each_step().await else { return };
+    let stage = at_each_step().await;
     for (name, step, _) in STEPS {
         stage
             .fails(&format!("agent migrate {name}"), 4, "already being moved")
@@ -143,15 +143,17 @@ async fn every_step_is_repeated_by_an_operator_and_by_runners_that_come_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn the_target_dies_at_every_step() {
-    let Some(stage) = at_each_step().await else { return };
+    let stage = at_each_step().await;
     lose(&stage, "b").await;
     all_end(&stage, 1, Some("a")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn the_source_dies_at_every_step() {
-    let Some(stage) = at_each_step().await else { return };
+    let stage = at_each_step().await;
     lose(&stage, "a").await;
     all_end(&stage, 2, Some("b")).await;
 }

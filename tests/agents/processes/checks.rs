@@ -9,10 +9,9 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_check_reaches_a_server_on_the_ipv6_loopback() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     let port = Ports::take(1);
     let health = json!({"kind": "tcp", "port": port.first, "interval_seconds": 1});
     let script = format!("exec httpd -f -p [::1]:{}", port.first);
@@ -21,10 +20,9 @@ async fn a_check_reaches_a_server_on_the_ipv6_loopback() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn each_kind_of_check_lets_an_agent_run_and_ends_it() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     let ports = Ports::take(2);
     let (http, tcp) = (ports.first, ports.first + 1);
     let (begin, end) = (
@@ -100,10 +98,9 @@ async fn each_kind_of_check_lets_an_agent_run_and_ends_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn who_shows_no_progress_is_stuck_and_who_is_busy_is_not() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     let fields = |seconds: u32| json!({"progress_seconds": seconds, "restart": "never", "local_api": "loopback", "stop_grace_seconds": 1});
     let well = [
         ("writes", "while sleep 0.2; do echo; done"),
@@ -128,10 +125,9 @@ async fn who_shows_no_progress_is_stuck_and_who_is_busy_is_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn what_keeps_crashing_in_one_container_is_moved_to_another() {
-    let Some(mut stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a"]).await;
     stage
         .deploy("picky", "ls /tmp/needed && exec sleep 1000", json!({}))
         .await;

@@ -22,10 +22,9 @@ async fn put(stage: &Stage, what: &str, value: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn changes_reach_agents_as_their_specs_say() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     put(&stage, "config put mode", "slow").await;
     let script = "trap 'cat $QUORATE_CONFIGS/mode > /tmp/told' HUP; echo set > /tmp/told; while :; do sleep 1000 & wait; done";
     let fields = json!({"secrets": [{"name": "key"}], "configs": [{"name": "mode", "on_change": "signal"}], "local_api": "loopback"});
@@ -70,15 +69,14 @@ async fn changes_reach_agents_as_their_specs_say() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker, Redis"]
 async fn a_secret_is_found_nowhere_but_in_its_agent_also_under_a_new_key() {
     let redis = RedisServer::start();
     let managers = Cluster::of(3)
         .set("redis.url", redis.url())
         .set("raft.snapshot_every", 20)
         .set("logs.level", "info,quorate=debug");
-    let Some(mut stage) = Stage::of(managers).await else {
-        return;
-    };
+    let mut stage = Stage::of(managers).await;
     stage.add("a", "-e QUORATE_LOGS_LEVEL=debug").await;
     put(&stage, "secret put key", CANARY).await;
     let ca = stage.client.ca().await.unwrap().ca.fingerprint;
@@ -175,13 +173,12 @@ async fn a_secret_is_found_nowhere_but_in_its_agent_also_under_a_new_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn crashes_leave_no_secret_in_a_core_file_or_in_memory() {
     // Managers inherit this.
     let (_, most) = getrlimit(Resource::RLIMIT_CORE).unwrap();
     setrlimit(Resource::RLIMIT_CORE, most, most).unwrap();
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     let runners = "quorate runner & echo $! > /runner; wait; until test -e /again; do usleep 100000; done; \
                    exec quorate runner";
     stage
@@ -228,10 +225,9 @@ async fn crashes_leave_no_secret_in_a_core_file_or_in_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs curl"]
 async fn the_curl_lines_of_the_local_api_work() {
-    let Some(stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&[]).await;
     // On this machine, which has curl.
     let _runner = Runner::start(&stage.cluster, "here");
     stage.cluster.ready("here").await;

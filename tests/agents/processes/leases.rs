@@ -16,11 +16,10 @@ async fn outage(stage: &Stage) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn an_expiring_lease_stops_agents_in_order_and_is_named() {
     // A longer lease leaves a busy machine more time between the two signals.
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     stage.ok("cluster liveness set --self-stop 20s --fence 30s").await;
     stage.add("a", "").await;
     let script = "trap 'echo term; exit 0' TERM; echo up; sleep 1000 & wait";
@@ -50,10 +49,9 @@ async fn an_expiring_lease_stops_agents_in_order_and_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn an_expired_lease_costs_no_delivery_attempt_but_a_crash_does() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     let fields = json!({"local_api": "loopback", "mailbox": {"ack_seconds": 600}});
     stage.deploy("shop", IDLE, fields).await;
     let mut reason = String::new();

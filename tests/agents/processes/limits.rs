@@ -69,14 +69,12 @@ impl Drop for Group {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make cgroup1: needs root, control groups v1"]
 async fn control_groups_limit_cpu_memory_and_processes_and_go_with_their_agent() {
-    let [Some(cpu), Some(memory), Some(pids)] = ["cpu", "memory", "pids"].map(Group::of) else {
-        eprintln!("skipped: it takes control groups of version 1 that this user may write to");
-        return;
-    };
-    let Some(stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let group =
+        |controller| Group::of(controller).expect("this test needs write access to control groups v1");
+    let [cpu, memory, pids] = ["cpu", "memory", "pids"].map(group);
+    let stage = Stage::with_processes(&[]).await;
     let groups = [&cpu, &memory, &pids];
     let _runner = {
         let dirs = groups.map(|group| group.0.display().to_string());
@@ -117,10 +115,9 @@ async fn control_groups_limit_cpu_memory_and_processes_and_go_with_their_agent()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_container_with_a_fraction_of_a_processor_can_host_all_of_it() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     stage.add("a", "--cpus 1.5").await;
     assert_eq!(
         stage.ok("agent run --rm --cpu 1500m -- echo fits").await,
@@ -129,10 +126,9 @@ async fn a_container_with_a_fraction_of_a_processor_can_host_all_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_container_that_sees_the_machines_control_groups_reports_its_own() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     // With version 2, `--cgroupns host` alone gives this view.
     stage
         .add(

@@ -23,10 +23,9 @@ async fn metric(stage: &Stage, name: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_follow_loses_no_line_over_a_restart_a_dead_manager_and_a_move() {
-    let Some(mut stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a"]).await;
     let script = "while :; do echo $QUORATE_EPOCH.$$ $((n += 1)); sleep 0.05; done";
     stage
         .deploy("counter", script, json!({"update": {"settle_seconds": 0}}))
@@ -74,10 +73,9 @@ async fn a_follow_loses_no_line_over_a_restart_a_dead_manager_and_a_move() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn logs_are_chosen_and_a_flood_fills_nothing() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     stage
         .ok("agent run --name two --replicas 2 -- seq $((QUORATE_REPLICA * 3))")
         .await;

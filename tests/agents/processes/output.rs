@@ -8,18 +8,15 @@ use crate::{stage::Stage, support::PATIENCE};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_filter_may_finish_after_the_script_has_exited() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     let script = "mkfifo pipe; (trap '' TERM; exec <pipe; sleep 0.3; cat) & echo hello >pipe";
     assert_eq!(stage.ok(&format!("agent run --rm -- {script}")).await, "hello\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_slow_reader_gets_more_output_than_the_log_keeps() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     let line = "agent run --rm -- yes $(seq -s '' 3000) | head -c 20000000; touch /tmp/done";
     let run = stage.command(line).spawn().unwrap();
     stage.shows("a", "sleep 1; ls /tmp", "done").await;
@@ -28,10 +25,9 @@ async fn a_slow_reader_gets_more_output_than_the_log_keeps() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_run_fails_when_a_full_disk_loses_its_output() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     stage.add("a", "--tmpfs /data/logs:size=64k,mode=700").await;
     // The second job finds the disk full from the start.
     for _ in 0..2 {
@@ -43,9 +39,7 @@ async fn a_run_fails_when_a_full_disk_loses_its_output() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lines_that_are_stored_in_parts_are_shown_and_counted_whole() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     let script = "echo first; seq -s '' 9000; printf slow; sleep 2.5; echo aside >&2; sleep 1; echo ly";
     let long: String = (1..=9000).map(|n| n.to_string()).collect();
     let all = stage
@@ -71,10 +65,9 @@ async fn lines_that_are_stored_in_parts_are_shown_and_counted_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_log_that_is_gone_is_reported() {
-    let Some(mut stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a"]).await;
     stage.deploy("job", "echo rows", json!({"kind": "job"})).await;
     stage.reaches("job", AgentState::Stopped, "status 0").await;
     stage.inside("a", "rm -r /data/logs/*");

@@ -30,11 +30,10 @@ fn assert_hidden(text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker, Redis"]
 async fn only_operators_see_the_output_in_a_reason() {
     let redis = RedisServer::start();
-    let Some(mut stage) = Stage::of(Cluster::of(3).set("redis.url", redis.url())).await else {
-        return;
-    };
+    let mut stage = Stage::of(Cluster::of(3).set("redis.url", redis.url())).await;
     stage
         .add_running("a", "", "exec quorate runner >/tmp/runner.log 2>&1")
         .await;

@@ -24,10 +24,9 @@ async fn log_at(stage: &Stage, at: usize, agent: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_tail_survives_its_container_and_a_restart_of_each_manager() {
-    let Some(mut stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&["a"]).await;
     // It prints after an idle time and never exits, so only its shim can have told the runner.
     let script = format!("sleep 2; seq 3; echo last words >&2; sleep 3; touch /tmp/printed; {IDLE}");
     stage.deploy("service", &script, json!({})).await;
@@ -86,15 +85,14 @@ impl Drop for PoolLabel {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn the_output_of_a_job_outlives_its_pool_container() {
     let label = PoolLabel(format!("test={:016x}", rand::random::<u64>()));
     let managers = Cluster::of(3)
         .set("adoption.enabled", true)
         .set("adoption.binary", QUORATE)
         .set("adoption.selector", &label.0);
-    let Some(stage) = Stage::of(managers).await else {
-        return;
-    };
+    let stage = Stage::of(managers).await;
     let engine = EngineRequest {
         name: "local".parse().unwrap(),
         url: "unix:///var/run/docker.sock".parse().unwrap(),

@@ -31,14 +31,13 @@ def app(env, respond):
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs root, gunicorn"]
 async fn gunicorn_behind_a_start_script_finishes_requests_over_a_reload_and_a_stop() {
-    let Some(stage) = Stage::with(&[]).await else {
-        return;
-    };
-    if !fs::exists("/usr/bin/gunicorn").unwrap() {
-        assert!(std::env::var_os("CI").is_none(), "gunicorn is not installed");
-        return eprintln!("skipped: gunicorn is not installed");
-    }
+    let stage = Stage::with_processes(&[]).await;
+    assert!(
+        fs::exists("/usr/bin/gunicorn").unwrap(),
+        "gunicorn is missing: run `make tools`"
+    );
     let _runner = Runner::start(&stage.cluster, "host");
     let (dir, port) = (tempfile::tempdir().unwrap(), Ports::take(1));
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
@@ -77,9 +76,7 @@ async fn gunicorn_behind_a_start_script_finishes_requests_over_a_reload_and_a_st
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_grace_period_covers_the_children_of_a_start_script() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     let child = format!(r#"sh -c 'trap "sleep 1; echo saved; exit" TERM; echo up; {LOOP}'"#);
     for (name, wrapper, scope) in [
         ("plain", "", ""),
@@ -102,9 +99,7 @@ async fn the_grace_period_covers_the_children_of_a_start_script() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kill_at_the_end_of_the_grace_period_is_logged_as_that() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     stage
         .deploy(
             "deaf",
@@ -124,10 +119,9 @@ async fn a_kill_at_the_end_of_the_grace_period_is_logged_as_that() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn the_scope_decides_whether_a_worker_gets_a_signal() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     // The worker's status tells whether the signal reached it before SIGKILL did.
     let script = format!(
         "sleep 1000 & w=$!; trap 'sleep 1; kill -9 $w; wait $w; echo worker $?; exit' HUP TERM USR1; echo up; {LOOP}"
@@ -163,10 +157,9 @@ async fn the_scope_decides_whether_a_worker_gets_a_signal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_reload_signal_waits_until_the_replica_has_started() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     stage.ok("config put c --value old").await;
     let script = format!(
         "echo up; until grep -q new $QUORATE_CONFIGS/c; do sleep 0.1; done; sleep 1; \
@@ -182,10 +175,9 @@ async fn a_reload_signal_waits_until_the_replica_has_started() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_keeper_without_a_control_socket_is_stopped_by_signal() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     stage
         .deploy(
             "old",
@@ -201,9 +193,7 @@ async fn a_keeper_without_a_control_socket_is_stopped_by_signal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clean_exits_are_not_crashes() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     stage.deploy("worker", "sleep 1", json!({})).await;
     let worker = stage
         .until("worker", |one| {
@@ -214,10 +204,9 @@ async fn clean_exits_are_not_crashes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_failure_in_an_unwritable_working_directory_names_the_remedy() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     stage.add("a", "--workdir /etc").await;
     stage
         .fails(

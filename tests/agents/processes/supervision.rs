@@ -52,19 +52,17 @@ async fn outlive(stage: &Stage, harm: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn agents_outlive_a_runner_that_is_killed() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     stage.add_running("a", "", AGAIN).await;
     outlive(&stage, "kill -9 $(cat /tmp/runner)").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn agents_outlive_the_upgrade_of_a_runner_that_is_the_first_process() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     stage
         .add_running("a", "", "cp /bin/quorate /q; exec /q runner")
         .await;
@@ -78,10 +76,9 @@ async fn agents_outlive_the_upgrade_of_a_runner_that_is_the_first_process() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn without_a_runner_finished_work_stays_finished_and_nothing_is_left_for_long() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     stage.add_running("a", "", AGAIN).await;
     let leave = "kill -STOP $(cat /tmp/runner); touch /tmp/away; kill -9 $(cat /tmp/runner)";
     let script = "echo began; until test -e /tmp/away; do sleep 0.1; done; echo alone; exit 5";

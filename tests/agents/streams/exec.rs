@@ -20,10 +20,9 @@ async fn expect(receiver: &mut ExecReceiver, words: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_command_runs_as_its_agent_from_any_manager_and_ends_with_its_client() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     stage
         .deploy("web", "exec tail -f /dev/null", json!({"user": "app"}))
         .await;

@@ -269,10 +269,9 @@ async fn each_manager_passes_requests_on(stage: &Stage, [first, second]: [u16; 2
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker, root"]
 async fn operators_reach_agents_and_containers_from_any_manager() {
-    let Some(stage) = Stage::with(&["a", "b"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a", "b"]).await;
     let (target, caller) = (Target::default(), Caller::of_manager(&stage, 0));
     let ports = [target.listen().await, target.listen().await];
     stage
@@ -329,9 +328,7 @@ async fn a_socket_stands_for_a_port(stage: &Stage, caller: &Caller, target: &Tar
         .await;
     let pid = docker(&["inspect", "--format", "{{.State.Pid}}", &stage.on_engine("a")]).unwrap();
     let path = format!("/proc/{}/root{path}", pid.trim());
-    let Ok(listener) = UnixListener::bind(&path) else {
-        return eprintln!("skipped: only root can listen at the socket of an agent");
-    };
+    let listener = UnixListener::bind(&path).expect("this test must run as root");
     let user = fs::metadata(Path::new(&path).parent().unwrap()).unwrap().uid();
     std::os::unix::fs::chown(&path, Some(user), None).unwrap();
     let accepted = async { target.serve(listener.accept().await.unwrap().0) };
@@ -359,11 +356,10 @@ async fn the_policy_holds(stage: &Stage, caller: &Caller) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn agents_call_each_other_by_name_within_their_policy() {
     const API: &str = "/v1/agents/shop-api";
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     let target = Target::default();
     let agents = [
         ("shop-front", json!({"local_api": "loopback"})),

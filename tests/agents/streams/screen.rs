@@ -121,10 +121,9 @@ impl Screen {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_screen_shows_output_takes_keys_resizes_and_survives_floods() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with(&["a"]).await;
     stage.deploy("web", IDLE, json!({})).await;
     stage.running("web").await;
 

@@ -14,7 +14,7 @@ use nix::{
 use tempfile::TempDir;
 
 use super::{docker::docker_at, proxy::Papers};
-use crate::support::ports::Ports;
+use crate::support::{ports::Ports, tools::require_root};
 
 const PORT: u16 = 2376;
 
@@ -33,22 +33,12 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// `None`, with the reason printed, where none can be started; in CI that is a failure.
-    pub fn start(papers: Option<&Papers>) -> Option<Self> {
-        match Self::try_start(papers) {
-            Ok(daemon) => Some(daemon),
-            Err(why) if std::env::var_os("CI").is_some() => panic!("no second engine to test with: {why}"),
-            Err(why) => {
-                eprintln!("skipped: no second engine to test with: {why}");
-                None
-            }
-        }
+    pub fn start(papers: Option<&Papers>) -> Self {
+        require_root();
+        Self::try_start(papers).expect("cannot start a second Docker Engine")
     }
 
     fn try_start(papers: Option<&Papers>) -> Result<Self, String> {
-        if !nix::unistd::geteuid().is_root() {
-            return Err("only root starts one".into());
-        }
         let dir = tempfile::tempdir().map_err(|e| e.to_string())?;
         let host = Host::make()?;
         // Containers outlive their engine; nothing of the machine's own engine is read.

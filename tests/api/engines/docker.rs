@@ -38,26 +38,19 @@ pub struct Yard {
 }
 
 impl Yard {
-    /// `None`, with the reason printed, where no engine answers; in CI that is a failure.
-    pub fn new() -> Option<Self> {
+    pub fn new() -> Self {
         Self::at(format!("unix://{SOCKET}"))
     }
 
     /// On the engine at `host`.
-    pub fn at(host: String) -> Option<Self> {
+    pub fn at(host: String) -> Self {
         let image = fresh("quorate-test");
-        match import(&host, &image) {
-            Ok(()) => Some(Self {
-                host,
-                image,
-                made: RefCell::default(),
-                networks: RefCell::default(),
-            }),
-            Err(why) if std::env::var_os("CI").is_some() => panic!("no engine to test with: {why}"),
-            Err(why) => {
-                eprintln!("skipped: no engine to test with: {why}");
-                None
-            }
+        import(&host, &image).expect("this test needs a Docker Engine");
+        Self {
+            host,
+            image,
+            made: RefCell::default(),
+            networks: RefCell::default(),
         }
     }
 

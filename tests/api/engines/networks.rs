@@ -11,8 +11,9 @@ use super::{
 use crate::manager::Manager;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn containers_are_connected_to_networks_through_any_manager() {
-    let Some(yard) = Yard::new() else { return };
+    let yard = Yard::new();
     let manager = Manager::start().await;
     let (client, http) = (manager.client(), manager.http());
     add(&http, "here", &format!("unix://{SOCKET}")).await;
@@ -96,8 +97,9 @@ async fn containers_are_connected_to_networks_through_any_manager() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn what_can_not_be_done_to_a_network_is_told_apart() {
-    let Some(yard) = Yard::new() else { return };
+    let yard = Yard::new();
     let proxy = Proxy::start(None).await;
     let manager = Manager::start().await;
     let (client, http) = (manager.client(), manager.http());

@@ -1,6 +1,6 @@
 //! Engines of a real manager: the real engine of this machine, behind a proxy that fails in every way.
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use quorate::{
     client::{
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     manager::{Http, Manager, PATIENCE},
-    support::Cluster,
+    support::{Cluster, tools::static_binary},
 };
 
 /// Looks again until it shows what is waited for.
@@ -62,8 +62,9 @@ pub async fn add(http: &Http, name: &str, url: &str) {
 pub const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn an_engine_over_tls_is_watched_as_soon_as_its_keys_are_there() {
-    let Some(yard) = Yard::new() else { return };
+    let yard = Yard::new();
     let papers = Papers::new();
     let proxy = Proxy::start(Some(papers.acceptor())).await;
     let keys = tempfile::tempdir().unwrap();
@@ -99,9 +100,7 @@ async fn an_engine_over_tls_is_watched_as_soon_as_its_keys_are_there() {
 
 /// A real engine that is killed takes no container with it, and is taken up again when it is back.
 async fn outlives_its_engine(daemon: &mut Daemon, manager: &Manager) {
-    let Some(yard) = Yard::at(daemon.socket()) else {
-        return;
-    };
+    let yard = Yard::at(daemon.socket());
     let (client, none) = (manager.client(), ["--network", "none"]);
     add(&manager.http(), "far", &daemon.url()).await;
     let connected = |e: &EngineView| e.state == EngineState::Connected;
@@ -125,21 +124,19 @@ async fn outlives_its_engine(daemon: &mut Daemon, manager: &Manager) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker, root"]
 async fn containers_outlive_a_real_engine_over_tcp() {
-    let Some(mut daemon) = Daemon::start(None) else {
-        return;
-    };
+    let mut daemon = Daemon::start(None);
     let manager = Manager::start().await;
     outlives_its_engine(&mut daemon, &manager).await;
     manager.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker, root"]
 async fn containers_outlive_a_real_engine_over_tls() {
     let (papers, keys) = (Papers::new(), tempfile::tempdir().unwrap());
-    let Some(mut daemon) = Daemon::start(Some(&papers)) else {
-        return;
-    };
+    let mut daemon = Daemon::start(Some(&papers));
     papers.put(&keys.path().join("far"));
     let setup = Cluster::of(1).set("engines.certificates", keys.path().display());
     let manager = Manager::of(setup).await;
@@ -149,15 +146,10 @@ async fn containers_outlive_a_real_engine_over_tls() {
 
 /// Copying in, starting, and feeding a program that reads to the end of its input, each through TLS.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn containers_of_an_engine_over_tls_are_adopted() {
-    let Some(yard) = Yard::new() else { return };
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/static/quorate");
-    if !program.exists() {
-        let why = "there is no static binary: run `make static`";
-        assert!(std::env::var_os("CI").is_none(), "nothing to test with: {why}");
-        eprintln!("skipped: {why}");
-        return;
-    }
+    let yard = Yard::new();
+    let program = static_binary();
     let papers = Papers::new();
     let proxy = Proxy::start(Some(papers.acceptor())).await;
     let keys = tempfile::tempdir().unwrap();
@@ -183,8 +175,9 @@ async fn containers_of_an_engine_over_tls_are_adopted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn an_engine_that_fails_holds_up_no_other_and_kills_no_container() {
-    let Some(yard) = Yard::new() else { return };
+    let yard = Yard::new();
     let mut proxy = Proxy::start(None).await;
     let manager = Manager::start().await;
     let (client, http) = (manager.client(), manager.http());
@@ -242,8 +235,9 @@ async fn an_engine_that_fails_holds_up_no_other_and_kills_no_container() {
 
 /// Nothing ends the stream of events of an engine that hangs: only the next list finds it out.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn an_engine_that_falls_silent_is_found_out_and_left_alone_in_the_end() {
-    let Some(_yard) = Yard::new() else { return };
+    let _yard = Yard::new();
     let proxy = Proxy::start(None).await;
     let (tell, mut news) = mpsc::channel(64);
     let url = format!("tcp://{}", proxy.address).parse().unwrap();
@@ -279,8 +273,9 @@ async fn an_engine_that_falls_silent_is_found_out_and_left_alone_in_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_failing_health_check_is_seen_and_its_recovery_too() {
-    let Some(yard) = Yard::new() else { return };
+    let yard = Yard::new();
     let manager = Manager::start().await;
     let client = manager.client();
     add(&manager.http(), "here", &format!("unix://{SOCKET}")).await;

@@ -16,10 +16,9 @@ use quorate::{
 use yard::{ENABLE, SLEEP, Yard, brought, only_runner, only_runner_and_user, piped, runners, unique};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_container_of_one_static_program_is_adopted_and_always_comes_back_as_itself() {
-    let Some(yard) = Yard::new(1).await else {
-        return;
-    };
+    let yard = Yard::new(1).await;
     yard.watch().await;
     let name = yard.run(&[], &yard.scratch(), &SLEEP);
     let first = yard.adopted(&name).await;
@@ -68,10 +67,9 @@ async fn a_container_of_one_static_program_is_adopted_and_always_comes_back_as_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn whatever_the_root_and_whoever_the_user() {
-    let Some(yard) = Yard::new(1).await else {
-        return;
-    };
+    let yard = Yard::new(1).await;
     yard.watch().await;
     let (small, large) = (yard.small(), yard.large());
     let volume = unique("volume");
@@ -143,10 +141,9 @@ fn for_another_machine(yard: &Yard, image: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn where_it_can_not_be_done_the_record_says_why() {
-    let Some(yard) = Yard::new(1).await else {
-        return;
-    };
+    let yard = Yard::new(1).await;
     let image = yard.scratch();
     let refused = yard.run(&["--label", "quorate.adopt=false"], &image, &SLEEP);
     let paused = yard.run(&[], &image, &SLEEP);
@@ -198,10 +195,9 @@ async fn where_it_can_not_be_done_the_record_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_container_with_a_runner_of_its_own_is_left_alone() {
-    let Some(yard) = Yard::new(1).await else {
-        return;
-    };
+    let yard = Yard::new(1).await;
     yard.watch().await;
     let image = unique("own");
     yard.images.borrow_mut().push(image.clone());
@@ -238,10 +234,9 @@ async fn a_container_with_a_runner_of_its_own_is_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_new_leader_starts_no_second_runner_and_a_removed_container_is_adopted_anew() {
-    let Some(mut yard) = Yard::new(3).await else {
-        return;
-    };
+    let mut yard = Yard::new(3).await;
     yard.watch().await;
     let name = yard.run(&[], &yard.scratch(), &SLEEP);
     let first = yard.adopted(&name).await;

@@ -75,10 +75,9 @@ async fn lose_leader(yard: &mut Yard) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_pool_grows_for_agents_and_shrinks_to_nothing_while_leaders_die() {
-    let Some(mut yard) = Yard::new(3).await else {
-        return;
-    };
+    let mut yard = Yard::new(3).await;
     let size = if measuring() { 10 } else { 3 };
     yard.watch().await;
     let fields =
@@ -102,10 +101,9 @@ async fn a_pool_grows_for_agents_and_shrinks_to_nothing_while_leaders_die() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_pool_says_what_it_lacks_replaces_what_dies_and_leaves_other_clusters_alone() {
-    let (Some(yard), Some(other)) = (Yard::new(1).await, Yard::new(1).await) else {
-        return;
-    };
+    let (yard, other) = (Yard::new(1).await, Yard::new(1).await);
     tokio::join!(yard.watch(), other.watch());
     let image = yard.scratch();
     other

@@ -14,12 +14,15 @@ use quorate::{
         Client,
         types::{ContainerView, EngineRequest},
     },
-    dev::docker::{docker, missing},
+    dev::docker::docker,
     model::ContainerState,
 };
 use tempfile::TempDir;
 
-use crate::support::{Cluster, PATIENCE};
+use crate::support::{
+    Cluster, PATIENCE,
+    tools::{require_docker, static_binary},
+};
 
 pub const ENABLE: [&str; 2] = ["--label", "quorate.enable=true"];
 
@@ -68,17 +71,10 @@ impl Drop for Yard {
     }
 }
 
-/// The static binary; `None`, with the reason printed, where it or the engine is missing. In CI that fails.
-pub fn program() -> Option<PathBuf> {
-    let built = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/static/quorate");
-    let why = match missing() {
-        None if built.exists() => return Some(built),
-        None => "there is no static binary: run `make static`".to_owned(),
-        Some(why) => why,
-    };
-    assert!(std::env::var_os("CI").is_none(), "nothing to test with: {why}");
-    eprintln!("skipped: {why}");
-    None
+/// The static binary, for a test that copies it into Docker containers.
+pub fn program() -> PathBuf {
+    require_docker();
+    static_binary()
 }
 
 pub fn unique(what: &str) -> String {
@@ -86,8 +82,8 @@ pub fn unique(what: &str) -> String {
 }
 
 impl Yard {
-    pub async fn new(managers: u64) -> Option<Self> {
-        let program = program()?;
+    pub async fn new(managers: u64) -> Self {
+        let program = program();
         // Other tests have containers on the same engine, and other managers.
         let label = format!("test={:016x}", rand::random::<u64>());
         let cluster = Cluster::of(managers)
@@ -98,7 +94,7 @@ impl Yard {
             .start()
             .await;
         let client = cluster.client_of_all();
-        Some(Self {
+        Self {
             cluster,
             managers: usize::try_from(managers).unwrap(),
             client,
@@ -107,7 +103,7 @@ impl Yard {
             images: RefCell::default(),
             containers: RefCell::default(),
             volumes: RefCell::default(),
-        })
+        }
     }
 
     /// From now on this machine's engine is watched.

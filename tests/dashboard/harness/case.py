@@ -39,9 +39,7 @@ class DashboardTest(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls) -> None:
-        if cls.docker and not has_docker():
-            assert "CI" not in os.environ, "these tests need a Docker Engine and busybox-static"
-            raise unittest.SkipTest("these tests need a Docker Engine and busybox-static")
+        assert not cls.docker or has_docker(), "these tests need a Docker Engine and busybox-static"
         cls.cluster = Cluster(cls.runners, cls.docker)
         cls.addClassCleanup(cls.cluster.close)
         cls.client = cls.cluster.client

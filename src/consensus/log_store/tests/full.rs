@@ -10,24 +10,15 @@ use std::time::{Duration, Instant};
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
-    /// `None`, with the reason printed, where mounting is not permitted; in CI that is a failure.
-    fn mount(megabytes: u32) -> Option<Self> {
+    fn mount(megabytes: u32) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={megabytes}m"), "tmpfs"])
             .arg(dir.path())
-            .output();
-        match mounted {
-            Ok(output) if output.status.success() => Some(Self(dir)),
-            other => {
-                assert!(
-                    std::env::var_os("CI").is_none(),
-                    "CI must be able to mount: {other:?}"
-                );
-                eprintln!("SKIPPED: a small file system cannot be mounted here: {other:?}");
-                None
-            }
-        }
+            .output()
+            .unwrap();
+        assert!(mounted.status.success(), "cannot mount a tmpfs: {mounted:?}");
+        Self(dir)
     }
 }
 
@@ -40,7 +31,7 @@ impl Drop for SmallDisk {
 
 /// The hook comes, all callbacks come, and what was acknowledged is there when there is space again.
 async fn fill(batch: u64, bytes: usize) {
-    let Some(disk) = SmallDisk::mount(40) else { return };
+    let disk = SmallDisk::mount(40);
     let dir = disk.0.path().join("log");
     let fatal = Fatal::default();
     let mut store = TestStore::open(&dir, fatal.hook()).unwrap();
@@ -100,11 +91,13 @@ async fn fill(batch: u64, bytes: usize) {
 }
 
 #[tokio::test]
+#[ignore = "make test-system: needs root"]
 async fn a_full_disk_stops_the_log_with_full_rows() {
     fill(256, 300).await;
 }
 
 #[tokio::test]
+#[ignore = "make test-system: needs root"]
 async fn a_full_disk_stops_the_log_with_small_rows() {
     fill(7, 900).await;
 }

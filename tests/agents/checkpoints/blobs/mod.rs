@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 use crate::stage::{IDLE, Stage};
 
 /// A cluster with a paused agent `shop`.
-async fn stage() -> Option<Stage> {
-    let stage = Stage::with(&[]).await?;
+async fn stage() -> Stage {
+    let stage = Stage::with_processes(&[]).await;
     stage.deploy("shop", IDLE, json!({})).await;
     stage.ok("agent pause shop --wait").await;
-    Some(stage)
+    stage
 }
 
 /// The three files of a blob, once all exist.
@@ -67,7 +67,7 @@ async fn losses(stage: &Stage, count: usize) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scrubbing_repairs_unread_copies_and_a_loss_is_reported_until_it_is_accepted() {
-    let Some(stage) = stage().await else { return };
+    let stage = stage().await;
     let (_, repairable) = checkpoint(&stage, "repairable").await;
     let (lost, files) = checkpoint(&stage, "lost").await;
     let (_, replaced) = checkpoint(&stage, "replaced").await;
@@ -109,9 +109,7 @@ async fn scrubbing_repairs_unread_copies_and_a_loss_is_reported_until_it_is_acce
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_names_lost_blobs_keeps_the_previous_file_and_can_be_restored() {
-    let Some(mut stage) = stage().await else {
-        return;
-    };
+    let mut stage = stage().await;
     let (dir, payload) = (stage.cluster.bundle(), "a".repeat(100_000));
     let (lost, files) = checkpoint(&stage, "lost").await;
     checkpoint(&stage, "kept").await;
@@ -156,7 +154,7 @@ async fn a_backup_names_lost_blobs_keeps_the_previous_file_and_can_be_restored()
 async fn the_only_copy_is_fetched_before_its_manager_is_removed() {
     // The request goes to manager 1, which first stays and then leaves.
     for leaving in [2, 0] {
-        let Some(stage) = stage().await else { return };
+        let stage = stage().await;
         let (_, files) = checkpoint(&stage, "the only copy").await;
         let staying = [&files[(leaving + 1) % 3], &files[(leaving + 2) % 3]];
         staying
@@ -179,9 +177,7 @@ async fn the_only_copy_is_fetched_before_its_manager_is_removed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_manager_that_may_have_the_only_copy_is_removed_only_by_force() {
-    let Some(mut stage) = stage().await else {
-        return;
-    };
+    let mut stage = stage().await;
     let (only, files) = checkpoint(&stage, "the only copy").await;
     stage.cluster.kill(2);
     remove(&files[..2]);

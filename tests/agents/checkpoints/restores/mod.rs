@@ -13,15 +13,15 @@ use crate::{
 };
 
 /// A cluster whose runner is not given up while it looks for the restored manager, with an `at_least_once` agent `shop`.
-async fn shop() -> Option<(Stage, LocalApi)> {
-    let stage = Stage::with(&["a"]).await?;
+async fn shop() -> (Stage, LocalApi) {
+    let stage = Stage::with_processes(&["a"]).await;
     stage.ok("cluster liveness set --lost 15s --fence 15s").await;
     let fields =
         json!({"on_disconnect": "at_least_once", "local_api": "loopback", "mailbox": {"ack_seconds": 600}});
     stage.deploy("shop", IDLE, fields).await;
     stage.running("shop").await;
     let api = LocalApi::of(&stage, "shop").await;
-    Some((stage, api))
+    (stage, api)
 }
 
 pub async fn save(stage: &Stage) {
@@ -53,9 +53,7 @@ async fn receives(api: &LocalApi, text: &str, duplicate: bool) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_and_mailbox_go_back_together_and_repeats_are_marked() {
-    let Some((mut stage, api)) = shop().await else {
-        return;
-    };
+    let (mut stage, api) = shop().await;
     stage.ok("hub send shop held").await;
     stage.ok("hub send shop waiting").await;
     let held = receives(&api, "held", false).await;
@@ -78,9 +76,7 @@ async fn state_and_mailbox_go_back_together_and_repeats_are_marked() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keep_running_keeps_processes_but_never_revives_an_old_epoch() {
-    let Some((mut stage, api)) = shop().await else {
-        return;
-    };
+    let (mut stage, api) = shop().await;
     stage
         .deploy("other", IDLE, json!({"on_disconnect": "at_least_once"}))
         .await;

@@ -34,10 +34,9 @@ async fn relay(mut runner: TcpStream, port: u16, cut: CancellationToken) -> io::
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_save_whose_answer_was_lost_is_neither_a_conflict_nor_fenced() {
-    let Some(mut stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let mut stage = Stage::with(&[]).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let runner = format!(
         "QUORATE_MANAGERS={} exec quorate runner",

@@ -58,9 +58,7 @@ async fn handle(process: &Process, count: usize, since: Timestamp) -> BTreeMap<S
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_keeps_states_of_every_size_timers_and_waiting_messages() {
-    let Some((mut stage, process)) = with_bank(json!({})).await else {
-        return;
-    };
+    let (mut stage, process) = with_bank(json!({})).await;
     let states = commit_states(&stage, &process).await;
     for (name, timer) in [
         ("large", json!({"name": "tomorrow", "after_seconds": 86400})),

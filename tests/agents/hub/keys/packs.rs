@@ -10,9 +10,7 @@ use crate::support::Cluster;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_states_move_to_packs_and_a_lost_pack_affects_only_its_keys() {
-    let Some((stage, process)) = with_bank(json!({})).await else {
-        return;
-    };
+    let (stage, process) = with_bank(json!({})).await;
     let state = |n: usize| json!(format!("{n:03}").repeat(40_000));
     for n in 0..80 {
         process
@@ -83,9 +81,7 @@ async fn packing_resumes_once_deletions_make_room_in_the_quota() {
     // A pack holds 64 of these states, and the quota two packs and a half.
     const STATE_BYTES: u64 = 130_000;
     let managers = Cluster::of(3).set("blobs.quota", "20MiB");
-    let Some((stage, process)) = with_bank_on(managers, json!({})).await else {
-        return;
-    };
+    let (stage, process) = with_bank_on(managers, json!({})).await;
     let packed_states = async || {
         let status = stage.ok("cluster status -o json").await;
         let used = serde_json::from_str::<Value>(&status).unwrap()["blobs"]["bytes"].as_u64();

@@ -34,9 +34,7 @@ async fn deploy(stage: &Stage, name: &str) -> LocalApi {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_takes_one_message_for_each_that_is_settled() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     let api = deploy(&stage, "worker").await;
     let request = json!({"to": "worker", "ttl_seconds": 3600});
     let (_, silence) = api.hub("request?timeout=1", request).await;
@@ -77,9 +75,7 @@ async fn a_stream_takes_one_message_for_each_that_is_settled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_requests_do_not_block_their_container() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     create_inbox(&stage.client, 3600).await;
     let (mut requests, neighbour) = (JoinSet::new(), deploy(&stage, "neighbour").await);
     for name in ["one", "two"] {
@@ -114,9 +110,7 @@ async fn wait_for_backlog(cluster: &Cluster, count: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refusals_name_the_field_that_helps() {
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&["a"]).await;
     let api = deploy(&stage, "worker").await;
     let (_, oversized) = api
         .call(

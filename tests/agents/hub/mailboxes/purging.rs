@@ -31,9 +31,7 @@ async fn audited(client: &Client, operation: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_line_purges_a_mailbox() {
-    let Some(stage) = Stage::with(&[]).await else {
-        return;
-    };
+    let stage = Stage::with_processes(&[]).await;
     let client = &stage.client;
     fill_inbox(client, 2).await;
     stage

@@ -7,25 +7,17 @@ use tokio::process::Command;
 
 use crate::{
     stage::{IDLE, Stage},
-    support::ports::Ports,
+    support::{ports::Ports, tools::installed},
 };
 
 /// `exchanges.py` has the exchanges and their intended differences. Containers share this machine's loopback, so `compare.py`
 /// is the server behind both proxies.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker, nginx"]
 async fn the_proxy_differs_from_nginx_only_where_the_docs_say_so() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let nginx = root.join("target/nginx/bin/nginx");
-    if !nginx.exists() {
-        assert!(
-            std::env::var_os("CI").is_none(),
-            "nginx is missing: run .ci/prepare"
-        );
-        return eprintln!("skipped: nginx is missing; .ci/prepare provides it");
-    }
-    let Some(stage) = Stage::with(&["a"]).await else {
-        return;
-    };
+    let nginx = installed("nginx/bin/nginx");
+    let stage = Stage::with(&["a"]).await;
     let ports = Ports::take(2);
     stage.deploy("web", IDLE, json!({"ports": [ports.first]})).await;
     stage.running("web").await;
