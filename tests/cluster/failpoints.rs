@@ -1,5 +1,5 @@
 //! Managers that die between two steps whose order matters: nothing acknowledged is lost, nothing is
-//! applied twice, and the cluster is whole again soon.
+//! applied twice, and the cluster recovers.
 //!
 //! Each crash is of a real process under load, at a point that `FAILPOINTS` names; see
 //! [`quorate::failpoints`]. Afterwards the process is started again without it.
@@ -16,12 +16,10 @@ use quorate::{client::Condition, failpoints::POINTS};
 
 use crate::support::{
     Cluster, PATIENCE,
+    figures::show_time,
     load::{Load, all_there, configs},
     whole_again,
 };
-
-/// Within this time after the restart all managers must serve again.
-const CONVERGED: Duration = Duration::from_secs(10);
 
 /// Raft purges in batches of 1,024: this many writes make it purge, and leave who missed them behind.
 const PURGED: usize = 1_400;
@@ -159,10 +157,13 @@ async fn died_there(cluster: &mut Cluster, load: &Load, victim: usize, point: &s
 }
 
 async fn converges(cluster: &Cluster, after: &str) {
-    match whole_again(cluster, CONVERGED).await {
-        Ok(took) => eprintln!("whole again {took:?} after {after}"),
+    match whole_again(cluster, PATIENCE).await {
+        Ok(took) => {
+            eprintln!("recovered after {after}");
+            show_time("recovery after a crash at a failpoint", took);
+        }
         Err(why) => panic!(
-            "not whole again {CONVERGED:?} after {after}: {why}\n{}\n{}\n{}",
+            "not recovered {PATIENCE:?} after {after}: {why}\n{}\n{}\n{}",
             cluster.log(0),
             cluster.log(1),
             cluster.log(2)

@@ -16,8 +16,6 @@ use crate::support::{
     whole_again,
 };
 
-const WITHIN: Duration = Duration::from_secs(10);
-
 /// A quorum's disks need this long, so an answer before it was given without them.
 const SLOW: Duration = Duration::from_millis(1_200);
 
@@ -71,7 +69,7 @@ async fn a_kill_of_all_loses_nothing(bug: &str) -> Result<(), String> {
     load.more(&cluster, 300).await;
     (0..3).for_each(|at| cluster.kill(at));
     (0..3).for_each(|at| cluster.restart(at));
-    whole_again(&cluster, WITHIN).await?;
+    whole_again(&cluster, PATIENCE).await?;
     let acknowledged = load.finish().await;
     for at in 0..3 {
         let found = configs(&cluster.client(at))

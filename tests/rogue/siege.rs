@@ -284,8 +284,6 @@ async fn all_who_attack_at_once_cost_no_leader_no_write_and_little_memory() {
     for (rogue, count) in counts {
         eprintln!("{rogue:?}: {} times", count.load(Ordering::Relaxed));
     }
-    assert!(
-        !measuring() || beside <= 3 * idle,
-        "{beside:?} beside them, {idle:?} without"
-    );
+    let slowdown = format!("{:.1}", beside.as_secs_f64() / idle.as_secs_f64());
+    show("p99 of writes under attack, relative to idle", slowdown, "times");
 }

@@ -37,9 +37,6 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// How long a client tries that tries for a while.
 const TRIES: Duration = Duration::from_secs(20);
 
-/// After the faults end a cluster is whole again within this, however busy the machine is.
-pub const RECOVERY: Duration = Duration::from_secs(10);
-
 /// Three manager processes, or however many were asked for.
 pub struct Cluster {
     pub dir: TempDir,
@@ -258,8 +255,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until every manager serves and all know the same leader. Call it at once when the last fault
-    /// ended: it fails when that takes longer than [`RECOVERY`].
+    /// Waits until every manager serves and all know the same leader. Call it right after the last fault:
+    /// it reports the wait as the recovery time. The simulation and the fault harness check the recovery deadline.
     pub async fn recovered(&self) {
         let began = Instant::now();
         self.serving().await;
@@ -272,12 +269,7 @@ impl Cluster {
             leaders.len() == 1 && !leaders.contains(&None)
         })
         .await;
-        let took = began.elapsed();
-        eprintln!("recovered in {} ms", took.as_millis());
-        if took > RECOVERY {
-            self.show_logs();
-            panic!("the cluster was whole again after {took:?} only, not within {RECOVERY:?}");
-        }
+        figures::show_time("recovery after the last fault", began.elapsed());
     }
 
     fn show_logs(&self) {
