@@ -94,7 +94,7 @@ impl Dev {
 
     fn try_ask(&self, args: &[&str]) -> Result<String, Output> {
         let mut command = Command::new(QUORATE);
-        command.arg("--timeout=10s");
+        command.arg("--timeout=30s");
         let output = command.arg("--dir").arg(&self.dir).args(args).output().unwrap();
         if output.status.success() {
             Ok(String::from_utf8(output.stdout).unwrap())

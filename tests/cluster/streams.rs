@@ -1,6 +1,6 @@
 //! Streams into a container, through every manager, while runner and managers die.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use quorate::{
@@ -12,15 +12,15 @@ use quorate::{
 };
 use tokio::time::{sleep, timeout};
 
-use crate::support::{Cluster, runner::Runner};
+use crate::support::{Cluster, PATIENCE, runner::Runner};
 
 const MIB: u64 = 1 << 20;
 
 /// More than is back before somebody dies.
 const LONG: u64 = 1 << 30;
 
-/// For an error to be told once somebody is dead; far below the bound for an echo that hangs.
-const TOLD: Duration = Duration::from_secs(20);
+/// Part of the error for an echo that hung until the manager's timeout. It has the same code as a broken stream.
+const TIMED_OUT: &str = "not all bytes were echoed within";
 
 async fn echo(cluster: &Cluster, through: usize, bytes: u64) -> Result<EchoView, ClientError> {
     cluster.client(through).echo_container("box", bytes).await
@@ -105,15 +105,14 @@ async fn what_can_t_be_reached_is_told_and_nothing_hangs_when_somebody_dies() {
     cluster.ready("box").await;
     let through = (holder(&cluster).await + 1) % 3;
     let under_way = begun(&cluster, through).await;
-    let dies = Instant::now();
     runner.signal(Signal::SIGKILL);
-    let error = timeout(TOLD, under_way)
+    let error = timeout(PATIENCE, under_way)
         .await
         .expect("it hangs")
         .unwrap()
         .unwrap_err();
     assert_eq!(code(&error).as_deref(), Some("stream_failed"), "{error}");
-    assert!(dies.elapsed() < TOLD);
+    assert!(!error.to_string().contains(TIMED_OUT), "{error}");
 
     drop(runner);
     let _runner = Runner::start(&cluster, "box");
@@ -128,12 +127,13 @@ async fn what_can_t_be_reached_is_told_and_nothing_hangs_when_somebody_dies() {
     let through = (gone + 1) % 3;
     let under_way = begun(&cluster, through).await;
     cluster.kill(gone);
-    let error = timeout(TOLD, under_way)
+    let error = timeout(PATIENCE, under_way)
         .await
         .expect("it hangs")
         .unwrap()
         .unwrap_err();
     assert_eq!(code(&error).as_deref(), Some("stream_failed"), "{error}");
+    assert!(!error.to_string().contains(TIMED_OUT), "{error}");
     for through in (0..3).filter(|at| *at != gone) {
         cluster
             .eventually("its session is with another manager", async || {

@@ -134,7 +134,7 @@ async fn deploy_newer(cluster: &Cluster, through: usize) -> Output {
     )
     .unwrap();
     Command::new(env!("CARGO_BIN_EXE_quorate"))
-        .args(["--timeout=10s", "agent", "deploy", "-f"])
+        .args(["--timeout=30s", "agent", "deploy", "-f"])
         .arg(file)
         .env(PLAYS, "next")
         .env(

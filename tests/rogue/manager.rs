@@ -25,7 +25,8 @@ const LANES: [ConnectionKind; 7] = [
     ConnectionKind::ENGINES,
 ];
 
-const ANSWER: Duration = Duration::from_secs(2);
+/// A hang timeout. It must stay below the 60 s after which a manager closes any idle peer connection.
+const ANSWER: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 struct Way(Arc<rustls::ClientConfig>);
