@@ -13,7 +13,8 @@ use super::{
     *,
 };
 
-const SOON: Duration = Duration::from_secs(5);
+/// A hang timeout for requests that must be answered.
+const SOON: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Double(u64);
@@ -318,7 +319,7 @@ async fn the_connections_of_a_manager_end_with_its_membership() {
     }
     managers[1].known.removed.store(3, Ordering::Relaxed);
     for mut stream in open {
-        let closed = tokio::time::timeout(SOON, stream.read_u8()).await;
+        let closed = tokio::time::timeout(Duration::from_secs(5), stream.read_u8()).await;
         assert!(closed.unwrap().is_err(), "it is served");
     }
     let again = managers[2]

@@ -316,9 +316,10 @@ mod tests {
             ..Shape::default()
         };
         let mut slow = link(slow);
+        let begin = Instant::now();
         let dues: Vec<_> = (0..100).flat_map(|_| slow.fates(100, &counters)).collect();
         assert!(dues.is_sorted(), "jitter alone changed the order");
-        assert!(dues[0] >= Instant::now() + Duration::from_millis(40));
+        assert!(dues[0] >= begin + Duration::from_millis(50));
         let narrow = Shape {
             rate: Some(1000),
             ..Shape::default()

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{io::AsyncReadExt, net::TcpListener, task::JoinSet};
+use tokio::{net::TcpListener, task::JoinSet};
 
 use super::*;
 use crate::{
@@ -85,13 +85,23 @@ async fn a_cancelled_scan_is_left_at_once() {
     asked(&alone, 1, &plan("127.77.2.1/32", port));
     let _task = start(&alone, None, 1_000, TERM);
     // Accepted, and never answered.
-    let (mut held, _) = listener.accept().await.unwrap();
+    let mut held = listener.accept().await.unwrap().0.into_std().unwrap();
+    held.set_nonblocking(false).unwrap();
+    held.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    // A paused clock does not advance while a blocking task runs. So the probe cannot time out, and only the
+    // cancellation can close the connection.
+    tokio::time::pause();
     let cancel = DiscoveryCommand::Cancel { id: ScanId(1) };
     alone.apply(Command::Discovery(cancel)).result.unwrap();
-    let until_its_end = async { while held.read(&mut [0; 1024]).await.is_ok_and(|read| read > 0) {} };
-    tokio::time::timeout(Duration::from_secs(3), until_its_end)
-        .await
-        .expect("the connection is still there");
+    let drain = tokio::task::spawn_blocking(move || std::io::copy(&mut held, &mut std::io::sink()));
+    if let Err(error) = drain.await.unwrap() {
+        assert_eq!(
+            error.kind(),
+            std::io::ErrorKind::ConnectionReset,
+            "the connection is still open"
+        );
+    }
+    tokio::time::resume();
     asked(&alone, 2, &plan("127.77.2.2/32", 1));
     alone
         .until("the next is done", |s| state_of(s, 2) == Some(ScanState::Done))

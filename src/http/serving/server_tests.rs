@@ -167,9 +167,12 @@ async fn a_lasting_answer_outlives_the_idle_bound_and_ends_with_the_server() {
         .await
         .unwrap();
     let mut answer = Vec::new();
+    while !String::from_utf8_lossy(&answer).contains("piece") {
+        let read = timeout(Duration::from_secs(60), stream.read_buf(&mut answer)).await;
+        assert!(read.expect("no answer").unwrap() > 0, "the connection closed");
+    }
     let ends = timeout(Duration::from_millis(1500), stream.read_to_end(&mut answer)).await;
     assert!(ends.is_err(), "it was cut off after five times the idle bound");
-    assert!(String::from_utf8_lossy(&answer).contains("piece"));
     running.shutdown.cancel();
     timeout(Duration::from_secs(20), running.ended)
         .await

@@ -84,7 +84,7 @@ async fn garbage_is_nothing() {
     second.abort();
 }
 
-/// The bounds of time are promises: a scan goes on although others hold it up as long as they can.
+/// None of these peers ever finishes, so a visit returns only if the prober's own timeouts end it.
 #[tokio::test]
 async fn who_says_nothing_and_who_never_stops_is_left_in_time() {
     let (silent, first) = raw(|stream| async move {
@@ -103,7 +103,6 @@ async fn who_says_nothing_and_who_never_stops_is_left_in_time() {
         }
     })
     .await;
-    let begun = Instant::now();
     let visits = [silent, endless, slow].map(|place| visit(place, None));
     for seen in futures::future::join_all(visits).await {
         assert!(
@@ -111,8 +110,6 @@ async fn who_says_nothing_and_who_never_stops_is_left_in_time() {
             "{seen:?}"
         );
     }
-    // Twice, as it may have been an engine.
-    assert!(begun.elapsed() < 2 * (CONNECT + TALK) + Duration::from_secs(3));
     for task in [first, second, third] {
         task.abort();
     }

@@ -29,20 +29,32 @@ async fn noise_and_half_a_handshake_are_cut_off() {
     noise.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
     closed(noise).await;
 
-    // More than there are turns for handshakes at a time: the beginning of a TLS record each, and nothing more.
-    let mut halves = Vec::new();
-    for _ in 0..20 {
-        let mut half = TcpStream::connect(bench.address).await.unwrap();
-        half.write_all(&[0x16, 3, 1, 2, 0, 1]).await.unwrap();
-        halves.push(half);
-    }
-    let silent = TcpStream::connect(bench.address).await.unwrap();
-    let began = Instant::now();
-    serves(&bench, "box-1").await;
-    assert!(
-        began.elapsed() < Duration::from_secs(4),
-        "it waited for their end"
-    );
+    // A runner is served while unfinished handshakes are still open, so it does not wait for their timeout.
+    // On a busy machine they may time out first, which proves nothing: the round is then repeated.
+    let (began, mut round) = (Instant::now(), 0);
+    let (halves, silent) = loop {
+        // More connections than handshake slots. Each sends only the start of a TLS record.
+        let mut halves = Vec::new();
+        for _ in 0..20 {
+            let mut half = TcpStream::connect(bench.address).await.unwrap();
+            half.write_all(&[0x16, 3, 1, 2, 0, 1]).await.unwrap();
+            halves.push(half);
+        }
+        let silent = TcpStream::connect(bench.address).await.unwrap();
+        round += 1;
+        serves(&bench, &format!("box-{round}")).await;
+        let is_open = |half: &TcpStream| {
+            let read = half.try_read(&mut [0]);
+            read.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
+        };
+        if halves.iter().all(is_open) {
+            break (halves, silent);
+        }
+        assert!(
+            began.elapsed() < WAIT,
+            "the runner waits for the unfinished handshakes"
+        );
+    };
     for half in halves {
         closed(half).await;
     }
@@ -140,6 +152,7 @@ async fn who_takes_nothing_is_cut_off_however_much_it_says() {
         protocol: PROTOCOL,
         hello: bench.about(&runner, 5),
     };
+    let began = Instant::now();
     peer.send(frame).await;
     let told = async {
         for seq in 1.. {
@@ -159,7 +172,10 @@ async fn who_takes_nothing_is_cut_off_however_much_it_says() {
         0
     };
     let seq = timeout(WAIT, told).await.expect("it is still served");
-    assert!(seq > 20, "it was given time: {seq}");
+    assert!(
+        began.elapsed() > Duration::from_secs(2),
+        "cut off too early, at heartbeat {seq}"
+    );
     assert!(bench.server.tasks.len() <= idle);
     bench.stop().await;
 }

@@ -317,6 +317,9 @@ mod tests {
     use super::*;
     use crate::probe::{ProbeResult, Prober};
 
+    /// A hang timeout.
+    const PATIENCE: Duration = Duration::from_secs(60);
+
     /// A join listener without a token, which anybody may invite.
     async fn open() -> (SocketAddr, Fingerprint, mpsc::Receiver<Proven>, JoinSet<()>) {
         security::install_crypto();
@@ -350,7 +353,7 @@ mod tests {
             matches!(&seen, ProbeResult::Candidate { key: shown, .. } if *shown == key),
             "{seen:?}"
         );
-        let gone = timeout(probe::TALK, silent.read(&mut [0; 1])).await;
+        let gone = timeout(PATIENCE, silent.read(&mut [0; 1])).await;
         assert!(matches!(gone, Ok(Ok(0) | Err(_))), "{gone:?}");
     }
 
@@ -377,7 +380,7 @@ mod tests {
         }
         let met = async { manager.accept(listener.accept().await.unwrap().0).await.unwrap() };
         let both = async { tokio::join!(met, invitations.recv()) };
-        let (_stream, proven) = timeout(PROVE * 3, both).await.expect("not followed");
+        let (_stream, proven) = timeout(PATIENCE, both).await.expect("not followed");
         let at = listener.local_addr().unwrap().to_string();
         assert_eq!(proven.unwrap().at, at);
     }

@@ -181,7 +181,7 @@ mod tests {
         assert_eq!(unproven.source, from(100));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn what_leads_nowhere_is_over_in_time() {
         security::install_crypto();
         let ca = Ca::generate("one").unwrap();
