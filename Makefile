@@ -13,20 +13,22 @@ STATIC = -C target-feature=+crt-static
 # Packed relocations save each process a megabyte. A C library before 2.36 would not apply them.
 PACKED = $(shell { echo glibc 2.36; getconf GNU_LIBC_VERSION || echo; } | sort -VC && echo -C link-arg=-Wl,-z,pack-relative-relocs)
 
-# All parts of `make test` share one build: the whole workspace, with the fault injection features. It is static because tests
+# The tiers of tests share one build: the whole workspace, with the fault injection features. It is static because tests
 # copy the binary into containers, and has a fixed address because they start thousands of processes.
-# CARGO_INCREMENTAL=1 makes the first build slower and the following ones faster.
-CARGO_INCREMENTAL ?= 0
+# An incremental build is slower the first time, which is the only time in CI.
+CARGO_INCREMENTAL ?= $(if $(CI),0,1)
+TARGETS = --bins --tests
+TIERS = python3 -B .ci/tiers.py
 export TEST_CARGO = env -u MAKEFLAGS -u MFLAGS CARGO_INCREMENTAL=$(CARGO_INCREMENTAL) CARGO_PROFILE_DEV_DEBUG=false \
 	RUSTFLAGS='$(STATIC) -C relocation-model=static' $(CARGO)
 export TEST_FLAGS = --workspace --locked --target $(TARGET) --features quorate/failpoints,quorate/planted,quorate/fuzzing
 
-SIMULATION_CARGO = env -u MAKEFLAGS -u MFLAGS RUSTFLAGS='--cfg tokio_unstable' nice -n 10 $(CARGO)
+SIMULATION_CARGO = env -u MAKEFLAGS -u MFLAGS -u CARGO_INCREMENTAL RUSTFLAGS='--cfg tokio_unstable' $(CARGO)
 SIMULATION_FLAGS = --profile simulation --package quorate --no-default-features --features simulation --test simulation --locked
 SIMULATE = SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) $(SIMULATION_CARGO) test $(SIMULATION_FLAGS) -- --nocapture $(ARGS)
 
-.PHONY: demo quick test lint inspected real simulated static short planted faults simulation jepsen soak measure bench scale \
-	build release install fmt image compat cgroup2 dist dist-check screenshots
+.PHONY: demo quick test test-system test-faults test-all test-ci test-one tools lint static short planted faults simulation jepsen \
+	soak measure bench scale build release install fmt image compat cgroup1 cgroup2 dist dist-check screenshots
 
 ## A cluster that outlives its leader and a container; ARGS=--once to end by itself.
 demo: quick
@@ -36,83 +38,82 @@ demo: quick
 quick:
 	$(CARGO) rustc --profile quick --locked --bin quorate -- $(STATIC)
 
-## Everything that has to hold; nothing is skipped where CI is set.
-test:
-	@.ci/prepare compiler
-	$(CARGO) fmt --all --check
-	$(MAKE) --jobs 2 inspected lint
-	$(MAKE) static
-	@# The simulation has a clock of its own, and so it takes what the others leave of the processors.
-	$(MAKE) --jobs 2 --keep-going real simulated
+## The tests that need only the build tools and python3. In each tier, ARGS='TEXT...' selects tests by a part of their name.
+test: static
+	@$(TIERS) test --only $(ARGS)
 
-## Clippy, on all Rust code.
+## The tests that need Docker, root, Redis, NATS, a browser or an SDK. Run `make tools` first.
+test-system: static
+	@$(TIERS) test-system --only $(ARGS)
+
+## Failpoints, floods, the simulation, the quick fault sets and the planted bugs. It needs root and `make tools`.
+test-faults: static
+	@$(TIERS) test-faults --only $(ARGS)
+
+## The lints and all three tiers.
+test-all: lint
+	@$(MAKE) --no-print-directory static
+	@$(TIERS) test test-system test-faults
+
+## `make test`, and the part of the other tiers that .ci/sample.txt lists.
+test-ci: static
+	@$(TIERS) test test-system test-faults --sample
+
+## NAME=FUNCTION builds and runs one test of any tier, and nothing else.
+test-one:
+	@$(TIERS) --one '$(NAME)'
+
+## Installs what `make lint` and the other tiers need; ARGS=bench or ARGS=cgroup2 for those targets. No other target installs system packages.
+tools:
+	.ci/prepare --system $(or $(ARGS),test)
+
+## Formatting, licences, and the linters and type checkers of Rust, Python and JavaScript. Run `make tools` first.
 lint:
-	$(TEST_CARGO) clippy $(TEST_FLAGS) --all-targets -- -D warnings
-	$(SIMULATION_CARGO) clippy $(SIMULATION_FLAGS) -- -D warnings
-
-# The tools of the tests, the licences, and the Python and JavaScript lints. They mostly download, and so they run beside clippy.
-inspected:
-	@.ci/prepare test
+	$(CARGO) fmt --all --check
 	.ci/deny
 	.ci/lint-python
 	.ci/lint-js
+	$(TEST_CARGO) clippy $(TEST_FLAGS) --all-targets -- -D warnings
+	$(SIMULATION_CARGO) clippy $(SIMULATION_FLAGS) -- -D warnings
 
-# What runs in real time. The tests that catch planted bugs have just passed without them.
-real: static
-	@# Tests wait a lot, so two run on each processor. That nearly saturates it, and each further test adds the load of its cluster.
-	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
-		echo "$(CARGO) nextest run"; \
-		NEXTEST_TEST_THREADS=$${NEXTEST_TEST_THREADS:-$$(($$(nproc) * 2))} \
-			$(TEST_CARGO) nextest run $(TEST_FLAGS) --no-fail-fast $(ARGS); \
-	else \
-		echo "$(CARGO) test (cargo-nextest, which is not installed, gives tests that measure the machine for themselves)"; \
-		$(TEST_CARGO) test $(TEST_FLAGS) --no-fail-fast $(ARGS); \
-	fi
-	CATCHERS_PASS=$(if $(ARGS),,yes) .ci/planted --sample
-
-# The simulation, with its output in one piece.
-simulated:
-	@mkdir -p target
-	@$(SIMULATE) >target/simulation.log 2>&1; status=$$?; cat target/simulation.log; exit $$status
-
-## The programs as the tests have them, and the one that tests bring into containers.
+## The test programs, and target/static/quorate, which tests copy into containers.
 static:
-	$(TEST_CARGO) build $(TEST_FLAGS) --bins --tests
-	mkdir -p target/static
+	@.ci/prepare compiler
+	$(TEST_CARGO) build $(TEST_FLAGS) $(TARGETS)
+	@mkdir -p target/static
 	strip -o target/static/quorate target/$(TARGET)/debug/quorate
 
 ## A few fault sets with every workload, against managers built as the tests are.
 short: static
-	target/$(TARGET)/debug/jepsen matrix --quick --store target/jepsen
+	target/$(TARGET)/debug/jepsen matrix --quick --store target/jepsen $(ARGS)
+	@grep -qF ', 0 left out;' target/jepsen/matrix.md || { echo "fault sets were left out: run \`make tools\`, and this as root" >&2; exit 1; }
 
 ## Checks that tests catch each planted bug; ARGS='BUG...' for some of them.
 planted: static
 	.ci/planted $(ARGS)
 
-## Crashes between any two steps, and all planted bugs.
-faults: static
-	$(TEST_CARGO) test $(TEST_FLAGS) --no-fail-fast --test cluster -- failpoints:: planted::
-	$(TEST_CARGO) test $(TEST_FLAGS) --test fuzzed
-	.ci/planted
+faults: test-faults
 
 ## The released versions against this one: Rust API, old clients and a rolling upgrade. It needs the git history.
 compat: quick
 	python3 tests/compat/releases/run.py --binary target/quick/quorate $(ARGS)
+
+## Limits under control groups v1. It needs root, and a kernel that has them mounted.
+cgroup1: static
+	@$(TIERS) cgroup1
 
 ## Limits under control groups v2, in QEMU with Debian's kernel. It needs x86-64.
 cgroup2: static
 	@.ci/prepare cgroup2
 	tests/cgroup2/run target/static/quorate
 
-## The whole cluster on a simulated clock, network and disk; SEEDS=3000 for more, SEED=17 for one. It is optimised,
-## and so it is built without what it does not run.
+## Consensus and the control loops on a simulated clock, network and disk; SEEDS=3000 for more, SEED=17 for one. It has an
+## optimised build of its own, without the API, TLS, sled and real runners.
 simulation:
 	$(SIMULATE)
 
 ## What depends on the machine: how soon things are noticed, what streams cost. Leave it alone meanwhile; ROUNDS=5 for more.
-measure:
-	@.ci/prepare compiler
-	@.ci/prepare test
+measure: static
 	.ci/measure $(ROUNDS)
 
 ## Quorate and etcd, measured in turn on this machine; ARGS=hub measures messages beside JetStream, ARGS=keys keys, timers and sleep, ARGS=gateway the gateway beside nginx, ARGS=nomad deploys beside Nomad, and ARGS='hub --help' says more.

@@ -197,7 +197,7 @@ impl Programs {
                     versions.insert(System::Etcd, spoken);
                 }
                 Err(_) => eprintln!(
-                    "{} does not run, so only Quorate is measured; on Debian `.ci/prepare bench` \
+                    "{} does not run, so only Quorate is measured; on Debian `make tools ARGS=bench` \
                      fetches it, elsewhere give its path with --etcd",
                     options.etcd.display()
                 ),

@@ -81,7 +81,7 @@ class Browser:
     """A headless Chromium that verifies certificates, and resolves no name but `localhost`."""
 
     def __init__(self, ca: Path) -> None:
-        assert shutil.which(chromium.PROGRAM), "Chromium is not installed; run `.ci/prepare browser`"
+        assert shutil.which(chromium.PROGRAM), "Chromium is not installed; run `make tools`"
         with ExitStack() as cleanups:
             home = Path(
                 cleanups.enter_context(tempfile.TemporaryDirectory(prefix="quorate-browser-", ignore_cleanup_errors=True))

@@ -89,7 +89,7 @@ async fn nats_version(options: &Options) -> Option<String> {
     if version.is_none() {
         let nats = options.nats.display();
         eprintln!(
-            "{nats} does not run, so only Quorate is measured: run `.ci/prepare bench`, or give --nats"
+            "{nats} does not run, so only Quorate is measured: run `make tools ARGS=bench`, or give --nats"
         );
     }
     version

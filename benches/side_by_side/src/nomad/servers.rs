@@ -24,7 +24,7 @@ use crate::{
 pub async fn locate(binary: &Path) -> Result<(PathBuf, String)> {
     let missing = || {
         format!(
-            "cannot run {}: run `.ci/prepare bench`, or pass --nomad",
+            "cannot run {}: run `make tools ARGS=bench`, or pass --nomad",
             binary.display()
         )
     };

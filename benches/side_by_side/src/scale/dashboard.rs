@@ -72,7 +72,7 @@ pub struct View {
 pub fn check_tools() -> Result<()> {
     ensure!(
         Path::new(ROOT).join("target/playwright/bin/playwright").exists(),
-        "measuring the dashboard needs Chromium and Playwright: run `.ci/prepare browser`, \
+        "measuring the dashboard needs Chromium and Playwright: run `make tools`, \
          or choose other measures with --only"
     );
     Ok(())

@@ -39,7 +39,7 @@ const DYING: usize = 50;
 ///             API; then single replicas, one after the other
 ///   recovery  some containers die → their replicas run elsewhere; the API meanwhile
 ///   dashboard many replicas run → Chromium shows the first view and each other view; its
-///             JS heap while the cluster changes. It needs `.ci/prepare browser`
+///             JS heap while the cluster changes. It needs `make tools`
 ///   million   very many agents are deployed: memory, a snapshot, and the restart of a
 ///             follower. It is measured only where --only names it
 ///
