@@ -1,6 +1,7 @@
 //! Checks the documentation: every link to a page or a heading resolves, and the generated pages are up to date.
 
 mod reference;
+mod spec;
 
 use std::{
     fs,
@@ -10,16 +11,42 @@ use std::{
 /// Directories that have no pages of ours.
 const NOT_OURS: [&str; 3] = ["target", "dist", ".git"];
 
-fn pages(dir: &Path, found: &mut Vec<PathBuf>) {
+/// The pages that released programs and files name in their messages, help and comments. They must never be deleted.
+const RELEASED_PAGES: [&str; 16] = [
+    "api.md",
+    "checkpoints.md",
+    "command-line.md",
+    "deploy.md",
+    "exclusive-agents.md",
+    "gateway.md",
+    "hub.md",
+    "install.md",
+    "jetstream.md",
+    "keys.md",
+    "local-api.md",
+    "monitoring.md",
+    "proxy.md",
+    "roles.md",
+    "sleep.md",
+    "upgrading.md",
+];
+
+/// Returns the files below `dir` that have one of these extensions.
+fn files(dir: &Path, extensions: &[&str]) -> Vec<PathBuf> {
+    let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap();
         if path.is_dir() && !NOT_OURS.contains(&name) {
-            pages(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "md") {
+            found.extend(files(&path, extensions));
+        } else if path
+            .extension()
+            .is_some_and(|own| extensions.iter().any(|wanted| own == *wanted))
+        {
             found.push(path);
         }
     }
+    found
 }
 
 /// The lines of a page that are not code.
@@ -76,8 +103,7 @@ fn broken(page: &Path, text: &str, target: &str) -> Option<String> {
 
 #[test]
 fn every_link_between_pages_leads_somewhere() {
-    let mut found = Vec::new();
-    pages(Path::new(env!("CARGO_MANIFEST_DIR")), &mut found);
+    let found = files(reference::root(), &["md"]);
     assert!(found.len() > 5, "{found:?}");
     let mut wrong = Vec::new();
     let mut links = 0;
@@ -92,6 +118,33 @@ fn every_link_between_pages_leads_somewhere() {
     }
     assert!(links > 10, "hardly any link was found");
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn pages_that_releases_name_still_exist() {
+    for page in RELEASED_PAGES {
+        assert!(reference::root().join("docs").join(page).is_file(), "docs/{page}");
+    }
+}
+
+#[test]
+fn pages_that_the_code_names_exist() {
+    let root = reference::root();
+    let sources = ["src", "dashboard", "python/src", "config"].into_iter();
+    let mut named = 0;
+    for source in sources.flat_map(|dir| files(&root.join(dir), &["rs", "js", "py", "toml", "yml"])) {
+        let text = fs::read_to_string(&source).unwrap();
+        let names = text
+            .split("docs/")
+            .skip(1)
+            .filter_map(|rest| Some(rest.split_once(".md")?.0));
+        for name in names.filter(|name| !name.contains(char::is_whitespace)) {
+            named += 1;
+            let page = format!("docs/{name}.md");
+            assert!(root.join(&page).is_file(), "{} names {page}", source.display());
+        }
+    }
+    assert!(named > 10, "hardly any page is named");
 }
 
 #[test]

@@ -1,12 +1,12 @@
-//! Generates the pages of `docs/reference/`, and fails if a committed page is out of date.
+//! Generates the references of commands, configuration, metrics and error codes, and fails if a committed page is out of date.
 //!
-//! To update the pages, run `QUORATE_GOLDEN=write cargo test --test docs reference::`.
+//! To update the pages, run `QUORATE_GOLDEN=write cargo test --test docs`.
 
 use std::{fs, mem, path::Path, process::Command};
 
 use quorate::{http::Code, telemetry};
 
-const UPDATE: &str = "QUORATE_GOLDEN=write cargo test --test docs reference::";
+const UPDATE: &str = "QUORATE_GOLDEN=write cargo test --test docs";
 
 /// The headings of the global options, which `--help` repeats for every client command.
 const GLOBAL_SECTIONS: [&str; 2] = ["Cluster:", "Output:"];
@@ -14,7 +14,7 @@ const GLOBAL_SECTIONS: [&str; 2] = ["Cluster:", "Output:"];
 const COMMAND_LINE: &str = "\
 # Command reference
 
-This page lists the help of every `quorate` command; the [command line guide](../command-line.md) explains how to use them.
+This page lists the help of every `quorate` command; [Command-line conventions](cli-conventions.md) has the rules that they share.
 
 The options under `Cluster` and `Output` are global and are shown only once. They do not apply to `dev`, `demo`, `manager` and `runner`.
 ";
@@ -22,7 +22,7 @@ The options under `Cluster` and `Output` are global and are shown only once. The
 const CONFIGURATION: &str = "\
 # Configuration reference
 
-This page lists every configuration key of the manager and the runner; [Getting started](../getting-started.md) shows how to set up a cluster.
+This page lists every configuration key of the manager and the runner; [Set up a cluster](../install.md) shows how to use them.
 
 Set a key in the TOML file that you pass to `--config`, in its environment variable, or with `--set KEY=VALUE`. Flags override
 variables, and variables override the file. `--print-config` prints the result. An unknown key is an error.
@@ -35,7 +35,7 @@ single variable, which takes a TOML array: `[{ id = 1, ... }]`.
 const METRICS: &str = "\
 # Metrics reference
 
-This page lists the Prometheus metrics that a manager exports at `/metrics`; [Monitoring](../monitoring.md) explains how to use them.
+This page lists the Prometheus metrics that a manager exports at `/metrics`; [Operate](../operate.md#set-up-alerts) explains how to use them.
 
 | Name | Type | Description |
 |---|---|---|
@@ -44,7 +44,7 @@ This page lists the Prometheus metrics that a manager exports at `/metrics`; [Mo
 const ERROR_CODES: &str = "\
 # Error code reference
 
-This page lists the stable values of `code` in error responses; the [API guide](../api.md) explains how to handle errors.
+This page lists the stable values of `code` in error responses; the [API reference](api.md#requests-and-responses) explains how to handle errors.
 
 | Code | HTTP status | Title |
 |---|---|---|
@@ -52,12 +52,12 @@ This page lists the stable values of `code` in error responses; the [API guide](
 
 const KEY_TABLE: &str = "| Key | Default | Environment variable | Description |\n|---|---|---|---|\n";
 
-fn root() -> &'static Path {
+pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
 /// Compares a committed page with `content`, or writes it if `QUORATE_GOLDEN` is `write`.
-fn check_page(name: &str, content: &str) {
+pub fn check_page(name: &str, content: &str) {
     let dir = root().join("docs/reference");
     let expected = format!("{content}\n<!-- Generated; do not edit. To update: {UPDATE} -->\n");
     if std::env::var("QUORATE_GOLDEN").is_ok_and(|mode| mode == "write") {
@@ -77,7 +77,7 @@ fn check_page(name: &str, content: &str) {
 }
 
 /// Formats one row of a Markdown table.
-fn row(cells: &[&str]) -> String {
+pub fn row(cells: &[&str]) -> String {
     let cells: Vec<_> = cells.iter().map(|cell| cell.replace('|', "\\|")).collect();
     format!("| {} |\n", cells.join(" | "))
 }
