@@ -134,6 +134,21 @@ bugs! {
     WipedManagerReadmitted "wiped-manager-readmitted":
         "a manager that lost its data comes back as itself: it forgets what it voted and acknowledged",
         shown by "set" under "wiped rejoin";
+    DeposedLeaderRejectsJoin "deposed-leader-rejects-join":
+        "a deposed leader checks a join against its stale state: a manager with a newly allocated id is rejected and exits",
+        shown by "the simulation's scripts" under "a join while the leader is partitioned";
+    JointChangeNotFinished "joint-change-not-finished":
+        "a new leader begins a membership change between the two steps of the previous one",
+        shown by "the simulation's scripts" under "power cut of the leader during a removal";
+    LeaderRemovesItself "leader-removes-itself":
+        "a voter that is elected during its removal commits that removal itself, and leads without being a member",
+        shown by "the simulation's scripts" under "power cut of the leader during a removal";
+    UnknownTakenAsRemoved "unknown-taken-as-removed":
+        "a learner without a log counts as a witness of a removal: restarted voters reject each other and elect no leader",
+        shown by "the simulation's scripts" under "power cut of all voters while learners have no log";
+    SilentSnapshotReceiverAwaited "silent-snapshot-receiver-awaited":
+        "the leader waits a minute for a snapshot's receiver that has vanished, and sends it no entries in that time",
+        shown by "the simulation's scripts" under "partition and power cut during a snapshot transfer";
     LogTimeGoesBack "log-time-goes-back":
         "log time follows each leader's clock, also backwards: keys and tokens live on or end early",
         shown by "idempotent retries" under "clock jumps, with leaders transferred";

@@ -352,7 +352,9 @@ impl Members for Core {
                 }
             }
             if is_member {
-                // Who does not know it may just be behind, and who calls it removed may have been removed itself.
+                planted!(UnknownTakenAsRemoved => return removed + unknown <= half;);
+                // A manager that does not know the caller may just be behind. One that reports it as removed may have
+                // been removed itself, so that takes a majority.
                 return removed <= half;
             }
             // Where nobody can say it the CA's word has to do, unless a removed manager has its key.

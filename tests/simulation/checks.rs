@@ -52,6 +52,11 @@ impl ManagerRecord {
     pub fn revision(&self) -> Option<Revision> {
         self.revision
     }
+
+    /// The last index that was purged from its log.
+    pub fn purged(&self) -> Option<u64> {
+        self.purged
+    }
 }
 
 /// Who led in each term.

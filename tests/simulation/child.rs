@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     plant::Plant,
+    regressions::Scenario,
     run::{Report, run_here},
 };
 
@@ -32,6 +33,7 @@ struct SeedRun {
     seed: u64,
     ticks: u64,
     plant: Plant,
+    scenario: Option<Scenario>,
     /// Where the report and the trace go.
     report: String,
     trace: String,
@@ -44,12 +46,22 @@ pub fn run(seed: u64, ticks: u64, plant: Plant) -> Report {
 
 /// The same with one of the product's planted bugs, by its name.
 pub fn run_with(seed: u64, ticks: u64, plant: Plant, bug: &str) -> Report {
+    spawn(seed, ticks, plant, bug, None)
+}
+
+/// Runs a script in a process of its own, with the planted bug `bug` unless that is empty.
+pub fn run_scenario(scenario: Scenario, seed: u64, bug: &str) -> Report {
+    spawn(seed, 10_000, Plant::None, bug, Some(scenario))
+}
+
+fn spawn(seed: u64, ticks: u64, plant: Plant, bug: &str, scenario: Option<Scenario>) -> Report {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
     let order = SeedRun {
         seed,
         ticks,
         plant,
+        scenario,
         report: path("report"),
         trace: path("trace"),
     };
@@ -101,7 +113,7 @@ fn process() {
             .init();
     }
     let order: SeedRun = serde_json::from_str(&order).unwrap();
-    let report = run_here(order.seed, order.ticks, order.plant);
+    let report = run_here(order.seed, order.ticks, order.plant, order.scenario);
     fs::write(&order.trace, &report.trace).unwrap();
     fs::write(&order.report, serde_json::to_string(&report).unwrap()).unwrap();
 }

@@ -51,9 +51,9 @@
 //! It needs `--cfg tokio_unstable` (a seeded scheduler) and the feature `simulation` (a seeded raft, no
 //! threads, planted bugs), which the Makefile sets; the program is never built so.
 //!
-//! What is found goes into `kept`: the seed, as a test named after what went wrong. A seed stands
-//! for its run only as long as nothing in the harness draws another number; what must stay found is
-//! therefore also tested where it was mended.
+//! Do not keep a failing seed as a regression test: almost any change to the harness or the product gives that seed a
+//! different run. Write a unit test beside the fix. If the bug needs exact timing among several managers, script the
+//! situation in `regressions`, and add a planted bug that disables the fix to show that the script still reaches it.
 //!
 //! # What it leaves out
 //!
@@ -64,7 +64,6 @@ mod agents;
 mod bank;
 mod checks;
 mod child;
-mod kept;
 mod leader;
 mod manager;
 mod messages;
@@ -74,9 +73,11 @@ mod oracle;
 mod plan;
 mod plant;
 mod planted;
+mod regressions;
 mod replay;
 mod run;
 mod runners;
+mod script;
 mod seeds;
 mod storage;
 mod truth;

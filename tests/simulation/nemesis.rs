@@ -67,6 +67,11 @@ impl Nemesis {
             self.next = now + self.rng.random_range(every / 4..=every);
             self.make(trouble, sim, world);
         }
+        self.start_managers(sim, world, now);
+    }
+
+    /// Restarts the managers whose downtime ends by `now`, and starts those that were allocated an id.
+    pub fn start_managers(&mut self, sim: &mut Sim, world: &Shared, now: u64) {
         restart(sim, world, now);
         self.let_join(sim, world);
     }
@@ -90,8 +95,7 @@ impl Nemesis {
 
     /// What still happens after the heal: who died or was allowed to join just before it comes.
     pub fn after(&mut self, sim: &mut Sim, world: &Shared) {
-        restart(sim, world, u64::MAX);
-        self.let_join(sim, world);
+        self.start_managers(sim, world, u64::MAX);
     }
 
     /// Makes this trouble now, for one of the running managers.

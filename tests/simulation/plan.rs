@@ -59,17 +59,17 @@ pub struct Plan {
     pub drops: bool,
 }
 
-/// Whether a seed has agents. That must stay so for those in `kept`, or they are no longer the runs that found something.
+/// Whether a seed has agents.
 pub fn has_agents(seed: u64) -> bool {
     seed.is_multiple_of(6)
 }
 
-/// Whether a seed has messages. None of those in `kept` has, for the same reason.
+/// Whether a seed has messages.
 pub fn has_messages(seed: u64) -> bool {
     seed % 13 == 7 && !has_agents(seed)
 }
 
-/// Whether a seed has the bank, on the runners that seeds with agents have. None of those in `kept` has.
+/// Whether a seed has the bank, on the runners that seeds with agents have.
 pub fn has_bank(seed: u64) -> bool {
     seed % 19 == 5 && !has_agents(seed) && !has_messages(seed)
 }

@@ -21,7 +21,9 @@ use crate::{
     oracle::Counts,
     plan::{Plan, Trouble},
     plant::Plant,
+    regressions::Scenario,
     runners,
+    script::Script,
     storage::CrashKind,
     world::{Happened, Shared, Standing, World},
 };
@@ -74,13 +76,15 @@ impl Report {
     }
 }
 
-/// Runs a seed: `ticks` milliseconds of trouble, then the heal.
-pub fn run_here(seed: u64, ticks: u64, plant: Plant) -> Report {
-    let plan = Plan::of(seed);
+/// Runs a seed: `ticks` milliseconds of trouble, then the heal. A scenario replaces the plan and the first round's faults.
+pub fn run_here(seed: u64, ticks: u64, plant: Plant, scenario: Option<Scenario>) -> Report {
+    let plan = scenario.map_or_else(|| Plan::of(seed), Scenario::plan);
     let world: Shared = Rc::new(RefCell::new(World::new(plan, plant, seed)));
     let mut sim = build(seed, &world);
     // A panic anywhere in a manager ends its runtime, and so this.
-    let ran = catch_unwind(AssertUnwindSafe(|| drive(seed, ticks, &mut sim, &world)));
+    let ran = catch_unwind(AssertUnwindSafe(|| {
+        drive(seed, ticks, scenario, &mut sim, &world)
+    }));
     let (verdict, recovered) = match ran {
         Ok(Ok(recovered)) => (Ok(()), recovered),
         Ok(Err(why)) => (Err(why), 0),
@@ -134,13 +138,22 @@ fn build(seed: u64, world: &Shared) -> Sim<'static> {
 }
 
 /// Trouble and recovery, and both again while the cluster has got too little done to prove anything. Gives the slowest recovery.
-fn drive(seed: u64, ticks: u64, sim: &mut Sim, world: &Shared) -> Result<u64, String> {
+fn drive(
+    seed: u64,
+    ticks: u64,
+    scenario: Option<Scenario>,
+    sim: &mut Sim,
+    world: &Shared,
+) -> Result<u64, String> {
     let mut driver = Driver {
         nemesis: Nemesis::new(seed),
         rng: StdRng::seed_from_u64(seed ^ 0xd1e),
         leaders: Leaders::default(),
     };
-    let mut slowest = driver.round(ticks, sim, world)?;
+    let mut slowest = match scenario {
+        Some(scenario) => driver.scripted_round(scenario, sim, world)?,
+        None => driver.round(ticks, sim, world)?,
+    };
     let first_round = world.borrow().now;
     for _ in 1..ROUNDS {
         if proves_something(&world.borrow(), first_round).is_ok() {
@@ -152,10 +165,10 @@ fn drive(seed: u64, ticks: u64, sim: &mut Sim, world: &Shared) -> Result<u64, St
     proves_something(&world.borrow(), first_round).map(|()| slowest)
 }
 
-/// What moves a run on.
-struct Driver {
-    nemesis: Nemesis,
-    rng: StdRng,
+/// Advances a run tick by tick, and checks each tick.
+pub struct Driver {
+    pub nemesis: Nemesis,
+    pub rng: StdRng,
     leaders: Leaders,
 }
 
@@ -177,6 +190,19 @@ impl Driver {
             self.let_agents_rest(sim, world)?;
         }
         Ok(recovered)
+    }
+
+    /// Plays a script, then heals the cluster. Returns how long the recovery took.
+    fn scripted_round(&mut self, scenario: Scenario, sim: &mut Sim, world: &Shared) -> Result<u64, String> {
+        let mut script = Script {
+            driver: self,
+            sim,
+            world,
+        };
+        scenario.play(&mut script)?;
+        script.repair_network();
+        world.borrow_mut().quiet = false;
+        self.recover(sim, world)
     }
 
     /// Goes on until all that is wanted runs, and all managers know it.
@@ -231,7 +257,7 @@ impl Driver {
         }
     }
 
-    fn tick(&mut self, sim: &mut Sim, world: &Shared) -> Result<(), String> {
+    pub fn tick(&mut self, sim: &mut Sim, world: &Shared) -> Result<(), String> {
         sim.step().map_err(|error| format!("the simulation: {error}"))?;
         let mut here = world.borrow_mut();
         here.now += 1;

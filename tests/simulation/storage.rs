@@ -128,6 +128,11 @@ impl Storage {
         self.is_dead() && !self.state().log_failed
     }
 
+    /// Whether a snapshot is being written or received.
+    pub fn has_temporary_file(&self) -> bool {
+        self.state().files.names.keys().any(|name| name.ends_with(".tmp"))
+    }
+
     /// Changes that power cuts took back so far.
     pub fn lost(&self) -> u64 {
         self.state().lost

@@ -240,6 +240,12 @@ impl World {
         Some(latest.leader_id.voted_for)
     }
 
+    /// Whether a manager considers itself the leader. It may have been deposed.
+    pub fn claims_to_lead(&self, id: ManagerId) -> bool {
+        let live = self.nodes[&id].live.as_ref();
+        live.is_some_and(|live| live.consensus.leader() == Some(id))
+    }
+
     /// Members that can serve: in the newest committed membership, with their data.
     pub fn serving(&self) -> BTreeSet<ManagerId> {
         let whole = |id: &ManagerId| {

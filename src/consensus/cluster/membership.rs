@@ -139,6 +139,7 @@ impl Core {
     /// Finishes a change that an earlier leader left between its two steps: raft would let the next one
     /// begin. Called right before each change, because what came before it may have committed the first step.
     async fn finish_earlier(&self) -> Result<(), MembershipError> {
+        planted!(JointChangeNotFinished => return Ok(()););
         let steps = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -150,7 +151,7 @@ impl Core {
     /// Takes the second step of a change of the voters.
     async fn finish(&self) -> Result<(), MembershipError> {
         let (next, _) = self.members();
-        if !next.contains(&self.me.id) {
+        if !next.contains(&self.me.id) && !planted!(LeaderRemovesItself) {
             return self.hand_over(&next).await;
         }
         self.change_members(ChangeMembers::AddVoterIds(BTreeSet::new()), false)
@@ -210,9 +211,13 @@ impl Core {
     }
 
     async fn add(&self, id: ManagerId, member: Member) -> Result<(), MembershipError> {
-        // What is refused here is refused for ever, and ends the manager that asks: a leader that was deposed
-        // and does not know it yet must not do that.
-        let state = self.confirmed_state().await?;
+        // A rejection is final and makes the joining manager exit, so it must not be based on the stale state of a
+        // leader that has been deposed without knowing it.
+        let state = if planted!(DeposedLeaderRejectsJoin) {
+            self.shared.state()
+        } else {
+            self.confirmed_state().await?
+        };
         if self.members().1.contains(&id) {
             return match self.standing(id) {
                 MembershipStatus::Member { incarnation } if incarnation == member.incarnation => Ok(()),

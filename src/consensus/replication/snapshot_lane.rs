@@ -116,6 +116,7 @@ async fn step(channel: &mut Channel, piece: &SnapshotChunk) -> Result<ChunkAck, 
                 Ok(Ok(Some(taken))) => return Ok(taken),
                 Ok(Ok(None)) => return Err(lost("the connection closed".into())),
                 Ok(Err(error)) => return Err(lost(error.to_string())),
+                Err(_) if planted!(SilentSnapshotReceiverAwaited) => {}
                 Err(_) => return Err(lost(format!("the receiver was unresponsive for {STUCK:?}"))),
             }
         }
