@@ -1,4 +1,4 @@
-//! The whole cluster in one process, under a simulated clock, network and disk.
+//! The managers' consensus, state machine and main control loops in one process, with a simulated clock, network and disk.
 //!
 //! # What runs
 //!
@@ -57,8 +57,10 @@
 //!
 //! # What it leaves out
 //!
-//! The API, TLS, sled itself, threads, real time, real runners and sessions, a manager's `hub` service, and the sealing of secrets:
-//! `jepsen/` has those.
+//! The HTTP API and the gateway, TLS and authentication, sled and real files, threads, real time, the runner and its sessions,
+//! agents' processes, container engines, blobs and checkpoints, migrations, a manager's `hub` service, and the sealing of
+//! secrets. Clients and runners are models that call consensus directly. The other tests in `tests/` and `jepsen/` run the
+//! real program.
 
 mod agents;
 mod bank;
