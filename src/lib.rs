@@ -57,7 +57,7 @@
 //! `agents`, `containers`, `engines`, `liveness`, `migrations`, `checkpoints`, `bundles`, `configs`, `cluster`, `access`, `hub`, `gateway` and `streams`.
 //! For example, a change to rollouts starts in `state/agents`, and its endpoint is in `api/agents`.
 //!
-//! `tests/layout.rs` checks the imports of each module against this table. Allow a further import only if the design requires it.
+//! `tests/layout/` checks the imports of each module against this table. Allow a further import only if the design requires it.
 //!
 //! | module | purpose | may import |
 //! |---|---|---|
@@ -97,7 +97,7 @@
 //! | `client` | the typed HTTP client | `model` `api_types` |
 //! | `cli` | the commands of the command line | `model` `archive` `client` `security` |
 //! | `process` | the entry points of the manager and the runner: arguments, signals and exit codes | `task` `machine` `model` `config` `security` `telemetry` `consensus` `node` `runner` |
-//! | `dev` | `quorate dev` and `quorate demo`: a cluster on one machine | `task` `backoff` `model` `config` `security` `engine` `client` `process` |
+//! | `dev` | `quorate dev` and `quorate demo`: a cluster on one machine | `task` `backoff` `model` `config` `security` `engine` `client` `runner` `process` |
 
 #![forbid(unsafe_code)]
 

@@ -218,6 +218,13 @@ impl DataDir {
         }
     }
 
+    /// Removes the stopped runners' unpacked bundles. They are read-only, so they would make `rm -r` of this directory fail.
+    pub(super) fn remove_bundles(&self) {
+        for number in 1..=self.runners {
+            crate::runner::remove_bundles(&self.data(ProcessKind::Runner, number));
+        }
+    }
+
     fn children(&self) -> impl Iterator<Item = (ProcessKind, u16)> {
         let managers = (1..=self.managers()).map(|number| (ProcessKind::Manager, number));
         managers.chain((1..=self.runners).map(|number| (ProcessKind::Runner, number)))

@@ -108,6 +108,7 @@ pub fn run(args: &DevArgs) -> u8 {
         };
         let served = cluster(&dir, args, &shutdown).await;
         dir.forget_processes();
+        dir.remove_bundles();
         served.map(|()| end::OK)
     })
 }

@@ -43,6 +43,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::bundles::cache::remove_bundles;
 pub use self::connection::pace;
 pub use self::error::RunnerError;
 pub use self::process::exec;

@@ -44,6 +44,15 @@ pub struct Cluster {
     _ports: Ports,
 }
 
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.managers.clear();
+        // Runners unpack bundles read-only, and only root could remove those.
+        let mut chmod = std::process::Command::new("chmod");
+        let _ = chmod.args(["-Rf", "u+w"]).arg(self.dir.path()).status();
+    }
+}
+
 struct Manager {
     id: u64,
     port: u16,

@@ -270,6 +270,11 @@ impl RunDir {
 impl Drop for RunDir {
     fn drop(&mut self) {
         if !self.keep {
+            // Runners unpack bundles read-only.
+            let _ = std::process::Command::new("chmod")
+                .args(["-R", "u+w"])
+                .arg(&self.path)
+                .status();
             // A leftover directory is no reason to lose the figures; the next run uses another name.
             let _ = std::fs::remove_dir_all(&self.path);
         }

@@ -16,7 +16,7 @@ use crate::{
     model::{ContainerId, PlacementId, Resources},
     runner::{
         blocking,
-        bundles::cache::BundleCache,
+        bundles::cache::{BUNDLES_DIR, BundleCache},
         connection::reports::Reports,
         containers::{host_info, incarnation},
         hub::link::HubLink,
@@ -75,7 +75,7 @@ impl RunnerServices {
             users: registers.then_some(in_container).and_then(UserDb::open),
             // The groups of an adopted container were meant for its own program.
             groups: Groups::find(in_container && config.adopted.is_none()),
-            bundles: BundleCache::open(dirs.agents.join("bundles")),
+            bundles: BundleCache::open(dirs.agents.join(BUNDLES_DIR)),
             tails: TailUploader::new(dirs.logs.clone()),
             dirs,
             inherited: Inherited::of_runner(by_engine),

@@ -26,7 +26,10 @@ use crate::{
         blocking,
         streams::uplink::Uplink,
     },
+    security::files::AGENTS_DIR,
 };
+
+pub(in crate::runner) const BUNDLES_DIR: &str = "bundles";
 
 const BOOT_ID: &str = "boot-id";
 
@@ -79,6 +82,11 @@ fn remove(path: &Path) {
     {
         tracing::warn!(path = %path.display(), %error, "cannot remove a bundle's files");
     }
+}
+
+/// Removes the unpacked bundles from the data directory of a stopped runner, which downloads them again when it needs them. Blocks.
+pub(crate) fn remove_bundles(data: &Path) {
+    remove(&data.join(AGENTS_DIR).join(BUNDLES_DIR));
 }
 
 impl BundleCache {
