@@ -1,6 +1,5 @@
 """Three managers and two runners on loopback, each of which can run a different binary."""
 
-import fcntl
 import http.client
 import json
 import os
@@ -208,14 +207,12 @@ class Cluster:
 
 @contextmanager
 def reserved_ports(count: int) -> Iterator[int]:
-    """Yields the first of some free ports. It uses the blocks and lock files of `tests/support/ports.rs`."""
-    locks = Path(tempfile.gettempdir()) / "quorate-test-ports"
-    locks.mkdir(exist_ok=True)
+    """Yields the first of some free ports. It reserves a block as `tests/support/ports.rs` does."""
     for block in random.sample(range(400), 400):
         first = 20_000 + 30 * block
-        with (locks / str(block)).open("w") as lock:
+        with socket.socket(type=socket.SOCK_DGRAM) as reservation:
             try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                reservation.bind(("127.0.0.1", first))
                 for port in range(first, first + count):
                     socket.create_server(("127.0.0.1", port)).close()
             except OSError:
