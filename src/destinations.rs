@@ -194,7 +194,8 @@ fn meant(address: IpAddr) -> IpAddr {
 
 /// Whether this machine has an address. Sends nothing.
 fn is_here(address: IpAddr) -> bool {
-    address.is_unspecified() || UdpSocket::bind((address, 0)).is_ok()
+    // `::1` counts even if IPv6 is disabled, because `localhost` may still resolve to it.
+    address.is_unspecified() || address.is_loopback() || UdpSocket::bind((address, 0)).is_ok()
 }
 
 async fn stands_for(manager: &str, address: IpAddr) -> bool {

@@ -141,6 +141,16 @@ fn open_engine(listener: TcpListener) -> JoinSet<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scan_finds_who_is_there_and_lets_nobody_in_who_should_not_be() {
+    scan_with_candidate_at(Network::random().host(1).ip()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "make test-system: needs IPv6"]
+async fn a_scan_finds_a_candidate_over_ipv6() {
+    scan_with_candidate_at("::1".parse().unwrap()).await;
+}
+
+async fn scan_with_candidate_at(address: std::net::IpAddr) {
     let cluster = Cluster::start(3).await;
     let net = Network::random();
     let dir = cluster.dir.path();
@@ -152,10 +162,10 @@ async fn a_scan_finds_who_is_there_and_lets_nobody_in_who_should_not_be() {
     let (own, foreign) = (by_file(cluster.bundle()), by_file(dir.join("other")));
     assert_ne!(other.join.id(), token.id());
 
-    let six: SocketAddr = format!("[::1]:{}", net.port).parse().unwrap();
+    let (place, address) = (SocketAddr::new(address, net.port), address.to_string());
     let proved = start(dir, "proved", net.host(5), &["--join-token-file", &own]);
     let stranger = start(dir, "stranger", net.host(7), &["--join-token-file", &foreign]);
-    let candidate = start(dir, "candidate", six, &["--set", &ca]);
+    let candidate = start(dir, "candidate", place, &["--set", &ca]);
     let engine = open_engine(TcpListener::bind(net.host(9)).await.unwrap());
     let garbage = TcpListener::bind(net.host(11)).await.unwrap();
     let mut task = JoinSet::new();
@@ -165,8 +175,8 @@ async fn a_scan_finds_who_is_there_and_lets_nobody_in_who_should_not_be() {
             let _ = stream.write_all(&[7; 10_000]).await;
         }
     });
-    for place in [net.host(5), net.host(7), six] {
-        listens(place).await;
+    for runner in [net.host(5), net.host(7), place] {
+        listens(runner).await;
     }
 
     // Any manager is asked, and any manager shows it.
@@ -175,7 +185,7 @@ async fn a_scan_finds_who_is_there_and_lets_nobody_in_who_should_not_be() {
         cluster.patient_client((leader + 1) % 3),
         cluster.patient_client((leader + 2) % 3),
     );
-    let all = request(&[&net.cidr(), "::1"], &[net.port]);
+    let all = request(&[&net.cidr(), &address], &[net.port]);
     let scan = scanned(&cluster, &asked, &all).await;
     assert_eq!(
         (
@@ -221,7 +231,7 @@ async fn a_scan_finds_who_is_there_and_lets_nobody_in_who_should_not_be() {
     let name = waits.name.as_str();
     assert_eq!(name, format!("candidate-{}", &key[..16]));
     assert!(candidate.log().contains(&key), "{}", candidate.log());
-    assert_eq!(waits.address.as_deref(), Some(six.to_string().as_str()));
+    assert_eq!(waits.address.as_deref(), Some(place.to_string().as_str()));
     let wrong = ApproveRequest {
         fingerprint: "0".repeat(64),
     };
@@ -264,7 +274,7 @@ async fn a_scan_finds_who_is_there_and_lets_nobody_in_who_should_not_be() {
             "discovery",
             "scan",
             &net.cidr(),
-            "::1",
+            &address,
             "--port",
             &net.port.to_string(),
         ],

@@ -24,7 +24,10 @@ fn clocks(pid: u32) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "make test-system: needs root"]
 async fn a_lease_ends_while_the_machine_is_suspended() {
+    // The shim is not dumpable, so only root can read its descriptors.
+    crate::support::tools::require_root();
     let Scene {
         dir, manager, runner, ..
     } = Scene::start().await;

@@ -138,19 +138,27 @@ async fn visit(place: SocketAddr, known: Option<[u8; 32]>) -> ProbeResult {
 }
 
 #[tokio::test]
-async fn whoever_shares_the_token_is_invited_and_nobody_learns_it() {
-    for address in ["127.0.0.1:0", "[::1]:0"] {
-        let token = JoinToken::generate(ca(1)).unwrap();
-        let runner = Runner::start(address, Some(token.clone()), None).await;
-        let seen = visit(runner.place, Some(token.hash())).await;
-        assert!(
-            matches!(&seen, ProbeResult::Proven { name, invited: Ok(()) } if name.as_str() == "box"),
-            "{seen:?}"
-        );
-        let invited = runner.invited.lock().unwrap().pop().unwrap();
-        assert_eq!(invited.managers, managers());
-        assert_eq!(invited.token.to_string(), token.to_string());
-    }
+async fn a_runner_with_the_token_is_invited() {
+    invite_runner_at("127.0.0.1:0").await;
+}
+
+#[tokio::test]
+#[ignore = "make test-system: needs IPv6"]
+async fn a_runner_with_the_token_is_invited_over_ipv6() {
+    invite_runner_at("[::1]:0").await;
+}
+
+async fn invite_runner_at(address: &str) {
+    let token = JoinToken::generate(ca(1)).unwrap();
+    let runner = Runner::start(address, Some(token.clone()), None).await;
+    let seen = visit(runner.place, Some(token.hash())).await;
+    assert!(
+        matches!(&seen, ProbeResult::Proven { name, invited: Ok(()) } if name.as_str() == "box"),
+        "{seen:?}"
+    );
+    let invited = runner.invited.lock().unwrap().pop().unwrap();
+    assert_eq!(invited.managers, managers());
+    assert_eq!(invited.token.to_string(), token.to_string());
 }
 
 #[tokio::test]

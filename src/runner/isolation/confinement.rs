@@ -299,6 +299,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: needs a host without a seccomp filter"]
     fn what_is_refused_is_refused_in_one_thread_alone() {
         assert!(can_filter(), "this kernel filters nothing");
         // A clock that nobody can set.

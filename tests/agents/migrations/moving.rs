@@ -238,7 +238,7 @@ async fn a_rebalance_fills_a_new_container_within_its_bound_and_does_not_swing()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_that_returns_gets_sessions_again_and_a_new_container_gets_replicas() {
     let managers = Cluster::of(3).set("rebalance.every", "1s");
-    let mut stage = Stage::of(managers).await;
+    let mut stage = Stage::without_docker(managers).await;
     stage.cluster.kill(0);
     let start = |number| Runner::start(&stage.cluster, &format!("box-{number}"));
     let mut runners = vec![start(0)];
