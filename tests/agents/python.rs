@@ -75,6 +75,7 @@ fn the_installed_package_works_with_a_cluster() {
 }
 
 #[test]
+#[ignore = "make test-faults: takes long"]
 fn the_fake_cluster_behaves_like_a_real_one() {
     for module in ["test_testing", "test_contract"] {
         unittest(&mut from_source(), module, Path::new(QUORATE));

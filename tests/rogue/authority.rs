@@ -128,6 +128,7 @@ async fn the_ca_is_replaced_while_everything_runs() {
 
 /// All of them ask for certificates within seconds, and the log takes a line for each.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: floods"]
 async fn a_fleet_and_writers_notice_nothing_of_another_ca() {
     let count = 1_000;
     let cluster = Cluster::start(3).await;

@@ -26,7 +26,7 @@ fn docker_sh(words: &str, script: &str) -> String {
     docker(&args).unwrap()
 }
 
-/// Each of these is explained under "Differences from Docker" in docs/separation.md.
+/// Each of these is explained under "Differences from Docker" in docs/reference/isolation.md.
 const INTENDED: [&str; 9] = [
     "$LOGNAME",
     "$USER",

@@ -108,6 +108,7 @@ async fn scrubbing_repairs_unread_copies_and_a_loss_is_reported_until_it_is_acce
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: takes long"]
 async fn a_backup_names_lost_blobs_keeps_the_previous_file_and_can_be_restored() {
     let mut stage = stage().await;
     let (dir, payload) = (stage.cluster.bundle(), "a".repeat(100_000));

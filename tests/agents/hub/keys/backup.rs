@@ -57,6 +57,7 @@ async fn handle(process: &Process, count: usize, since: Timestamp) -> BTreeMap<S
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: takes long"]
 async fn a_restore_keeps_states_of_every_size_timers_and_waiting_messages() {
     let (mut stage, process) = with_bank(json!({})).await;
     let states = commit_states(&stage, &process).await;

@@ -9,6 +9,7 @@ use super::{key, with_bank, with_bank_on};
 use crate::support::Cluster;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: takes long"]
 async fn large_states_move_to_packs_and_a_lost_pack_affects_only_its_keys() {
     let (stage, process) = with_bank(json!({})).await;
     let state = |n: usize| json!(format!("{n:03}").repeat(40_000));
@@ -77,6 +78,7 @@ async fn large_states_move_to_packs_and_a_lost_pack_affects_only_its_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults: takes long"]
 async fn packing_resumes_once_deletions_make_room_in_the_quota() {
     // A pack holds 64 of these states, and the quota two packs and a half.
     const STATE_BYTES: u64 = 130_000;
