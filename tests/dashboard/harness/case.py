@@ -1,6 +1,5 @@
 """The base class of the dashboard's tests."""
 
-import os
 import shlex
 import subprocess
 import unittest
