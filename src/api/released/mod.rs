@@ -14,7 +14,7 @@ use std::{
 use axum::{
     body::{Body, to_bytes},
     extract::Request,
-    http::{HeaderMap, Method, Version, header},
+    http::{HeaderMap, HeaderValue, Method, Version, header},
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
@@ -47,6 +47,9 @@ const FIRST_HEADERS: [&str; 9] = [
     "if-none-match",
     "last-event-id",
 ];
+
+/// The response header that names the release for which a response was adapted.
+const REDUCED_FOR: &str = "quorate-reduced-for";
 
 static FIRST: LazyLock<Rules> = LazyLock::new(|| Rules::parse(include_str!("0d13ebb.txt")));
 static SECOND: LazyLock<Rules> = LazyLock::new(|| Rules::parse(include_str!("ccbb41c.txt")));
@@ -142,6 +145,10 @@ impl Release {
             return response;
         }
         let (plan, (mut parts, content)) = (self.plan(app), response.into_parts());
+        let commit = if self == Self::First { "0d13ebb" } else { "ccbb41c" };
+        parts
+            .headers
+            .insert(REDUCED_FOR, HeaderValue::from_static(commit));
         let content = match media_type(&parts.headers) {
             "application/json" => match plan.of_answer(method, path, parts.status) {
                 Some(shape) => {

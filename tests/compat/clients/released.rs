@@ -152,6 +152,23 @@ async fn other_clients_get_full_answers() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_header_marks_reduced_responses() {
+    let cluster = Cluster::start(1).await;
+    for path in ["agents", "events?watch=true"] {
+        let get = |alpn| request(&cluster, alpn, Method::GET, path);
+        for (request, expected) in [
+            (get(FIRST), Some("0d13ebb")),
+            (get(SECOND), Some("ccbb41c")),
+            (get(SECOND).header("user-agent", "curl/8"), None),
+        ] {
+            let response = request.send().await.unwrap();
+            let marked = response.headers().get("quorate-reduced-for");
+            assert_eq!(marked.map(|value| value.to_str().unwrap()), expected, "{path}");
+        }
+    }
+}
+
 /// Through a proxy, as over plain HTTP, the two releases look the same.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_may_be_of_either_release_keeps_the_fields_of_the_second() {
