@@ -1,7 +1,7 @@
 //! The client commands of the CLI: `quorate <noun> <verb>` mirrors the HTTP API.
 //!
 //! Commands reach the cluster only through [`client`](crate::client). The exception is `cluster init`, which
-//! uses `security` to create a bootstrap bundle (CA and initial tokens) before a cluster exists. The long-running processes
+//! uses `security` to create a bootstrap directory (CA and initial tokens) before a cluster exists. The long-running processes
 //! (`manager`, `runner`, `dev`) are not defined here; `main` adds them alongside these commands.
 
 mod access;

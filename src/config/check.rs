@@ -126,7 +126,7 @@ impl BootstrapConfig {
         let together = !self.peers.is_empty();
         // A manager that replaces a founder joins with the founder's file.
         let joins = !self.join.is_empty();
-        problems.require(!together || joins || self.dir.is_some(), "bootstrap.dir", "must name the bundle that all `bootstrap.peers` share; `quorate cluster init --out DIR` creates one");
+        problems.require(!together || joins || self.dir.is_some(), "bootstrap.dir", "must name the bootstrap directory that all `bootstrap.peers` share; `quorate cluster init --out DIR` creates one");
         problems.require(
             !together || self.own().is_some(),
             "bootstrap.id",

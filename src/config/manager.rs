@@ -70,7 +70,7 @@ pub struct PortConfig {
 /// a cluster of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootstrapConfig {
-    /// A bundle made by `quorate cluster init`.
+    /// A directory created by `quorate cluster init`.
     pub dir: Option<PathBuf>,
     /// Which of `peers` this manager is.
     pub id: Option<u64>,

@@ -67,7 +67,7 @@ pub struct ManagerArgs {
     /// Address to listen on for runners and joining managers (the session address); port 7402 by default
     #[arg(long, value_name = "HOST:PORT")]
     sessions_listen: Option<String>,
-    /// Bootstrap a new cluster from this bundle (CA and initial tokens), created by `quorate cluster init`
+    /// Bootstrap a new cluster from this directory (CA and initial tokens), created by `quorate cluster init`
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     bundle: Option<OsString>,
     /// Join an existing cluster through a manager's session address (its --sessions-listen port, 7402 by default);

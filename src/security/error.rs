@@ -21,7 +21,7 @@ pub enum SecurityError {
         source: io::Error,
     },
     /// A bundle lacks a file.
-    #[error("{} is missing; create a bundle with `quorate cluster init --out {}`", path.display(), dir.display())]
+    #[error("{} is missing; create a bootstrap directory with `quorate cluster init --out {}`", path.display(), dir.display())]
     Missing { path: PathBuf, dir: PathBuf },
     /// A bundle would overwrite a file.
     #[error("{} already exists and is not overwritten; choose another directory", .0.display())]

@@ -90,7 +90,7 @@ pub enum ClusterCommand {
         #[command(subcommand)]
         verb: Option<authority::CaCommand>,
     },
-    /// Create the bootstrap bundle for a new cluster: its CA and initial tokens
+    /// Create the bootstrap directory for a new cluster: its CA and initial tokens
     Init(Init),
     /// Manage join tokens, which runners and managers use to join the cluster
     #[command(subcommand, visible_alias = "join-tokens")]
@@ -155,17 +155,17 @@ pub struct UpgradeData {
     pub without: Vec<ManagerId>,
 }
 
-/// The bundle to make.
+/// The arguments of `cluster init`.
 #[derive(Debug, Args)]
 pub struct Init {
-    /// Output directory for the bootstrap bundle (CA and initial tokens); must not already contain one, unless --keep is set
+    /// Where to write the bootstrap directory (the CA and initial tokens); must not already contain one, unless --keep is set
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Reuse an existing bootstrap bundle in --out instead of failing
+    /// Reuse the CA and tokens that are in --out instead of failing
     #[arg(long)]
     keep: bool,
     /// Also write the runner join token to this file (`-` for standard output), for machines that must not have the
-    /// rest of the bundle
+    /// other files
     #[arg(long, value_name = "FILE")]
     join_token_to: Option<PathBuf>,
 }
@@ -346,7 +346,7 @@ struct Made<'a> {
     ca: String,
 }
 
-/// Makes a bundle. Needs no cluster.
+/// Creates a bootstrap directory. It needs no cluster.
 pub(in crate::cli) fn init(asked: &Init, output: &Output) -> Result<(), CliError> {
     let out = &asked.out;
     let failed =
@@ -368,7 +368,7 @@ pub(in crate::cli) fn init(asked: &Init, output: &Output) -> Result<(), CliError
     }
     let dir = out.display();
     let sentence = format!(
-        "The bootstrap bundle for the new cluster is in {dir}.\n\
+        "The bootstrap directory for the new cluster is {dir}.\n\
          \n\
          1. Copy `ca.pem`, `ca.key` and `tokens.json` to a directory on each initial manager, \
          and set `[bootstrap] dir` to that directory.\n\

@@ -118,7 +118,7 @@ impl Target {
             None => {
                 return Err(CliError::usage(
                     "TLS requires the cluster's CA certificate, but none was given",
-                    "set --ca FILE or QUORATE_CA to `ca.pem` from the cluster's bootstrap bundle",
+                    "set --ca FILE or QUORATE_CA to `ca.pem` from the cluster's bootstrap directory",
                 ));
             }
         }

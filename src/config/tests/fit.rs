@@ -92,7 +92,10 @@ fn values_that_do_not_fit_together_are_refused() {
         (&["logs.level=inof"], "`logs.level` has `inof`"),
         (&["logs.level=info,=debug"], "`logs.level` has `=debug`"),
         (&["bootstrap.id=1"], "`bootstrap.id` requires `bootstrap.peers`"),
-        (&[&one, "bootstrap.id=1"], "`bootstrap.dir` must name the bundle"),
+        (
+            &[&one, "bootstrap.id=1"],
+            "`bootstrap.dir` must name the bootstrap directory",
+        ),
         (
             &[&one, dir, "bootstrap.id=2"],
             "`bootstrap.id` must be the id of one",
