@@ -1,4 +1,4 @@
-"""The three agents that talk, by the commands of the README, in real Docker containers."""
+"""The three agents that talk, by the commands of examples/README.md, in real Docker containers."""
 
 import os
 import re
@@ -16,7 +16,7 @@ from cluster import PACKAGE, PATIENCE, Cluster, until
 
 from quorate import Message
 
-README, HEADING = PACKAGE.parent / "README.md", "## Three agents that talk"
+README, HEADING = PACKAGE.parent / "examples/README.md", "## Three agents that talk"
 
 TOPICS = ("price", "order", "fill")
 

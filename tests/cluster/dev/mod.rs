@@ -1,5 +1,7 @@
 //! `quorate dev` and `quorate demo`, as people and scripts use them.
 
+mod manual;
+
 use std::{
     fs,
     io::{BufRead, BufReader, Read},
@@ -19,10 +21,7 @@ use quorate::{client::Client, dev::docker, security::install_crypto};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::{
-    adoption::yard,
-    support::{ports::Ports, tools::require_docker},
-};
+use crate::support::{ports::Ports, tools::require_docker};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -315,93 +314,6 @@ fn a_taken_port_is_named() {
     assert!(code == Some(1) && words.contains(&named), "{words}");
     // The directory is not bound to ports that it never had.
     assert!(!dir.path().join("dev.toml").exists());
-}
-
-/// The commands of a section of the README.
-fn commands_of(heading: &str) -> Vec<&'static str> {
-    let (_, section) = include_str!("../../README.md").split_once(heading).unwrap();
-    let lines = section.lines().take_while(|line| !line.starts_with("## "));
-    lines.filter_map(|line| line.strip_prefix("$ ")).collect()
-}
-
-/// Removes a container and its image, which have one name.
-struct Made(String);
-
-impl Drop for Made {
-    fn drop(&mut self) {
-        let _ = docker::docker(&["rm", "--force", "--volumes", &self.0]);
-        let _ = docker::docker(&["rmi", "--force", &self.0]);
-    }
-}
-
-/// What stands for an image with Python, which would need a registry: an empty one, with this machine's programs.
-fn python_image(name: &str, work: &Path) -> String {
-    let archive = work.join("empty.tar");
-    fs::write(&archive, [0; 1024]).unwrap();
-    docker::docker(&["import", archive.to_str().unwrap(), name]).unwrap();
-    let shared = ["/usr", "/bin", "/lib", "/lib64"].into_iter();
-    let shared = shared.filter(|dir| Path::new(dir).exists());
-    let mounts: Vec<_> = shared.map(|dir| format!("--volume {dir}:{dir}:ro")).collect();
-    format!("{} {name}", mounts.join(" "))
-}
-
-/// Containers stayed candidates for ever, and nothing said why.
-#[test]
-#[ignore = "make test-system: needs Docker"]
-fn the_readme_leads_to_an_agent_in_a_container_of_ones_own() {
-    let program = yard::program();
-    let dir = TempDir::new().unwrap();
-    let (place, said) = (dir.path().join("quorate-dev"), dir.path().join("said"));
-    let made = Made(format!("quorate-readme-{:08x}", rand::random::<u32>()));
-    // Other tests have containers on the same engine.
-    let label = format!("quorate.test={}", made.0);
-    let image = format!("--label {label} {}", python_image(&made.0, dir.path()));
-    let ports = free_ports();
-    let mut command = Command::new(&program);
-    command.args([
-        "dev",
-        "--adopt",
-        &label,
-        "--port",
-        &ports.first.to_string(),
-        "--data",
-    ]);
-    command.arg(&place).stderr(fs::File::create(&said).unwrap());
-    let _dev = Dev::run(&place, command);
-
-    let path = format!(
-        "{}:{}",
-        program.parent().unwrap().display(),
-        std::env::var("PATH").unwrap()
-    );
-    let run = |line: &str| {
-        let line = line.replace("mybox", &made.0);
-        let line = line.replace("quorate agent ", "quorate --timeout=30s agent ");
-        // One of the commands waits for as long as it takes.
-        let mut shell = Command::new("timeout");
-        shell.args(["180", "sh", "-c", &line.replace("python:3-slim", &image)]);
-        // In that home nobody is logged in to another cluster.
-        shell.env("HOME", dir.path()).env_remove("XDG_CONFIG_HOME");
-        let output = shell.current_dir(dir.path()).env("PATH", &path).output().unwrap();
-        assert!(output.status.success(), "{line}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
-    };
-    let mut greetings = ["hello", "bonjour"].into_iter();
-    for line in commands_of("## In a container of your own") {
-        if line.starts_with("quorate agent logs") {
-            let greeting = greetings.next().unwrap();
-            until(greeting, || run(line).contains(greeting));
-            assert!(run("quorate agent get boxed").contains(&made.0));
-        } else {
-            run(line);
-        }
-    }
-    assert_eq!(greetings.next(), None);
-    let said = fs::read_to_string(said).unwrap();
-    assert!(
-        said.contains("to add a container to the cluster: `docker run"),
-        "{said}"
-    );
 }
 
 /// What a demonstration said, and its process id.
