@@ -18,6 +18,8 @@ PACKED = $(shell { echo glibc 2.36; getconf GNU_LIBC_VERSION || echo; } | sort -
 # An incremental build is slower the first time, which is the only time in CI.
 CARGO_INCREMENTAL ?= $(if $(CI),0,1)
 TARGETS = --bins --tests
+# Few kernels still mount control groups v1. Elsewhere that test is reported as left out.
+CGROUP1 = $(shell test -w /sys/fs/cgroup/pids && echo cgroup1)
 TIERS = python3 -B .ci/tiers.py
 export TEST_CARGO = env -u MAKEFLAGS -u MFLAGS CARGO_INCREMENTAL=$(CARGO_INCREMENTAL) CARGO_PROFILE_DEV_DEBUG=false \
 	RUSTFLAGS='$(STATIC) -C relocation-model=static' $(CARGO)
@@ -53,17 +55,17 @@ test-faults: static
 ## The lints and all three tiers.
 test-all: lint
 	@$(MAKE) --no-print-directory static
-	@$(TIERS) test test-system test-faults
+	@$(TIERS) test test-system test-faults $(CGROUP1)
 
 ## `make test`, and the part of the other tiers that .ci/sample.txt lists.
 test-ci: static
-	@$(TIERS) test test-system test-faults --sample
+	@$(TIERS) test test-system test-faults $(CGROUP1) --sample
 
 ## NAME=FUNCTION builds and runs one test of any tier, and nothing else.
 test-one:
 	@$(TIERS) --one '$(NAME)'
 
-## Installs what `make lint` and the other tiers need; ARGS=bench or ARGS=cgroup2 for those targets. No other target installs system packages.
+## Installs what `make lint` and the other tiers need; ARGS=lint, bench or cgroup2 for one of those targets. No other target installs system packages.
 tools:
 	.ci/prepare --system $(or $(ARGS),test)
 

@@ -22,7 +22,8 @@ ROOT = Path(__file__).resolve().parent.parent
 SAMPLE = ROOT / ".ci/sample.txt"
 
 DEFAULT = "test"
-TIERS = (DEFAULT, "test-system", "test-faults", "cgroup1")
+SAMPLED = ("test-system", "test-faults")
+TIERS = (DEFAULT, *SAMPLED, "cgroup1")
 # The reason of a function that is ignored although it is in no tier, such as the child process of another test.
 NOT_A_TEST = "not a test: "
 
@@ -55,7 +56,8 @@ class Test:
     program: Program
     name: str
     tier: str
-    needs: tuple[str, ...] = ()
+    # What it needs, or in `test-faults` its kind.
+    marks: tuple[str, ...] = ()
 
     def matches(self, pattern: str) -> bool:
         return pattern in f"{self.program.id} {self.name}"
@@ -109,10 +111,10 @@ def tests_of(program: Program) -> list[Test]:
         reason = reasons.get(name, "")
         if reason.startswith(NOT_A_TEST):
             continue
-        marked = re.fullmatch(r"make (\S+): (?:needs (.+)|.+)", reason)
+        marked = re.fullmatch(r"make (\S+): (?:needs )?(.+)", reason)
         if not marked or marked[1] not in TIERS[1:]:
             sys.exit(f'error: {program.id} {name} is in no tier; mark it like #[ignore = "make test-system: needs Docker"]')
-        tests.append(Test(program, name, marked[1], tuple(marked[2].split(", ")) if marked[2] else ()))
+        tests.append(Test(program, name, marked[1], tuple(marked[2].split(", "))))
     return tests
 
 
@@ -124,13 +126,13 @@ def matching(tests: list[Test], patterns: list[str]) -> list[Test]:
 
 
 def sample_of(tests: list[Test]) -> list[Test]:
-    """Returns the default tier and the tests of `sample.txt`, which must include one for each component that tests need."""
+    """Returns the tests of `sample.txt`, which must include one for each mark."""
     patterns = [line for line in SAMPLE.read_text().splitlines() if line and not line.startswith("#")]
-    others = matching([test for test in tests if test.tier != DEFAULT], patterns)
-    untested = {need for test in tests for need in test.needs} - {need for test in others for need in test.needs}
+    sample = matching(tests, patterns)
+    untested = {mark for test in tests for mark in test.marks} - {mark for test in sample for mark in test.marks}
     if untested:
-        sys.exit(f"error: add a test that needs {', '.join(sorted(untested))} to {SAMPLE.relative_to(ROOT)}")
-    return [test for test in tests if test.tier == DEFAULT] + others
+        sys.exit(f"error: {SAMPLE.relative_to(ROOT)} has no test that is marked with: {', '.join(sorted(untested))}")
+    return sample
 
 
 def timed(name: str, command: list[str]) -> Outcome:
@@ -175,7 +177,8 @@ def run(tiers: list[str], patterns: list[str], is_sample: bool) -> bool:
     if patterns:
         chosen = matching(chosen, patterns)
     if is_sample:
-        chosen = sample_of(chosen)
+        sample = sample_of([test for test in chosen if test.tier in SAMPLED])
+        chosen = [test for test in chosen if test.tier not in SAMPLED] + sample
     by_tier = {tier: [test for test in chosen if test.tier == tier] for tier in tiers}
     outcomes = [run_tests(tier, selected) for tier, selected in by_tier.items() if selected]
 
@@ -193,7 +196,7 @@ def run(tiers: list[str], patterns: list[str], is_sample: bool) -> bool:
 def targets_with(name: str) -> set[str]:
     """Returns cargo's options for the programs whose source defines a test, as a function or in the list of a macro."""
     word = re.escape(name.rpartition("::")[2])
-    definition = re.compile(rf"\bfn {word}\(\)|^ +{word},$", re.MULTILINE)
+    definition = re.compile(rf"\bfn {word}\(|^ +{word},$", re.MULTILINE)
     targets = set()
     for package, unit_tests in ((".", "--lib"), ("jepsen", "--lib"), ("benches/side_by_side", "--bins")):
         for folder in ("src", "tests"):
@@ -204,21 +207,30 @@ def targets_with(name: str) -> set[str]:
     return targets
 
 
+def only_match(name: str, paths: list[str]) -> str:
+    """Returns the one path of a test that ends with `name`."""
+    found = [path for path in paths if f"::{path}".endswith(f"::{name}")]
+    if len(found) != 1:
+        listed = "".join(f"\n  {path}" for path in found)
+        sys.exit(f"error: {len(found)} tests have the name `{name}`; give the name of one, with its module path{listed}")
+    return found[0]
+
+
 def run_one(name: str) -> bool:
     """Builds only the program that has the test, and runs the test with its output shown."""
     targets = sorted(targets_with(name))
     if not targets:
         sys.exit(f"error: there is no test `{name}`; give the full name of its function")
     if targets == ["--test=simulation"]:
-        return subprocess.run(["make", "simulation", f"ARGS={name}"], check=False).returncode == 0
+        listing = output(["make", "--silent", "simulation", "ARGS=--list"])
+        full = only_match(name, re.findall(r"^(\S+): test$", listing, re.MULTILINE))
+        return subprocess.run(["make", "simulation", f"ARGS=--exact {full}"], check=False).returncode == 0
     targets = [target for target in targets if target != "--test=simulation"]
     if integration := [target for target in targets if target.startswith("--test=")]:
         output(["make", "--no-print-directory", "static", f"TARGETS=--bin=quorate {' '.join(integration)}"])
-    found = [(program, full) for program in build(targets) for full in names_in(program) if f"::{full}".endswith(f"::{name}")]
-    if len(found) != 1:
-        listed = "".join(f"\n  {full} in {program.id}" for program, full in found)
-        sys.exit(f"error: {len(found)} tests have the name `{name}`; give it with its module path{listed}")
-    program, full = found[0]
+    tests = [(program, full) for program in build(targets) for full in names_in(program)]
+    full = only_match(name, [full for _, full in tests])
+    program = next(program for program, other in tests if other == full)
     command = [program.path, "--include-ignored", "--nocapture", "--exact", full]
     return subprocess.run(command, cwd=program.package, check=False).returncode == 0
 

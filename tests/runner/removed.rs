@@ -64,7 +64,7 @@ async fn hold(mut peer: Peer, cluster: &Cluster, own: &Ca) -> Infallible {
 
 /// It kept the sessions that it had, and could have had their runners run whatever it liked, for ever.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_manager_loses_its_runners_within_a_minute() {
+async fn a_removed_manager_loses_its_runners() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::new();
     let (new, own) = (successor(&cluster), successor(&cluster));

@@ -69,7 +69,7 @@ impl Drop for Group {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "make cgroup1: needs root, control groups v1"]
+#[ignore = "make cgroup1: needs root, busybox, control groups v1"]
 async fn control_groups_limit_cpu_memory_and_processes_and_go_with_their_agent() {
     let group =
         |controller| Group::of(controller).expect("this test needs write access to control groups v1");
