@@ -387,7 +387,7 @@ fn a_sample_of_commands_keeps_the_invariants() {
     run_cases(200, |_| Ok(()));
 }
 
-fn run_cases(cases: u32, coverage: fn(&Reached) -> Result<(), String>) {
+fn run_cases(cases: u32, coverage: fn(&Reached) -> std::result::Result<(), String>) {
     let reached = Reached::default();
     let entries = || proptest::collection::vec(proposal(), 1..80).boxed();
     let worlds = prop_oneof![
