@@ -141,16 +141,6 @@ fn open_engine(listener: TcpListener) -> JoinSet<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scan_finds_who_is_there_and_lets_nobody_in_who_should_not_be() {
-    scan_with_candidate_at(Network::random().host(1).ip()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "make test-system: needs IPv6"]
-async fn a_scan_finds_a_candidate_over_ipv6() {
-    scan_with_candidate_at("::1".parse().unwrap()).await;
-}
-
-async fn scan_with_candidate_at(address: std::net::IpAddr) {
     let cluster = Cluster::start(3).await;
     let net = Network::random();
     let dir = cluster.dir.path();
@@ -162,10 +152,10 @@ async fn scan_with_candidate_at(address: std::net::IpAddr) {
     let (own, foreign) = (by_file(cluster.bundle()), by_file(dir.join("other")));
     assert_ne!(other.join.id(), token.id());
 
-    let (place, address) = (SocketAddr::new(address, net.port), address.to_string());
+    let six: SocketAddr = format!("[::1]:{}", net.port).parse().unwrap();
     let proved = start(dir, "proved", net.host(5), &["--join-token-file", &own]);
     let stranger = start(dir, "stranger", net.host(7), &["--join-token-file", &foreign]);
-    let candidate = start(dir, "candidate", place, &["--set", &ca]);
+    let candidate = start(dir, "candidate", six, &["--set", &ca]);
     let engine = open_engine(TcpListener::bind(net.host(9)).await.unwrap());
     let garbage = TcpListener::bind(net.host(11)).await.unwrap();
     let mut task = JoinSet::new();
@@ -175,8 +165,8 @@ async fn scan_with_candidate_at(address: std::net::IpAddr) {
             let _ = stream.write_all(&[7; 10_000]).await;
         }
     });
-    for runner in [net.host(5), net.host(7), place] {
-        listens(runner).await;
+    for place in [net.host(5), net.host(7), six] {
+        listens(place).await;
     }
 
     // Any manager is asked, and any manager shows it.
@@ -185,7 +175,7 @@ async fn scan_with_candidate_at(address: std::net::IpAddr) {
         cluster.patient_client((leader + 1) % 3),
         cluster.patient_client((leader + 2) % 3),
     );
-    let all = request(&[&net.cidr(), &address], &[net.port]);
+    let all = request(&[&net.cidr(), "::1"], &[net.port]);
     let scan = scanned(&cluster, &asked, &all).await;
     assert_eq!(
         (
@@ -231,7 +221,7 @@ async fn scan_with_candidate_at(address: std::net::IpAddr) {
     let name = waits.name.as_str();
     assert_eq!(name, format!("candidate-{}", &key[..16]));
     assert!(candidate.log().contains(&key), "{}", candidate.log());
-    assert_eq!(waits.address.as_deref(), Some(place.to_string().as_str()));
+    assert_eq!(waits.address.as_deref(), Some(six.to_string().as_str()));
     let wrong = ApproveRequest {
         fingerprint: "0".repeat(64),
     };
@@ -274,7 +264,7 @@ async fn scan_with_candidate_at(address: std::net::IpAddr) {
             "discovery",
             "scan",
             &net.cidr(),
-            &address,
+            "::1",
             "--port",
             &net.port.to_string(),
         ],

@@ -16,7 +16,7 @@ use tokio::{
     sync::mpsc,
     time::{Instant, timeout_at},
 };
-use tracing::{info, warn};
+use tracing::info;
 
 use super::status::{HEALTHY, followers};
 use crate::{
@@ -36,12 +36,6 @@ use crate::{
 
 /// A change of the membership needs two commits; a slow disk is given time for them.
 const CHANGE: Duration = Duration::from_secs(5);
-
-/// How far behind the log's end a learner may be when it is promoted, in entries.
-const CAUGHT_UP: u64 = 1_000;
-
-/// How often the leader looks after the membership.
-const TEND_EVERY: Duration = Duration::from_millis(500);
 
 /// Serves changes until the handle is gone.
 pub(in crate::consensus) async fn run(core: Arc<Core>, mut queue: mpsc::Receiver<MembershipCall>) {
@@ -149,7 +143,7 @@ impl Core {
     }
 
     /// Takes the second step of a change of the voters.
-    async fn finish(&self) -> Result<(), MembershipError> {
+    pub(super) async fn finish(&self) -> Result<(), MembershipError> {
         let (next, _) = self.members();
         if !next.contains(&self.me.id) && !planted!(LeaderRemovesItself) {
             return self.hand_over(&next).await;
@@ -169,7 +163,7 @@ impl Core {
         }))
     }
 
-    async fn change_members(
+    pub(super) async fn change_members(
         &self,
         change: ChangeMembers<ManagerId, Member>,
         retain: bool,
@@ -268,7 +262,7 @@ impl Core {
     }
 
     /// Removes a learner.
-    async fn forget(&self, id: ManagerId) -> Result<(), MembershipError> {
+    pub(super) async fn forget(&self, id: ManagerId) -> Result<(), MembershipError> {
         self.change_members(ChangeMembers::RemoveNodes([id].into()), false)
             .await
     }
@@ -302,7 +296,7 @@ impl Core {
     /// Whether a quorum of these voters works now, or else who is silent: each acknowledges something sent after this was asked.
     /// What was heard before does not count. A change of the voters that can't be committed can't be taken
     /// back either, and a voter that has died a moment ago may never return.
-    async fn quorum_works(&self, voters: &BTreeSet<ManagerId>) -> Result<(), Vec<ManagerId>> {
+    pub(super) async fn quorum_works(&self, voters: &BTreeSet<ManagerId>) -> Result<(), Vec<ManagerId>> {
         let (asked, until) = (InstantOf::<TypeConfig>::now(), Instant::now() + ROUND);
         let mut metrics = self.raft.metrics();
         loop {
@@ -371,83 +365,5 @@ impl Core {
         Err(MembershipError::Unconfirmed(format!(
             "manager {target} did not become the leader within {DEADLINE:?}"
         )))
-    }
-}
-
-/// While this manager leads: finishes changes of the membership that an earlier leader left half-way, and
-/// makes voters of learners that have caught up.
-pub(in crate::consensus) async fn tend(core: Arc<Core>) {
-    let mut every = tokio::time::interval(TEND_EVERY);
-    loop {
-        every.tick().await;
-        if !matches!(core.route(), Route::Here) {
-            continue;
-        }
-        let Ok(_turn) = core.changing.try_acquire() else {
-            continue;
-        };
-        if let Err(error) = core.settle().await {
-            warn!(%error, "cannot complete a pending membership change yet; retrying");
-        }
-    }
-}
-
-impl Core {
-    async fn settle(&self) -> Result<(), MembershipError> {
-        if self.unfinished() {
-            return self.finish().await;
-        }
-        let (voters, members) = self.members();
-        let mut learners = members.difference(&voters).copied();
-        if learners.clone().next().is_none() {
-            return Ok(());
-        }
-        // A learner was allowed to join before it became one; a removal takes that back first.
-        let state = self.confirmed_state().await?;
-        let retired = |id: &ManagerId| matches!(self.standing(*id), MembershipStatus::Member { incarnation } if !state.may_join(*id, incarnation));
-        if let Some(id) = learners.clone().find(retired) {
-            info!(manager = id, "completing the interrupted removal of a manager");
-            return self.forget(id).await;
-        }
-        let last = self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
-        let followers = followers(&self.raft);
-        // It has all but the last entries.
-        let caught_up = learners.find(|id| {
-            followers
-                .get(id)
-                .is_some_and(|f| f.healthy && f.matched.is_some_and(|at| at + CAUGHT_UP >= last))
-        });
-        match caught_up {
-            Some(id) if self.has_fetched(&state, id).await => self.promote(id).await,
-            _ => Ok(()),
-        }
-    }
-
-    async fn promote(&self, id: ManagerId) -> Result<(), MembershipError> {
-        let mut voters = self.members().0;
-        voters.insert(id);
-        if let Err(silent) = self.quorum_works(&voters).await {
-            return Err(MembershipError::QuorumAtRisk(format!(
-                "manager {id} has caught up but cannot become a voter yet: a quorum would need {} of {} voters, \
-                 and managers {silent:?} are not responding",
-                quorum(voters.len()),
-                voters.len()
-            )));
-        }
-        info!(manager = id, "promoting a learner that has caught up");
-        self.change_members(ChangeMembers::AddVoterIds([id].into()), true)
-            .await
-    }
-
-    /// Whether the committed membership is one of two steps.
-    fn unfinished(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        metrics
-            .committed_membership_config
-            .membership()
-            .get_joint_config()
-            .len()
-            > 1
     }
 }

@@ -10,4 +10,5 @@ pub(super) mod recovery;
 mod seed;
 pub(super) mod status;
 pub(super) mod step_down;
+pub(super) mod upkeep;
 pub(super) mod vitals;
