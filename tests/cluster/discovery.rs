@@ -140,7 +140,9 @@ fn open_engine(listener: TcpListener) -> JoinSet<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "make test-system: needs Docker, IPv6"]
 async fn a_scan_finds_who_is_there_and_lets_nobody_in_who_should_not_be() {
+    crate::support::tools::require_docker();
     let cluster = Cluster::start(3).await;
     let net = Network::random();
     let dir = cluster.dir.path();
