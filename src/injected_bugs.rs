@@ -174,7 +174,7 @@ bugs! {
         "a job that has finished runs again when its container goes",
         shown by "the state's tests" under "a container that is lost";
     CrashesForEver "crashes-for-ever":
-        "a replica that crashes everywhere is moved for ever",
+        "a job that crashes everywhere is moved for ever",
         shown by "the state's tests" under "an agent that crashes";
     AnybodyDisplaced "anybody-displaced":
         "a replica displaces others that are exclusive, or as important",

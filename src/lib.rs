@@ -21,6 +21,7 @@
 //! | manager | one server of the control plane, and a member of the Raft group |
 //! | agent | a workload: a long-running program or a job, described by a spec |
 //! | container | a place where agents run |
+//! | machine | the host of some containers, which fail together |
 //! | runner | the process inside a container that starts and stops agents |
 //! | session | a runner's connection to one manager |
 //! | engine | a Docker Engine whose containers the managers watch |
@@ -49,7 +50,7 @@
 //! | caller token | a token that may only call certain agents through the gateway |
 //! | browser token | a short-lived token that stands in for an API token, its *parent*; the dashboard uses one |
 //! | sign-in code | the one-time code of a link to the dashboard, which is exchanged for a browser token |
-//! | circuit breaker | suspends failure detection while too many containers miss heartbeats at once |
+//! | circuit breaker | delays and slows down failover while too many machines miss heartbeats at once |
 //!
 //! # Modules
 //!

@@ -9,6 +9,8 @@
 x-manager: &manager
   image: quorate:latest
   restart: unless-stopped
+  # A manager waits up to two minutes for calls in flight.
+  stop_grace_period: 135s
   depends_on:
     init:
       condition: service_completed_successfully

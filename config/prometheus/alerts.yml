@@ -98,8 +98,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The circuit breaker is open: too many containers are unresponsive, so their agents are not rescheduled."
-          description: "Fix the network. If the containers are really down, run `quorate cluster breaker lift`."
+          summary: "The circuit breaker is open: too many machines are unresponsive, so their failover is delayed."
+          description: "Fix the network. If the machines are really down, run `quorate cluster breaker lift`."
 
       - alert: QuorateContainersLost
         expr: max by (job) (quorate_containers{state="lost"}) > 0
@@ -118,12 +118,12 @@ groups:
           description: "`quorate agent ls` shows the reason and how to fix it."
 
       - alert: QuorateAgentsCrashing
-        expr: max by (job) (quorate_agents{state="crash_loop"}) > 0
+        expr: max by (job) (max_over_time(quorate_agents{state="crash_loop"}[2m])) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Some replicas crashed in every container that was tried."
-          description: "`quorate agent ls` lists them. Read their logs, then update or restart them."
+          description: "`quorate agent ls` lists them. Services are retried every few minutes; read their logs for the cause."
 
       - alert: QuorateDeadLetters
         expr: max by (job) (quorate_hub_dead_letters) > 0

@@ -347,6 +347,7 @@ fn routes() -> Routes {
     let routes = engines::images::routes(routes);
     let routes = cluster::backup::routes(routes);
     let routes = streams::logs::routes(routes);
+    let routes = streams::usage::routes(routes);
     let routes = streams::exec::routes(routes);
     let routes = streams::proxy::routes(routes);
     let routes = configs::secrets::routes(routes);

@@ -133,6 +133,7 @@ impl MigrationView {
         let frozen_at = migration
             .frozen_at
             .filter(|_| migration.step == MigrationStep::Done);
+        let running_at = migration.running_at.unwrap_or(migration.stepped_at);
         Self {
             id: migration.id,
             version: migration.version,
@@ -146,7 +147,7 @@ impl MigrationView {
             reason: state.awaited(migration),
             began_at: migration.began_at,
             stepped_at: migration.stepped_at,
-            downtime_millis: frozen_at.map(|at| whole_millis(migration.stepped_at.since(at))),
+            downtime_millis: frozen_at.map(|at| whole_millis(running_at.since(at))),
         }
     }
 }

@@ -45,7 +45,7 @@ pub struct AgentView {
     /// The fencing token of the first replica: the revision at which it was placed.
     #[schema(value_type = u64)]
     pub epoch: Revision,
-    /// The total number of process restarts in the replicas' current placements.
+    /// The sum of the replicas' restarts.
     pub restarts: u32,
     /// The number of replicas by state.
     pub counts: ReplicaCounts,
@@ -128,7 +128,7 @@ pub struct ReplicaView {
     pub sleeping: bool,
     /// The reason for the state.
     pub reason: String,
-    /// The number of process restarts in the current placement.
+    /// The number of process restarts since the replica was last deployed, updated, started or woken. Moves do not reset it.
     pub restarts: u32,
     /// The exit code of a process that has exited and will not be restarted; 128 plus the signal number if a signal killed it.
     pub exit_code: Option<u8>,

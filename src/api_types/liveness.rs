@@ -36,16 +36,20 @@ pub struct LivenessWindows {
     /// The time without heartbeats after which `exclusive` agents are rescheduled; at most one day.
     #[schema(maximum = 86_400_000)]
     pub fence_millis: u64,
-    /// The percentage of containers that must become unresponsive together to open the circuit breaker.
+    /// The percentage of machines that must become unresponsive together to open the circuit breaker.
     #[schema(minimum = 1, maximum = 100)]
     pub breaker_share: u32,
-    /// The minimum number of unresponsive containers that opens the circuit breaker, regardless of the percentage.
+    /// The minimum number of unresponsive machines that opens the circuit breaker, regardless of the percentage.
     #[schema(minimum = 1)]
     pub breaker_least: u32,
-    /// Containers count toward the circuit breaker's threshold if they become unresponsive within this time of each other. The
+    /// Machines count toward the circuit breaker's threshold if they become unresponsive within this time of each other. The
     /// circuit breaker closes once the count has stayed below the threshold for this long. At least 2000, at most one day.
     #[schema(minimum = 2000, maximum = 86_400_000)]
     pub breaker_within_millis: u64,
+    /// Whether the open circuit breaker stops failover until it is lifted, instead of slowing it down. A request without this field
+    /// keeps the current value, and a response omits it if it is false. It needs cluster version 3; before, the breaker always holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub breaker_hold: Option<bool>,
 }
 
 impl From<&Liveness> for LivenessView {
@@ -67,6 +71,7 @@ impl From<&Liveness> for LivenessView {
                 breaker_share: mass.share,
                 breaker_least: mass.least,
                 breaker_within_millis: whole_millis(mass.within),
+                breaker_hold: mass.hold.then_some(true),
             },
             earlier_fence_millis: liveness.earlier_fence.map(whole_millis),
         }
@@ -84,6 +89,7 @@ impl From<&LivenessWindows> for LivenessTimeouts {
                 share: asked.breaker_share,
                 least: asked.breaker_least,
                 within: Duration::from_millis(asked.breaker_within_millis),
+                hold: asked.breaker_hold.unwrap_or_default(),
             },
         }
     }

@@ -42,17 +42,18 @@ pub struct Set {
     /// at least 1.25 times --self-stop
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     fence: Option<u64>,
-    /// Open the circuit breaker (suspend failure detection) when this percentage of containers becomes unresponsive together
+    /// Open the circuit breaker, which slows down failover, when this percentage of machines becomes unresponsive together
     #[arg(long, value_name = "PERCENT")]
     breaker_share: Option<u32>,
-    /// Minimum number of unresponsive containers that opens the circuit breaker (suspends failure detection),
-    /// regardless of the percentage
+    /// Minimum number of unresponsive machines that opens the circuit breaker, regardless of the percentage
     #[arg(long, value_name = "COUNT")]
     breaker_least: Option<u32>,
-    /// Count containers toward the threshold of the circuit breaker, which suspends failure detection, if they
-    /// become unresponsive within TIME of each other
+    /// Count machines toward the threshold of the circuit breaker if they become unresponsive within TIME of each other
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     breaker_within: Option<u64>,
+    /// Whether the open circuit breaker stops failover until you lift it, instead of slowing it down
+    #[arg(long, value_name = "BOOL")]
+    breaker_hold: Option<bool>,
 }
 
 impl Set {
@@ -67,6 +68,7 @@ impl Set {
             breaker_share: self.breaker_share.unwrap_or(known.breaker_share),
             breaker_least: self.breaker_least.unwrap_or(known.breaker_least),
             breaker_within_millis: span(self.breaker_within, known.breaker_within_millis),
+            breaker_hold: self.breaker_hold,
         }
     }
 }
@@ -100,10 +102,15 @@ impl Row for LivenessView {
             shown(windows.fence_millis),
             or_dash(self.earlier_fence_millis.map(shown)),
             format!(
-                "{} %, at least {}, within {}",
+                "{} %, at least {}, within {}{}",
                 windows.breaker_share,
                 windows.breaker_least,
-                shown(windows.breaker_within_millis)
+                shown(windows.breaker_within_millis),
+                if windows.breaker_hold == Some(true) {
+                    ", holds"
+                } else {
+                    ""
+                }
             ),
         ];
         if wide {
@@ -155,6 +162,7 @@ mod tests {
             breaker_share: None,
             breaker_least: None,
             breaker_within: None,
+            breaker_hold: None,
         };
         let expected = LivenessTimeouts {
             self_stop: Duration::from_secs(20),

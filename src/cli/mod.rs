@@ -102,6 +102,9 @@ pub enum CliCommand {
     /// Manage the containers that host agents
     #[command(subcommand, visible_alias = "containers")]
     Container(containers::container::ContainerCommand),
+    /// List, drain and cordon the machines that host containers
+    #[command(visible_alias = "machines")]
+    Machine(containers::machine::MachineArgs),
     /// Scan networks for unregistered containers, and list those awaiting approval
     #[command(subcommand)]
     Discovery(engines::discovery::DiscoveryCommand),
@@ -136,7 +139,7 @@ pub enum CliCommand {
     #[command(subcommand, visible_alias = "engines")]
     Engine(engines::engine::EngineCommand),
     /// Show or follow events of containers, agents, Docker Engines, container pools, mailboxes and the circuit breaker that
-    /// suspends failure detection
+    /// slows down failover
     #[command(visible_alias = "event")]
     Events(cluster::events::EventsArgs),
     /// Manage API tokens
@@ -194,6 +197,7 @@ impl CliCommand {
             Self::Cluster(_) => "cluster managers",
             Self::Config(_) => "config ls",
             Self::Container(_) => "container ls",
+            Self::Machine(_) => "machine ls",
             Self::Discovery(_) => "discovery status",
             Self::Agent(agents::AgentCommand::Checkpoint(_)) => "agent checkpoint ls AGENT",
             Self::Agent(_) => "agent ls",
@@ -263,7 +267,16 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
         output,
     };
     let list = noun.list();
+    let may_change_managers = matches!(noun, CliCommand::Cluster(_));
     let done = ask(&context, noun).await;
+    if let (Ok(()), Some(name)) = (&done, &target.context) {
+        Box::pin(connection::membership::follow(
+            &context.client,
+            name,
+            may_change_managers,
+        ))
+        .await;
+    }
     done.map_err(|failure| failure.listed_by(list).of_cluster(target.found))
 }
 
@@ -272,6 +285,7 @@ async fn ask(context: &Context, noun: CliCommand) -> Result<(), CliError> {
     match noun {
         CliCommand::Cluster(verb) => cluster::commands::run(context, verb).await,
         CliCommand::Config(verb) => configs::config::run(context, verb).await,
+        CliCommand::Machine(args) => containers::machine::run(context, args).await,
         CliCommand::Container(verb) => containers::container::run(context, verb).await,
         CliCommand::Discovery(verb) => engines::discovery::run(context, verb).await,
         CliCommand::Agent(verb) => agents::run(context, verb).await,

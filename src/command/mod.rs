@@ -178,6 +178,8 @@ impl Command {
                     ..
                 },
             ) => spec.since(),
+            Self::Container(ContainerCommand::Assess { assessment, .. }) if assessment.machine.is_some() => 3,
+            Self::Cluster(ClusterCommand::SetWindows { windows, .. }) if windows.mass.hold => 3,
             Self::Container(ContainerCommand::Assess { assessment, .. })
                 if !assessment.platform.is_empty() =>
             {

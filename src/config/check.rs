@@ -18,6 +18,8 @@ impl ManagerConfig {
             "must not be empty",
         );
         check_name(&self.name, problems);
+        let is_bounded = self.drain_on_stop <= Duration::from_secs(600);
+        problems.require(is_bounded, "drain_on_stop", "must be at most 10m");
         self.adoption.check(problems);
         self.check_addresses(problems);
         let api = &self.api;

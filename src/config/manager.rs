@@ -22,6 +22,9 @@ pub struct ManagerConfig {
     pub data_dir: PathBuf,
     /// What people call this manager. By default the machine's name, with `bootstrap.id` behind it.
     pub name: String,
+    /// How long calls in flight may delay a stop on SIGTERM.
+    #[serde(with = "duration")]
+    pub drain_on_stop: Duration,
     pub api: ApiConfig,
     pub gateway: GatewayConfig,
     pub peers: PortConfig,
@@ -140,13 +143,16 @@ pub struct LivenessConfig {
     /// `exclusive` agents run elsewhere after this, on the leader's clock.
     #[serde(with = "duration")]
     pub fence: Duration,
-    /// When this share of the containers, in percent, falls silent together, none of them is lost.
+    /// The percentage of machines that must become unresponsive together to open the circuit breaker.
     pub breaker_share: u32,
     /// At least so many, whatever the share.
     pub breaker_least: u32,
     /// What is together; and how long fewer must be silent until silence counts again.
     #[serde(with = "duration")]
     pub breaker_within: Duration,
+    /// Whether the open circuit breaker stops failover until it is lifted.
+    #[serde(default)]
+    pub breaker_hold: bool,
     /// Containers that were stopped in order and have not come back are forgotten after this.
     #[serde(with = "duration")]
     pub forget_stopped: Duration,
@@ -164,6 +170,7 @@ impl LivenessConfig {
                 share: self.breaker_share,
                 least: self.breaker_least,
                 within: self.breaker_within,
+                hold: self.breaker_hold,
             },
         }
     }
@@ -179,6 +186,7 @@ impl From<LivenessTimeouts> for LivenessConfig {
             breaker_share: windows.mass.share,
             breaker_least: windows.mass.least,
             breaker_within: windows.mass.within,
+            breaker_hold: windows.mass.hold,
             forget_stopped: Duration::from_secs(24 * 3600),
         }
     }
@@ -277,6 +285,7 @@ impl Default for ManagerConfig {
         ManagerConfig {
             data_dir: "/var/lib/quorate/manager".into(),
             name: machine_name("manager"),
+            drain_on_stop: Duration::from_secs(120),
             api: ApiConfig {
                 listen: Address::new("0.0.0.0", 7400),
                 advertise: None,

@@ -25,6 +25,8 @@ pub struct RunnerConfig {
     /// What people call the container. By default the machine's name, which in a container is the
     /// container's.
     pub name: String,
+    /// The name of the machine that hosts the container. By default it is derived from the kernel's boot id.
+    pub machine: Option<String>,
     /// Session addresses of managers; the runner uses one that answers.
     pub managers: Vec<Address>,
     /// A join token for runners, needed until the runner has joined.
@@ -150,6 +152,7 @@ impl Default for RunnerConfig {
         RunnerConfig {
             data_dir: "/var/lib/quorate/runner".into(),
             name: machine_name("runner"),
+            machine: None,
             managers: vec![Address::new("127.0.0.1", 7402)],
             join_token: None,
             join_token_file: None,
@@ -169,6 +172,7 @@ impl Default for RunnerConfig {
 impl Layered for RunnerConfig {
     fn complete() -> Self {
         RunnerConfig {
+            machine: Some("host-1".into()),
             join_token: Some(SecretString::new("qjt_")),
             join_token_file: Some("join.token".into()),
             capabilities: vec!["camera".to_owned()],
@@ -199,6 +203,11 @@ impl Layered for RunnerConfig {
             "must not be empty",
         );
         super::check_name(&self.name, problems);
+        problems.require(
+            self.machine.as_deref().is_none_or(HostInfo::is_capability),
+            "machine",
+            "must be 1 to 64 characters of A-Z, a-z, 0-9, `.`, `_` and `-`",
+        );
         problems.require(
             !self.managers.is_empty() || self.probe.listen.is_some(),
             "managers",

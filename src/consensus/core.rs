@@ -5,7 +5,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -21,6 +21,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
+pub(super) use super::replication::route::{LeaderLinks, Route};
 use super::{
     cluster::{clocks::Clocks, status::Fatal},
     error::{MembershipError, ReadError},
@@ -43,7 +44,7 @@ use super::{
 use crate::{
     command::{Proposal, Reply},
     model::{ManagerId, Member, Revision, whole_millis},
-    peers::{ConnectionKind, Link, LocalNode, Members, MembershipStatus, Peers},
+    peers::{ConnectionKind, LocalNode, Members, MembershipStatus, Peers},
 };
 
 /// How long one round of a quorum may take before it is given up.
@@ -85,15 +86,6 @@ pub(super) struct Core {
     pub fatal: Fatal,
 }
 
-/// Proposals have a connection of their own: an answer that is late on the other one, where it may be
-/// given up soon, must not cost them theirs.
-#[derive(Debug, Clone)]
-pub(super) struct LeaderLinks {
-    pub leader: ManagerId,
-    pub proposals: Arc<Link>,
-    pub questions: Arc<Link>,
-}
-
 impl fmt::Debug for Core {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Core")
@@ -102,47 +94,7 @@ impl fmt::Debug for Core {
     }
 }
 
-/// Where a request for the leader goes.
-pub(super) enum Route {
-    Here,
-    There(LeaderLinks),
-    Nowhere,
-}
-
 impl Core {
-    /// The way to whoever leads, as far as is known here.
-    pub fn route(&self) -> Route {
-        let (leader, member) = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow_watched();
-            let Some(leader) = metrics.current_leader else {
-                return Route::Nowhere;
-            };
-            (
-                leader,
-                metrics.membership_config.membership().get_node(&leader).cloned(),
-            )
-        };
-        if leader == self.me.id {
-            return Route::Here;
-        }
-        let Some(member) = member else {
-            return Route::Nowhere;
-        };
-        let mut kept = self.leader_links.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(links) = kept.as_ref().filter(|links| links.leader == leader) {
-            return Route::There(links.clone());
-        }
-        let link = || Arc::new(self.peers.link(ConnectionKind::FORWARD, leader, member.clone()));
-        let links = LeaderLinks {
-            leader,
-            proposals: link(),
-            questions: link(),
-        };
-        *kept = Some(links.clone());
-        Route::There(links)
-    }
-
     /// The leader, as far as is known here.
     pub fn leader(&self) -> Option<ManagerId> {
         self.raft.server_metrics().borrow_watched().current_leader

@@ -29,7 +29,7 @@ const PAUSES: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_
 /// A runner that ran this long was of use.
 const RAN_WELL: Duration = Duration::from_secs(10);
 
-/// Between SIGTERM and SIGKILL: longer than a runner gives its agents.
+/// Between the stop signal and SIGKILL: longer than a runner gives its agents.
 const GRACE: Duration = Duration::from_secs(15);
 
 /// A longer log is emptied at a start.
@@ -195,8 +195,16 @@ impl Child {
     async fn stop(&self, mut process: process::Child) {
         let id = process.id().and_then(|id| i32::try_from(id).ok());
         if let Some(id) = id {
-            // It may have ended in this moment.
-            let _ = kill(Pid::from_raw(id), Signal::SIGTERM);
+            // A manager skips its drain on SIGINT. An error means that the process has just exited.
+            let is_manager = self.kind == ProcessKind::Manager;
+            let _ = kill(
+                Pid::from_raw(id),
+                if is_manager {
+                    Signal::SIGINT
+                } else {
+                    Signal::SIGTERM
+                },
+            );
         }
         if timeout(GRACE, process.wait()).await.is_err() {
             let name = self.kind.name(self.number);

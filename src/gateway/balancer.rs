@@ -14,6 +14,9 @@ use crate::{
 /// How long a replica that could not be reached is tried last.
 const AVOID_FOR: Duration = Duration::from_secs(2);
 
+/// The same after a timeout, which costs the next caller much more than a refusal.
+const AVOID_SILENT_FOR: Duration = Duration::from_secs(10);
+
 /// Which replicas may take a call.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Pin {
@@ -26,6 +29,8 @@ pub(super) enum Pin {
     Replica(u32),
     /// Only the placement of this replica that has this epoch. The call fails when that is gone.
     Process(u32, Revision),
+    /// The same, even if the process was told to stop. The request belongs to a call that the process is finishing.
+    Finishing(u32, Revision),
 }
 
 impl Pin {
@@ -33,7 +38,7 @@ impl Pin {
     pub fn ordinal(self) -> Option<u32> {
         match self {
             Self::Any | Self::Prefer(_) => None,
-            Self::Replica(ordinal) | Self::Process(ordinal, _) => Some(ordinal),
+            Self::Replica(ordinal) | Self::Process(ordinal, _) | Self::Finishing(ordinal, _) => Some(ordinal),
         }
     }
 
@@ -66,12 +71,26 @@ pub(super) fn serving<'a>(state: &'a State, agent: &'a Agent) -> impl Iterator<I
     })
 }
 
+/// The placements of an agent that were told to stop, and may still be finishing calls.
+pub(super) fn finishing<'a>(state: &'a State, agent: &'a Agent) -> impl Iterator<Item = &'a Arc<Placement>> {
+    state.placements_of(agent.id).filter(move |one| {
+        one.epoch != 0
+            && !one.unresponsive
+            && matches!(one.state, AgentState::Running | AgentState::Stopping)
+            && (one.role == PlacementRole::Outgoing || !state.shall_run(one))
+            && agent
+                .spec_of(one.generation)
+                .is_some_and(|spec| spec.takes_gateway_calls())
+    })
+}
+
 /// What this manager knows about the load and the reachability of replicas.
 #[derive(Debug, Default)]
 pub(super) struct Balancer {
     pub in_flight: Tally<PlacementId>,
     /// The agents for which a call is proposing a wake-up.
     pub waking: Tally<AgentId>,
+    /// Until when each replica is tried last.
     failed: Mutex<HashMap<PlacementId, Instant>>,
 }
 
@@ -85,15 +104,20 @@ impl Balancer {
         is_eligible: impl Fn(&Placement) -> bool,
     ) -> Option<Arc<Placement>> {
         let failed = lock(&self.failed);
-        let allowed = serving(state, agent).filter(|one| match pin {
-            Pin::Process(ordinal, epoch) => (one.replica.ordinal, one.epoch) == (ordinal, epoch),
-            _ => pin.ordinal().is_none_or(|ordinal| one.replica.ordinal == ordinal),
-        });
+        let stopping = matches!(pin, Pin::Finishing(..)).then(|| finishing(state, agent));
+        let allowed = serving(state, agent)
+            .chain(stopping.into_iter().flatten())
+            .filter(|one| match pin {
+                Pin::Process(ordinal, epoch) | Pin::Finishing(ordinal, epoch) => {
+                    (one.replica.ordinal, one.epoch) == (ordinal, epoch)
+                }
+                _ => pin.ordinal().is_none_or(|ordinal| one.replica.ordinal == ordinal),
+            });
         let best = allowed.filter(|one| is_eligible(one)).min_by_key(|one| {
             let is_ready = state
                 .container(one.container)
                 .is_some_and(|it| it.state == ContainerState::Ready);
-            let has_failed = failed.get(&one.id).is_some_and(|at| at.elapsed() < AVOID_FOR);
+            let has_failed = failed.get(&one.id).is_some_and(|until| Instant::now() < *until);
             let is_preferred = pin == Pin::Prefer(one.replica.ordinal);
             (
                 !is_ready || has_failed,
@@ -105,10 +129,18 @@ impl Balancer {
         best.cloned()
     }
 
-    pub fn note_failure(&self, placement: PlacementId) {
-        let mut failed = lock(&self.failed);
-        failed.retain(|_, at| at.elapsed() < AVOID_FOR);
-        failed.insert(placement, Instant::now());
+    /// Records that an attempt to reach a replica failed after `took`.
+    pub fn note_failure(&self, placement: PlacementId, took: Duration) {
+        let (mut failed, now) = (lock(&self.failed), Instant::now());
+        failed.retain(|_, until| now < *until);
+        failed.insert(
+            placement,
+            now + if took < AVOID_FOR {
+                AVOID_FOR
+            } else {
+                AVOID_SILENT_FOR
+            },
+        );
     }
 }
 

@@ -1,6 +1,7 @@
 //! Sends a call to a replica, and waits for one while the agent starts, moves or wakes up.
 //!
-//! A request is sent again only if none of it was sent, or if it is safe (such as a `GET`) and its reused connection had closed.
+//! A request is sent again only if none of it was sent, or if it is safe (such as a `GET`) and its connection closed before the
+//! response began. That happens once for a reused connection, and once more with a preference for another replica.
 
 use std::{
     sync::Arc,
@@ -118,9 +119,10 @@ impl Call {
         pin: Pin,
         on_stop: OnStop,
     ) -> Result<Response, ForwardError> {
-        let mut may_reuse = on_stop == OnStop::Finish;
+        let (mut may_reuse, mut may_retry) = (on_stop == OnStop::Finish, true);
         loop {
             let lease = self.connect(pin, on_stop, may_reuse).await?;
+            let sent = Instant::now();
             let ((upstream, opened), peer) = (lease.connection, &lease.destination.peer);
             let (gateway, held) = (self.gateway.clone(), (self.permit.clone(), lease.in_flight));
             let release = Box::new(move |upstream| {
@@ -135,10 +137,14 @@ impl Call {
                     response.extensions_mut().insert(AnsweredBy(ordinal, epoch));
                     return Ok(response);
                 }
-                Err(failure) => match failure.retry.filter(|_| lease.is_reused) {
-                    Some(retry) => (request, may_reuse) = (*retry, false),
-                    None => return Err(failure.problem.into()),
-                },
+                Err(failure) => {
+                    let Some(retry) = failure.retry.filter(|_| lease.is_reused || may_retry) else {
+                        return Err(failure.problem.into());
+                    };
+                    tracing::debug!(placement = %lease.key.0, "the connection closed without a response; sending the request again");
+                    self.gateway.balancer.note_failure(lease.key.0, sent.elapsed());
+                    (request, may_reuse, may_retry) = (*retry, false, lease.is_reused);
+                }
             }
         }
     }
@@ -210,7 +216,9 @@ impl Call {
                 .is_none_or(|since| now.since(since) < self.gateway.settings.wait)
         };
         match (pin, failure) {
-            (Pin::Process(..), None | Some(ProxyError::NotRunning(_))) => Some(ForwardError::Gone),
+            (Pin::Process(..), None | Some(ProxyError::NotRunning(_))) | (Pin::Finishing(..), _) => {
+                Some(ForwardError::Gone)
+            }
             _ if agent.desired != Desired::Running => {
                 Some(unavailable("the agent is stopped or paused").into())
             }
@@ -250,8 +258,12 @@ impl Call {
         let connection = match reused {
             Some(connection) => connection,
             None => {
+                let began = Instant::now();
                 let opened = Box::pin(self.open(&destination, id, on_stop)).await;
-                opened.inspect_err(|_| gateway.balancer.note_failure(id))?
+                opened.inspect_err(|error| {
+                    tracing::debug!(placement = %id, %error, "cannot reach a replica");
+                    gateway.balancer.note_failure(id, began.elapsed());
+                })?
             }
         };
         Ok(Lease {
@@ -294,6 +306,10 @@ impl Call {
             self.caller.clone(),
             self.agent.id,
         );
+        let (streams, session) = (
+            self.gateway.deps.streams.clone(),
+            destination.session(&consensus.objects()),
+        );
         let is_allowed = move |state: &State| {
             let Some(agent) = state.agent(agent) else {
                 return false;
@@ -304,11 +320,14 @@ impl Call {
                 OnStop::Yield => serving(state, agent).next().is_some(),
                 OnStop::Cut => false,
             };
+            // A stream that never finishes would hold up the drain of this manager, or of the one that relays it.
+            let is_moving = || streams.is_draining() || destination.session(state) != session;
             // A pause, which may be an emergency stop, does not wait for calls.
             agent.desired != Desired::Paused
                 && caller.may_call(state, &agent.spec)
                 && !destination.is_superseded(state)
                 && (stays || may_finish())
+                && !(on_stop == OnStop::Cut && is_moving())
         };
         async move {
             loop {

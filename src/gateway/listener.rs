@@ -12,6 +12,7 @@ use std::{
 
 use axum::{
     extract::Request,
+    http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
 use metrics::{Counter, Histogram, counter, histogram};
@@ -23,11 +24,12 @@ use tokio::{
     time::sleep,
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 
 use super::{
     Deps, Gateway, Settings,
     access::Caller,
+    health::Health,
     limits::{Limits, Permit},
 };
 use crate::{
@@ -39,10 +41,10 @@ use crate::{
 /// The time between two sweeps of idle connections.
 const SWEEP: Duration = Duration::from_millis(100);
 
-/// How long calls may continue after the manager has begun to stop. The manager itself waits for three seconds.
-const DRAIN: Duration = Duration::from_secs(2);
+/// How long calls may continue after the shutdown, which follows the drain. The manager itself waits for three seconds.
+const LAST_CALLS: Duration = Duration::from_secs(2);
 
-/// Starts the gateway. The returned future ends when it has stopped after `shutdown`.
+/// Starts the gateway. It stops listening during the manager's drain. The returned future ends when it has stopped after `shutdown`.
 pub(crate) fn serve(
     listener: TcpListener,
     tls: Option<Arc<ServerConfig>>,
@@ -66,10 +68,12 @@ pub(crate) fn serve(
     };
     let limits = http::Limits {
         connections: settings.max_connections,
-        drain: DRAIN,
+        // The shutdown ends the wait.
+        drain: Duration::MAX,
         ..http::Limits::default()
     };
-    let front = Front::new(settings, deps, tls.is_some(), shutdown.clone());
+    let listening = deps.streams.begin_call();
+    let front = Front::new(settings, deps, tls.is_some(), shutdown);
     let tls = tls.map(|mut config| {
         Arc::make_mut(&mut config).alpn_protocols = vec![b"http/1.1".to_vec()];
         config
@@ -78,12 +82,7 @@ pub(crate) fn serve(
     let (stopped, ended) = oneshot::channel::<()>();
     thread::Builder::new().name("gateway".into()).spawn(move || {
         runtime.spawn(front.gateway.clone().sweep());
-        runtime.block_on(http::serve(
-            Listener::Tcp(listener, transport),
-            limits,
-            front,
-            shutdown,
-        ));
+        runtime.block_on(front.run(Listener::Tcp(listener, transport), limits, listening));
         drop((runtime, stopped));
     })?;
     Ok(async move { drop(ended.await) })
@@ -126,6 +125,7 @@ impl Front {
             pool: Default::default(),
             owners: Default::default(),
             confirm: Default::default(),
+            health: Health::new(),
             manager: Handle::current(),
             stopping,
         };
@@ -137,6 +137,27 @@ impl Front {
                 .map(|class| counter!(GATEWAY_REQUESTS, "status" => class)),
             seconds: histogram!(GATEWAY_SECONDS),
         }
+    }
+
+    /// Serves until the shutdown. The drain waits for `listening`, which is dropped once the last request has been answered.
+    async fn run(self, listener: Listener, limits: http::Limits, listening: TaskTrackerToken) {
+        let gateway = self.gateway.clone();
+        let closing = gateway.stopping.child_token();
+        let deadline = async {
+            let drained = async {
+                gateway.deps.streams.draining().await;
+                gateway.health.wait_until_unused().await;
+                closing.cancel();
+            };
+            tokio::join!(closing.run_until_cancelled(drained), gateway.stopping.cancelled());
+            sleep(LAST_CALLS).await;
+        };
+        tokio::select! {
+            () = http::serve(listener, limits, self, closing.clone()) => drop(listening),
+            () = deadline => {}
+        }
+        // Upgraded connections outlive their requests, and need this runtime.
+        gateway.stopping.cancelled().await;
     }
 }
 
@@ -163,7 +184,7 @@ impl Serve for Front {
 
     async fn answer(&self, mut request: Request) -> Response {
         let began = Instant::now();
-        let response = match request.extensions_mut().remove::<Self::Guard>() {
+        let mut response = match request.extensions_mut().remove::<Self::Guard>() {
             Some(visitor) => self.gateway.answer(request, &visitor).await.into_response(),
             None => super::stopping().into_response(),
         };
@@ -174,6 +195,12 @@ impl Serve for Front {
             requests.increment(1);
         }
         self.seconds.record(began.elapsed());
+        // Otherwise the client's next request could cross the closing of its idle connection.
+        if self.gateway.deps.streams.is_draining() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            response
+                .headers_mut()
+                .insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
         response
     }
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::{
     Call,
-    balancer::Pin,
+    balancer::{Pin, finishing},
     forward::{AnsweredBy, ForwardError, OnStop},
     rewrite,
 };
@@ -52,6 +52,19 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         pin = process;
     }
     let mut _buffered = None;
+    if let (Some(process), &Method::POST, false) =
+        (finishing_process(call, pin), &request.method, is_resumable)
+    {
+        let body = request.take_body();
+        let (body, permit) = call.read_body(&request.headers, body).await?;
+        // A response or a notification, such as a cancellation, is about a call in flight.
+        let method = json_text::string(str::from_utf8(&body).unwrap_or_default(), &["method"]);
+        if method.is_none_or(|method| method.starts_with("notifications/")) {
+            pin = process;
+        }
+        request.set_body(body);
+        _buffered = Some(permit);
+    }
     if is_resumable {
         let body = request.take_body();
         let (body, permit) = call.read_body(&request.headers, body).await?;
@@ -68,6 +81,14 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         Err(ForwardError::Gone) => Ok(session_gone()),
         Err(ForwardError::Failed(problem)) => Err(problem),
     }
+}
+
+/// The pin for a session's process, if that was told to stop.
+fn finishing_process(call: &Call, pin: Pin) -> Option<Pin> {
+    let state = call.gateway.deps.consensus.objects();
+    let mut stopping = finishing(&state, state.agent(call.agent.id)?);
+    let found = stopping.find(|one| pin == Pin::Process(one.replica.ordinal, one.epoch))?;
+    Some(Pin::Finishing(found.replica.ordinal, found.epoch))
 }
 
 /// Restores the server's own session id, and returns the process that has the session.

@@ -18,6 +18,7 @@ mod access;
 mod balancer;
 mod directory;
 mod forward;
+mod health;
 mod limits;
 mod listener;
 mod mcp;
@@ -37,10 +38,11 @@ use axum::{
 use futures::FutureExt;
 use tokio::{runtime::Handle, time::Instant};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tracing::Instrument;
 
 use self::{
     access::Caller,
-    forward::OnStop,
+    forward::{AnsweredBy, OnStop},
     limits::{Limits, Permit},
     listener::Visitor,
     site::Site,
@@ -57,9 +59,6 @@ use crate::{
     security::Keyring,
     session::Streams,
 };
-
-/// The path that load balancers probe. No agent's name starts with `_`.
-const HEALTH: &str = "/_healthz";
 
 /// The gateway's configuration.
 #[derive(Debug, Clone)]
@@ -96,6 +95,7 @@ struct Gateway {
     pool: pool::Pool,
     owners: a2a::Owners,
     confirm: SharedRead,
+    health: health::Health,
     /// The runtime of the rest of the manager.
     manager: Handle,
     stopping: CancellationToken,
@@ -157,9 +157,10 @@ impl Gateway {
         self.limits.charge(known.as_ref(), client)?;
         head?;
         let site = Site::of(&request, &self.settings.address, self.is_secure)?;
-        if site.agent.is_none() && request.uri().path() == HEALTH {
-            return Ok("ok\n".into_response());
+        if site.agent.is_none() && request.uri().path() == health::PATH {
+            return Ok(self.health.probe(&self.deps));
         }
+        self.health.note_request();
         if let Some(preflight) = access::preflight(&self.deps.consensus.objects(), &site, &request) {
             return Ok(preflight);
         }
@@ -184,7 +185,9 @@ impl Gateway {
             client,
             permit,
         };
-        Ok(call.serve(request).await)
+        let span =
+            tracing::debug_span!("call", agent = %call.agent.spec.name, method = %request.method(), %client);
+        Ok(call.serve(request).instrument(span).await)
     }
 }
 
@@ -199,6 +202,8 @@ impl Call {
             }
             Err(problem) => problem.into_response(),
         };
+        let replica = response.extensions().get().map(|AnsweredBy(ordinal, _)| *ordinal);
+        tracing::debug!(status = response.status().as_u16(), replica, took = ?began.elapsed(), "answered a call");
         let traffic = &self.gateway.deps.traffic;
         traffic.record(
             self.agent.id,

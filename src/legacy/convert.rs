@@ -202,7 +202,8 @@ fn placement(old: &old::Agent, id: PlacementId, now: Timestamp) -> Option<Placem
         leaving: false,
         displaced: None,
         prefetch: None,
-        activity: None
+        activity: None,
+        unresponsive: false
     }))
 }
 

@@ -51,7 +51,7 @@ pub enum MigrationStep {
     Freeze,
     /// The cutover has happened, and the target process is starting.
     Verify,
-    /// The target process is running, and the source placement is being released.
+    /// The target process is running, and must keep running for `update.settle_seconds`. The source placement is released.
     Release,
     /// The migration was abandoned while the source process was stopping. The replica restarts on the source once that process
     /// has exited.
@@ -60,7 +60,7 @@ pub enum MigrationStep {
     Done,
     /// The migration was abandoned before the cutover.
     Undone,
-    /// The replica failed to start after the cutover. It recovers from its checkpoint, as after any crash.
+    /// The replica failed to start or crashed after the cutover. It recovers from its checkpoint, as after any crash.
     Failed,
 }
 
@@ -109,13 +109,16 @@ pub struct Migration {
     pub stepped_at: Timestamp,
     /// Log time at which the source was told to stop.
     pub frozen_at: Option<Timestamp>,
+    /// Log time at which the target was first running. It must then keep running for `update.settle_seconds`.
+    #[serde(default)]
+    pub running_at: Option<Timestamp>,
     /// The revision of its last change.
     pub version: Revision,
 }
 
 named!(
     Migration,
-    omit & ["overlaps", "failure", "crowded_out", "frozen_at"]
+    omit & ["overlaps", "failure", "crowded_out", "frozen_at", "running_at"]
 );
 
 /// What happens to a drain that misses its deadline.

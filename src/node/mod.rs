@@ -2,13 +2,15 @@
 //!
 //! This module only connects the parts and contains no policy. [`run`] binds the ports first, so that a port conflict
 //! fails before any other work. It then loads the manager's identity and starts consensus, followed by all other parts: the
-//! port for other managers, control loops, runners' connections, the read cache, the gateway and the API. On shutdown it transfers leadership
-//! first, so that the cluster does not have to wait for an election.
+//! port for other managers, control loops, runners' connections, the read cache, the gateway and the API. Before it stops, it drains
+//! (`drain`), so that calls do not fail and the cluster does not wait for an election.
 
 mod access;
 mod base;
 mod connection_limits;
+mod drain;
 mod engines;
+mod event_log;
 mod gateway;
 mod jetstream;
 mod liveness;
@@ -35,7 +37,7 @@ use crate::{
     api,
     cache::{self, Cache},
     config::ManagerConfig,
-    consensus::{Consensus, Fatal, Running, StartError},
+    consensus::{Fatal, Running, StartError},
     control::{self, Controller},
     security::SecurityError,
     session::SessionServer,
@@ -51,9 +53,6 @@ pub use self::{
         upgrade::{UpgradeError, Upgraded, upgrade_data},
     },
 };
-
-/// How long handing over leadership may hold up a stop.
-const HAND_OVER: Duration = Duration::from_secs(2);
 
 /// How long open requests may hold up a stop.
 const DRAIN: Duration = Duration::from_secs(3);
@@ -143,6 +142,17 @@ pub async fn run(
     fatal: Fatal,
     shutdown: CancellationToken,
 ) -> Result<(), NodeError> {
+    run_until_drained(config, metrics, fatal, CancellationToken::new(), shutdown).await
+}
+
+/// Like [`run`], but `drain` also stops the manager, once its calls have finished.
+pub(crate) async fn run_until_drained(
+    config: ManagerConfig,
+    metrics: api::RenderMetrics,
+    fatal: Fatal,
+    drain: CancellationToken,
+    shutdown: CancellationToken,
+) -> Result<(), NodeError> {
     // Before anything can write to the directory.
     access::identity::refuse_old_format(&config.data_dir)?;
     let started = std::time::SystemTime::now();
@@ -164,6 +174,11 @@ pub async fn run(
     tasks.spawn_boxed(base.rotate_authority());
     tasks.spawn_boxed(base.compare_windows());
     tasks.spawn_boxed(base.tell_outages());
+    tasks.spawn_boxed(
+        shutdown
+            .clone()
+            .run_until_cancelled_owned(event_log::run(base.consensus.clone())),
+    );
     tasks.spawn_boxed(
         shutdown
             .clone()
@@ -192,10 +207,19 @@ pub async fn run(
     let api = tasks.spawn_boxed(join(api, gateway).map(drop));
     info!(manager = base.id(), name = %base.config.name, api = %me.api, peers = %me.peer, sessions = %me.session, "started");
 
-    shutdown.cancelled().await;
+    let drained = async {
+        drain.cancelled().await;
+        base.drain(&sessions).await;
+    };
+    tokio::select! {
+        biased;
+        () = shutdown.cancelled() => {}
+        () = drained => {}
+    }
+    shutdown.cancel();
     info!("stopping");
     telemetry::repeats().expect_end();
-    hand_over(&base.consensus).await;
+    drain::hand_over(&base.consensus).await;
     let running = Parts {
         api,
         sessions,
@@ -241,21 +265,5 @@ impl Parts {
         if timeout(DRAIN, self.tasks.wait()).await.is_err() {
             warn!("some connections did not close within {DRAIN:?}");
         }
-    }
-}
-
-/// Gives leadership away before the end, if this manager leads and somebody can take it.
-async fn hand_over(consensus: &Consensus) {
-    if consensus.status().leader != Some(consensus.id()) || consensus.status().managers.len() < 2 {
-        return;
-    }
-    match timeout(HAND_OVER, consensus.transfer_leadership(None)).await {
-        Ok(Ok(())) => info!("leadership was transferred"),
-        Ok(Err(error)) => {
-            warn!(%error, "leadership was not transferred; the other managers will elect a leader")
-        }
-        Err(_) => warn!(
-            "leadership was not transferred within {HAND_OVER:?}; the other managers will elect a leader"
-        ),
     }
 }

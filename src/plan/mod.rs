@@ -1,8 +1,8 @@
 //! The scheduler and the other planners, which compute decisions from a state without changing it.
 //!
 //! They decide where replicas are placed, why one is pending, which ones move, how pools (containers that Quorate creates on demand)
-//! grow, when missed heartbeats make a container suspect or lost, and when so many containers are unresponsive that the circuit
-//! breaker opens and suspends failure detection.
+//! grow, when missed heartbeats make a container suspect or lost, and when so many machines are unresponsive that the circuit
+//! breaker opens and slows down failover.
 //!
 //! Planning is pure, like `state`: a plan is a function of a snapshot. It may be stale by the time it is proposed, so the state
 //! machine checks each assignment to a container and each failure detection decision again against the current state.

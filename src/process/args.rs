@@ -102,6 +102,9 @@ pub struct RunnerArgs {
     /// Comma-separated session addresses of the managers (their --sessions-listen ports, 7402 by default)
     #[arg(long, value_name = "HOST:PORT", alias = "join")]
     managers: Option<String>,
+    /// Name of the machine that hosts this container [default: the start of the kernel's boot id]
+    #[arg(long, value_name = "NAME")]
+    machine: Option<String>,
 }
 
 impl RunnerArgs {
@@ -110,6 +113,7 @@ impl RunnerArgs {
         self.settings
             .sources()
             .flag("--managers", "managers", self.managers.as_ref())
+            .flag("--machine", "machine", self.machine.as_ref())
             .flag("--join-token-file", "join_token_file", token)
     }
 }

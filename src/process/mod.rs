@@ -21,6 +21,7 @@ use std::{future::Future, io, path::Path, sync::Arc};
 
 use nix::sys::prctl::set_dumpable;
 use tokio::runtime::{Builder, Runtime};
+use tokio_util::sync::CancellationToken;
 
 pub use self::{
     args::{ManagerArgs, RunnerArgs, Settings},
@@ -88,11 +89,19 @@ fn run_manager(config: ManagerConfig) -> u8 {
         Err(code) => return code,
     };
     let manager = async {
-        let shutdown = shutdown()?;
+        let shutdown = CancellationToken::new();
+        let drain = signals::shutdown_or_interrupt(shutdown.clone())?;
         spawn_boxed(metrics.clone().upkeep());
         spawn_boxed(memory::release_periodically());
         let render = Arc::new(move || metrics.render());
-        let ran = counting_repeats(node::run(config, render, Arc::new(end::halt), shutdown)).await;
+        let ran = counting_repeats(node::run_until_drained(
+            config,
+            render,
+            Arc::new(end::halt),
+            drain,
+            shutdown,
+        ))
+        .await;
         Ok(ran.map_or_else(|error| end::failed(&error, end::of_node(&error)), |()| end::OK))
     };
     block_on(Builder::new_multi_thread(), manager)

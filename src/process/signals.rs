@@ -20,6 +20,11 @@ const BY_SIGNAL: i32 = 128;
 /// # Errors
 /// When the system refuses to tell of signals.
 pub fn shutdown() -> io::Result<CancellationToken> {
+    shutdown_or_interrupt(CancellationToken::new())
+}
+
+/// Like [`shutdown`], but SIGINT also cancels `interrupted`.
+pub(super) fn shutdown_or_interrupt(interrupted: CancellationToken) -> io::Result<CancellationToken> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     // Before the next line would change it.
@@ -30,13 +35,16 @@ pub fn shutdown() -> io::Result<CancellationToken> {
     spawn_boxed(async move {
         loop {
             let kind = tokio::select! {
-                _ = terminate.recv() => SignalKind::terminate(),
-                _ = interrupt.recv() => SignalKind::interrupt(),
-                () = hung_up(&mut hangup) => {
-                    told.cancel();
-                    continue;
-                }
-            };
+                           _ = terminate.recv() => SignalKind::terminate(),
+                           _ = interrupt.recv() => {
+            interrupted.cancel();
+            SignalKind::interrupt()
+            }
+                           () = hung_up(&mut hangup) => {
+                               told.cancel();
+                               continue;
+                           }
+                       };
             if told.is_cancelled() {
                 say("received a second stop signal: exiting immediately");
                 process::exit(BY_SIGNAL + kind.as_raw_value());

@@ -60,6 +60,11 @@ pub(super) enum SessionError {
         "the manager's certificate is expired or not yet valid by this machine's clock: check that the clock is right"
     )]
     Date(#[source] io::Error),
+    #[error(
+        "the manager has a CA that this runner does not trust; if the cluster was restored or recovered, give the runner a new \
+         token from `quorate cluster join-token create`"
+    )]
+    OtherCa(#[source] io::Error),
     #[error("the manager did not {what} within {after:?}")]
     Silent { what: &'static str, after: Duration },
     #[error("the connection to the manager failed")]
@@ -74,18 +79,23 @@ pub(super) enum SessionError {
     Lapsed(Duration),
     #[error("this manager's CA differs from that of most managers: it was removed or is far behind")]
     Outvoted,
-    #[error("the manager has many sessions and redirected this runner to {0}")]
+    #[error("the manager redirected this runner to {0}")]
     Preferred(String),
     #[error(transparent)]
     Security(#[from] SecurityError),
 }
 
 impl SessionError {
+    /// Whether the runner still belongs to this cluster, and still trusts the manager.
+    pub(super) fn is_transient(&self) -> bool {
+        !matches!(self, Self::Outvoted | Self::Refused { retry: false, .. })
+    }
+
     /// The pause before the next attempt, where this one was drawn. Who was sent away comes back later than who met
     /// nobody.
     pub(super) fn pause(&self, drawn: Duration) -> Duration {
         match self {
-            Self::Dial(_) | Self::Silent { .. } | Self::Lapsed(_) => drawn.min(UNANSWERED),
+            Self::Dial(_) | Self::OtherCa(_) | Self::Silent { .. } | Self::Lapsed(_) => drawn.min(UNANSWERED),
             _ => drawn,
         }
     }

@@ -71,6 +71,7 @@ use self::{
     },
     error::SessionError,
     liveness::{fence::Fence, lease::Lease},
+    streams::connections::StreamConnections,
 };
 use crate::{
     config::RunnerConfig,
@@ -164,6 +165,7 @@ struct Runner {
     seq: u64,
     /// Cancelled once it is to have its container drained.
     drains: CancellationToken,
+    streams: StreamConnections,
 }
 
 impl Runner {
@@ -207,6 +209,7 @@ impl Runner {
             separation: facilities.separation.clone(),
             boot: about.boot,
             declared: config.capabilities.clone(),
+            machine: config.machine.clone(),
             every: config.assess_every,
         };
         Ok(Self {
@@ -228,6 +231,7 @@ impl Runner {
             refusals: 0,
             seq: 0,
             drains: CancellationToken::new(),
+            streams: StreamConnections::default(),
         })
     }
 
@@ -305,6 +309,12 @@ impl Runner {
         *join_listener = None;
         self.supervise(identity.container).await;
         let over = self.serve(config, &identity, shutdown).await;
+        if let Err(SessionError::OtherCa(_)) = over {
+            self.identity = shutdown
+                .run_until_cancelled(self.rejoin(config, &identity))
+                .await
+                .flatten();
+        }
         // A renewed one is in place already.
         self.identity.get_or_insert(identity);
         Ok(over)

@@ -44,6 +44,7 @@ pub use error::SecurityError;
 pub use role::Action;
 pub use tls::engine::{EngineKeysError, engine_client};
 pub(crate) use tls::files::CertificateFiles;
+pub(crate) use tls::is_untrusted;
 pub use tls::key_pinning::{KeyPins, NoPins};
 pub use tls::scan::{channel_binding, probe_client, probe_key, probe_server, probed_key, speaks_probe};
 pub use tls::{manager_name, out_of_date, pinned_client, session_client, shown_ca, shut_out, signing_ca};

@@ -52,7 +52,10 @@ mod tests;
 
 use std::sync::Arc;
 
-use tokio::{net::TcpListener, sync::Semaphore};
+use tokio::{
+    net::TcpListener,
+    sync::{Semaphore, watch},
+};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -68,8 +71,14 @@ pub use self::{
     streams::{MeasureError, Measured, OpenError, Streams, proxy::Destination},
 };
 use crate::{
-    admission::Complaints, blobs::Blobs, consensus::Consensus, hub::Hub, model::session::FromManager,
-    peers::Peers, security::Keyring, task::SpawnBoxed,
+    admission::Complaints,
+    blobs::Blobs,
+    consensus::{Consensus, Status},
+    hub::Hub,
+    model::session::FromManager,
+    peers::Peers,
+    security::Keyring,
+    task::SpawnBoxed,
 };
 
 /// What sessions stand on.
@@ -115,13 +124,22 @@ struct Core {
     streams: Arc<Streams>,
     /// Connections for streams that there may be more.
     stream_places: Arc<Semaphore>,
+    /// The session addresses of all managers.
+    managers: watch::Sender<Vec<String>>,
     shutdown: CancellationToken,
 }
 
 /// Serves runners, and managers that join, until its shutdown.
-#[derive(Debug)]
 pub struct SessionServer {
     tasks: TaskTracker,
+    core: Arc<Core>,
+    peers: Peers,
+}
+
+impl std::fmt::Debug for SessionServer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SessionServer").finish_non_exhaustive()
+    }
 }
 
 impl SessionServer {
@@ -144,6 +162,7 @@ impl SessionServer {
         } = deps;
         let fan_in = FanIn::start(consensus.clone(), peers.clone(), count);
         let core = Arc::new(Core {
+            managers: watch::Sender::new(addresses_in(&consensus.status())),
             consensus,
             find_runner,
             keyring,
@@ -170,16 +189,45 @@ impl SessionServer {
         tasks.spawn_boxed(fan_out(core.clone()));
         let maintaining = core.streams.tails().clone().maintain(core.consensus.clone());
         tasks.spawn_boxed(core.shutdown.clone().run_until_cancelled_owned(maintaining));
-        let spreading = connection::rebalance::run(core.clone(), peers);
+        let spreading = connection::rebalance::run(core.clone(), peers.clone());
         tasks.spawn_boxed(core.shutdown.clone().run_until_cancelled_owned(spreading));
-        tasks.spawn_boxed(count_heartbeats(core, fan_in));
+        tasks.spawn_boxed(count_heartbeats(core.clone(), fan_in));
+        tasks.spawn_boxed(
+            core.shutdown
+                .clone()
+                .run_until_cancelled_owned(follow_membership(core.clone())),
+        );
         tasks.close();
-        Self { tasks }
+        Self { tasks, core, peers }
+    }
+
+    /// Moves the runners to other managers, as far as they can reach one.
+    pub(crate) async fn hand_over(&self) {
+        connection::rebalance::hand_over(&self.core, &self.peers).await;
     }
 
     /// Waits until all sessions have ended, which takes some seconds after the shutdown at most.
     pub async fn stopped(&self) {
         self.tasks.wait().await;
+    }
+}
+
+fn addresses_in(status: &Status) -> Vec<String> {
+    status
+        .managers
+        .values()
+        .map(|manager| manager.info.session.clone())
+        .collect()
+}
+
+async fn follow_membership(core: Arc<Core>) {
+    let mut status = core.consensus.watch_status();
+    status.mark_changed();
+    while status.changed().await.is_ok() {
+        let latest = addresses_in(&status.borrow_and_update());
+        if *core.managers.borrow() != latest {
+            core.managers.send_replace(latest);
+        }
     }
 }
 

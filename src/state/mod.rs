@@ -56,6 +56,7 @@ use crate::{
 
 pub use self::access::audit::AuditRecord;
 pub use self::agents::fit;
+pub(crate) use self::agents::shared_memory::MemoryGroup;
 pub use self::cluster::quota::{
     MAX_AGENTS, MAX_CONFIG_TOTAL_BYTES, MAX_CONTAINER_TOTAL_BYTES, MAX_CONTAINERS, MAX_ENGINES, MAX_JOINED,
     MAX_SPEC_TOTAL_BYTES, MAX_TOKENS,

@@ -89,10 +89,10 @@ names! {
     counter DIGEST_BYTES = "quorate_digest_bytes_total", Bytes, "Bytes of heartbeat batches that this manager sent to the leader, excluding framing and TLS.";
     gauge SESSIONS = "quorate_sessions", Count, "Open runner sessions on this manager.";
     gauge CONTAINERS = "quorate_containers", Count, "Containers, by lifecycle `state`.";
-    gauge BREAKER_OPEN = "quorate_breaker_open", Count, "1 while the circuit breaker is open because too many containers missed heartbeats at once, else 0.";
+    gauge BREAKER_OPEN = "quorate_breaker_open", Count, "1 while the circuit breaker is open because too many machines missed heartbeats at once, else 0.";
     counter ADOPTIONS = "quorate_adoptions_total", Count, "Attempts to adopt a container by starting a runner in it, by `result`: started or failed.";
     gauge AGENTS = "quorate_agents", Count, "Agent replicas, by observed `state`. Pending and unschedulable replicas are waiting for placement.";
-    gauge AGENT_RESTARTS = "quorate_agent_restarts", Count, "Restarts of agent processes, summed over all existing placements.";
+    gauge AGENT_RESTARTS = "quorate_agent_restarts", Count, "Restarts of agent processes, summed over all replicas.";
     gauge MIGRATIONS = "quorate_migrations", Count, "Migrations in progress.";
     gauge HUB_WAITING = "quorate_hub_waiting", Count, "Unacknowledged messages in all mailboxes of the cluster.";
     gauge HUB_DEAD_LETTERS = "quorate_hub_dead_letters", Count, "Messages that could not be delivered and are waiting for an operator.";

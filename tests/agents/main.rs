@@ -1,5 +1,6 @@
 //! The whole life of agents, in real containers under three managers, driven by the command line.
 
+mod availability;
 mod bundles;
 mod checkpoints;
 mod completion;

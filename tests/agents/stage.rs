@@ -32,7 +32,7 @@ pub struct Stage {
     id: String,
     containers: Vec<String>,
     has_image: bool,
-    processes: Vec<Runner>,
+    pub processes: Vec<Runner>,
 }
 
 impl Drop for Stage {
@@ -115,10 +115,16 @@ impl Stage {
 
     /// Starts a runner as a process on this machine.
     pub async fn add_process(&mut self, name: &str) {
+        self.add_process_with(name, |_| {}).await;
+    }
+
+    /// The same, with more arguments or another environment.
+    pub async fn add_process_with(&mut self, name: &str, more: impl FnOnce(&mut std::process::Command)) {
         self.processes
             .push(Runner::start_with(&self.cluster, name, |command| {
                 // Agents keep the test's user, so a test behaves the same for root and for other users.
                 command.env("QUORATE_AGENTS_SEPARATION", "privileges");
+                more(command);
             }));
         self.cluster.ready(name).await;
     }

@@ -16,7 +16,7 @@ const RUNNERS: usize = 10;
 /// After this long a silent container would be fenced, and its agents run elsewhere.
 const FENCED: Duration = Duration::from_secs(10);
 
-/// Three managers and ten runners, each with an agent.
+/// Three managers and ten runners, each with an agent. The first runners may share a machine, and all others have their own.
 struct Fleet {
     cluster: Cluster,
     client: Client,
@@ -26,9 +26,12 @@ struct Fleet {
 }
 
 impl Fleet {
-    async fn start() -> Self {
-        let cluster = Cluster::start(3).await;
-        let start = |n| Runner::start(&cluster, &format!("box-{n}"));
+    async fn start(on_first_machine: usize) -> Self {
+        let cluster = Cluster::of(3).set("liveness.breaker_hold", true).start().await;
+        let start = |n: usize| {
+            let machine = format!("--machine=host-{}", n.max(on_first_machine - 1));
+            Runner::start_with(&cluster, &format!("box-{n}"), |command| _ = command.arg(machine))
+        };
         let runners: Vec<_> = (0..RUNNERS).map(start).collect();
         let client = cluster.client_of_all();
         let mut fleet = Self {
@@ -72,6 +75,11 @@ impl Fleet {
         self.count(ContainerState::Ready)
             .await
             .is_ok_and(|count| count == RUNNERS)
+            && self
+                .client
+                .containers(&Page::default())
+                .await
+                .is_ok_and(|all| all.items.iter().all(|one| one.machine.is_some()))
     }
 
     fn signal_three(&self, signal: Signal) {
@@ -113,7 +121,7 @@ impl Fleet {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_third_that_is_stopped_at_once_is_kept_until_an_operator_lifts_the_breaker() {
-    let fleet = Fleet::start().await;
+    let fleet = Fleet::start(1).await;
     let stopped = Instant::now();
     fleet.stop_three().await;
     // Past the time after which a single one of them would have been given up.
@@ -155,7 +163,7 @@ async fn a_third_that_is_stopped_at_once_is_kept_until_an_operator_lifts_the_bre
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_third_that_comes_back_closes_the_breaker_and_nothing_moved() {
-    let fleet = Fleet::start().await;
+    let fleet = Fleet::start(1).await;
     fleet.stop_three().await;
     fleet.signal_three(Signal::SIGCONT);
     fleet
@@ -167,4 +175,18 @@ async fn a_third_that_comes_back_closes_the_breaker_and_nothing_moved() {
         .until("all are ready", async |fleet| fleet.all_are_ready().await)
         .await;
     fleet.nobody_moved().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_machine_with_three_containers_fails_over_without_the_breaker() {
+    let fleet = Fleet::start(3).await;
+    fleet.signal_three(Signal::SIGSTOP);
+    fleet
+        .until("its agents run elsewhere", async |fleet| fleet.moved().await == 3)
+        .await;
+    assert_eq!(
+        fleet.client.breaker().await.unwrap().settled,
+        0,
+        "the breaker never opened"
+    );
 }

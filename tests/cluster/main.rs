@@ -2,6 +2,7 @@
 //!
 //! These tests are one program because each program costs a link of the whole product.
 
+mod addresses;
 mod adoption;
 mod breaker;
 mod cache;

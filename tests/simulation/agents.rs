@@ -49,6 +49,7 @@ const WINDOWS: LivenessTimeouts = LivenessTimeouts {
         share: 20,
         least: 3,
         within: Duration::from_secs(2),
+        hold: false,
     },
 };
 

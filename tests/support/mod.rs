@@ -41,7 +41,7 @@ const TRIES: Duration = Duration::from_secs(20);
 pub struct Cluster {
     pub dir: TempDir,
     managers: Vec<Manager>,
-    _ports: Ports,
+    ports: Ports,
 }
 
 impl Drop for Cluster {
@@ -184,6 +184,16 @@ impl Cluster {
 
     pub fn api_port(&self, at: usize) -> u16 {
         self.managers[at].port
+    }
+
+    pub fn gateway_port(&self, at: usize) -> u16 {
+        self.ports.first + u16::try_from(3 * self.managers.len() + at).unwrap()
+    }
+
+    /// Makes the next start of a manager use three ports from `first` on.
+    pub fn readdress(&mut self, at: usize, first: u16) {
+        self.managers[at].port = first;
+        setup::write_config(self, at);
     }
 
     pub fn data_dir(&self, at: usize) -> PathBuf {

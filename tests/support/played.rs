@@ -309,7 +309,7 @@ impl Runner {
                         self.fenced = Duration::from_millis(fence_after_ms);
                         Ok(())
                     }
-                    Ok(Some(FromManager::Spec { .. } | FromManager::Prefer { .. })) => Ok(()),
+                    Ok(Some(FromManager::Spec { .. } | FromManager::Prefer { .. } | FromManager::Managers { .. })) => Ok(()),
                     Ok(Some(FromManager::RenewCertificate)) => {
                         renew_at = Some(Instant::now() + RENEW.mul_f64(rand::random_range(0.3..1.0)));
                         Ok(())

@@ -14,6 +14,7 @@ pub struct Setup {
     settings: Vec<String>,
     env: Vec<(&'static str, String)>,
     open_files: Option<u32>,
+    gateways: bool,
 }
 
 impl Setup {
@@ -23,6 +24,7 @@ impl Setup {
             settings: Vec::new(),
             env: Vec::new(),
             open_files: None,
+            gateways: false,
         }
     }
 
@@ -44,6 +46,12 @@ impl Setup {
         self
     }
 
+    /// Gives each manager a gateway without TLS.
+    pub fn with_gateways(mut self) -> Self {
+        self.gateways = true;
+        self.set("gateway.plain", true)
+    }
+
     /// Starts them, and waits until each of them serves.
     pub async fn start(self) -> Cluster {
         let cluster = self.spawn();
@@ -55,7 +63,7 @@ impl Setup {
         install_crypto();
         let dir = TempDir::new().unwrap();
         Bundle::create(&dir.path().join("bundle")).unwrap();
-        let ports = Ports::take(3 * u16::try_from(self.managers).unwrap());
+        let ports = Ports::take(4 * u16::try_from(self.managers).unwrap());
         let managers: Vec<_> = (1..=self.managers)
             .zip((ports.first..).step_by(3))
             .map(|(id, port)| Manager {
@@ -68,13 +76,13 @@ impl Setup {
                 open_files: self.open_files,
             })
             .collect();
-        let mut cluster = Cluster {
-            dir,
-            managers,
-            _ports: ports,
-        };
+        let mut cluster = Cluster { dir, managers, ports };
         for at in 0..cluster.managers.len() {
             write_config(&cluster, at);
+            let listen = format!("gateway.listen=127.0.0.1:{}", cluster.gateway_port(at));
+            cluster.managers[at]
+                .settings
+                .extend(self.gateways.then_some(listen));
             cluster.managers[at].start();
         }
         cluster
@@ -82,7 +90,7 @@ impl Setup {
 }
 
 /// Who a manager is, and who the others are.
-fn write_config(cluster: &Cluster, at: usize) {
+pub(super) fn write_config(cluster: &Cluster, at: usize) {
     let Manager { id, port, dir, .. } = &cluster.managers[at];
     fs::create_dir_all(dir).unwrap();
     let mut config = format!(

@@ -219,11 +219,16 @@ fn containers_check(state: &State) -> Check {
 fn breaker_check(state: &State) -> Check {
     let detail = match &state.breaker().open {
         None => "closed".to_owned(),
-        Some(open) => format!(
-            "open: {}; missed heartbeats do not mark these containers as lost, and their agents are not rescheduled, until \
-             they reconnect; if you know that they are down, run `quorate cluster breaker lift`",
-            open.reason
-        ),
+        Some(open) => {
+            let failover = match state.breaker_holds() {
+                true => "are not rescheduled until the machines reconnect",
+                false => "are rescheduled after 30 s, at a limited rate, if other containers are ready",
+            };
+            format!(
+                "open: {}; their agents {failover}; if you know that they are down, run `quorate cluster breaker lift`",
+                open.reason
+            )
+        }
     };
     check("breaker", state.breaker().open.is_none(), detail)
 }

@@ -1,4 +1,4 @@
-//! `/api/v1/cluster/breaker`: whether silence means anything just now, and an operator's word that it does.
+//! `/api/v1/cluster/breaker`: shows and lifts the circuit breaker.
 
 use axum::{
     extract::{Request, State},
@@ -33,8 +33,8 @@ fn shown(state: &state::State) -> BreakerView {
 
 /// Get the circuit breaker
 ///
-/// The circuit breaker opens when many containers miss heartbeats at once, which suggests a network partition rather than
-/// failed containers. Until they reconnect or the circuit breaker is lifted, missed heartbeats do not mark them as lost.
+/// The circuit breaker opens when many machines miss heartbeats at once, which suggests a network partition. While it is open,
+/// their failover starts after 30 s and proceeds at a limited rate. With `breaker_hold`, it waits until the breaker is lifted.
 #[utoipa::path(get, path = "/api/v1/cluster/breaker", tag = "cluster",
     operation_id = "breaker.get",
     params(

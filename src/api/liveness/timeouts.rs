@@ -72,6 +72,9 @@ pub(in crate::api) async fn set(State(app): State<App>, request: Request) -> Res
         }
     }
     let origin = call.origin(&body)?;
+    if asked.breaker_hold.is_none() {
+        asked.breaker_hold = Some(app.consensus().read().await?.liveness().windows.mass.hold);
+    }
     let windows = LivenessTimeouts::from(&asked);
     let problems = windows.problems().into_iter();
     let problems: Vec<_> = problems

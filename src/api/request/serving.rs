@@ -12,6 +12,7 @@ use axum::{
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use super::{metrics::RequestMetrics, quotas::Visitor};
 use crate::{
@@ -91,7 +92,9 @@ impl Api {
             request.extensions_mut().insert(release);
             released = Some((release, request.method().clone(), request.uri().clone()));
         }
-        let response = http::routed(&self.router, request).await;
+        let span = tracing::debug_span!("request", method = %request.method(), path = request.uri().path());
+        let response = http::routed(&self.router, request).instrument(span.clone()).await;
+        tracing::debug!(parent: &span, status = response.status().as_u16(), "answered a request");
         match released {
             Some((release, method, uri)) => release.adapt(&self.app, &method, uri.path(), response).await,
             None => response,

@@ -29,8 +29,7 @@ pub struct ClusterStatus {
     pub version: u16,
     /// All managers.
     pub managers: Vec<ManagerView>,
-    /// Details of the open circuit breaker, which stops missed heartbeats from marking containers as lost; null while it is
-    /// closed.
+    /// Details of the open circuit breaker, which slows down failover; null while it is closed.
     pub breaker: Option<MassSilenceView>,
     /// The cluster's CA.
     #[serde(default)]
@@ -82,10 +81,10 @@ pub struct CacheView {
     pub detail: String,
 }
 
-/// The circuit breaker. It opens when too many containers miss heartbeats at once.
+/// The circuit breaker. It opens when too many machines miss heartbeats at once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BreakerView {
-    /// Whether the circuit breaker is open. While it is, missed heartbeats do not mark a container as lost.
+    /// Whether the circuit breaker is open. While it is, the failover of unresponsive containers is delayed and rate-limited.
     pub open: bool,
     /// The revision of the last change, or 0 if there was none; also the ETag.
     #[schema(value_type = u64)]
@@ -112,12 +111,12 @@ impl BreakerView {
     }
 }
 
-/// The failure that opened the circuit breaker: many containers became unresponsive at once.
+/// The failure that opened the circuit breaker: many machines became unresponsive at once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MassSilenceView {
-    /// The number of containers that were unresponsive.
+    /// The number of machines that were unresponsive.
     pub silent: u32,
-    /// The total number of containers that were considered.
+    /// The total number of machines that were considered.
     pub fleet: u32,
     /// The reason why the circuit breaker opened.
     pub reason: String,

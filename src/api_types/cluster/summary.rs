@@ -139,6 +139,8 @@ pub enum AttentionType {
     PoolFailing,
     /// A replica has been waiting for a container for a long time.
     AgentUnschedulable,
+    /// A replica's process was restarted in the last hour.
+    AgentRestarted,
     /// A rollout cannot replace its next replica.
     RolloutStalled,
     /// A container has missed heartbeats.

@@ -43,6 +43,9 @@ pub struct ContainerView {
     pub cloned: Option<String>,
     /// The reason why a manager cut off the container's runner; null if none has. It remains set until the runner restarts.
     pub cut_off: Option<String>,
+    /// The machine that hosts the container: its label `quorate.machine`, or else what its runner reports. Null if unknown.
+    #[serde(default)]
+    pub machine: Option<String>,
     /// The engine on which the container was found.
     pub engine: Option<EngineId>,
     /// The id that the engine assigned to the container.
@@ -108,6 +111,7 @@ impl ContainerView {
             drain: container.drain.clone(),
             cloned: container.cloned.clone(),
             cut_off: container.cut_off.clone(),
+            machine: container.machine().map(str::to_owned),
             engine: container.engine.as_ref().map(|place| place.engine),
             engine_container: container.engine_container.clone(),
             engine_claim: container.engine_claim.as_ref().map(|claim| {

@@ -1,4 +1,4 @@
-//! What is in use in containers.
+//! The resource usage of containers and agents.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -40,4 +40,24 @@ impl From<Sampled> for SampleView {
     fn from(Sampled { at, sample }: Sampled) -> Self {
         Self { at, sample }
     }
+}
+
+/// The current resource usage of an agent.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct AgentUsage {
+    /// The replicas that were measured.
+    pub replicas: Vec<ReplicaUsage>,
+}
+
+/// The resource usage of all processes of one replica.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct ReplicaUsage {
+    /// The replica's number, from 1.
+    pub ordinal: u32,
+    /// When the responding manager received the measurement.
+    pub at: Timestamp,
+    /// The CPU time since the replica's process started, in milliseconds.
+    pub cpu_time_millis: u64,
+    /// The resident memory without mapped files, in bytes. Pages that processes share are counted for each of them.
+    pub memory_bytes: u64,
 }

@@ -10,7 +10,7 @@ use crate::{
         AgentAction,
         types::{AgentView, ReplicaView},
     },
-    model::{AgentId, AgentKind, AgentSpec, AgentState, Desired, Revision, RolloutState},
+    model::{AgentId, AgentKind, AgentSpec, AgentState, Desired, FailurePolicy, Revision, RolloutState},
 };
 
 /// A replica that crashes at once is running for a moment, too.
@@ -124,6 +124,23 @@ impl Goal {
             Some(rollout) if rollout.state.is_under_way() => Ok(false),
             _ => self.are_replicas_ready(agent, now),
         }
+    }
+
+    /// What can still happen to this change after the wait has ended, if its rollout is on probation.
+    pub(super) fn probation(&self, agent: &AgentView) -> Option<String> {
+        let rollout = agent
+            .rollout
+            .as_ref()
+            .filter(|rollout| rollout.began >= self.change)?;
+        let seconds = rollout.probation_until?.since(rollout.stepped_at).as_secs();
+        let outcome = match agent.spec.update.unwrap_or_default().on_failure {
+            FailurePolicy::Revert => "the previous spec is restored",
+            FailurePolicy::Pause => "the rollout is marked as failed",
+        };
+        Some(format!(
+            "generation {} is on probation: if a replica crashes repeatedly within {seconds} s, {outcome}",
+            agent.generation
+        ))
     }
 
     fn check_rollout(&self, agent: &AgentView) -> Result<(), CliError> {

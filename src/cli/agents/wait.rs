@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{find, goal::Goal};
 use crate::{
-    cli::{CliError, connection::timeouts::patiently, output::word},
+    cli::{CliError, connection::timeouts::patiently, containers::inspection, output::word},
     client::{
         Client, Page,
         types::{AgentView, PoolState, ReplicaView},
@@ -72,6 +72,9 @@ pub(in crate::cli) async fn observing(
             }
         }
         if goal.is_reached(&agent, began.elapsed())? {
+            if let Some(notice) = goal.probation(&agent) {
+                eprintln!("{notice}");
+            }
             return Ok(true);
         }
         room.check(client, &agent).await?;
@@ -148,6 +151,11 @@ impl RoomWatch {
                 ..Page::default()
             },
         );
+        // Before the verdicts are read, so that they include an inspection that has just arrived.
+        if since.elapsed() >= HOPELESS && inspection::is_pending(client, since).await {
+            self.hopeless_since = Some(since);
+            return Ok(());
+        }
         let verdicts = match client.explain_agent(name, &page).await {
             Err(error) if error.is_passing() => return Ok(()),
             explained => explained?.items,

@@ -69,8 +69,8 @@ pub enum ClusterCommand {
     /// Move replicas from busy containers to less loaded ones, and show the imbalance score (the standard deviation of
     /// container load) before and after
     Rebalance(drain::Rebalance),
-    /// Show the circuit breaker. It opens when too many containers miss heartbeats at once; while it is open, missed
-    /// heartbeats do not mark a container as lost
+    /// Show the circuit breaker. It opens when too many machines miss heartbeats at once; while it is open, their
+    /// failover starts after 30 s and proceeds at a limited rate
     Breaker {
         /// Only with it the breaker is changed
         #[command(subcommand)]
@@ -105,7 +105,7 @@ pub enum BreakerVerb {
     /// Confirm that the unresponsive containers are down. Normal failure detection resumes for them, and their agents
     /// are rescheduled
     Lift {
-        /// Fail unless the circuit breaker, which suspends failure detection, is at this version
+        /// Fail unless the circuit breaker, which slows down failover, is at this version
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
         #[command(flatten)]
@@ -257,7 +257,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: ClusterCommand) -> Resu
             let changed = managers::remove(client, id, force).await?;
             let said = format!(
                 "manager {id} was removed permanently, and join tokens were revoked, except those of adoptions in progress; \
-                 revoke any API tokens that it may have seen (`quorate token ls`)"
+                 revoke any API tokens that it may have seen (`quorate token ls`), and make a new backup, because the CA is being replaced"
             );
             output.changed(&said, &changed)
         }

@@ -2,4 +2,5 @@
 
 pub(super) mod connect;
 pub(super) mod contexts;
+pub(super) mod membership;
 pub(super) mod timeouts;

@@ -155,7 +155,7 @@ impl Row for ContainerView {
         let mut head = vec!["NAME", "STATE", "AGENTS", "CPU", "MEMORY", "AGE", "REASON"];
         if wide {
             head.extend([
-                "ID", "ADDRESS", "MANAGER", "IMAGE", "NETWORKS", "RUNNER", "LABELS",
+                "ID", "ADDRESS", "MANAGER", "IMAGE", "NETWORKS", "RUNNER", "MACHINE", "LABELS",
             ]);
         }
         head
@@ -184,6 +184,7 @@ impl Row for ContainerView {
                 or_dash(self.image.as_ref()),
                 self.networks.iter().collect::<Vec<_>>().join(","),
                 runner(self),
+                or_dash(self.machine.as_ref()),
                 labels.join(","),
             ]);
         }

@@ -2,4 +2,6 @@
 
 pub(super) mod container;
 mod details;
+pub(super) mod inspection;
+pub(super) mod machine;
 mod stats;

@@ -32,7 +32,8 @@ const OPTIONAL_KEYS: &str = r#"
 # A URL on the gateway: http, webhook, mcp, mcp-stdio or a2a.
 # expose = "http"
 
-# The code is read-only. Files in $QUORATE_STATE_DIR are kept through restarts and moves.
+# The code is read-only. Files in $QUORATE_STATE_DIR are kept through restarts and moves. Use this
+# without `on_disconnect`, so that only one process writes them.
 # checkpoint = { directory = true }
 
 # A shell command that runs on this machine before each deployment, and the directory to bundle afterwards.
@@ -111,6 +112,8 @@ pub(super) fn template(name: &Name, program: Option<Program>) -> String {
          name = \"{name}\"\n{command}\n\n\
          # A deployment is complete when the health check passes.\n\
          {off}ports = [{DEFAULT_PORT}]\n\
-         {off}health = {{ kind = \"tcp\", port = {DEFAULT_PORT} }}\n{OPTIONAL_KEYS}"
+         {off}health = {{ kind = \"tcp\", port = {DEFAULT_PORT} }}\n\n\
+         # A stateless website keeps serving while no manager is reachable. Leave this out if a replica must never run twice.\n\
+         {off}on_disconnect = \"at_least_once\"\n{OPTIONAL_KEYS}"
     )
 }

@@ -33,7 +33,7 @@ use self::{
     submit::Deployed,
 };
 use super::{CliError, Context, access::token::lifetime, agents::spec::SpecArgs, gateway, output::bytes};
-use crate::model::{BundleId, Bundles, Name, text::escaped};
+use crate::model::{AgentSpec, BundleId, Bundles, DisconnectPolicy, ExposeProtocol, Name, text::escaped};
 
 /// The most credentials that the notice names.
 const NAMED_CREDENTIALS: usize = 5;
@@ -181,6 +181,9 @@ impl Deployment<'_> {
         if !self.args.no_wait {
             startup::attend(client, &change, self.args.wait).await?;
         }
+        if change.changed && change.generation == 1 {
+            mention_disconnect_policy(&change.spec);
+        }
         let exposed = gateway::exposure(client, &change.spec).await;
         let deployed = Deployed {
             url: exposed.as_ref().and_then(|agent| agent.url.clone()),
@@ -227,6 +230,21 @@ async fn pack_project(project: Project) -> Result<(Code, Option<String>), CliErr
         Ok((code, commit))
     })
     .await
+}
+
+/// A website without state has no reason to stop when the managers are unreachable.
+fn mention_disconnect_policy(spec: &AgentSpec) {
+    let is_stateless = spec.checkpoint.is_none() && !spec.keyed;
+    if spec.exposed_as() == Some(ExposeProtocol::Http)
+        && is_stateless
+        && spec.on_disconnect == DisconnectPolicy::Exclusive
+    {
+        eprintln!(
+            "agent {} is exclusive, so it stops while the managers have no quorum; if it is stateless, deploy it with \
+             --at-least-once to keep it serving",
+            spec.name
+        );
+    }
 }
 
 fn report_credentials(paths: &[PathBuf]) {

@@ -42,6 +42,13 @@ pub struct DrainTargets {
 pub struct Drain {
     #[command(flatten)]
     which: DrainTargets,
+    #[command(flatten)]
+    options: DrainOptions,
+}
+
+/// The options that all drain commands share.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct DrainOptions {
     /// Time limit for the drain, such as `10m` [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     deadline: Option<u64>,
@@ -63,7 +70,21 @@ enum Late {
     Abort,
 }
 
+impl DrainOptions {
+    pub(in crate::cli) fn of(self, which: DrainTargets) -> Drain {
+        Drain { which, options: self }
+    }
+}
+
 impl DrainTargets {
+    pub(in crate::cli) fn matching(selector: Constraints) -> Self {
+        Self {
+            name: None,
+            engine: None,
+            selector: Some(selector),
+        }
+    }
+
     fn selection(&self) -> ContainerSelection {
         ContainerSelection {
             engine: self.engine.clone(),
@@ -97,7 +118,10 @@ fn counted(containers: &[String]) -> String {
 
 pub(in crate::cli) async fn drain(
     Context { client, output }: &Context,
-    asked: Drain,
+    Drain {
+        which,
+        options: asked,
+    }: Drain,
 ) -> Result<(), CliError> {
     let drain = DrainRequest {
         deadline_seconds: asked
@@ -109,13 +133,13 @@ pub(in crate::cli) async fn drain(
             Late::Abort => OnDeadline::Abort,
         },
     };
-    let (containers, revision) = match asked.which.one(client).await? {
+    let (containers, revision) = match which.one(client).await? {
         Some(name) => (
             vec![name.clone()],
             client.drain_container(&name, drain).await?.revision,
         ),
         None => {
-            let containers = asked.which.selection();
+            let containers = which.selection();
             some(
                 client
                     .drain_containers(&DrainManyRequest { containers, drain })

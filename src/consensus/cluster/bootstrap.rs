@@ -7,7 +7,10 @@ use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::status::{Fatal, Halt};
+use super::{
+    address,
+    status::{Fatal, Halt},
+};
 use crate::{
     command::{ClusterCommand, Command, Principal},
     consensus::{
@@ -43,10 +46,10 @@ pub enum BootstrapMode {
 pub(in crate::consensus) async fn run(core: Arc<Core>, first: BootstrapMode, info: PeerInfo, fatal: Fatal) {
     let come_in = match first {
         BootstrapMode::Form(peers) => form(&core, peers).await,
-        BootstrapMode::Join(peers) => join(&core, peers, info).await,
+        BootstrapMode::Join(peers) => join(&core, peers, info.clone()).await,
     };
     match come_in {
-        Ok(()) => watch_removal(core, fatal).await,
+        Ok(()) => tokio::join!(address::announce(&core, info), watch_removal(core.clone(), fatal)).1,
         Err(why) => fatal(Halt::Consensus(why)),
     }
 }

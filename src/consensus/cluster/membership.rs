@@ -132,7 +132,7 @@ impl Core {
 
     /// Finishes a change that an earlier leader left between its two steps: raft would let the next one
     /// begin. Called right before each change, because what came before it may have committed the first step.
-    async fn finish_earlier(&self) -> Result<(), MembershipError> {
+    pub(super) async fn finish_earlier(&self) -> Result<(), MembershipError> {
         planted!(JointChangeNotFinished => return Ok(()););
         let steps = {
             let metrics = self.raft.metrics();
@@ -214,7 +214,9 @@ impl Core {
         };
         if self.members().1.contains(&id) {
             return match self.standing(id) {
-                MembershipStatus::Member { incarnation } if incarnation == member.incarnation => Ok(()),
+                MembershipStatus::Member { incarnation } if incarnation == member.incarnation => {
+                    self.readdress(id, member).await
+                }
                 _ => Err(MembershipError::Invalid(format!(
                     "manager {id} is already a member, with a different data directory"
                 ))),

@@ -1,5 +1,6 @@
 //! Manages the Raft group: bootstrap, membership changes, leadership transfer, version upgrades and recovery from a lost quorum.
 
+mod address;
 pub(super) mod bootstrap;
 pub(super) mod clocks;
 pub(super) mod early_election;

@@ -8,6 +8,7 @@ pub(super) mod proposer;
 mod queues;
 pub(super) mod reads;
 pub(super) mod requests;
+pub(super) mod route;
 pub(super) mod rpc;
 pub(super) mod runtime;
 pub(super) mod shared_read;

@@ -50,7 +50,7 @@ impl Watch {
                     fleet: tally.fleet,
                     since: tally.since,
                     reason: format!(
-                        "{} of {} containers became unresponsive within {:?}",
+                        "{} of {} machines became unresponsive within {:?}",
                         tally.silent, tally.fleet, mass.within
                     ),
                 })
@@ -77,8 +77,7 @@ impl Watch {
                 silent = open.silent,
                 fleet = open.fleet,
                 reason = %open.reason,
-                "the circuit breaker is open: missed heartbeats mark no container as lost \
-                 until the containers recover or it is lifted"
+                "the circuit breaker is open: the failover of unresponsive containers is delayed"
             ),
             None => tracing::info!("the circuit breaker is closed: normal failure detection applies"),
         }

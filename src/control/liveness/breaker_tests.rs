@@ -273,3 +273,38 @@ async fn few_or_one_after_the_other_are_lost_as_ever() {
     sleep(Duration::from_secs(60)).await;
     assert_eq!(bench.openings(), 0);
 }
+
+/// A cluster at version 3, in which the open breaker only slows down failover.
+async fn with_paced_failover() -> Bench {
+    let bench = Bench::start().await;
+    bench
+        .alone
+        .apply(Command::Cluster(ClusterCommand::Finalize { version: 3 }))
+        .result
+        .unwrap();
+    bench
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_open_breaker_delays_failover_and_then_releases_one_machine_a_second() {
+    let bench = with_paced_failover().await;
+    bench.silence(1..=7);
+    bench.until_open().await;
+    sleep(Duration::from_secs(28)).await;
+    assert!(!bench.evicted());
+    sleep(Duration::from_secs(4)).await;
+    let lost = count(&bench.alone.state(), ContainerState::Lost);
+    assert!((1..=3).contains(&lost), "{lost}");
+    sleep(Duration::from_secs(30)).await;
+    let state = bench.alone.state();
+    assert!((1..=7).all(|n| state.placed(ContainerId(n)).is_none()) && state.pending().next().is_none());
+    assert!(state.breaker().open.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_fails_over_while_no_container_is_ready() {
+    let bench = with_paced_failover().await;
+    bench.silence(1..=ALL);
+    sleep(Duration::from_secs(300)).await;
+    assert!(!bench.evicted());
+}

@@ -2,9 +2,8 @@
 //!
 //! Heartbeats never enter the log. Each manager sends them to the leader in a [`HeartbeatBatch`], and the leader records them
 //! in a [`LivenessTable`], using its own monotonic clock. This loop proposes the resulting transitions: suspect, lost, fenced
-//! or ready again. If too many containers become unresponsive together, it opens the circuit breaker instead (`breaker`).
-//! Until these containers recover or an operator lifts the breaker, missed heartbeats mark no container as lost: this loop does not
-//! propose that, and the state machine rejects it.
+//! or ready again. If too many machines become unresponsive together, it opens the circuit breaker (`breaker`), and fails them
+//! over later and at a limited rate (`failover_pace`).
 //!
 //! A container is suspect after missed heartbeats, and lost after a longer silence. It is fenced once its exclusive agents (those
 //! that must never run twice at once) are guaranteed to have stopped. The runner measures its timeout from when it sent the last
@@ -19,6 +18,7 @@ mod breaker;
 mod breaker_tests;
 mod deprecated;
 mod earlier_fence;
+mod failover_pace;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -34,6 +34,7 @@ use tokio::{
 };
 
 pub use self::deprecated::*;
+use self::failover_pace::FailoverPace;
 use super::StateHandle;
 use crate::{
     command::{Command, ContainerCommand, ControllerKind},
@@ -206,11 +207,12 @@ struct Watched {
     restless: BTreeSet<ContainerId>,
     /// The suspect window that the calm ones were told by.
     suspect: Duration,
+    pace: FailoverPace,
 }
 
 impl Watched {
-    /// Judges the containers. None is called lost while the breaker is open, would open now or, as the
-    /// caller knows, is `opening`.
+    /// Judges the containers. While the breaker is open, would open now or is `opening`, only those that the pace has released
+    /// are marked as lost.
     fn look(
         &mut self,
         state: &Arc<State>,
@@ -246,12 +248,20 @@ impl Watched {
             signs.push((container, Quiet { silence, fell }, back_for));
         }
         drop(inner);
-        let quiet = signs.iter().map(|(container, quiet, _)| (&***container, *quiet));
-        let mut tally = plan::tally(state.breaker(), windows, quiet);
-        // There are far fewer containers than u32::MAX.
-        tally.fleet += self.calm.len() as u32;
-        let one_of_many = opening || state.breaker().open.is_some() || tally.is_mass(&windows.mass);
+        let quiet = || signs.iter().map(|(container, quiet, _)| (&***container, *quiet));
+        let mut tally = plan::tally(state.breaker(), windows, quiet());
+        // The size of the fleet costs a pass over all containers, and matters only above the minimum.
+        if tally.silent >= windows.mass.least {
+            let calm = self.calm.iter().filter_map(|(_, id)| state.container(*id));
+            let calm = calm.map(|container| (&**container, Quiet::default()));
+            tally = plan::tally(state.breaker(), windows, quiet().chain(calm));
+        }
+        let overdue = quiet().filter(|(container, quiet)| !container.fenced && quiet.silence >= windows.lost);
+        self.pace
+            .advance(state, overdue.map(|(container, _)| container), tally.fleet, now);
+        let is_mass = opening || state.breaker().open.is_some() || tally.is_mass(&windows.mass);
         let judged = signs.into_iter().filter_map(|(container, quiet, back_for)| {
+            let one_of_many = is_mass && !self.pace.has_released(container.id);
             let judgement = plan::judge(container, quiet.silence, back_for, one_of_many, windows)?;
             Some((container.clone(), judgement))
         });

@@ -20,13 +20,13 @@ use axum::{
     http::{HeaderValue, Method},
     response::Response,
 };
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future::join_all, stream};
 use tokio::time::timeout;
 
 use self::subject::{Operation, Probe, Subject};
 use super::{
     Call,
-    balancer::{Pin, serving},
+    balancer::{Pin, finishing, serving},
     forward::ForwardError,
     limits::lock,
     rewrite,
@@ -77,6 +77,23 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         (body, _buffered) = (data, Some(permit));
     }
     let operation = Operation::of(&request.uri, str::from_utf8(&body).unwrap_or_default());
+    if let Operation::About(Subject::Task(_), probe) = &operation {
+        let probes = finishing_processes(call).into_iter();
+        let probes: Vec<_> = probes
+            .map(|process| ask(call, question(&request, probe), process, probe))
+            .collect();
+        let owner = join_all(probes)
+            .await
+            .into_iter()
+            .find(|(_, has_it)| *has_it == Some(true));
+        if let Some((process, _)) = owner {
+            let copy = request.sibling(request.method.clone(), request.uri.clone(), body.clone());
+            match call.forward(copy, process).await {
+                Err(ForwardError::Gone) => {}
+                answered => return Ok(answered?),
+            }
+        }
+    }
     let pin = match (call.keyed_replica(&request), &operation) {
         (Some(pin), _) => pin,
         (None, Operation::About(subject, probe)) if call.agent.spec.replicas > 1 => {
@@ -111,12 +128,7 @@ async fn locate(
     }
     let mut probes = Vec::new();
     for pin in candidates {
-        let mut asked = request.sibling(probe.method.clone(), probe.uri.clone(), probe.body.clone());
-        rewrite::prepare(&mut asked.headers);
-        asked
-            .headers
-            .insert("accept", HeaderValue::from_static("application/json"));
-        probes.push(ask(call, asked, pin, probe));
+        probes.push(ask(call, question(request, probe), pin, probe));
     }
     let (mut answers, mut is_certain) = (stream::iter(probes).buffer_unordered(AT_ONCE), true);
     while let Some((pin, has_it)) = answers.next().await {
@@ -139,6 +151,26 @@ async fn locate(
             .ordinal()
             .map_or(Pin::Any, Pin::Prefer),
     })
+}
+
+/// The request that asks a replica whether it has a subject.
+fn question(request: &PublicRequest, probe: &Probe) -> PublicRequest {
+    let mut asked = request.sibling(probe.method.clone(), probe.uri.clone(), probe.body.clone());
+    rewrite::prepare(&mut asked.headers);
+    asked
+        .headers
+        .insert("accept", HeaderValue::from_static("application/json"));
+    asked
+}
+
+/// The processes that were told to stop. They may still be working on a task for a call in flight.
+fn finishing_processes(call: &Call) -> Vec<Pin> {
+    let state = call.gateway.deps.consensus.objects();
+    let stopping = finishing(&state, state.agent(call.agent.id).unwrap_or(&call.agent));
+    stopping
+        .take(AT_ONCE)
+        .map(|one| Pin::Finishing(one.replica.ordinal, one.epoch))
+        .collect()
 }
 
 /// The replicas that may have a task: the running ones and then, if tasks can outlive a process, the others.

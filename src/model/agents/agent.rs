@@ -38,11 +38,11 @@ pub enum Desired {
 pub enum AgentState {
     /// The replica is waiting for a container.
     Pending,
-    /// The replica is assigned to a container whose runner has not responded yet.
+    /// The replica is assigned to a container whose runner has not started it yet, or is unresponsive.
     Assigned,
     /// The runner is starting the process, waiting for its health check, or waiting to restart it.
     Starting,
-    /// The process is running and has passed its health check, if it has one.
+    /// The process is running and has passed its health check. An exposed agent without one must accept connections.
     Running,
     /// The runner is stopping the process.
     Stopping,
@@ -52,7 +52,7 @@ pub enum AgentState {
     Failed,
     /// The replica has no process because its agent is paused.
     Paused,
-    /// The replica crashed in every container in which it was tried. It waits for a new spec or a restart.
+    /// The replica crashed in every container in which it was tried. A service is tried again after up to five minutes.
     CrashLoop,
     /// The replica has been waiting for a container for at least two minutes.
     Unschedulable,
@@ -129,6 +129,14 @@ impl Agent {
     /// What all its specs take, in bytes of [`AgentSpec::bytes`].
     pub fn spec_bytes(&self) -> u64 {
         self.spec.bytes() + self.history.iter().map(|past| past.spec.bytes()).sum::<u64>()
+    }
+
+    /// The restarts of all replicas in placements that have ended.
+    pub(crate) fn earlier_restarts(&self) -> u64 {
+        self.replicas
+            .iter()
+            .map(|one| u64::from(one.earlier_restarts))
+            .sum()
     }
 
     /// Whether a roll-out has to replace this placement.

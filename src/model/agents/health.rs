@@ -31,7 +31,7 @@ pub struct HealthCheck {
     #[serde(default)]
     #[schema(max_items = 256)]
     pub command: Vec<String>,
-    /// For `http` and `tcp`: the port to connect to.
+    /// For `http` and `tcp`: the port to connect to. An exposed agent may omit it, to check the port or socket that the gateway uses.
     #[serde(default)]
     #[schema(maximum = 65535)]
     pub port: u16,
@@ -57,6 +57,14 @@ pub struct HealthCheck {
 }
 
 named!(HealthCheck, omit & ["command", "port", "path"]);
+
+impl crate::model::AgentSpec {
+    /// Whether its health check connects to where the gateway does. That needs a runner of version 0.3.
+    pub(crate) fn checks_gateway_endpoint(&self) -> bool {
+        let check = self.health.as_deref();
+        check.is_some_and(|check| matches!(check.kind, CheckKind::Http | CheckKind::Tcp) && check.port == 0)
+    }
+}
 
 /// A field's default.
 const fn number<const N: u32>() -> u32 {

@@ -70,6 +70,12 @@ pub struct Replica {
     /// Whether it needs no process until a message, a call or a timer arrives.
     #[serde(default)]
     pub asleep: bool,
+    /// The restarts in its earlier placements, since it was last deployed, updated, started or woken.
+    #[serde(default)]
+    pub earlier_restarts: u32,
+    /// Log time of the last of its restarts; zero if there was none.
+    #[serde(default)]
+    pub restarted_at: Timestamp,
 }
 
 named!(
@@ -84,7 +90,9 @@ named!(
         "previous",
         "moves",
         "move_at",
-        "asleep"
+        "asleep",
+        "earlier_restarts",
+        "restarted_at"
     ]
 );
 
@@ -159,6 +167,9 @@ pub struct Placement {
     /// The last activity that its runner reported. Runners report it only for agents that may sleep.
     #[serde(default)]
     pub activity: Option<ProcessActivity>,
+    /// Whether its container is suspect or lost, so that `state` may be out of date.
+    #[serde(default)]
+    pub unresponsive: bool,
 }
 
 named!(
@@ -173,7 +184,8 @@ named!(
         "leaving",
         "displaced",
         "prefetch",
-        "activity"
+        "activity",
+        "unresponsive"
     ]
 );
 
@@ -181,6 +193,11 @@ impl Placement {
     /// Whether it counts against what its container can host.
     pub fn takes_room(&self) -> bool {
         !self.is_terminal() && self.displaced.is_none()
+    }
+
+    /// Whether its last report says that it runs, but its runner no longer confirms that.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.unresponsive && self.state == AgentState::Running
     }
 
     /// Whether the placement's state is final: its process is not restarted in this placement.

@@ -140,8 +140,16 @@ impl<'a> Domain<'a> {
         let known = match by {
             Self::CONTAINER => Some(Self::Container(container.id)),
             "engine" => container.engine.as_ref().map(|place| Self::Engine(place.engine)),
+            crate::model::MACHINE_KEY => container.machine().map(Self::Label),
             label => container.labels.get(label).map(Self::Label),
         };
         known.unwrap_or(Self::Unknown)
+    }
+
+    /// The containers that fail together with this one. Without a machine's name, its engine stands in, or else the container.
+    pub(crate) fn machine_of(container: &'a Container) -> Self {
+        let engine = || container.engine.as_ref().map(|place| Self::Engine(place.engine));
+        let known = container.machine().map(Self::Label).or_else(engine);
+        known.unwrap_or(Self::Container(container.id))
     }
 }

@@ -102,9 +102,13 @@ pub struct Rollout {
     /// blocked.
     #[serde(default)]
     pub obstacle: Option<String>,
+    /// For a rollout that is `done`, the end of its probation. Until then, a replica that crashes repeatedly still fails the
+    /// rollout. Null if there is no probation.
+    #[serde(default)]
+    pub probation_until: Option<Timestamp>,
 }
 
-named!(Rollout, omit & ["obstacle"]);
+named!(Rollout, omit & ["obstacle", "probation_until"]);
 
 /// A spec that an agent had.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -310,7 +310,9 @@ impl AgentSpec {
         if !self.motto.is_none() {
             return crate::model::cluster::next::SINCE;
         }
-        if self.needs_new_runner() || self.schedule.is_some() {
+        if self.checks_gateway_endpoint() {
+            3
+        } else if self.needs_new_runner() || self.schedule.is_some() {
             2
         } else {
             1

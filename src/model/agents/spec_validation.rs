@@ -93,7 +93,8 @@ impl AgentSpec {
         within("stop_grace_seconds", self.stop_grace_seconds, 0..=HOUR)?;
         within("timeout_seconds", self.timeout_seconds, 0..=YEAR)?;
         within("progress_seconds", self.progress_seconds, 0..=YEAR)?;
-        self.health.as_deref().map_or(Ok(()), health)?;
+        let check = self.health.as_deref();
+        check.map_or(Ok(()), |check| health(check, self.takes_gateway_calls()))?;
         self.check_inputs()?;
         self.check_placing()?;
         self.check_checkpoint()?;
@@ -348,15 +349,15 @@ fn rule(holds: bool, words: &'static str) -> Result<(), SpecError> {
     holds.then_some(()).ok_or(SpecError::Rule(words))
 }
 
-fn health(check: &HealthCheck) -> Result<(), SpecError> {
+fn health(check: &HealthCheck, is_exposed: bool) -> Result<(), SpecError> {
     let dials = matches!(check.kind, CheckKind::Http | CheckKind::Tcp);
     rule(
         (check.kind == CheckKind::Exec) != check.command.is_empty(),
         "a health check of kind `exec` needs `command`, and other kinds must not set it",
     )?;
     rule(
-        dials == (check.port != 0),
-        "a health check of kind `http` or `tcp` needs `port`, and other kinds must not set it",
+        dials == (check.port != 0) || dials && is_exposed,
+        "a health check of kind `http` or `tcp` needs `port` unless the agent is exposed, and other kinds must not set it",
     )?;
     if let Some(path) = &check.path {
         text("health.path", path)?;

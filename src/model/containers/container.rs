@@ -7,7 +7,8 @@ use utoipa::ToSchema;
 
 use crate::model::{
     Adoption, CapacityBounds, ContainerLabels, Drain, EngineId, HostInfo, IncarnationRecord, JoinTokenId,
-    Labels, ManagerId, Name, Networks, Revision, Timestamp, encoding::named::named, primitives::id::typed_id,
+    Labels, MACHINE_KEY, ManagerId, Name, Networks, Revision, Timestamp, encoding::named::named,
+    primitives::id::typed_id,
 };
 
 typed_id!(
@@ -341,6 +342,12 @@ impl Container {
             _ => return self.labels.get(key).or_else(found).map(Cow::from),
         };
         Some(number.to_string().into())
+    }
+
+    /// The name of its machine, if a label or its runner gives one.
+    pub(crate) fn machine(&self) -> Option<&str> {
+        let reported = || self.assessment.as_ref()?.machine.as_deref();
+        self.labels.get(MACHINE_KEY).or_else(reported)
     }
 
     /// Whether no runner has opened a session in this container yet.

@@ -26,6 +26,9 @@ const PLATFORM: &str = "platform/";
 /// The keys of [`HostInfo::platform`].
 const PLATFORM_KEYS: [&str; 3] = ["arch", "glibc", "musl"];
 
+/// The constraint key for a container's machine. A label with this key overrides what the runner reports.
+pub(crate) const MACHINE_KEY: &str = "quorate.machine";
+
 /// Declared capabilities at most.
 pub const MAX_DECLARED: usize = 64;
 
@@ -88,6 +91,10 @@ pub struct HostInfo {
     /// the C library, if there is one. Empty for a runner before version 0.2, and until the cluster is finalized at version 2.
     #[serde(default)]
     pub platform: BTreeMap<String, String>,
+    /// The name of the machine that hosts the container: the runner's `machine` setting, or else the start of the kernel's boot id.
+    /// Null for a runner before version 0.3, and until the cluster is finalized at version 3.
+    #[serde(default)]
+    pub machine: Option<String>,
 }
 
 named!(
@@ -100,7 +107,8 @@ named!(
         "interpreters",
         "declared",
         "separation",
-        "platform"
+        "platform",
+        "machine"
     ]
 );
 
@@ -125,6 +133,9 @@ impl HostInfo {
 
     /// The value that constraints see for `key`, such as `capability/gpu`, `interpreter/python3`, `platform/glibc`.
     pub fn fact(&self, key: &str) -> Option<&str> {
+        if key == MACHINE_KEY {
+            return self.machine.as_deref();
+        }
         if let Some(name) = key.strip_prefix(PLATFORM) {
             return self.platform.get(name).map(String::as_str);
         }
@@ -191,6 +202,10 @@ impl HostInfo {
         for value in self.platform.values_mut() {
             note(clean(value, MAX_WORD), "platform");
         }
+        note(
+            self.machine.take_if(|name| !Self::is_capability(name)).is_some(),
+            "machine",
+        );
         (self, cut)
     }
 }
@@ -246,6 +261,7 @@ mod tests {
             declared: vec!["camera".into()],
             separation: Isolation::default(),
             platform: [("glibc".into(), "2.36".into())].into(),
+            machine: Some("host-1".into()),
         }
     }
 
@@ -257,6 +273,7 @@ mod tests {
     #[test]
     fn a_lie_is_cut_to_what_can_be_kept_and_named() {
         let liar = HostInfo {
+            machine: Some("a b".into()),
             number: u64::MAX,
             kernel: format!("6.1\u{1b}[2J{}", "x".repeat(1 << 20)),
             cpus: u32::MAX,
@@ -296,6 +313,7 @@ mod tests {
             "declared",
             "separation",
             "platform",
+            "machine",
         ];
         assert_eq!(cut, all);
         let size = postcard::to_stdvec(&kept).unwrap().len();

@@ -8,4 +8,14 @@ impl Capabilities {
     pub fn has_old_runner(&self) -> bool {
         self.runner.starts_with("0.1.")
     }
+
+    /// Whether the runner is of version 0.2, whose health checks need a port.
+    pub(crate) fn needs_check_port(&self) -> bool {
+        self.runner.starts_with("0.2.")
+    }
+
+    /// Whether the runner can measure the resource usage of one agent.
+    pub(crate) fn measures_agents(&self) -> bool {
+        !self.has_old_runner() && !self.needs_check_port()
+    }
 }

@@ -22,7 +22,10 @@ use crate::model::{
 
 /// The versions of these types that are spoken here. What came with a later one is only sent in a session whose
 /// welcome names that one or a later one.
-pub const PROTOCOL: Versions = Versions::between(11, TAILS_VERSION);
+pub const PROTOCOL: Versions = Versions::between(11, DETACHED_VERSION);
+
+/// The version that lets a stream connection outlive its session. It added [`FromRunner::CallsOnly`] and [`FromManager::Managers`].
+pub(crate) const DETACHED_VERSION: u16 = 13;
 
 /// The version that added [`FromRunner::Output`] and [`FromManager::OutputAck`].
 pub const TAILS_VERSION: u16 = 12;
@@ -131,6 +134,12 @@ pub enum FromRunner {
     Drain,
     /// New lines of logs, for the managers to retain. The next batch may follow after [`FromManager::OutputAck`].
     Output(Vec<TailChunk>),
+    /// First frame of a stream connection that a runner opens while it has no session. The connection carries calls and logs, but
+    /// renews no lease and changes no state.
+    CallsOnly {
+        /// The runner process, which must be the one that had the container's last session.
+        boot: u64,
+    },
 }
 
 /// Who a runner is, said at the start of each session.
@@ -300,7 +309,7 @@ pub enum FromManager {
         /// Which one.
         checkpoint: Checkpoint,
     },
-    /// This manager holds more than its share of sessions. The runner is to go to another one, if it reaches that.
+    /// This manager is stopping, or has more than its share of sessions. The runner should move, if it reaches the other manager.
     Prefer {
         /// The session address of that manager.
         manager: String,
@@ -324,6 +333,11 @@ pub enum FromManager {
         revision: Revision,
         /// At most [`LIST_PART`] changes.
         changes: ListChanges,
+    },
+    /// The managers or their addresses have changed since the welcome.
+    Managers {
+        /// The session addresses of all managers.
+        addresses: Vec<String>,
     },
 }
 

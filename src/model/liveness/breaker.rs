@@ -1,14 +1,13 @@
-//! The breaker: what the cluster holds on to when many containers fall silent at once.
+//! The circuit breaker, which opens when many machines become unresponsive at once.
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::{Revision, Timestamp, encoding::named::named};
 
-/// Whether silence means anything just now.
+/// The state of the circuit breaker.
 ///
-/// Many containers that fall silent together are more likely cut off than dead: a switch, a host that
-/// hangs, a network full of something else. While the breaker is open no silence makes a container lost,
-/// so that nothing is moved; proof of death counts as ever.
+/// Machines that become unresponsive together are more likely partitioned than dead. While the breaker is open, their failover is
+/// delayed and rate-limited. Proof of a container's death takes effect at once.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Breaker {
@@ -27,9 +26,9 @@ named!(Breaker, omit & ["open"]);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct MassSilence {
-    /// How many had fallen silent.
+    /// The number of unresponsive machines.
     pub silent: u32,
-    /// Of how many.
+    /// The number of all machines.
     pub fleet: u32,
     /// Who stopped being ready from this revision on belongs to it, those too that were lost before it
     /// was seen.

@@ -1,5 +1,5 @@
-//! Failure detection for containers: the heartbeat timeouts and the circuit breaker, which suspends failure detection while too
-//! many containers miss heartbeats at once.
+//! Failure detection for containers: the heartbeat timeouts and the circuit breaker, which slows down failover while too
+//! many machines miss heartbeats at once.
 
 pub(super) mod breaker;
 pub(super) mod timeouts;

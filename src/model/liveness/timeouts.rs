@@ -26,21 +26,23 @@ pub struct LivenessTimeouts {
 
 named!(LivenessTimeouts, omit & []);
 
-/// How many containers must become unresponsive together to open the circuit breaker. While it is open, missed heartbeats
-/// mark no container as lost.
+/// How many machines must become unresponsive together to open the circuit breaker, which delays and slows their failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct BreakerThreshold {
-    /// The share of all containers, in percent.
+    /// The share of all machines, in percent.
     pub share: u32,
-    /// The minimum number of containers, regardless of the share.
+    /// The minimum number of machines, regardless of the share.
     pub least: u32,
-    /// Containers count together if they become unresponsive within this time of each other. The breaker also stays open
+    /// Machines count together if they become unresponsive within this time of each other. The breaker also stays open
     /// this long after they have recovered.
     pub within: Duration,
+    /// Whether the open breaker stops failover until an operator lifts it.
+    #[serde(default)]
+    pub hold: bool,
 }
 
-named!(BreakerThreshold, omit & []);
+named!(BreakerThreshold, omit & ["hold"]);
 
 impl Default for LivenessTimeouts {
     fn default() -> Self {
@@ -60,6 +62,7 @@ impl Default for BreakerThreshold {
             share: 20,
             least: 3,
             within: Duration::from_secs(10),
+            hold: false,
         }
     }
 }

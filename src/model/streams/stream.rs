@@ -21,12 +21,26 @@ pub enum StreamService {
     Call(ProxyTarget),
     /// The same as `Proxy`, for the gateway. These streams have their own limit, and one may carry several requests in turn.
     Gateway(ProxyTarget),
+    /// Responds with the resource usage of a placement's processes, if it has any. Runners before 0.3 cannot read this header.
+    Usage(PlacementId),
+}
+
+/// The resource usage of a placement's processes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ProcessUsage {
+    pub cpu_time_millis: u64,
+    pub memory_bytes: u64,
 }
 
 impl StreamService {
     /// Whether it is one of the proxy. There may be many of those, and they must leave room for the others.
     pub fn is_proxied(self) -> bool {
         matches!(self, Self::Proxy(_) | Self::Call(_))
+    }
+
+    /// Whether it carries a call to a program. Such a stream may finish after its session has closed.
+    pub(crate) fn is_call(self) -> bool {
+        self.is_proxied() || matches!(self, Self::Gateway(_))
     }
 }
 

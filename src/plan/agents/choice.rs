@@ -11,18 +11,33 @@ use super::{
     score::{Score, score},
 };
 use crate::{
-    model::{Agent, Container, ContainerId, Domain, Replica, Strategy},
+    model::{Agent, AgentSpec, Container, ContainerId, Domain, MACHINE_KEY, Replica, Strategy},
     state::{
         State,
         fit::{FeasibilityChecker, FilterFailure, TopologyCounts},
     },
 };
 
+/// The most replicas that are spread over machines by default. Each costs a pass over all containers, and balancing the load
+/// already scatters a larger number.
+const MAX_SPREAD_BY_DEFAULT: u32 = 32;
+
+/// The topology keys by which an agent's replicas are kept apart, the more important one first.
+fn spread_keys(spec: &AgentSpec) -> Vec<&str> {
+    let by_default = spec.affinity.is_empty() && (2..=MAX_SPREAD_BY_DEFAULT).contains(&spec.replicas);
+    match (spec.spread.as_deref(), spec.strategy) {
+        (Some(Domain::CONTAINER), _) | (None, Strategy::Spread) => vec![Domain::CONTAINER, MACHINE_KEY],
+        (Some(key), _) => vec![key, MACHINE_KEY, Domain::CONTAINER],
+        (None, Strategy::LeastLoaded) if by_default => vec![MACHINE_KEY],
+        (None, _) => Vec::new(),
+    }
+}
+
 /// Whether the choice for an agent's replicas depends on more than a class knows.
 pub(super) fn is_particular(agent: &Agent) -> bool {
     let spec = &agent.spec;
-    matches!(spec.strategy, Strategy::Affinity | Strategy::Spread)
-        || spec.spread.is_some()
+    spec.strategy == Strategy::Affinity
+        || !spread_keys(spec).is_empty()
         || spec.needs_new_runner()
         || !(spec.affinity.is_empty() && spec.anti_affinity.is_empty() && spec.ports.is_empty())
         || agent.replicas.iter().any(|replica| replica.moves > 0)
@@ -32,8 +47,8 @@ pub(super) fn is_particular(agent: &Agent) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::plan) struct CandidateRank {
     crashed_here: bool,
-    /// The number of the agent's own replicas in the container's topology domain, and in the container itself.
-    crowd: [usize; 2],
+    /// The number of the agent's own replicas near the container, for each of its [`spread_keys`].
+    crowd: [usize; 3],
     friends: Reverse<usize>,
     lacks_bundles: bool,
     score: Score,
@@ -47,7 +62,7 @@ pub(in crate::plan) struct Choice<'a> {
     crashed_in: Option<ContainerId>,
     /// The container that the replica has just left, which has its bundles.
     has_bundles: Option<ContainerId>,
-    crowd: Option<[TopologyCounts<'a>; 2]>,
+    crowd: Vec<TopologyCounts<'a>>,
     friends: Vec<TopologyCounts<'a>>,
 }
 
@@ -55,7 +70,6 @@ impl<'a> Choice<'a> {
     pub(in crate::plan) fn of(state: &'a State, agent: &'a Agent, replica: Option<&Replica>) -> Self {
         let spec = &agent.spec;
         let own = |by| TopologyCounts::of(state, &spec.name, by);
-        let by_container = (spec.strategy == Strategy::Spread).then_some(Domain::CONTAINER);
         let mut friends = TopologyCounts::named(state, agent, &spec.affinity);
         if friends.is_empty() && spec.strategy == Strategy::Affinity {
             friends.push(own(Domain::CONTAINER));
@@ -72,11 +86,7 @@ impl<'a> Choice<'a> {
                 .filter(|_| spec.bundles.is_some())
                 .and_then(|replica| replica.previous)
                 .map(|(_, container)| container),
-            crowd: spec
-                .spread
-                .as_deref()
-                .or(by_container)
-                .map(|by| [by, Domain::CONTAINER].map(own)),
+            crowd: spread_keys(spec).into_iter().map(own).collect(),
             friends,
         }
     }
@@ -88,10 +98,7 @@ impl<'a> Choice<'a> {
         let near = |company: &TopologyCounts<'a>| company.near(container);
         Ok(CandidateRank {
             crashed_here: self.crashed_in == Some(container.id),
-            crowd: self
-                .crowd
-                .as_ref()
-                .map_or([0; 2], |crowd| crowd.each_ref().map(near)),
+            crowd: std::array::from_fn(|at| self.crowd.get(at).map_or(0, near)),
             friends: Reverse(self.friends.iter().map(near).sum()),
             lacks_bundles: self.has_bundles.is_some_and(|id| id != container.id),
             score: score(self.strategy, &Host::of(self.state, container)),

@@ -6,6 +6,8 @@
 //! where it was. A number for each container, counted up with each rise, tells entries of before from those
 //! that replaced them.
 
+use std::collections::BTreeMap;
+
 use super::{
     filter_summary::FilterSummary,
     load::{Load, Usage},
@@ -14,7 +16,7 @@ use super::{
 use crate::{
     model::{Container, Resources, Strategy},
     state::{
-        State,
+        MemoryGroup, State,
         fit::{self, Offer},
     },
 };
@@ -23,19 +25,21 @@ use crate::{
 #[derive(Debug, Clone, Copy)]
 pub(in crate::plan) struct Host<'a> {
     container: &'a Container,
+    memory_group: Option<&'a MemoryGroup>,
     usage: Usage,
     load: Load,
     turn: u64,
 }
 
 impl<'a> Host<'a> {
-    pub(in crate::plan) fn of(state: &State, container: &'a Container) -> Self {
+    pub(in crate::plan) fn of(state: &'a State, container: &'a Container) -> Self {
         let usage = Usage::of(state, container);
         let newest = state
             .placed(container.id)
             .and_then(|placed| placed.placements.get_max());
         Self {
             container,
+            memory_group: state.memory_group(container.id),
             usage,
             load: usage.load(),
             turn: newest.map_or(0, |id| id.0),
@@ -68,6 +72,7 @@ pub(in crate::plan) struct Fleet<'a> {
     hosts: Vec<Host<'a>>,
     /// The others.
     closed: FilterSummary<'a>,
+    memory_groups: BTreeMap<&'a MemoryGroup, Vec<HostIndex>>,
     rises: Vec<ImprovedHosts>,
     /// The latest turn of any host.
     turn: u64,
@@ -91,6 +96,7 @@ impl<'a> Fleet<'a> {
         let mut fleet = Self {
             hosts: Vec::new(),
             closed: FilterSummary::default(),
+            memory_groups: BTreeMap::new(),
             rises: Vec::new(),
             turn: 0,
         };
@@ -98,6 +104,11 @@ impl<'a> Fleet<'a> {
             match fit::open(container) {
                 Ok(()) => fleet.hosts.push(Host::of(state, container)),
                 Err(why) => fleet.closed.add(why),
+            }
+        }
+        for (at, host) in (0..).zip(&fleet.hosts) {
+            if let Some(group) = host.memory_group {
+                fleet.memory_groups.entry(group).or_default().push(at);
             }
         }
         fleet.turn = fleet.hosts.iter().map(Host::turn).max().unwrap_or_default();
@@ -147,6 +158,18 @@ impl<'a> Fleet<'a> {
         self.turn += 1;
         self.hosts[at as usize].turn = self.turn;
         self.change(at, |usage| usage.take(resources));
+        let group = self.hosts[at as usize]
+            .memory_group
+            .filter(|_| resources.memory_bytes > 0);
+        let members = group
+            .and_then(|group| self.memory_groups.get(group))
+            .into_iter()
+            .flatten();
+        for other in members.filter(|other| **other != at) {
+            self.hosts[*other as usize]
+                .usage
+                .cede_memory(resources.memory_bytes);
+        }
     }
 
     /// Takes an agent out of a host.

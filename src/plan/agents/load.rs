@@ -23,6 +23,8 @@ const UNTOLD: Resources = Resources {
 #[derive(Debug, Clone, Copy)]
 pub(in crate::plan) struct Usage {
     capacity: Resources,
+    /// The capacity without the memory that neighbours on the same machine have reserved.
+    usable: Resources,
     used: Resources,
     agents: u64,
 }
@@ -42,13 +44,19 @@ impl Usage {
         let placed = state.placed(container.id);
         Self {
             capacity: container.capacity(),
+            usable: state.usable_capacity(container),
             used: placed.map(|p| p.used).unwrap_or_default(),
             agents: placed.map_or(0, |p| p.placements.len() as u64),
         }
     }
 
     pub(super) fn free(&self) -> Resources {
-        self.capacity.minus(self.used)
+        self.usable.minus(self.used)
+    }
+
+    /// Records a reservation in another container that shares this one's memory.
+    pub(super) fn cede_memory(&mut self, bytes: u64) {
+        self.usable.memory_bytes = self.usable.memory_bytes.saturating_sub(bytes);
     }
 
     pub(in crate::plan) fn take(&mut self, needs: Resources) {
@@ -99,6 +107,7 @@ mod tests {
         };
         Usage {
             capacity: of(cpu),
+            usable: of(cpu),
             used: of(used),
             agents,
         }

@@ -272,14 +272,25 @@ impl Planner {
         let company_changed = !changes.containers.is_empty();
         let left = mem::take(&mut self.left);
         let changed = left.keys().copied().chain(changes.containers);
-        let risen: Vec<_> = changed
-            .filter_map(|id| risen(id, &older, state, left.get(&id)))
-            .collect();
+        let (mut offers, mut groups) = (Vec::new(), BTreeSet::new());
+        for id in changed {
+            let offer = risen(id, &older, state, left.get(&id));
+            if offer.is_some() || state.container(id).is_none() {
+                groups.extend(older.memory_group(id));
+            }
+            offers.extend(offer);
+        }
+        // Memory that was released in one container is also free in its neighbours.
+        if !groups.is_empty() && self.lines.values().any(|line| line.sleeps) {
+            let shares = |id| state.memory_group(id).is_some_and(|group| groups.contains(group));
+            let neighbours = state.containers(None).filter(|one| shares(one.id));
+            offers.extend(neighbours.map(|one| state.offer(one)));
+        }
         self.lines.retain(|key, line| {
             let could_take = |offer: &Offer<'_>| fit::check(key.asked.needs(), *offer).is_ok();
             let wakes = || {
                 if key.tier.by_class {
-                    risen.iter().any(could_take)
+                    offers.iter().any(could_take)
                 } else {
                     company_changed
                 }

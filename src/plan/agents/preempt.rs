@@ -62,7 +62,7 @@ fn needed<'a>(
     let mut victims: Vec<_> = victims.collect();
     victims.sort_unstable_by(|one, other| other.cmp(one));
     let fits = |used| {
-        let free = container.capacity().minus(used);
+        let free = state.usable_capacity(container).minus(used);
         applicant.check_offer(Offer { container, free }).is_ok()
     };
     let mut used = victims

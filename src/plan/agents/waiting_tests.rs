@@ -5,7 +5,7 @@ use proptest::prelude::{Strategy as Generator, any, prop_assert, prop_assert_eq,
 use super::*;
 use crate::{
     command::{AgentCommand, Command, ContainerCommand, Precondition},
-    model::{AgentId, ContainerState, Desired, Strategy},
+    model::{AgentId, ContainerState, Desired, HostInfo, Strategy},
     state::fixture::StateFixture,
 };
 
@@ -60,6 +60,51 @@ fn who_waited_for_what_a_lost_plan_took_is_planned_again() {
     bench.desire(1, Desired::Stopped).unwrap();
     let again = plan(&mut planner, &bench, 10);
     assert_eq!(again.bindings[0].replica.agent, AgentId(2));
+}
+
+/// Three containers of 1 GiB on one machine, and for each an agent that needs 600 MiB.
+fn one_machine(machine_bytes: u64) -> StateFixture {
+    let mut bench = StateFixture::default();
+    for n in 1..=3 {
+        bench.ready_with(n, &format!("n={n}"), 0);
+        let host = HostInfo {
+            number: 1,
+            memory_bytes: machine_bytes,
+            machine: Some("one".into()),
+            ..HostInfo::default()
+        };
+        bench.assess(n, 1, host).unwrap();
+        let spec = |spec: &mut crate::model::AgentSpec| {
+            spec.resources.memory_bytes = 600 << 20;
+            spec.constraints = format!("n={n}").parse().unwrap();
+        };
+        bench.deploy(n, spec).unwrap();
+    }
+    bench
+}
+
+#[test]
+fn containers_without_a_limit_share_the_memory_of_their_machine() {
+    let (mut bench, mut planner) = (one_machine(1 << 30), Planner::default());
+    let first = plan(&mut planner, &bench, 10);
+    assert_eq!((first.bindings.len(), first.waiting.len()), (1, 2));
+    apply(&mut bench, first);
+    assert!(!bench.place(2, 2), "apply checks it too");
+    assert_eq!(plan(&mut planner, &bench, 10).looked_at, 0);
+
+    bench.desire(1, Desired::Stopped).unwrap();
+    bench.judge(1, ContainerState::Lost, true).unwrap();
+    let next = plan(&mut planner, &bench, 10);
+    assert_eq!(
+        (next.bindings.len(), next.bindings[0].replica.agent),
+        (1, AgentId(2))
+    );
+}
+
+#[test]
+fn containers_with_limits_keep_their_own_capacity() {
+    let bench = one_machine(64 << 30);
+    assert_eq!(plan(&mut Planner::default(), &bench, 10).bindings.len(), 3);
 }
 
 #[derive(Debug, Clone)]

@@ -1,36 +1,26 @@
-//! Whether so many containers are silent at once that their silence means nothing.
+//! Counts unresponsive machines for the circuit breaker.
 //!
-//! What counts is not how many are silent but how many *fell* silent together: each of those within the
-//! last ten seconds, none of them proven dead, and a fifth of the fleet at least. Once that is so, the
-//! breaker opens, and from then on it counts how many still are silent.
+//! The breaker opens when at least three machines, and a fifth of all, become unresponsive within ten seconds. It then stays open
+//! while that many are still unresponsive and not fenced. A machine counts if any of its containers does.
 //!
-//! **Who is of the fleet.** Containers with a runner (`boot`), which were ready once. A death that an
-//! engine or a goodbye proves takes the runner from the record, so it counts neither as silence nor as
-//! fleet. Who was lost before all this is no part of the fleet either: a hundred records that nobody
-//! removed would hide that all of ten living containers are silent.
+//! **The fleet** is the machines with a container that has a runner (`boot`). A death that an engine or the runner itself reports
+//! removes the runner from the record, so it does not count. Neither do containers that were lost earlier: a hundred forgotten
+//! records must not hide that all ten live machines are unresponsive.
 //!
-//! **Small fleets.** At least three have to be silent. So one or two containers never open the breaker;
-//! of three or four, three have to fall silent; from sixteen on (three are less than a fifth of those) the
-//! share decides. It is compared without rounding.
+//! **Timing.** Containers that are cut off together were last heard within 1.6 s of each other: one heartbeat and one batch. If
+//! `lost` is two seconds longer than `suspect`, all of them are suspect before the first is lost. By default it is three.
 //!
-//! **In time.** Containers that are cut off at once were last heard within a heartbeat and a digest of each
-//! other, 1.6 s. All of them are past the suspect window before the first is past the lost one if that is
-//! two seconds longer; by default it is three.
+//! **A new leader** restarts all heartbeat timers. Containers that are suspect in the state pass the timeout again together, so an
+//! outage that began under the old leader opens the breaker under the new one. While the breaker is open, suspects count by their
+//! state alone, so that restarted timers are not mistaken for a recovery.
 //!
-//! **Another leader** begins with a fresh window, in which nobody is silent by its clock. Whoever the state
-//! calls suspect then is past its suspect window as soon as the window ends, again with all the others, so
-//! a silence that began under the old leader opens the breaker under the new one. Whoever the state calls
-//! lost by then was judged already, and falls no more. While the breaker is open the state alone says that
-//! suspects are silent, so that a fresh window does not pass for their return.
-//!
-//! **After a lift** (or when it closed by itself) those who were not ready by then are judged as usual, and
-//! do not count again until they have been ready once more: `silent_since` is not after `settled`. That
-//! is read from the state and needs no memory of the leader's.
+//! **After it has closed or was lifted**, containers that were not ready at that time are handled as usual. They count again only
+//! after they have been ready: when `silent_since` is after `settled`.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use crate::model::{
-    Breaker, BreakerThreshold, Container, ContainerState, LivenessTimeouts, MassSilence, Revision,
+    Breaker, BreakerThreshold, Container, ContainerState, Domain, LivenessTimeouts, MassSilence, Revision,
 };
 
 /// What the leader's clock says of one container.
@@ -43,12 +33,12 @@ pub struct Quiet {
     pub fell: Option<Duration>,
 }
 
-/// How many of how many are silent.
+/// The counts of machines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tally {
-    /// Those that count as silent.
+    /// The unresponsive machines.
     pub silent: u32,
-    /// All that count.
+    /// All machines.
     pub fleet: u32,
     /// The first revision at which one of the silent stopped being ready; the greatest there is when
     /// none did so yet.
@@ -70,24 +60,28 @@ pub fn tally<'a>(
     windows: &LivenessTimeouts,
     containers: impl IntoIterator<Item = (&'a Container, Quiet)>,
 ) -> Tally {
-    let mut tally = Tally {
-        silent: 0,
-        fleet: 0,
-        since: Revision::MAX,
-    };
+    let (mut unresponsive, mut fleet, mut first) = (BTreeSet::new(), BTreeSet::new(), Revision::MAX);
     for (container, quiet) in containers.into_iter().filter(|(c, _)| c.boot != 0) {
         let silent = match &breaker.open {
             None => fell(container, quiet, breaker.settled, windows),
             Some(open) => is_silent(container, quiet, open, windows),
         };
+        let machine = Domain::machine_of(container);
         if silent {
-            tally.silent += 1;
+            unresponsive.insert(machine);
             let since = Some(container.silent_since).filter(|since| *since != 0);
-            tally.since = tally.since.min(since.unwrap_or(Revision::MAX));
+            first = first.min(since.unwrap_or(Revision::MAX));
         }
-        tally.fleet += u32::from(silent || container.state != ContainerState::Lost);
+        if silent || container.state != ContainerState::Lost {
+            fleet.insert(machine);
+        }
     }
-    tally
+    // There are far fewer containers than u32::MAX.
+    Tally {
+        silent: unresponsive.len() as u32,
+        fleet: fleet.len() as u32,
+        since: first,
+    }
 }
 
 fn fell(container: &Container, quiet: Quiet, settled: Revision, windows: &LivenessTimeouts) -> bool {
@@ -100,7 +94,7 @@ fn is_silent(container: &Container, quiet: Quiet, open: &MassSilence, windows: &
         ContainerState::Candidate | ContainerState::Registered | ContainerState::Stopped => false,
         ContainerState::Ready => quiet.silence >= windows.suspect,
         ContainerState::Suspect => true,
-        ContainerState::Lost => container.silent_since >= open.since,
+        ContainerState::Lost => !container.fenced && container.silent_since >= open.since,
     }
 }
 

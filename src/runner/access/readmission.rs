@@ -6,7 +6,10 @@
 use super::{ca_cross_check::CaCrossCheck, identity::Identity, token::join_token};
 use crate::{
     config::RunnerConfig,
-    model::session::{FromManager, FromRunner},
+    model::{
+        error_chain,
+        session::{FromManager, FromRunner},
+    },
     runner::{Runner, RunnerError, connection::link::Link, error::SessionError},
     security::{self, Trust},
 };
@@ -48,6 +51,27 @@ impl Runner {
         Identity::forget(&self.dir)?;
         tracing::warn!("the managers rejected this runner's identity; joining again with a new one");
         Ok(true)
+    }
+
+    /// Joins a cluster whose CA this runner does not trust, such as one restored from an older backup, if its token is for that CA.
+    ///
+    /// A token for an earlier CA of its own cluster is never used, because a removed manager still has that CA's key.
+    pub(in crate::runner) async fn rejoin(
+        &mut self,
+        config: &RunnerConfig,
+        known: &Identity,
+    ) -> Option<Identity> {
+        let token = join_token(config)
+            .ok()
+            .filter(|token| !known.leaf.descends_from(token.ca()))?;
+        let joined = self.join(&token).await;
+        match &joined {
+            Ok(identity) => {
+                tracing::info!(container = %identity.container, "joined again with the new token")
+            }
+            Err(error) => tracing::warn!("cannot join again with the new token: {}", error_chain(error)),
+        }
+        joined.ok()
     }
 
     /// Asks for another certificate with the one that has ended.

@@ -90,11 +90,11 @@ impl ActivityMeter {
         self.record(|counts| counts.busy_until = until);
     }
 
-    /// Counts a call to the process. Returns `None` if it is draining.
-    pub(in crate::runner) fn incoming(&self) -> Option<InFlight> {
+    /// Counts a call to the process. Returns `None` if it is draining, unless the call `is_finishing` earlier work.
+    pub(in crate::runner) fn incoming(&self, is_finishing: bool) -> Option<InFlight> {
         let call = self.begin(|counts| &mut counts.incoming);
         let is_draining = self.0.borrow().draining;
-        (!is_draining).then_some(call)
+        (!is_draining || is_finishing).then_some(call)
     }
 
     /// Counts a call by the process.
@@ -189,7 +189,7 @@ mod tests {
             advance(Duration::from_secs(seconds)).await;
             meter.measure(IDLE_TIME).idle
         };
-        for call in [meter.incoming().unwrap(), meter.outgoing()] {
+        for call in [meter.incoming(false).unwrap(), meter.outgoing()] {
             assert!(!is_idle_after(60).await);
             drop(call);
         }
@@ -204,10 +204,10 @@ mod tests {
     #[tokio::test]
     async fn a_drain_refuses_new_calls_and_waits_for_the_others() {
         let meter = ActivityMeter::new();
-        let call = meter.incoming().unwrap();
-        drop(meter.incoming());
+        let call = meter.incoming(false).unwrap();
+        drop(meter.incoming(false));
         assert_eq!([0; 2].map(|_| meter.measure(IDLE_TIME).calls), [2, 1]);
-        assert!(meter.drain().now_or_never().is_none() && meter.incoming().is_none());
+        assert!(meter.drain().now_or_never().is_none() && meter.incoming(false).is_none());
         drop(call);
         assert!(meter.drain().now_or_never().is_some());
     }

@@ -50,8 +50,16 @@ pub(in crate::runner) struct RunnerServices {
     pub proxy: Proxy,
     /// The number of dropped output bytes that have not been reported to a manager yet.
     pub dropped: AtomicU64,
-    /// The launch settings of the agents that have a process, for commands that run alongside them.
-    launches: Mutex<BTreeMap<PlacementId, Arc<Launch>>>,
+    /// The agents that have a process.
+    launches: Mutex<BTreeMap<PlacementId, Launched>>,
+}
+
+/// An agent's running process.
+pub(in crate::runner) struct Launched {
+    /// Its settings, for commands that run alongside it.
+    pub launch: Arc<Launch>,
+    /// The process id of its shim.
+    pub shim: i32,
 }
 
 impl RunnerServices {
@@ -104,7 +112,7 @@ impl RunnerServices {
         }
     }
 
-    pub(in crate::runner) fn launches(&self) -> MutexGuard<'_, BTreeMap<PlacementId, Arc<Launch>>> {
+    pub(in crate::runner) fn launches(&self) -> MutexGuard<'_, BTreeMap<PlacementId, Launched>> {
         self.launches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -7,7 +7,9 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
+use tokio_util::either::Either;
 
+use super::readiness::GatewayProbe;
 use crate::{
     model::{
         CheckKind, HealthCheck,
@@ -52,6 +54,8 @@ pub(in crate::runner) struct Checker<'a> {
     pub launch: &'a Launch,
     pub spawner: &'a Spawner,
     pub signs: watch::Receiver<AgentReports>,
+    /// Used by a check without a port.
+    pub gateway: GatewayProbe<'a>,
 }
 
 impl Checker<'_> {
@@ -94,6 +98,9 @@ impl Checker<'_> {
         let beats = std::mem::replace(heartbeats, signs.heartbeats) < signs.heartbeats;
         match self.check.kind {
             CheckKind::Exec => self.exec().await,
+            CheckKind::Http | CheckKind::Tcp if port == 0 => {
+                self.dial().await.map_err(|error| error.to_string())
+            }
             CheckKind::Http | CheckKind::Tcp => {
                 self.dial().await.map_err(|error| format!("port {port}: {error}"))
             }
@@ -119,7 +126,10 @@ impl Checker<'_> {
     }
 
     async fn dial(&self) -> io::Result<()> {
-        let mut stream = to_loopback(self.check.port).await?;
+        let mut stream = match self.check.port {
+            0 => self.gateway.connect().await.map_err(io::Error::other)?,
+            port => Either::Left(to_loopback(port).await?),
+        };
         if self.check.kind == CheckKind::Tcp {
             return Ok(());
         }

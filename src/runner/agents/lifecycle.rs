@@ -13,6 +13,7 @@ use super::{
     health::{AgentReports, Checker, seconds, stuck},
     local_api::{AgentApi, CheckpointReason},
     placement::{Actor, DesiredPlacement, TargetState},
+    readiness::{self, GatewayProbe},
     record::Record,
     setup::Setup,
 };
@@ -103,7 +104,12 @@ impl Lifecycle<'_> {
         let lease = self.order.is_exclusive().then(|| actor.context.lease.clone());
         let (record, home) = (self.setup.record.clone(), facilities.dirs.home(actor.id));
         let process = (actor.id, blocking(move || record.receiver(&home)).await);
-        let endpoint = Endpoint::new(&self.setup.files, cues.epoch.subscribe(), lease.clone());
+        let endpoint = Endpoint::new(
+            &self.setup.files,
+            self.setup.record.chosen_port,
+            cues.epoch.subscribe(),
+            lease.clone(),
+        );
         let api = AgentApi {
             endpoint: endpoint.clone(),
             hub: AgentHub::new(
@@ -131,7 +137,10 @@ impl Lifecycle<'_> {
         let reported = over.run_until_cancelled(Box::pin(reported));
         let watched = async {
             let _over = over.drop_guard_ref();
-            facilities.launches().insert(actor.id, self.setup.launch.clone());
+            let (launch, shim) = (self.setup.launch.clone(), self.process.pid());
+            facilities
+                .launches()
+                .insert(actor.id, super::context::Launched { launch, shim });
             facilities.proxy.endpoints().insert(actor.id, endpoint.clone());
             let end = self.watch(seen, &cues, &endpoint).await;
             facilities.proxy.endpoints().remove(&actor.id);
@@ -159,7 +168,7 @@ impl Lifecycle<'_> {
         endpoint: &Endpoint,
     ) -> ProcessEnd {
         let (healthy, mut passed) = watch::channel(self.setup.record.healthy);
-        let mut unwell = pin!(self.unwell(signs.clone(), healthy));
+        let mut unwell = pin!(self.unwell(signs.clone(), healthy, endpoint));
         let mut fenced = pin!(self.fenced());
         let mut provided = pin!(self.actor.checkpoint_provided(self.setup.record.restarts));
         let mut unsaved = self.actor.checkpoint.unsaved.subscribe();
@@ -205,7 +214,7 @@ impl Lifecycle<'_> {
                     return exited.unwrap_or(ProcessEnd::Itself { code, words });
                 }
                 Ok(()) = passed.changed() => {
-                    self.setup.record.healthy = true;
+                    self.setup.record.healthy = *passed.borrow_and_update();
                     self.save().await;
                 }
                 Ok(()) = signs.changed(), if !acts && !waits => {}
@@ -262,11 +271,12 @@ impl Lifecycle<'_> {
     }
 
     /// Waits until the process fails its check, is stuck or has run for too long; gives its exit code and the reason.
-    fn unwell(
+    fn unwell<'e>(
         &self,
         signs: watch::Receiver<AgentReports>,
         healthy: watch::Sender<bool>,
-    ) -> impl Future<Output = (u8, String)> + use<> {
+        endpoint: &'e Endpoint,
+    ) -> impl Future<Output = (u8, String)> + use<'e> {
         let (spec, launch) = (self.order.spec.clone(), self.setup.launch.clone());
         let facilities = self.actor.context.facilities.clone();
         let stuck = stuck(
@@ -277,17 +287,27 @@ impl Lifecycle<'_> {
         let ends = BootInstant(self.setup.record.started) + seconds(spec.timeout_seconds);
         async move {
             let checked = async {
-                let Some(check) = &spec.health else {
-                    return pending().await;
+                let gateway = GatewayProbe {
+                    proxy: &facilities.proxy,
+                    endpoint,
+                    spec: &spec,
                 };
-                Checker {
-                    check,
-                    launch: &launch,
-                    spawner: &facilities.spawner,
-                    signs,
+                let (launch, spawner) = (&launch, &facilities.spawner);
+                match &spec.health {
+                    Some(check) => {
+                        Checker {
+                            check,
+                            launch,
+                            spawner,
+                            signs,
+                            gateway,
+                        }
+                        .failed(&healthy)
+                        .await
+                    }
+                    None if spec.takes_gateway_calls() => match gateway.watch(&healthy).await {},
+                    None => pending().await,
                 }
-                .failed(&healthy)
-                .await
             };
             tokio::select! {
                 words = checked => (1, words),
@@ -404,7 +424,7 @@ impl Lifecycle<'_> {
         }
         let mut words = vec![format!("running as process {}", self.process.pid())];
         let healthy = self.setup.record.healthy;
-        words.extend((!healthy).then(|| "its health check has not passed yet".into()));
+        words.extend((!healthy).then(|| readiness::waiting_for(&self.order.spec)));
         words.extend(self.origin.words().map(str::to_owned));
         words.extend(self.setup.words());
         words.extend(self.actor.checkpoint.unsaved.borrow().clone());

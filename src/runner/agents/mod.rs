@@ -9,6 +9,7 @@ mod launch;
 mod lifecycle;
 mod local_api;
 pub(super) mod placement;
+mod readiness;
 mod record;
 mod reload;
 pub(super) mod removal;

@@ -389,6 +389,8 @@ impl Actor {
         reason: String,
         restarts: u32,
     ) {
+        let (agent, replica, epoch) = (&order.spec.name, self.replica.ordinal, order.epoch);
+        tracing::debug!(%agent, replica, epoch, placement = %self.id, ?state, %reason, "reporting a replica's state");
         self.context
             .reports
             .put(self.observed(order, state, reason, restarts));

@@ -33,9 +33,12 @@ pub(in crate::runner) struct Record {
     pub token: String,
     /// Of its local API on loopback; zero without one.
     pub port: u16,
+    /// The value of `$PORT`, if the runner chose it.
+    #[serde(default)]
+    pub chosen_port: Option<u16>,
     /// The versions of the configs and secrets that it has, by what they are called in words.
     pub inputs: BTreeMap<String, Revision>,
-    /// Whether it has passed its health check, or has none.
+    /// Whether it has passed its health check or its readiness check, or has neither.
     pub healthy: bool,
     /// How many processes had been killed for want of memory before it.
     pub oom_kills: u64,

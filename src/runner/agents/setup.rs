@@ -2,7 +2,11 @@
 //!
 //! A process that is taken up gets the same again from its record, and nothing that it has is changed.
 
-use std::{io, sync::Arc};
+use std::{
+    io,
+    net::{Ipv4Addr, TcpListener},
+    sync::Arc,
+};
 
 use super::{
     context::AgentContext, dirs::passable, inputs::InputFiles, local_api, placement::DesiredPlacement,
@@ -10,7 +14,7 @@ use super::{
 };
 use crate::{
     http::Listener,
-    model::OutputPolicy,
+    model::{AgentSpec, OutputPolicy},
     runner::{
         checkpoints::{checkpoint, directory},
         isolation::{account::Account, gpus},
@@ -24,6 +28,9 @@ use crate::{
         streams::proxy,
     },
 };
+
+/// The variable that tells a web application where to listen.
+const PORT: &str = "PORT";
 
 /// What one process has.
 pub(in crate::runner) struct Setup {
@@ -76,12 +83,13 @@ impl Setup {
             gpus: gpus.ok_or("not enough GPUs are free in the container")?,
             token: format!("{:032x}", rand::random::<u128>()),
             port: 0,
+            chosen_port: choose_port(spec).map_err(failed)?,
             inputs: order
                 .inputs
                 .iter()
                 .map(|(key, value)| (key.to_string(), value.version))
                 .collect(),
-            healthy: spec.health.is_none(),
+            healthy: spec.health.is_none() && !spec.takes_gateway_calls(),
             oom_kills: 0,
         };
         let (mut setup, listener) = Self::of(context, who, order, record)?;
@@ -142,6 +150,15 @@ impl Setup {
             users.add(user, &place.dir);
         }
         let mut launch = facilities.inherited.launch_of(spec, who, place, env);
+        if is_told_port(spec) && launch.variable(PORT).is_none() {
+            let port = record.chosen_port.or(spec.ports.first().copied());
+            launch
+                .env
+                .extend(port.map(|port| (PORT.into(), port.to_string().into())));
+        } else {
+            // A `$PORT` of the container may belong to another server, which the gateway must not expose.
+            record.chosen_port = None;
+        }
         facilities.bundles.configure(spec, &mut launch);
         if let Some(account) = files.owner {
             launch.options.groups = facilities.groups.of(account, !record.gpus.is_empty());
@@ -173,6 +190,23 @@ impl Setup {
             .map(|(key, version)| format!("{key} at version {version}"));
         limit.into_iter().chain(gpus).chain(inputs)
     }
+}
+
+/// Whether the runner provides `$PORT`, if nothing else sets it.
+fn is_told_port(spec: &AgentSpec) -> bool {
+    spec.takes_gateway_calls() && !spec.is_bridged()
+}
+
+/// Finds a free port for an exposed agent that lists none.
+fn choose_port(spec: &AgentSpec) -> io::Result<Option<u16>> {
+    if !is_told_port(spec) || !spec.ports.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(
+        TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0))?
+            .local_addr()?
+            .port(),
+    ))
 }
 
 fn failed(error: io::Error) -> String {

@@ -111,6 +111,8 @@ pub(in crate::runner) async fn dial(
         .map_err(|error| {
             if security::out_of_date(&error) {
                 SessionError::Date(error)
+            } else if security::is_untrusted(&error) {
+                SessionError::OtherCa(error)
             } else {
                 SessionError::Dial(error)
             }
@@ -234,7 +236,7 @@ mod tests {
             assert!(matches!(error, SessionError::Date(_)), "{error:?}");
         }
         let error = dialled(&other, now).await.unwrap_err();
-        assert!(matches!(error, SessionError::Dial(_)), "{error:?}");
+        assert!(matches!(error, SessionError::OtherCa(_)), "{error:?}");
     }
 
     #[test]

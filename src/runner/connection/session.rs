@@ -16,7 +16,7 @@ use tokio::{
     task::{JoinHandle, JoinSet},
     time::{Instant, sleep_until},
 };
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     link::{AHEAD, Link, dial},
@@ -27,7 +27,7 @@ use super::{
 use crate::{
     model::{
         ContainerId, Revision,
-        session::{FromManager, FromRunner, LIST_PART, TAILS_VERSION, spoken},
+        session::{DETACHED_VERSION, FromManager, FromRunner, LIST_PART, TAILS_VERSION, spoken},
     },
     runner::{
         GRACE, Runner,
@@ -41,7 +41,7 @@ use crate::{
         error::SessionError,
         liveness::boot_instant::BootInstant,
         process::output::TailUpload,
-        streams::dispatch::StreamInvitation,
+        streams::connections::Dialer,
     },
     security,
     task::spawn_boxed,
@@ -76,8 +76,6 @@ pub(in crate::runner) struct Session<'a> {
     /// Of the manager, for a second connection.
     address: String,
     tls: Arc<ClientConfig>,
-    /// The second connection, if the manager has asked for one; the last one counts.
-    streams: Option<AbortOnDropHandle<()>>,
     /// Tries a manager that is to be preferred, and gives its address if it is reached.
     preferred: JoinSet<Option<String>>,
     /// Set once the runner is to end: stops the agents.
@@ -136,7 +134,8 @@ impl<'a> Session<'a> {
             tls: tls.clone(),
             trusted: identity.trust.fingerprint(),
         };
-        runner.facilities.uplink.set_protocol(version);
+        runner.streams.supersede();
+        runner.facilities.uplink.begin_session(version);
         runner.admitted(container, start).await;
         runner.lease.open();
         let renew_at = (Instant::now() + identity.renew_in()).max(runner.renew_not_before);
@@ -155,7 +154,6 @@ impl<'a> Session<'a> {
             renewal: Renewal::new(request, renew_at, opinion),
             address,
             tls,
-            streams: None,
             preferred: JoinSet::new(),
             stopping: None,
             runner,
@@ -166,6 +164,12 @@ impl<'a> Session<'a> {
     /// have ended.
     pub(in crate::runner) async fn serve(mut self, shutdown: &CancellationToken) -> Result<(), SessionError> {
         let end = self.serve_until_over(shutdown).await;
+        let dialer = self.dialer();
+        let may_detach = dialer.facilities.uplink.protocol() >= DETACHED_VERSION;
+        match end.as_ref().is_err_and(SessionError::is_transient) && may_detach {
+            true => self.runner.streams.detach(&dialer, self.runner.managers.all()),
+            false => self.runner.streams.close(),
+        }
         if let Some(stopping) = self.stopping.take() {
             // The agents' own tasks were awaited in it; what failed there was logged.
             let _ = stopping.await;
@@ -357,15 +361,12 @@ impl<'a> Session<'a> {
             }
             FromManager::Refused { reason, retry } => Err(SessionError::Refused { reason, retry }),
             FromManager::OpenStreams { ticket } => {
-                let invited = StreamInvitation {
-                    address: self.address.clone(),
-                    tls: self.tls.clone(),
-                    container: self.container,
-                    boot: self.runner.about.boot,
-                    ticket,
-                    facilities: self.runner.facilities.clone(),
-                };
-                self.streams = Some(invited.follow());
+                let dialer = self.dialer();
+                self.runner.streams.open(dialer, ticket);
+                Ok(())
+            }
+            FromManager::Managers { addresses } => {
+                self.runner.managers.learn(addresses);
                 Ok(())
             }
             FromManager::StreamsOpen => Err(SessionError::Unexpected(
@@ -380,6 +381,16 @@ impl<'a> Session<'a> {
             FromManager::Admitted { .. } => {
                 Err(SessionError::Unexpected("a response meant for a joining manager"))
             }
+        }
+    }
+
+    fn dialer(&self) -> Dialer {
+        Dialer {
+            address: self.address.clone(),
+            tls: self.tls.clone(),
+            container: self.container,
+            boot: self.runner.about.boot,
+            facilities: self.runner.facilities.clone(),
         }
     }
 

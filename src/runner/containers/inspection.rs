@@ -34,6 +34,8 @@ pub(in crate::runner) struct InspectionSettings {
     pub boot: u64,
     /// The capabilities that the configuration declares.
     pub declared: Vec<String>,
+    /// The machine's name, if the configuration sets one.
+    pub machine: Option<String>,
     /// The interval between inspections.
     pub every: Duration,
 }
@@ -91,6 +93,7 @@ impl InspectionSettings {
         let seen = HostInfo {
             interpreters: interpreters.await,
             declared: self.declared.clone(),
+            machine: self.machine.clone().or(read.machine.clone()),
             separation: self.separation.told.clone(),
             ..read
         };
@@ -114,6 +117,7 @@ fn words(seen: &HostInfo) -> String {
 fn read(root: &Path, dir: &Path) -> HostInfo {
     let (disk_bytes, disk_free_bytes) = host_info::disk(dir).unwrap_or_default();
     let kernel = fs::read_to_string(root.join("proc/sys/kernel/osrelease")).unwrap_or_default();
+    let boot_id = fs::read_to_string(root.join("proc/sys/kernel/random/boot_id")).unwrap_or_default();
     let memory_bytes = host_info::memory_of_machine(root).unwrap_or_default();
     HostInfo {
         number: 0,
@@ -125,6 +129,7 @@ fn read(root: &Path, dir: &Path) -> HostInfo {
         disk_bytes,
         disk_free_bytes,
         gpus: gpus(root),
+        machine: boot_id.get(..8).map(str::to_owned),
         ..HostInfo::default()
     }
 }

@@ -61,7 +61,7 @@ impl MemoryWatch {
         let (mut interval, mut before) = (FAST, 0);
         loop {
             let started = cpu_time();
-            let usage = measure(resident);
+            let usage = measure(Pid::this(), resident);
             if let Some(pid) = self.victim(&usage) {
                 self.kill(pid);
             }
@@ -82,13 +82,13 @@ impl MemoryWatch {
         if resident.values().any(|bytes| *bytes > self.bytes) {
             return largest(resident);
         }
-        let first = measure(proportional);
+        let first = measure(Pid::this(), proportional);
         if total(&first) <= self.bytes {
             return None;
         }
         // One measurement can count pages twice: it is not atomic, and a `vfork` child shows all of its parent's memory.
         thread::sleep(CONFIRM);
-        let mut second = measure(proportional);
+        let mut second = measure(Pid::this(), proportional);
         for (pid, bytes) in &mut second {
             *bytes = first.get(pid).map_or(0, |earlier| (*bytes).min(*earlier));
         }
@@ -108,15 +108,20 @@ fn total(usage: &Usage) -> u64 {
     usage.values().sum()
 }
 
-/// Measures each descendant. `size` gets its directory in `/proc` and the text of its `status`.
-fn measure(size: fn(&Path, &str) -> u64) -> Usage {
+/// The resident anonymous and shared memory of all descendants of `root`, in bytes.
+pub(in crate::runner) fn resident_below(root: Pid) -> u64 {
+    total(&measure(root, resident))
+}
+
+/// Measures each descendant of `root`. `size` gets its directory in `/proc` and the text of its `status`.
+fn measure(root: Pid, size: fn(&Path, &str) -> u64) -> Usage {
     let (proc, mut usage) = (Path::new("/proc"), Usage::new());
     let read = |dir: PathBuf| {
         let status = fs::read(dir.join("status")).ok()?;
         let status = String::from_utf8_lossy(&status);
         field(&status, "RssAnon:").map(|_| size(&dir, &status))
     };
-    stray::visit_descendants(proc, Pid::this().as_raw(), |pid| {
+    stray::visit_descendants(proc, root.as_raw(), |pid| {
         let dir = proc.join(pid.to_string());
         // After the main thread has exited, only the other threads show the memory.
         let of_threads = || {

@@ -6,5 +6,5 @@ pub(super) mod gpus;
 pub(super) mod groups;
 pub(super) mod level;
 pub(super) mod limits;
-mod memory_watch;
+pub(super) mod memory_watch;
 pub(super) mod user_db;

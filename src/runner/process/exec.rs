@@ -25,6 +25,7 @@ use nix::{
     },
     unistd::{Pid, close, getppid, setsid},
 };
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::{shim, shim_link::ShimExit, start_errors, stray::Mark};
 use crate::{
@@ -180,6 +181,28 @@ fn take_terminal() -> io::Result<()> {
     Ok(rustix::process::ioctl_tiocsctty(io::stdin())?)
 }
 
+/// Makes the next `exec` restore the default action of signals that are ignored, for example under `nohup`. It keeps a signal
+/// ignored, but resets one that has a handler.
+fn handle_ignored_signals() -> io::Result<()> {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    // The standard library resets SIGPIPE itself.
+    let mask = mask.unwrap_or_default() & !(1 << (Signal::SIGPIPE as i32 - 1));
+    if mask == 0 {
+        return Ok(());
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()?;
+    let _entered = runtime.enter();
+    for number in (1..=64).filter(|number| mask & (1 << (number - 1)) != 0) {
+        // The handler stays installed. The signals that cannot have one, such as SIGSEGV, are left as they are.
+        let _ = signal(SignalKind::from_raw(number));
+    }
+    Ok(())
+}
+
 fn become_program(
     keeper: Pid,
     options: &Options,
@@ -191,6 +214,7 @@ fn become_program(
         (CANNOT_RUN, words)
     };
     let confinement = options.confinement;
+    handle_ignored_signals().map_err(|error| free(format!("failed to reset the signal actions: {error}")))?;
     options
         .limit
         .enter()

@@ -50,8 +50,10 @@ impl Inherited {
     /// The runner's environment without its own settings. Its working directory counts where that is the container's.
     pub(in crate::runner) fn of_runner(started_by_engine: bool) -> Self {
         let named = env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value)));
+        // These two name directories of the runner's shell.
+        let is_own = |key: &str| key.starts_with("QUORATE_") || matches!(key, "PWD" | "OLDPWD");
         Self {
-            env: named.filter(|(key, _)| !key.starts_with("QUORATE_")).collect(),
+            env: named.filter(|(key, _)| !is_own(key)).collect(),
             dir: env::current_dir()
                 .ok()
                 .filter(|dir| started_by_engine && dir != Path::new("/")),

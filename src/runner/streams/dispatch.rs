@@ -1,54 +1,20 @@
-//! The second connection to the session's manager, opened at the manager's request for data that must not delay heartbeats.
-//!
-//! The manager opens streams into the container, and the runner opens streams for its own calls. The connection closes with the
-//! session, when the manager closes it, or when no stream has been opened for a long time.
+//! Serves the streams that a manager opens into this container.
 
 use std::{sync::Arc, time::Duration};
 
-use rustls::ClientConfig;
 use tokio::{
     io::{AsyncWriteExt, copy, split},
-    net::TcpStream,
-    task::JoinSet,
-    time::{sleep, timeout},
+    time::sleep,
 };
-use tokio_rustls::client::TlsStream;
-use tokio_util::task::AbortOnDropHandle;
 
-use super::{exec, proxy::Via, uplink::CALLS};
+use super::{connections::Phase, exec, proxy::Via, usage};
 use crate::{
     model::{
-        ContainerId, GATEWAY_CONNECTIONS, MAX_STREAM_FRAME_BYTES, OutputBatch, OutputPull, OutputQuery,
-        PROXIED_IN, PROXIED_OUT, StreamHeader, StreamResponse, StreamService, StreamTicket, error_chain,
-        session::{FromManager, FromRunner, MAX_FRAME_BYTES},
+        ContainerId, MAX_STREAM_FRAME_BYTES, OutputBatch, OutputPull, OutputQuery, PROXIED_IN, StreamHeader,
+        StreamResponse, StreamService,
     },
-    runner::{
-        agents::context::RunnerServices,
-        blocking,
-        connection::{
-            link::dial,
-            pace::{ANSWER, WRITE},
-        },
-        error::SessionError,
-        process::output::LogReader,
-    },
-    task::{SpawnBoxed, spawn_boxed},
-    wire::{
-        self, WireError,
-        streams::{Limits, Mux, Role, Stream},
-    },
-};
-
-/// The manager ends the connection when it needs none: it would not know of an end that crosses a stream it opens. A call that
-/// is cut so is made again.
-const LIMITS: Limits = Limits {
-    incoming: 64 + PROXIED_IN + GATEWAY_CONNECTIONS,
-    outgoing: 4 * CALLS as u32 + PROXIED_OUT,
-    window: 32 << 10,
-    widest: 512 << 10,
-    bytes: (11 << 20) + GATEWAY_CONNECTIONS * (32 << 10),
-    idle: Duration::from_secs(180),
-    stream_idle: Duration::from_secs(300),
+    runner::{agents::context::RunnerServices, blocking, process::output::LogReader},
+    wire::{self, WireError, streams::Stream},
 };
 
 /// Bytes of the frame that answers a stream.
@@ -58,92 +24,32 @@ const ANSWER_BYTES: usize = 4 << 10;
 const LOOKS: u32 = 5;
 const LOOK: Duration = Duration::from_millis(100);
 
-/// The parameters for opening the stream connection.
-pub(in crate::runner) struct StreamInvitation {
-    pub address: String,
-    pub tls: Arc<ClientConfig>,
-    pub container: ContainerId,
-    pub boot: u64,
-    pub ticket: StreamTicket,
-    pub facilities: Arc<RunnerServices>,
-}
-
-impl StreamInvitation {
-    /// Connects, and serves streams until the connection ends or this is dropped.
-    pub(in crate::runner) fn follow(self) -> AbortOnDropHandle<()> {
-        AbortOnDropHandle::new(spawn_boxed(async move {
-            match self.connect().await {
-                Ok(stream) => {
-                    serve(
-                        Mux::new(stream, Role::Dialled, LIMITS),
-                        self.container,
-                        self.facilities,
-                    )
-                    .await
-                }
-                Err(error) => {
-                    tracing::warn!(manager = %self.address, "cannot open the stream connection: {}", error_chain(&error));
-                }
-            }
-        }))
-    }
-
-    async fn connect(&self) -> Result<TlsStream<TcpStream>, SessionError> {
-        let mut stream = dial(&self.address, self.tls.clone()).await?;
-        let frame = FromRunner::Streams {
-            container: self.container,
-            boot: self.boot,
-            ticket: self.ticket,
-        };
-        let silent = |what, after| move |_| SessionError::Silent { what, after };
-        timeout(WRITE, wire::write_frame(&mut stream, &frame, MAX_FRAME_BYTES))
-            .await
-            .map_err(silent("read the data sent to it", WRITE))??;
-        let answer = timeout(ANSWER, wire::read_frame(&mut stream, MAX_FRAME_BYTES)).await;
-        match answer.map_err(silent("respond", ANSWER))?? {
-            Some(FromManager::StreamsOpen) => Ok(stream),
-            Some(FromManager::Refused { reason, retry }) => Err(SessionError::Refused { reason, retry }),
-            Some(_) => Err(SessionError::Unexpected(
-                "expected confirmation of the stream connection",
-            )),
-            None => Err(SessionError::Closed),
-        }
-    }
-}
-
-async fn serve(mux: Mux, container: ContainerId, facilities: Arc<RunnerServices>) {
-    let mux = Arc::new(mux);
-    facilities.uplink.offer(&mux);
-    // Ends with this task; the connection bounds how many there are.
-    let mut serving = JoinSet::new();
-    loop {
-        tokio::select! {
-            opened = mux.accept::<StreamHeader>() => match opened {
-                Ok((header, stream)) => drop(serving.spawn_boxed(one(header, stream, container, facilities.clone()))),
-                Err(over) => return tracing::debug!("{over}"),
-            },
-            Some(_) = serving.join_next() => {}
-        }
-    }
-}
-
-async fn one(header: StreamHeader, stream: Stream, container: ContainerId, facilities: Arc<RunnerServices>) {
-    let done = if header.container == container {
-        take(header, stream, &facilities).await
-    } else {
+/// Serves one stream, which arrived while its connection was in `phase`.
+pub(super) async fn serve(
+    header: StreamHeader,
+    stream: Stream,
+    (container, phase): (ContainerId, Phase),
+    facilities: Arc<RunnerServices>,
+) {
+    let is_exec = matches!(header.service, StreamService::Exec(_));
+    let done = if header.container != container {
         let reason = format!(
             "this is the runner of container {container}, not of {}",
             header.container
         );
-        refuse(stream, reason).await
+        refuse(stream, StreamResponse::Refused { reason }).await
+    } else if phase == Phase::Closing || phase == Phase::Detached && is_exec {
+        refuse(stream, StreamResponse::NoSession).await
+    } else {
+        take(header, stream, &facilities).await
     };
     if let Err(error) = done {
         tracing::debug!(service = ?header.service, %error, "a stream failed");
     }
 }
 
-async fn refuse(mut stream: Stream, reason: String) -> Result<(), WireError> {
-    wire::write_frame(&mut stream, &StreamResponse::Refused { reason }, ANSWER_BYTES).await?;
+async fn refuse(mut stream: Stream, response: StreamResponse) -> Result<(), WireError> {
+    wire::write_frame(&mut stream, &response, ANSWER_BYTES).await?;
     Ok(stream.shutdown().await?)
 }
 
@@ -156,7 +62,7 @@ async fn take(
     if matches!(permit, Some(None)) {
         let reason =
             format!("the container has {PROXIED_IN} calls in progress: try again when some have finished");
-        return refuse(stream, reason).await;
+        return refuse(stream, StreamResponse::Refused { reason }).await;
     }
     wire::write_frame(&mut stream, &StreamResponse::Open, ANSWER_BYTES).await?;
     match header.service {
@@ -166,6 +72,15 @@ async fn take(
         StreamService::Proxy(target) => facilities.proxy.serve(stream, target, Via::Api).await,
         StreamService::Call(target) => facilities.proxy.serve(stream, target, Via::Agent).await,
         StreamService::Gateway(target) => facilities.proxy.serve(stream, target, Via::Gateway).await,
+        StreamService::Usage(placement) => {
+            let shim = facilities
+                .launches()
+                .get(&placement)
+                .map(|launched| launched.shim);
+            let usage = blocking(move || shim.map(usage::measure)).await;
+            wire::write_frame(&mut stream, &usage, ANSWER_BYTES).await?;
+            Ok(stream.shutdown().await?)
+        }
     }
 }
 

@@ -59,7 +59,10 @@ pub(in crate::runner) async fn serve(
 ) -> Result<(), WireError> {
     let first = read_frame(&mut stream, MAX_STREAM_FRAME_BYTES).await?;
     let launch = match placement {
-        Some(id) => facilities.launches().get(&id).cloned(),
+        Some(id) => facilities
+            .launches()
+            .get(&id)
+            .map(|launched| launched.launch.clone()),
         None => {
             let options = Options {
                 confinement: facilities.separation.confinement(None),

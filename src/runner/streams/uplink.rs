@@ -27,11 +27,18 @@ const CONNECTED: Duration = Duration::from_secs(5);
 /// After so long it is asked for again: the session may have been another one.
 const AGAIN: Duration = Duration::from_millis(250);
 
+/// The open stream connections.
+#[derive(Debug, Clone, Default)]
+struct Offered {
+    attached: Weak<Mux>,
+    /// Those without a session, oldest first. They carry only calls to other agents.
+    detached: Vec<Weak<Mux>>,
+}
+
 /// See the module.
 #[derive(Debug)]
 pub(in crate::runner) struct Uplink {
-    /// The connection ends with its session, whoever would still use it.
-    connection: watch::Sender<Weak<Mux>>,
+    connection: watch::Sender<Offered>,
     wanted: Notify,
     places: Semaphore,
     protocol: AtomicU16,
@@ -49,9 +56,10 @@ impl Default for Uplink {
 }
 
 impl Uplink {
-    /// Records the protocol version of a new session.
-    pub(in crate::runner) fn set_protocol(&self, version: u16) {
+    /// Records the protocol version of a new session, and forgets earlier connections.
+    pub(in crate::runner) fn begin_session(&self, version: u16) {
         self.protocol.store(version, Ordering::Relaxed);
+        self.connection.send_replace(Offered::default());
     }
 
     /// The protocol version of the current or last session.
@@ -59,9 +67,27 @@ impl Uplink {
         self.protocol.load(Ordering::Relaxed)
     }
 
-    /// The second connection is open.
+    /// Uses the session's stream connection from now on.
     pub(super) fn offer(&self, mux: &Arc<Mux>) {
-        self.connection.send_replace(Arc::downgrade(mux));
+        self.connection
+            .send_modify(|offered| offered.attached = Arc::downgrade(mux));
+    }
+
+    /// Uses a connection without a session for calls to other agents.
+    pub(super) fn offer_for_calls(&self, mux: &Arc<Mux>) {
+        self.connection.send_modify(|offered| {
+            offered.detached.retain(|mux| mux.strong_count() > 0);
+            offered.detached.push(Arc::downgrade(mux));
+        });
+    }
+
+    /// Resets the streams that need the session, which has closed. Their users retry in the next session.
+    pub(super) fn detach(&self) {
+        self.connection.send_modify(|offered| {
+            let former = std::mem::take(&mut offered.attached);
+            former.upgrade().inspect(|mux| mux.reset_expendable());
+            offered.detached.push(former);
+        });
     }
 
     /// Waits until the manager is to be told that the connection is wanted.
@@ -87,13 +113,29 @@ impl Uplink {
     /// When no manager is reached, in words for a person.
     pub(in crate::runner) async fn open(&self, call: &RunnerCall) -> Result<Stream, String> {
         let mut connections = self.connection.subscribe();
+        let needs_session = !matches!(call, RunnerCall::Proxy);
         let opened = async {
             loop {
-                let mux = connections.borrow_and_update().upgrade();
-                if let Some(mux) = mux
+                let Offered { attached, detached } = connections.borrow_and_update().clone();
+                let fallback = || {
+                    detached
+                        .iter()
+                        .rev()
+                        .find_map(Weak::upgrade)
+                        .filter(|_| !needs_session)
+                };
+                if let Some(mux) = attached.upgrade().or_else(fallback)
                     && let Ok(stream) = mux.open(call).await
                 {
-                    return stream;
+                    if !needs_session {
+                        return stream;
+                    }
+                    stream.mark_expendable();
+                    // The session may have closed before the stream was marked.
+                    if connections.has_changed().is_ok_and(|changed| !changed) {
+                        return stream;
+                    }
+                    continue;
                 }
                 self.wanted.notify_one();
                 let _ = timeout(AGAIN, connections.changed()).await;

@@ -195,6 +195,13 @@ impl Leaf {
         self.chain.first().map(crate::security::Fingerprint::of)
     }
 
+    /// Whether the CA with this fingerprint signed the certificate, or preceded the one that did.
+    pub(crate) fn descends_from(&self, ca: crate::security::Fingerprint) -> bool {
+        self.chain
+            .iter()
+            .any(|one| crate::security::Fingerprint::of(one) == ca)
+    }
+
     pub(in crate::security) fn chain(&self) -> Vec<CertificateDer<'static>> {
         self.chain.clone()
     }

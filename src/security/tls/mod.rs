@@ -62,6 +62,12 @@ pub fn out_of_date(error: &io::Error) -> bool {
     )
 }
 
+/// Whether a handshake failed because the other side's certificate was not accepted.
+pub(crate) fn is_untrusted(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(Error::InvalidCertificate(_)))
+}
+
 /// A server for clients outside the cluster.
 fn outside_server(certificate: Arc<dyn ResolvesServerCert>) -> Result<Arc<ServerConfig>, SecurityError> {
     let mut config = ServerConfig::builder_with_provider(provider())

@@ -88,6 +88,8 @@ pub(in crate::session) struct RunnerLimits {
     greetings: Semaphore,
     /// Permits for the runner's streams to the hub. It needs one, but the previous stream may still be closing.
     pub hub_streams: Semaphore,
+    /// Permits for its stream connections that have no session.
+    pub detached: Semaphore,
     /// Permits for its agents' calls through the proxy.
     pub proxy_calls: ProxyPermits,
 }
@@ -109,6 +111,7 @@ impl Default for RunnerLimits {
             }),
             greetings: Semaphore::new(GREETINGS),
             hub_streams: Semaphore::new(2),
+            detached: Semaphore::new(4),
             proxy_calls: ProxyPermits::default(),
         }
     }
@@ -199,11 +202,18 @@ impl RunnerLimits {
         self.lock().refusals.try_spend(1)
     }
 
-    /// Whether it is as good as new.
+    /// Whether the runner was cut off a short while ago.
+    pub(in crate::session) fn is_kept_out(&self) -> bool {
+        self.lock()
+            .kept_out_until
+            .is_some_and(|until| until > Instant::now())
+    }
+
+    /// Whether nothing has been spent.
     fn is_whole(&self) -> bool {
+        let kept_out = self.is_kept_out();
         let spent = self.lock();
         let budgets = [spent.heard, spent.proposed, spent.connections, spent.refusals];
-        let kept_out = spent.kept_out_until.is_some_and(|until| until > Instant::now());
         !kept_out && budgets.iter().all(|budget| budget.spent().is_zero())
     }
 }

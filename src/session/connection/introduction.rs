@@ -91,6 +91,15 @@ pub(super) fn introduced(frame: FromRunner, identity: &PeerIdentity) -> Result<C
             ));
         }
     };
+    let claim = |boot, ticket| {
+        ConnectionPurpose::Streams(streams::Claim {
+            container: id,
+            boot,
+            key: identity.key,
+            not_after: identity.not_after,
+            ticket,
+        })
+    };
     match frame {
         FromRunner::Renew { csr } => Ok(ConnectionPurpose::Again(id, csr)),
         _ if identity.not_after <= SystemTime::now() => Err(Refusal::for_now(
@@ -104,11 +113,8 @@ pub(super) fn introduced(frame: FromRunner, identity: &PeerIdentity) -> Result<C
         FromRunner::Streams { container, .. } if container != id => Err(Refusal::for_good(format!(
             "the certificate is for container {id}, not for {container}"
         ))),
-        FromRunner::Streams { boot, ticket, .. } => Ok(ConnectionPurpose::Streams(streams::Claim {
-            container: id,
-            boot,
-            ticket,
-        })),
+        FromRunner::Streams { boot, ticket, .. } => Ok(claim(boot, Some(ticket))),
+        FromRunner::CallsOnly { boot } => Ok(claim(boot, None)),
         _ => Err(Refusal::for_good(
             "a runner with a certificate must send hello first",
         )),

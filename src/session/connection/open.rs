@@ -12,6 +12,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use tokio_rustls::server::TlsStream;
+use tracing::Instrument;
 
 use super::{accept::complain, channel::Channel, registry::Handle, serve::Session};
 use crate::{
@@ -66,6 +67,9 @@ pub(in crate::session) async fn serve(
     let deadline = Instant::now() + OPENING;
     let mut channel = Channel::new(stream);
     let opening = async {
+        if core.streams.is_draining() {
+            return Err(super::serve::stopping());
+        }
         let late = |_| Refusal::for_now("the managers did not confirm the session in time");
         timeout_at(
             deadline,
@@ -88,7 +92,7 @@ pub(in crate::session) async fn serve(
     let (opened, start) = match opened {
         Ok(opened) => opened,
         Err(refusal) => {
-            if core.shutdown.is_cancelled() {
+            if core.shutdown.is_cancelled() || core.streams.is_draining() {
                 // Every runner is sent away then.
             } else if refusal.retry {
                 // Without a quorum this happens to all runners, and the log takes their lines for one.
@@ -100,9 +104,6 @@ pub(in crate::session) async fn serve(
         }
     };
     tracing::info!(container = %id, %name, %address, "a session is open");
-    let handle = Arc::new(Handle::new(id, boot));
-    // Before the state is read for the first list: from here on no change is missed.
-    let entered = core.roster.enter(handle.clone());
     let terms = SessionParams {
         opened,
         start,
@@ -111,10 +112,16 @@ pub(in crate::session) async fn serve(
         ca: identity.ca,
         version,
     };
+    let handle = Arc::new(Handle::new(id, boot).with(&terms));
+    // Before the state is read for the first list, so that no change is missed.
+    let entered = core.roster.enter(handle.clone());
     let sampled = core.samples.open(id);
     let mut finding = JoinSet::new();
     finding.spawn_boxed(location::find(core.clone(), author.clone(), id, boot, proof));
-    let end = Session::new(core, handle, author, terms, channel).run().await;
+    let session = Session::new(core, handle, author, terms, channel).run();
+    let end = session
+        .instrument(tracing::debug_span!("session", container = %name))
+        .await;
     drop((entered, sampled, finding));
     tracing::info!(container = %id, %name, %address, "a session closed: {end}");
 }

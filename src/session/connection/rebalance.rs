@@ -1,4 +1,4 @@
-//! Rebalances sessions across the managers after a manager has returned or joined.
+//! Moves sessions to other managers: some after a manager has returned or joined, and all before this manager stops.
 //!
 //! A manager that has clearly more than its share of sessions redirects some runners to the manager with the fewest. The target
 //! has just confirmed that it is serving, and a runner moves only if it can reach the target. Sessions with streams are not moved.
@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::{
     peers::{ConnectionKind, PeerRequest, Peers, QuestionId},
@@ -25,6 +25,12 @@ const FEW: usize = 4;
 /// For a linearizable read.
 const ANSWER: Duration = Duration::from_secs(3);
 
+/// The time between two rounds of a drain.
+const DRAIN_ROUND: Duration = Duration::from_millis(50);
+
+/// A drain waits this long for another manager to respond, and twice as long for the next runner to move.
+const DRAIN_PATIENCE: Duration = Duration::from_secs(1);
+
 /// Requests a manager's number of sessions. Only a manager that can accept another session responds.
 #[derive(Debug, Serialize, Deserialize)]
 struct SessionCountRequest;
@@ -39,6 +45,9 @@ pub(in crate::session) async fn run(core: Arc<Core>, peers: Peers) {
         ConnectionKind::FORWARD,
         &core,
         |core, _, SessionCountRequest| async move {
+            if core.streams.is_draining() {
+                return Err("this manager is stopping".to_owned());
+            }
             let serves = core.consensus.read().await;
             serves
                 .map(|_| core.roster.count())
@@ -55,8 +64,34 @@ pub(in crate::session) async fn run(core: Arc<Core>, peers: Peers) {
         let emptiest = others.iter().min_by_key(|(_, count)| **count);
         if let Some(member) = emptiest.and_then(|(id, _)| peers.others().remove(id)) {
             core.roster
-                .send_to(&member.info.session, surplus(core.roster.count(), &counts));
+                .send_to(&member.info.session, surplus(core.roster.count(), &counts), false);
         }
+    }
+}
+
+/// Moves all sessions to other managers. Returns when they have moved, or when the remaining ones do not.
+pub(in crate::session) async fn hand_over(core: &Core, peers: &Peers) {
+    if core.roster.count() == 0 {
+        return;
+    }
+    let serving = peers
+        .ask_others(&SessionCountRequest, DRAIN_PATIENCE)
+        .await
+        .answered;
+    let targets = Vec::from_iter(serving.keys().filter_map(|id| peers.others().remove(id)));
+    let (mut left, mut moved_at) = (usize::MAX, Instant::now());
+    for target in targets.iter().cycle() {
+        let now = core.streams.dependents();
+        if now < left {
+            (left, moved_at) = (now, Instant::now());
+        }
+        if left == 0 || moved_at.elapsed() >= 2 * DRAIN_PATIENCE {
+            return;
+        }
+        let share = core.roster.count().div_ceil(targets.len());
+        core.roster
+            .send_to(&target.info.session, share.min(AT_ONCE), true);
+        sleep(DRAIN_ROUND).await;
     }
 }
 

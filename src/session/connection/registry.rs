@@ -23,9 +23,13 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use super::open::SessionParams;
 use crate::{
     consensus::Consensus,
-    model::{Container, ContainerId, ObjectKind, PlacementId, RoundTrip, Tables},
+    model::{
+        Container, ContainerId, ObjectKind, PlacementId, Revision, RoundTrip, Tables,
+        session::DETACHED_VERSION,
+    },
     session::streams::{OpenError, Slot},
     state::State,
     telemetry,
@@ -48,6 +52,10 @@ pub(in crate::session) struct Handle {
     pub container: ContainerId,
     /// Which start of the runner speaks.
     pub boot: u64,
+    /// The revision at which the session was opened.
+    pub opened: Revision,
+    /// Whether the runner keeps its stream connection when the session closes.
+    pub may_detach: bool,
     wake: Notify,
     /// The latest heartbeat that was counted, and the lease that came of it.
     counted: Mutex<(u64, Duration)>,
@@ -101,6 +109,8 @@ impl Handle {
         Self {
             container,
             boot,
+            opened: 0,
+            may_detach: false,
             wake: Notify::new(),
             counted: Mutex::default(),
             trip: AtomicU64::new(0),
@@ -110,6 +120,15 @@ impl Handle {
             seen: Mutex::new(None),
             preferred: Mutex::default(),
             streams: Slot::default(),
+        }
+    }
+
+    /// Adds the parameters with which the session was opened.
+    pub(super) fn with(self, terms: &SessionParams) -> Self {
+        Self {
+            opened: terms.opened,
+            may_detach: terms.version >= DETACHED_VERSION,
+            ..self
         }
     }
 
@@ -206,6 +225,8 @@ impl Handle {
 pub struct SessionRegistry {
     sessions: Mutex<OrdMap<ContainerId, Arc<Handle>>>,
     gauge: metrics::Gauge,
+    /// When any runner last sent a heartbeat.
+    heard: Mutex<Option<Instant>>,
 }
 
 impl Default for SessionRegistry {
@@ -213,6 +234,7 @@ impl Default for SessionRegistry {
         Self {
             sessions: Mutex::default(),
             gauge: metrics::gauge!(telemetry::SESSIONS),
+            heard: Mutex::default(),
         }
     }
 }
@@ -245,10 +267,22 @@ impl SessionRegistry {
         self.with(|sessions| sessions.len())
     }
 
-    /// Has so many runners told to prefer another manager. They are drawn by lot, as some may not reach it.
-    pub(in crate::session) fn send_to(&self, manager: &str, count: usize) {
+    pub(super) fn note_heartbeat(&self) {
+        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    pub(in crate::session) fn has_heard_within(&self, limit: Duration) -> bool {
+        let heard = *self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        heard.is_some_and(|at| at.elapsed() < limit)
+    }
+
+    /// Redirects up to `count` runners to another manager. They are chosen at random, because some may not reach it. A runner with
+    /// open streams is chosen only for a drain, and only if its calls survive the move.
+    pub(in crate::session) fn send_to(&self, manager: &str, count: usize, is_drain: bool) {
         let sessions = self.with(|sessions| sessions.clone());
-        let free = sessions.values().filter(|handle| !handle.streams.is_used());
+        let free = sessions
+            .values()
+            .filter(|one| is_drain && one.may_detach || !one.streams.is_used());
         for handle in free.choose_multiple(&mut rand::rng(), count) {
             *handle.preferred.lock().unwrap_or_else(PoisonError::into_inner) = Some(manager.to_owned());
             handle.wake.notify_one();

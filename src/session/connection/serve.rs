@@ -10,13 +10,16 @@ use std::{
 };
 
 use metrics::counter;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until, timeout},
+};
 
 use super::{channel::Channel, end::SessionEnd, open::SessionParams, outbox::Outbox, registry::Handle};
 use crate::{
     command::Rejection,
     model::{
-        session::{FromManager, FromRunner, PlacementReport},
+        session::{DETACHED_VERSION, FromManager, FromRunner, PlacementReport},
         whole_millis,
     },
     session::{
@@ -74,6 +77,7 @@ pub(in crate::session) struct Session<'a> {
     /// The lease that the runner goes by.
     lease: Duration,
     lists: Lists,
+    managers: watch::Receiver<Vec<String>>,
     heard: Instant,
     /// Bytes that were read so far.
     taken: u64,
@@ -96,6 +100,7 @@ impl<'a> Session<'a> {
             handle,
             author,
             lists: Lists::new(terms.version),
+            managers: core.managers.subscribe(),
             terms,
             channel,
             reports: Outbox::default(),
@@ -143,6 +148,7 @@ impl<'a> Session<'a> {
                 assessed,
                 rivalry,
                 certified,
+                managers,
                 ..
             } = self;
             let unsent = writer.pending() > 0;
@@ -173,6 +179,7 @@ impl<'a> Session<'a> {
                 }
                 () = sleep_until(output_due.unwrap_or(stuck_at)), if output_due.is_some() && !unsent => {}
                 () = handle.woken() => {}
+                Ok(()) = managers.changed(), if !unsent => managers.mark_changed(),
                 rejection = reports.run(report) => return Err(over(&rejection).into()),
                 rejection = assessed.run(assess) => return Err(over(&rejection).into()),
                 rejection = rivalry.run(expose) => return Err(over(&rejection).into()),
@@ -266,6 +273,10 @@ impl<'a> Session<'a> {
         if self.output.take_acknowledgement() {
             self.push(&FromManager::OutputAck)?;
         }
+        if self.managers.borrow_and_update().has_changed() && self.terms.version >= DETACHED_VERSION {
+            let addresses = self.managers.borrow().clone();
+            self.push(&FromManager::Managers { addresses })?;
+        }
         if let Some(manager) = self.handle.take_preferred() {
             self.push(&FromManager::Prefer { manager })?;
         }
@@ -332,6 +343,7 @@ impl<'a> Session<'a> {
     async fn take(&mut self, frame: FromRunner) -> Result<(), SessionEnd> {
         match frame {
             FromRunner::Heartbeat { seq, .. } => {
+                self.core.roster.note_heartbeat();
                 self.core.heartbeats.beat(&self.handle, seq);
                 Ok(())
             }
@@ -374,6 +386,7 @@ impl<'a> Session<'a> {
             FromRunner::Enroll { .. }
             | FromRunner::JoinManager { .. }
             | FromRunner::Hello { .. }
+            | FromRunner::CallsOnly { .. }
             | FromRunner::Streams { .. } => Err(Refusal::for_now("this session is already open").into()),
         }
     }

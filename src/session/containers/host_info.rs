@@ -56,6 +56,9 @@ pub(in crate::session) fn news(
         // field is filled in after the cluster is finalized.
         assessment.platform.clear();
     }
+    if !state.is_v3() {
+        assessment.machine = None;
+    }
     let known = state.container(id).filter(|container| container.boot == boot);
     let known = known.and_then(|container| container.assessment.as_ref());
     let is_news = known.is_none_or(|known| known.number < found.number && !known.says_the_same(&assessment));

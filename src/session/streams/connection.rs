@@ -1,21 +1,27 @@
-//! A runner's second connection.
+//! A runner's stream connection.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::server::TlsStream;
+use tokio_util::sync::CancellationToken;
 
-use super::{Slot, calls};
+use super::{calls, detached};
 use crate::{
     model::{
-        ContainerId, GATEWAY_CONNECTIONS, PROXIED_IN, PROXIED_OUT, StreamTicket,
+        ContainerId, GATEWAY_CONNECTIONS, KeyFingerprint, PROXIED_IN, PROXIED_OUT, Revision, RunnerCall,
+        StreamTicket,
         session::{FromManager, MAX_FRAME_BYTES},
     },
     session::{
         Core, Refusal,
         access::proposer::RunnerProposer,
-        connection::{accept::refuse, serve::stopping},
+        connection::{accept::refuse, registry::Handle, serve::stopping},
     },
     wire::{
         self,
@@ -43,80 +49,113 @@ const LIMITS: Limits = Limits {
     stream_idle: Duration::from_secs(300),
 };
 
-/// What a runner's second connection says of itself. The container is the certificate's.
+/// What a runner presents to open a stream connection.
 #[derive(Debug)]
 pub(in crate::session) struct Claim {
     pub container: ContainerId,
     pub boot: u64,
-    pub ticket: StreamTicket,
+    /// The key and the expiry time of its certificate.
+    pub key: KeyFingerprint,
+    pub not_after: SystemTime,
+    /// `None` for a connection without a session.
+    pub ticket: Option<StreamTicket>,
 }
 
-/// Serves the connection to its end.
+/// Serves the connection until it closes.
 pub(in crate::session) async fn serve(
     core: &Core,
     mut stream: TlsStream<TcpStream>,
     address: SocketAddr,
     claim: Claim,
 ) {
-    let (container, session) = (claim.container, core.roster.session(claim.container));
-    let session = session.filter(|session| session.boot == claim.boot);
-    let Some(session) = session else {
-        let why = "a stream connection requires a session, and the runner has none open on this manager";
-        return refuse(core, stream, address, Refusal::for_now(why)).await;
+    let (session, opened) = match admit(core, &claim) {
+        Ok(admitted) => admitted,
+        Err(refusal) => return refuse(core, stream, address, refusal).await,
     };
-    if !session.streams.redeem(&claim.ticket) {
-        let why = "the ticket was not issued to this session, was already used, or has expired";
-        return refuse(core, stream, address, Refusal::for_now(why)).await;
-    }
     let Ok(_place) = core.stream_places.try_acquire() else {
         let why = format!("this manager has reached its limit of {CONNECTIONS} stream connections");
         return refuse(core, stream, address, Refusal::for_now(why)).await;
     };
-    let opened = wire::write_frame(&mut stream, &FromManager::StreamsOpen, MAX_FRAME_BYTES);
-    if !matches!(timeout(WRITE, opened).await, Ok(Ok(()))) {
+    let confirmed = wire::write_frame(&mut stream, &FromManager::StreamsOpen, MAX_FRAME_BYTES);
+    if !matches!(timeout(WRITE, confirmed).await, Ok(Ok(()))) {
         return;
     }
-    let mux = Arc::new(Mux::new(stream, Role::Called, LIMITS));
-    let closed = mux.closed();
-    session.streams.fill(mux.clone());
-    tracing::debug!(%container, %address, "a stream connection is open");
-    let author = RunnerProposer::new(
-        core,
-        core.allowances.of(container),
-        container,
-        claim.boot,
-        address.ip(),
-    );
-    tokio::pin!(closed);
-    let reason = tokio::select! {
-        reason = &mut closed => reason,
-        () = answer_calls(core, &author, &mux) => closed.await,
-        reason = over(core, &session.streams) => {
-            mux.close(&reason);
-            closed.await
+    // Without a session, this manager could not ask for another connection.
+    let idle = if session.is_some() {
+        LIMITS.idle
+    } else {
+        Duration::MAX
+    };
+    let mux = Arc::new(Mux::new(stream, Role::Called, Limits { idle, ..LIMITS }));
+    let session_closed = match &session {
+        Some(session) => session.streams.fill(mux.clone()),
+        None => {
+            let token = CancellationToken::new();
+            token.cancel();
+            token
         }
     };
+    let (container, allowance) = (claim.container, core.allowances.of(claim.container));
+    tracing::debug!(%container, %address, calls_only = session.is_none(), "a stream connection is open");
+    let author = RunnerProposer::new(core, allowance.clone(), container, claim.boot, address.ip());
+    let kept = async {
+        session_closed.cancelled().await;
+        let may_detach = session.as_ref().is_none_or(|session| session.may_detach);
+        match allowance.detached.try_acquire() {
+            Ok(_permit) if may_detach => detached::keep(core, &claim, &mux, opened).await,
+            _ => "the runner's session has closed".to_owned(),
+        }
+    };
+    let closed = mux.closed();
+    tokio::select! {
+        () = answer_calls(core, &author, &mux, &session_closed) => {}
+        _ = mux.closed() => {}
+        reason = core.shutdown.run_until_cancelled(kept) => mux.close(&reason.unwrap_or_else(|| stopping().reason)),
+    }
+    let reason = closed.await;
     tracing::debug!(%container, %address, %reason, "a stream connection closed");
 }
 
-/// Answers the runner's calls until the connection is over. One that was given up takes its place until it is done.
-async fn answer_calls(core: &Core, author: &RunnerProposer, mux: &Mux) {
+/// Returns the connection's session, if it has one, and the revision of the runner's last session.
+fn admit(core: &Core, claim: &Claim) -> Result<(Option<Arc<Handle>>, Revision), Refusal> {
+    let Some(ticket) = &claim.ticket else {
+        if core.streams.is_draining() {
+            return Err(stopping());
+        }
+        return Ok((None, detached::authorize(core, claim)?));
+    };
+    let session = core.roster.session(claim.container);
+    let Some(session) = session.filter(|session| session.boot == claim.boot) else {
+        let why = "a stream connection requires a session, and the runner has none open on this manager";
+        return Err(Refusal::for_now(why));
+    };
+    if !session.streams.redeem(ticket) {
+        let why = "the ticket was not issued to this session, was already used, or has expired";
+        return Err(Refusal::for_now(why));
+    }
+    let opened = session.opened;
+    Ok((Some(session), opened))
+}
+
+/// Answers the runner's calls until the connection closes. Only calls to other agents are answered without a session.
+async fn answer_calls(core: &Core, author: &RunnerProposer, mux: &Mux, session_closed: &CancellationToken) {
+    let answer = async |call, stream| {
+        let needs_session = !matches!(call, RunnerCall::Proxy);
+        tokio::select! {
+            biased;
+            () = session_closed.cancelled(), if needs_session => {}
+            () = calls::answer(core, author, call, stream) => {}
+        }
+    };
     let mut answering = FuturesUnordered::new();
     loop {
         tokio::select! {
+            // A call that the runner has abandoned counts until it is done.
             opened = mux.accept(), if answering.len() < LIMITS.incoming as usize => match opened {
-                Ok((call, stream)) => answering.push(calls::answer(core, author, call, stream)),
+                Ok((call, stream)) => answering.push(answer(call, stream)),
                 Err(_) => return,
             },
             Some(()) = answering.next() => {}
         }
-    }
-}
-
-/// Waits until the connection has to end, and gives the reason.
-async fn over(core: &Core, slot: &Slot) -> String {
-    tokio::select! {
-        () = slot.over() => "the runner's session has closed".to_owned(),
-        () = core.shutdown.cancelled() => stopping().reason,
     }
 }

@@ -124,6 +124,12 @@ impl Managers {
         act(&mut self.open.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// The number of other managers that respond, and the number of all other managers.
+    pub(super) fn reached(&self) -> (usize, usize) {
+        let trips = self.peers.round_trips();
+        (trips.values().flatten().count(), trips.len())
+    }
+
     fn is_member(&self, id: ManagerId) -> bool {
         self.peers.others().contains_key(&id)
     }
@@ -158,6 +164,7 @@ impl Streams {
     async fn pass(self: Arc<Self>, header: StreamHeader, mut stream: Stream) {
         let carried = match self.here(header).await {
             Ok(mut inner) => {
+                let _call = header.service.is_call().then(|| self.begin_call());
                 let carried = copy_bidirectional_with_sizes(&mut stream, &mut inner, BUFFER, BUFFER).await;
                 carried.map(|_| ()).map_err(WireError::from)
             }

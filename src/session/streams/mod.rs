@@ -9,15 +9,18 @@
 //!
 //! - Bulk data has its own connection, so it never delays a heartbeat.
 //! - The runner opens the second connection with a single-use ticket that was sent only to its session and is valid for one
-//!   runner process of one container. The connection closes with the session, or after a minute without use.
+//!   runner process of one container. The connection closes after a minute without use.
+//! - Calls do not depend on the session: see [`detached`].
 //! - When a stream closes or fails on one side of this manager, it does the same on the other.
 //! - Opening a stream succeeds or returns an error within a few seconds.
 
 mod bundles;
 mod calls;
 mod connection;
+mod detached;
 mod directory;
 mod error;
+mod health;
 mod managers;
 mod measure;
 pub(super) mod proxy;
@@ -26,12 +29,13 @@ mod slot;
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use self::managers::Managers;
 pub(super) use self::{
     connection::{CONNECTIONS, Claim, serve},
     slot::Slot,
 };
+use self::{detached::Detached, managers::Managers};
 pub use self::{
     error::OpenError,
     measure::{MeasureError, Measured},
@@ -42,7 +46,7 @@ use crate::{
     peers::{ConnectionKind, Peers},
     wire::{
         self,
-        streams::{Mux, Stream},
+        streams::{Mux, Stream, StreamError},
     },
 };
 
@@ -58,6 +62,10 @@ pub struct Streams {
     roster: Arc<SessionRegistry>,
     managers: Managers,
     tails: Arc<Tails>,
+    detached: Detached,
+    /// The calls that this manager makes or relays.
+    calls: TaskTracker,
+    draining: CancellationToken,
 }
 
 impl Streams {
@@ -69,6 +77,9 @@ impl Streams {
             roster,
             managers,
             tails: Tails::start(&peers),
+            detached: Detached::default(),
+            calls: TaskTracker::new(),
+            draining: CancellationToken::new(),
         });
         peers.take(ConnectionKind::STREAMS, &streams, Self::serve);
         streams
@@ -85,20 +96,31 @@ impl Streams {
     /// [`OpenError`], within a few seconds.
     pub async fn open(&self, container: ContainerId, service: StreamService) -> Result<Stream, OpenError> {
         let header = StreamHeader { container, service };
-        match self.here(header).await {
-            Ok(mut stream) => {
-                answer(&mut stream).await?;
-                Ok(stream)
-            }
-            Err(OpenError::NoSession) => self.managers.open(header).await,
-            Err(error) => Err(error),
+        let local = async {
+            let mut stream = self.here(header).await?;
+            answer(&mut stream).await.map(|()| stream)
+        };
+        match local.await {
+            // The runner may have just moved to another manager.
+            Err(
+                error @ (OpenError::NoSession
+                | OpenError::SessionEnded
+                | OpenError::Broken(_)
+                | OpenError::Connection(StreamError::Closed(_))),
+            ) => match self.managers.open(header).await {
+                Err(OpenError::NoSession) => Err(error),
+                remote => remote,
+            },
+            opened => opened,
         }
     }
 
-    /// A stream to a container whose session is open here; its answer is still to come.
+    /// Opens a stream to a runner that is connected to this manager, without waiting for its response.
     async fn here(&self, header: StreamHeader) -> Result<Stream, OpenError> {
-        let session = self.roster.session(header.container);
-        let mux = session.ok_or(OpenError::NoSession)?.streams().await?;
+        let mux = match self.roster.session(header.container) {
+            Some(session) => session.streams().await?,
+            None => self.detached.get(header.container).ok_or(OpenError::NoSession)?,
+        };
         open_on(&mux, header, (connection::SPARE, PROXIED_IN)).await
     }
 }

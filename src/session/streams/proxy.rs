@@ -13,7 +13,7 @@ use rand::seq::IndexedRandom;
 use smol_str::ToSmolStr;
 use tokio::{
     io::AsyncWriteExt,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
     model::{
         Agent, AgentSpec, AgentState, ContainerId, ContainerState, MAX_PROXY_FRAME_BYTES, Name, PROXIED_OUT,
         Placement, PlacementId, PlacementRole, ProxyCall, ProxyChoice, ProxyError, ProxyPeer, ProxyTarget,
-        ReplicaId, StreamService, error_chain,
+        ReplicaId, Revision, StreamService, error_chain,
         hub::{HubError, HubErrorKind},
         text::{sanitize, without_output},
     },
@@ -40,6 +40,9 @@ const FRAME: Duration = Duration::from_secs(5);
 
 /// How long a call waits for a sleeping agent to start and to listen.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a call waits for a runner that is moving to another manager.
+const RECONNECT: Duration = Duration::from_secs(2);
 
 /// Between two looks at whether a call may go on.
 const LOOK: Duration = Duration::from_secs(1);
@@ -167,6 +170,11 @@ impl Destination {
         })
     }
 
+    /// The revision of the last session of its container.
+    pub(crate) fn session(&self, state: &State) -> Option<Revision> {
+        state.container(self.container).map(|one| one.connected)
+    }
+
     fn target(&self) -> ProxyTarget {
         let port = self.peer.port;
         match &self.placement {
@@ -265,6 +273,7 @@ impl Streams {
         find: impl Fn(&State) -> Result<Vec<Destination>, ProxyError>,
     ) -> Result<(Stream, Destination), ProxyError> {
         let mut wake_up = WakeUp::new(consensus, agent, ordinal, WAKE_TIMEOUT);
+        let began = Instant::now();
         loop {
             let error = match self.reach(consensus, service, &find).await {
                 Ok(reached) => return Ok(reached),
@@ -273,6 +282,10 @@ impl Streams {
             let again = match error {
                 ProxyError::NotRunning(_) => wake_up.after_no_process().await,
                 ProxyError::Unreachable(_) => wake_up.after_refusal().await,
+                ProxyError::NoSession(_) if began.elapsed() < RECONNECT => {
+                    sleep(RECONNECT / 20).await;
+                    true
+                }
                 _ => false,
             };
             if !again {
@@ -289,9 +302,10 @@ impl Streams {
     ) -> Result<Stream, ProxyError> {
         let opened = self.open(to.container, service(to.target())).await;
         let mut stream = opened.map_err(|error| match error {
-            OpenError::NoSession => ProxyError::NoSession(error.to_string()),
+            OpenError::NoSession | OpenError::SessionEnded => ProxyError::NoSession(error.to_string()),
             _ => ProxyError::NoStream(sanitize(&error_chain(&error), 400)),
         })?;
+        stream.track(self.begin_call());
         let answer = timeout(FRAME, wire::read_frame(&mut stream, MAX_PROXY_FRAME_BYTES)).await;
         // A runner can say no more than that its own end is not to be had.
         Err(match answer {

@@ -124,20 +124,16 @@ impl Slot {
         })
     }
 
-    /// The connection is there.
-    pub(super) fn fill(&self, mux: Arc<Mux>) {
+    /// Stores the open connection. Returns a token that is cancelled when the session closes.
+    pub(super) fn fill(&self, mux: Arc<Mux>) -> CancellationToken {
         self.with(|held| *held = SlotState::Open(mux));
         self.changed.notify_waiters();
+        self.ended.clone()
     }
 
-    /// The session is over, and its second connection with it.
+    /// Records that the session has closed.
     pub(in crate::session) fn end(&self) {
         self.ended.cancel();
-    }
-
-    /// Until then.
-    pub(super) async fn over(&self) {
-        self.ended.cancelled().await;
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut SlotState) -> T) -> T {

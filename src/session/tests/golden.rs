@@ -83,6 +83,7 @@ fn of_runner(frame: &FromRunner) -> &'static str {
         FromRunner::WantStreams => "want-streams",
         FromRunner::Drain => "drain",
         FromRunner::Output(_) => "output",
+        FromRunner::CallsOnly { .. } => "calls-only",
     }
 }
 
@@ -106,6 +107,7 @@ fn of_manager(frame: &FromManager) -> &'static str {
         FromManager::Prefetch { .. } => "prefetch",
         FromManager::OutputAck => "output-ack",
         FromManager::DesiredChanges { .. } => "desired-changes",
+        FromManager::Managers { .. } => "managers",
     }
 }
 
@@ -145,6 +147,7 @@ fn frames_of_runners_stay_as_they_were_written() {
         FromRunner::Dropped { bytes: 300 },
         FromRunner::WantStreams,
         FromRunner::Drain,
+        FromRunner::CallsOnly { boot: 300 },
         FromRunner::Output(vec![TailChunk {
             placement: PlacementId(3),
             replica: replica(),
@@ -247,6 +250,9 @@ fn frames_of_managers_stay_as_they_were_written() {
                 changed: vec![assignment],
                 removed: vec![PlacementId(2)],
             },
+        },
+        FromManager::Managers {
+            addresses: vec!["a:7402".into()],
         },
     ];
     let named = frames.into_iter().map(|frame| (of_manager(&frame), frame));

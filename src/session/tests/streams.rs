@@ -210,7 +210,7 @@ async fn a_ticket_opens_one_connection_of_its_own_container_s_session() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_end_with_their_session() {
+async fn streams_end_when_another_runner_process_takes_over() {
     let bench = Bench::start().await;
     let runner = bench.runner("box-1").await;
     let mut session = bench.session(&runner, 1).await;
@@ -224,12 +224,12 @@ async fn streams_end_with_their_session() {
     let mut later = bench.session(&runner, 2).await;
     let error = timeout(WAIT, near.read_u8()).await.unwrap().unwrap_err();
     assert!(
-        error.to_string().contains("the runner's session has closed"),
+        error.to_string().contains("fenced, replaced or removed"),
         "{error}"
     );
     let error = timeout(WAIT, far.read_u8()).await.unwrap().unwrap_err();
     assert!(
-        error.to_string().contains("the runner's session has closed"),
+        error.to_string().contains("fenced, replaced or removed"),
         "{error}"
     );
     // Whoever waits for a connection of a session that ends is told so.
@@ -263,5 +263,50 @@ async fn a_runner_that_does_not_come_is_not_waited_for_long() {
     let mut far = accept(&mux, runner.id).await;
     answer(&mut far, StreamResponse::Open).await;
     done(opening).await.unwrap();
+    bench.stop().await;
+}
+
+/// Asks for a connection without a session. Returns it, or the reason for the refusal.
+async fn for_calls(bench: &Bench, runner: &Runner, boot: u64) -> Result<Mux, String> {
+    let tls = security::session_client(bench.ca.trust(), Some(&runner.leaf)).unwrap();
+    let mut stream = bench.dial(tls).await;
+    wire::write_frame(&mut stream, &FromRunner::CallsOnly { boot }, MAX_FRAME_BYTES)
+        .await
+        .unwrap();
+    match wire::read_frame(&mut stream, MAX_FRAME_BYTES)
+        .await
+        .unwrap()
+        .unwrap()
+    {
+        FromManager::StreamsOpen => Ok(Mux::new(stream, Side::Dialled, Limits::default())),
+        other => Err(refusal(other).0),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_without_a_session_changes_nothing_and_needs_the_current_runner() {
+    let bench = Bench::start().await;
+    let runner = bench.runner("box-1").await;
+    assert!(
+        for_calls(&bench, &runner, 1).await.is_err(),
+        "it never had a session"
+    );
+    drop(bench.session(&runner, 1).await);
+    assert!(
+        for_calls(&bench, &runner, 2)
+            .await
+            .unwrap_err()
+            .contains("needs a session")
+    );
+
+    let mux = for_calls(&bench, &runner, 1).await.unwrap();
+    let mut hub = mux.open(&crate::model::RunnerCall::Hub).await.unwrap();
+    timeout(WAIT, hub.read_u8())
+        .await
+        .expect("the hub serves it")
+        .unwrap_err();
+
+    bench.remove(runner.id).await;
+    assert!(timeout(WAIT, mux.closed()).await.unwrap().contains("removed"));
     bench.stop().await;
 }

@@ -270,6 +270,7 @@ impl Index {
         }
         self.spec_bytes += agent.spec_bytes();
         self.replicas += agent.replicas.len();
+        self.restarts += agent.earlier_restarts();
         self.pin_bundles(agent);
         self.note_image(agent);
         self.note_schedule(agent);
@@ -291,6 +292,7 @@ impl Index {
         }
         self.spec_bytes -= agent.spec_bytes();
         self.replicas -= agent.replicas.len();
+        self.restarts -= agent.earlier_restarts();
         self.unpin_bundles(agent);
         self.forget_image(agent);
         self.forget_schedule(agent);

@@ -104,6 +104,8 @@ pub enum FilterFailure<'a> {
     },
     /// The container's runner is too old for a feature that the agent uses.
     OldRunner,
+    /// The spec has a health check without a port, which the container's runner does not support.
+    RunnerNeedsCheckPort,
 }
 
 /// Runs the scheduling filters for one agent against one state.
@@ -138,8 +140,12 @@ impl<'a> FeasibilityChecker<'a> {
     /// The first filter that says no.
     pub fn check_offer(&self, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
         check(Needs::of(self.spec), offer)?;
-        if self.spec.needs_new_runner() && offer.container.capabilities.has_old_runner() {
+        let capabilities = &offer.container.capabilities;
+        if self.spec.needs_new_runner() && capabilities.has_old_runner() {
             return Err(FilterFailure::OldRunner);
+        }
+        if self.spec.checks_gateway_endpoint() && capabilities.needs_check_port() {
+            return Err(FilterFailure::RunnerNeedsCheckPort);
         }
         self.anti_affinity(offer.container)?;
         self.ports(offer.container)
@@ -285,6 +291,9 @@ impl fmt::Display for FilterFailure<'_> {
             Self::AntiAffinity { agent, by } => write!(f, "a replica of `{agent}` is in the same {by}"),
             Self::PortTaken { port } => write!(f, "another agent listens on port {port}"),
             Self::OldRunner => f.write_str("has a runner older than 0.2, which cannot run this spec"),
+            Self::RunnerNeedsCheckPort => {
+                f.write_str("has a runner older than 0.3, which needs `health.port`")
+            }
         }
     }
 }
@@ -322,7 +331,7 @@ impl FilterFailure<'_> {
                 "add a container elsewhere, run fewer replicas, or change `anti_affinity`"
             }
             Self::PortTaken { .. } => "add a container, run fewer replicas, or change the agent's `ports`",
-            Self::OldRunner => "upgrade the runner in one of them",
+            Self::OldRunner | Self::RunnerNeedsCheckPort => "upgrade the runner in one of them",
         }
     }
 
@@ -352,6 +361,9 @@ impl FilterFailure<'_> {
             Self::AntiAffinity { agent, by } => format!("{n} {has} a replica of `{agent}` in the same {by}"),
             Self::PortTaken { port } => format!("{n} {has} port {port} in use"),
             Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
+            Self::RunnerNeedsCheckPort => {
+                format!("{n} {has} a runner older than 0.3, which needs `health.port`")
+            }
         }
     }
 }
@@ -370,7 +382,7 @@ impl State {
         let used = self.placed(container.id).map(|placed| placed.used);
         Offer {
             container,
-            free: container.capacity().minus(used.unwrap_or_default()),
+            free: self.usable_capacity(container).minus(used.unwrap_or_default()),
         }
     }
 }

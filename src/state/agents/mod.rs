@@ -2,6 +2,7 @@
 //! the filters that decide whether a container can run a replica.
 
 mod agent;
+mod crashes;
 pub(super) mod emergency;
 pub mod fit;
 pub(super) mod placement;
@@ -11,6 +12,7 @@ mod report;
 mod rollback;
 mod rollout;
 mod runs;
+pub(super) mod shared_memory;
 pub(super) mod sleep;
 mod successor;
 mod topology_counts;

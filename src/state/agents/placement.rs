@@ -75,6 +75,7 @@ impl State {
             displaced: None,
             prefetch: None,
             activity: None,
+            unresponsive: false,
         });
         if acts {
             self.begin_epoch(replica);
@@ -177,6 +178,7 @@ impl State {
             return self.drop_agent(agent);
         }
         let (was_active, now) = (known.role == PlacementRole::Active, self.now);
+        let restarts = self.restarts_after(known);
         self.change_replica(known.replica, |replica| {
             if was_active {
                 planted!(FinishedRunsAgain => replica.ended = None;);
@@ -184,6 +186,7 @@ impl State {
                 replica.reason = replica.ended.map(|_| known.reason.as_str().into()).or(reason);
                 replica.previous = Some((known.id, known.container));
                 replica.waiting_since = now;
+                replica.earlier_restarts = restarts;
             }
         });
         self.drop_surplus(agent);
@@ -211,6 +214,20 @@ impl State {
             if self.shall_run(&known) && !known.is_terminal() {
                 self.tell_placement(&known, AgentState::Assigned, "its runner restarted");
             }
+        }
+    }
+
+    /// Records in a container's placements whether its runner responds, so that all views of their replicas show it.
+    pub(in crate::state) fn note_responsiveness(&mut self, id: ContainerId, unresponsive: bool) {
+        let outdated = self
+            .placements_in(id)
+            .filter(|one| one.unresponsive != unresponsive);
+        for known in outdated.cloned().collect::<Vec<_>>() {
+            let noted = Placement {
+                unresponsive,
+                ..(*known).clone()
+            };
+            self.observe_placement(&known, noted);
         }
     }
 
@@ -254,7 +271,7 @@ impl State {
             .cloned()
     }
 
-    /// How often processes were started again, in all placements together.
+    /// The restarts of all replicas together.
     pub fn restarts(&self) -> u64 {
         self.index.restarts
     }
@@ -352,6 +369,8 @@ impl Index {
         placed.staying += usize::from(placement.role == PlacementRole::Active && !placement.leaving);
         if let Some(spec) = holding {
             placed.used = placed.used.plus(spec.resources);
+            self.shared_memory
+                .reserve(placement.container, spec.resources.memory_bytes);
             placed.ports.extend(spec.ports.iter().copied());
         }
         self.draining
@@ -373,6 +392,8 @@ impl Index {
         placed.staying -= usize::from(placement.role == PlacementRole::Active && !placement.leaving);
         if let Some(spec) = holding {
             placed.used = placed.used.minus(spec.resources);
+            self.shared_memory
+                .release(placement.container, spec.resources.memory_bytes);
             for port in &spec.ports {
                 placed.ports.remove(port);
             }

@@ -27,6 +27,8 @@ pub struct ReplicaStatus {
     pub exit_code: Option<u8>,
     /// Its active placement.
     pub active: Option<Arc<Placement>>,
+    /// The restarts in its earlier placements.
+    pub earlier_restarts: u32,
 }
 
 impl ReplicaStatus {
@@ -35,8 +37,13 @@ impl ReplicaStatus {
         self.active.as_ref().map(|placement| placement.container)
     }
 
-    /// How often its process was started again in its placement.
+    /// How often its process was restarted since the replica was last deployed, updated, started or woken.
     pub fn restarts(&self) -> u32 {
+        self.earlier_restarts.saturating_add(self.restarts_in_placement())
+    }
+
+    /// How often its process was restarted in its current placement.
+    pub(crate) fn restarts_in_placement(&self) -> u32 {
         self.active.as_ref().map_or(0, |placement| placement.restarts)
     }
 }
@@ -46,7 +53,10 @@ impl State {
     pub(in crate::state) fn change_replica(&mut self, id: ReplicaId, change: impl FnOnce(&mut Replica)) {
         let agent = self.touch_agent(id.agent);
         if let Some(replica) = agent.and_then(|agent| agent.replicas.get_mut(id.ordinal)) {
+            let before = replica.earlier_restarts;
             change(replica);
+            let after = replica.earlier_restarts;
+            self.index.restarts = self.index.restarts - u64::from(before) + u64::from(after);
         }
         self.note_replica(id);
     }
@@ -136,6 +146,9 @@ fn status(
 ) -> ReplicaStatus {
     let state = state_of(agent, id, replica, active.as_deref());
     let reason = match (&active, &replica.reason, state) {
+        (Some(placement), ..) if placement.is_in_doubt() => {
+            "it is not known to be running, because its container is unresponsive".into()
+        }
         (Some(placement), ..) => placement.reason.as_str().into(),
         (None, _, AgentState::Paused) => cluster.why_paused(agent.id),
         (None, ..)
@@ -157,6 +170,7 @@ fn status(
         reason,
         exit_code: replica.exit_code,
         active,
+        earlier_restarts: replica.earlier_restarts,
     }
 }
 
@@ -167,6 +181,7 @@ pub(in crate::state) fn state_of(
     active: Option<&Placement>,
 ) -> AgentState {
     match active.map(|placement| placement.state).or(replica.ended) {
+        Some(_) if active.is_some_and(Placement::is_in_doubt) => AgentState::Assigned,
         Some(state) => state,
         None if agent.desired == Desired::Paused => AgentState::Paused,
         None if !agent.wants(id.ordinal) => AgentState::Stopped,

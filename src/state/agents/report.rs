@@ -1,9 +1,6 @@
-//! What runners report of placements, and what follows when a process has ended.
-//!
-//! A runner restarts a process that crashes, and gives up after three crashes in five minutes. The replica is then moved,
-//! after a pause that doubles each time. After five moves it is in a crash loop, and stays so until an operator acts.
+//! Applies runners' reports of placements. [`super::crashes`] decides what follows when a process keeps crashing.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use super::emergency::RESUMED_WHILE_STOPPING;
 use crate::{
@@ -12,14 +9,6 @@ use crate::{
     },
     state::{State, cluster::quota::bounded},
 };
-
-/// Moves in a row after which a replica is not tried again.
-const MOVES: u8 = 5;
-/// The pause before the first move. It goes on where the runner's own pauses ended.
-const FIRST_PAUSE: Duration = Duration::from_secs(4);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// Moves that are further apart are not in a row.
-const IN_A_ROW: Duration = Duration::from_secs(30 * 60);
 
 impl State {
     /// Whether a report of a container's runner would change anything, here or in any later state: one that is not about a
@@ -35,6 +24,9 @@ impl State {
         if let Some((known, _)) = reported.as_ref().filter(|_| report.state.is_terminal()) {
             self.note_unsaved(known, &report.reason);
         }
+        let failure = reported
+            .as_ref()
+            .and_then(|(known, seen)| self.note_restarts(known, seen.as_ref()?));
         match reported {
             // The end of one that is to come or to go is its migration's business, and not the replica's end.
             Some((known, Some(seen))) if seen.is_terminal() && seen.role != PlacementRole::Active => {
@@ -56,6 +48,9 @@ impl State {
                 self.end_placement(&known, Some(bounded(reason).into()));
             }
             None => {}
+        }
+        if let Some(replica) = failure {
+            self.fail_probation(replica, &report.reason);
         }
     }
 
@@ -110,30 +105,5 @@ impl State {
                 && (agent.desired == Desired::Paused || was_paused || placement.displaced.is_some() || moves)
                 && !agent.is_outdated(placement)
         })
-    }
-
-    /// Takes in that a process has ended and that its runner does not start it again.
-    fn note_end(&mut self, known: &Arc<Placement>, mut seen: Placement, exit_code: Option<u8>) {
-        let (now, reasons) = (self.now, self.reasons());
-        self.change_replica(known.replica, |replica| {
-            if seen.state != AgentState::CrashLoop {
-                (replica.ended, replica.exit_code) = (Some(seen.state), exit_code);
-                return;
-            }
-            if now.since(replica.move_at) > IN_A_ROW {
-                replica.moves = 0;
-            }
-            if replica.moves >= MOVES && !planted!(CrashesForEver) {
-                replica.ended = Some(AgentState::CrashLoop);
-                seen.reason += &format!("; it was moved {MOVES} times: update or restart the agent");
-                return;
-            }
-            let pause = LONGEST_PAUSE.min(FIRST_PAUSE * (1 << replica.moves));
-            (replica.moves, replica.move_at) = (replica.moves + 1, now.after(pause));
-            seen.state = AgentState::Failed;
-            seen.reason += &reasons.rescheduling_suffix(pause.as_secs());
-        });
-        self.replace_placement(known, seen);
-        self.close_run(known.replica.agent);
     }
 }

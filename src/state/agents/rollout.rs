@@ -6,6 +6,8 @@
 //!     └──fails, `pause`───> paused <──fails──┘          a newer spec leads from each of them to rolling
 //! ```
 //!
+//! A rollout that is done stays on probation for two minutes, in which repeated crashes still make it fail.
+//!
 //! The next step is a function of the state and the time. The leader proposes `Advance` when one is due, and apply
 //! computes it again. So a proposal that is late, repeated or of an old leader can't stop one replica too many.
 
@@ -19,6 +21,9 @@ use crate::{
     },
     state::{ReplicaStatus, State, cluster::quota::bounded},
 };
+
+/// How long after a rollout repeated crashes still make it fail.
+const PROBATION: Duration = Duration::from_secs(120);
 
 /// What a roll-out does next.
 enum Step {
@@ -139,6 +144,7 @@ impl State {
             began: self.revision,
             stepped_at: self.now,
             obstacle: None,
+            probation_until: None,
         }
     }
 
@@ -204,7 +210,14 @@ impl State {
             Step::Prefetch(placements) => self.ask_to_prefetch(agent, &rollout, &placements),
             Step::Replace(placements) => placements.iter().for_each(|one| self.replace_outdated(one)),
             Step::HandOver(_) => return,
-            Step::Finish if rolling => rollout.state = RolloutState::Done,
+            Step::Finish if rolling => {
+                // A restart has no new generation to try.
+                let is_new = agent
+                    .spec_of(rollout.from)
+                    .is_some_and(|spec| !spec.runs_as(&agent.spec));
+                rollout.state = RolloutState::Done;
+                rollout.probation_until = (self.is_v3() && is_new).then(|| self.now.after(PROBATION));
+            }
             Step::Finish => rollout.state = RolloutState::Reverted,
             Step::Fail(why) => {
                 let reverts =
@@ -223,6 +236,19 @@ impl State {
             }
         }
         self.set_rollout(agent.id, rollout);
+    }
+
+    /// Fails the agent's last rollout because of this replica, if the rollout is still on probation.
+    pub(super) fn fail_probation(&mut self, replica: ReplicaId, why: &str) {
+        let Some(agent) = self.agents.get(&replica.agent).cloned() else {
+            return;
+        };
+        let on_probation = |rollout: &&Rollout| rollout.probation_until.is_some_and(|until| self.now < until);
+        if let Some(done) = agent.rollout.as_deref().filter(on_probation) {
+            let reopened = self.rollout(RolloutState::Rolling, &done.reason, done.from);
+            let why = format!("replica {}, during probation: {why}", replica.ordinal);
+            self.take_step(&agent, reopened, Step::Fail(why));
+        }
     }
 
     /// Stops a placement whose turn it is.
@@ -285,7 +311,7 @@ impl State {
             let outdated = staying.filter(|one| agent.is_outdated(one));
             let on_trial = status.epoch > rollout.began && staying.is_some() && outdated.is_none();
             // A service that exits with 0 serves nobody either.
-            let crashed = on_trial && (status.state.is_terminal() || status.restarts() > 0);
+            let crashed = on_trial && (status.state.is_terminal() || status.restarts_in_placement() > 0);
             let failed = crashed.then(|| status.reason.to_string());
             if let Some(why) = failed.or_else(|| self.failed_handover(outdated?, rollout)) {
                 return Some(Step::Fail(format!("replica {}: {why}", status.id.ordinal)));

@@ -117,7 +117,7 @@ impl State {
                 let used = victims
                     .filter_map(|one| self.spec_of(one))
                     .fold(placed.used, |used, spec| used.minus(spec.resources));
-                let free = container.capacity().minus(used);
+                let free = self.usable_capacity(container).minus(used);
                 applicant.check_offer(Offer { container, free })
             }
             (verdict, _) => verdict,

@@ -83,7 +83,11 @@ impl State {
             ClusterCommand::CloseBreaker { term, version } => self.close_breaker(*term, *version),
             ClusterCommand::LiftBreaker { condition } => self.lift_breaker(condition),
             ClusterCommand::Finalize { version } => {
+                let was_v3 = self.is_v3();
                 self.cluster_version = self.cluster_version.max(*version);
+                if self.is_v3() && !was_v3 {
+                    self.retry_abandoned_services();
+                }
                 Ok(Outcome::Done)
             }
             ClusterCommand::SetWindows { windows, condition } => self.set_windows(windows, condition),
@@ -134,6 +138,11 @@ impl State {
     /// the same effect as it has on a manager of version 1.
     pub fn is_v2(&self) -> bool {
         self.cluster_version >= 2
+    }
+
+    /// Whether the rules of cluster version 3 apply; see [`Self::is_v2`].
+    pub(crate) fn is_v3(&self) -> bool {
+        self.cluster_version >= 3
     }
 
     /// The id the next manager gets.

@@ -388,7 +388,7 @@ fn of_update(old: &Agent, new: &Agent, reasons: Reasons) -> impl Iterator<Item =
 fn of_replica(old: Option<&ReplicaStatus>, new: &ReplicaStatus) -> Option<TypeAndReason> {
     let place = |replica: &ReplicaStatus| (replica.state, replica.container(), replica.epoch);
     if old.is_some_and(|old| place(old) == place(new)) {
-        let again = old.is_some_and(|old| old.restarts() < new.restarts());
+        let again = old.is_some_and(|old| old.restarts_in_placement() < new.restarts_in_placement());
         return again.then(|| (EventType::Restarted, new.reason.to_string()));
     }
     let what = match new.state {

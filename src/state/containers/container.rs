@@ -203,7 +203,8 @@ impl State {
         if !follows {
             return busy(format!("{id} cannot change from {:?} to {state:?}", known.state));
         }
-        if *state == Lost && self.breaker.open.is_some() && !planted!(BreakerIgnored) {
+        if *state == Lost && self.breaker.open.is_some() && self.breaker_holds() && !planted!(BreakerIgnored)
+        {
             return busy(format!("cannot mark {id} as lost: the circuit breaker is open"));
         }
         let reason = self.reason_while_open(*state, bounded(reason));
@@ -361,6 +362,10 @@ impl State {
     ) -> Arc<Container> {
         self.index.forget_container(old);
         self.drop_adoption_token(old, new.adoption.as_ref());
+        // The placements of a fenced container are about to end.
+        if self.is_v3() && old.state != new.state && !new.fenced {
+            self.note_responsiveness(new.id, new.state != ContainerState::Ready);
+        }
         self.insert_container(new)
     }
 

@@ -1,11 +1,17 @@
 //! Secondary indexes and counts of containers, derived from their records.
 
 use crate::{
-    model::{Container, DrainState},
+    model::{Container, ContainerId, DrainState},
     state::Index,
 };
 
 impl Index {
+    pub(in crate::state) fn reserved_memory(&self, container: ContainerId) -> u64 {
+        self.placed
+            .get(&container)
+            .map_or(0, |placed| placed.used.memory_bytes)
+    }
+
     pub(in crate::state) fn note_container(&mut self, container: &Container) {
         self.container_names.insert(container.name.clone(), container.id);
         if let Some(theirs) = &container.engine_container {
@@ -20,6 +26,8 @@ impl Index {
             self.draining
                 .insert(container.id, drain, self.placed.get(&container.id));
         }
+        self.shared_memory
+            .insert(container, self.reserved_memory(container.id));
         self.note_candidate(container);
         self.container_bytes += container.bytes();
     }
@@ -36,6 +44,8 @@ impl Index {
             }
         }
         self.draining.remove(container.id);
+        self.shared_memory
+            .remove(container.id, self.reserved_memory(container.id));
         self.forget_candidate(container);
         self.container_bytes -= container.bytes();
     }

@@ -329,6 +329,7 @@ impl State {
                 container: String::new(),
             });
         (container.resources, container.assessment) = (resources, assessment);
+        self.index.shared_memory.insert(&container, 0);
         self.containers.insert(id, Arc::new(container));
     }
 

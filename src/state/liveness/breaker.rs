@@ -1,8 +1,7 @@
-//! The breaker: while it is open, silence makes no container lost.
+//! Opens and closes the circuit breaker.
 //!
-//! The leader's clock says when it opens and when it closes by itself (see `plan::liveness::breaker`), an operator
-//! lifts it. It is in the state so that every manager shows it, a new leader keeps it, and a verdict that
-//! was on its way when it opened is refused wherever the log is applied.
+//! The leader decides when it opens and closes (see `plan::liveness::breaker`), and an operator can lift it. It is in the state so
+//! that every manager shows it and a new leader keeps it. If it is set to hold, apply rejects every verdict that a container is lost.
 //!
 //! Closed by itself or lifted, it is *settled*: whoever is not ready then is judged as usual and does not
 //! open it again. [`Container::silent_since`] tells those from the ones that fall silent later, under
@@ -110,6 +109,11 @@ impl State {
         } else {
             reason
         }
+    }
+
+    /// Whether an open breaker stops failover entirely. Otherwise it only slows it down.
+    pub(crate) fn breaker_holds(&self) -> bool {
+        !self.is_v3() || self.liveness.windows.mass.hold
     }
 
     /// The breaker.

@@ -1,5 +1,5 @@
-//! Applies changes to failure detection: the heartbeat timeouts and the circuit breaker, which suspends failure detection while
-//! too many containers miss heartbeats at once.
+//! Applies changes to failure detection: the heartbeat timeouts and the circuit breaker, which slows down failover while
+//! too many machines miss heartbeats at once.
 
 mod breaker;
 mod timeouts;

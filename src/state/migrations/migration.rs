@@ -180,6 +180,7 @@ impl State {
             began_at: self.now,
             stepped_at: self.now,
             frozen_at: None,
+            running_at: None,
             version: self.revision,
         });
         if let Some(rebalance) = self

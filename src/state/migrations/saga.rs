@@ -81,6 +81,12 @@ pub(in crate::state) const SAGA: [Row; 5] = [
         step: MigrationStep::Verify,
         look: verified,
         forward: |state, migration| {
+            // A rollout observes its replicas itself, and nobody waits for the result of a preemption.
+            let settles = !matches!(
+                migration.cause,
+                MigrationCause::Update | MigrationCause::Preemption
+            );
+            migration.running_at = (state.is_v3() && settles).then_some(state.now);
             release_source(state, migration);
             MigrationStep::Release
         },
@@ -90,10 +96,11 @@ pub(in crate::state) const SAGA: [Row; 5] = [
         },
     },
     // Only a source that overlaps is still there. Its room is free once its runner says that it has ended.
+    // The target must keep running for the agent's settle time, as in a rollout.
     // Race: the replica loses its new container meanwhile. It is not placed again before its old process has ended.
     Row {
         step: MigrationStep::Release,
-        look: source_is_gone,
+        look: released,
         forward: |_, _| MigrationStep::Done,
         back: |_, _| MigrationStep::Failed,
     },
@@ -179,6 +186,9 @@ impl State {
                 "too few other replicas are healthy for `update.min_healthy`".into()
             }
             MigrationStep::Prepare | MigrationStep::Verify => format!("in `{to}`: {says}"),
+            MigrationStep::Release if !self.placements.contains_key(&migration.source) => {
+                format!("running in `{to}`; checking that it keeps running")
+            }
             MigrationStep::Freeze | MigrationStep::Release => format!("its process in `{from}` is stopping"),
             MigrationStep::Undo => self.reasons().migration_undoing(from, failure),
             MigrationStep::Done if migration.from == migration.to => format!("replaced in `{to}`"),
@@ -257,6 +267,22 @@ fn verified(state: &State, migration: &Migration, _: Timestamp) -> Result<bool, 
     Ok(live_target(state, migration)?.state == AgentState::Running)
 }
 
+fn released(state: &State, migration: &Migration, now: Timestamp) -> Result<bool, String> {
+    // A target that was stopped, has finished or has lost its container did not fail because of the move.
+    let target = state.placements.get(&migration.target);
+    let target = target.filter(|one| state.shall_run(one) && one.state != AgentState::Stopped);
+    if let Some((target, since)) = target.zip(migration.running_at) {
+        if target.is_terminal() || target.restarts > 0 {
+            return Err(target.reason.clone());
+        }
+        let policy = state.spec_of(target).and_then(|spec| spec.update);
+        if now.since(since).as_secs() < policy.unwrap_or_default().settle_seconds.into() {
+            return Ok(false);
+        }
+    }
+    source_is_gone(state, migration, now)
+}
+
 fn freeze(state: &mut State, migration: &mut Migration) -> MigrationStep {
     if !migration.overlaps {
         migration.frozen_at = Some(state.now);
@@ -268,6 +294,8 @@ fn freeze(state: &mut State, migration: &mut Migration) -> MigrationStep {
 /// The one entry after which the target is the replica: it has the new epoch, and all effects of the source are refused.
 fn cut_over(state: &mut State, migration: &mut Migration) -> MigrationStep {
     if let Some(source) = state.placements.get(&migration.source).cloned() {
+        let restarts = state.restarts_after(&source);
+        state.change_replica(migration.replica, |replica| replica.earlier_restarts = restarts);
         let outgoing = Placement {
             role: PlacementRole::Outgoing,
             ..(*source).clone()

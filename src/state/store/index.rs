@@ -14,6 +14,7 @@ use crate::{
         agents::{
             placement::{self, ByReplica},
             replica,
+            shared_memory::SharedMemory,
             sleep::SleepIndex,
         },
         hub::HubIndex,
@@ -35,11 +36,12 @@ pub(in crate::state) struct Index {
     pub spec_bytes: u64,
     /// How many replicas all agents have.
     pub replicas: usize,
-    /// The sum of the restarts in all placements.
+    /// The sum of the restarts of all replicas.
     pub restarts: u64,
     /// How many agents have a placement.
     pub placed_agents: usize,
     pub placed: OrdMap<ContainerId, Placed>,
+    pub shared_memory: SharedMemory,
     pub by_replica: ByReplica,
     pub pending: OrdSet<ReplicaId>,
     /// Replicas that wait to be moved after their runner gave up.

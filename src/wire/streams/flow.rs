@@ -46,6 +46,8 @@ pub(super) struct Flow {
     /// Whether it waits for its turn to send.
     pub queued: bool,
     pub active: Instant,
+    /// Whether [`Mux::reset_expendable`](super::Mux::reset_expendable) resets it.
+    pub expendable: bool,
 }
 
 impl Flow {
@@ -66,6 +68,7 @@ impl Flow {
             writer: None,
             queued: false,
             active: now,
+            expendable: false,
         }
     }
 

@@ -244,6 +244,15 @@ impl Mux {
         self.shared.with(|table| table.has_streams())
     }
 
+    /// Resets the streams that were marked with [`Stream::mark_expendable`].
+    pub(crate) fn reset_expendable(&self) {
+        let mut woken = Vec::new();
+        self.shared
+            .with(|table| table.reset(|flow| flow.expendable, ResetReason::Dropped, &mut woken));
+        woken.into_iter().for_each(std::task::Waker::wake);
+        self.shared.send.notify_one();
+    }
+
     /// Ends the connection and its streams, and tells the other side why.
     pub fn close(&self, reason: &str) {
         self.shared.close(reason, true);

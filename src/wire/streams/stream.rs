@@ -11,6 +11,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::Instant,
 };
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::{Shared, flow::Flow, frame::ResetReason};
 
@@ -22,11 +23,31 @@ use super::{Shared, flow::Flow, frame::ResetReason};
 pub struct Stream {
     shared: Arc<Shared>,
     id: u32,
+    _tracked: Option<TaskTrackerToken>,
 }
 
 impl Stream {
     pub(super) fn new(shared: Arc<Shared>, id: u32) -> Self {
-        Self { shared, id }
+        Self {
+            shared,
+            id,
+            _tracked: None,
+        }
+    }
+
+    /// Makes a tracker wait until this stream is dropped.
+    pub(crate) fn track(&mut self, token: TaskTrackerToken) {
+        self._tracked = Some(token);
+    }
+
+    /// Selects this stream for [`Mux::reset_expendable`](super::Mux::reset_expendable).
+    pub(crate) fn mark_expendable(&self) {
+        let mark = |flow: &mut Flow| {
+            flow.expendable = true;
+            None::<()>
+        };
+        self.shared
+            .with(|table| table.with(self.id, Instant::now(), mark));
     }
 
     /// Gives it up, and tells the other end why.

@@ -285,24 +285,29 @@ impl Table {
         }
     }
 
-    /// Cuts streams on which nothing moved, and ends the connection if there was none for long.
+    /// Resets idle streams, and closes the connection if it has had no streams for too long.
     pub fn tick(&mut self, now: Instant, woken: &mut Vec<Waker>) {
+        let limit = self.limits.stream_idle;
+        self.reset(|flow| now - flow.active >= limit, ResetReason::Idle, woken);
+        if self.flows.is_empty() && now - self.empty >= self.limits.idle {
+            self.close("the connection was idle", true, woken);
+        }
+    }
+
+    /// Resets both directions of the selected streams.
+    pub fn reset(&mut self, is_selected: impl Fn(&Flow) -> bool, why: ResetReason, woken: &mut Vec<Waker>) {
         for (id, flow) in &mut self.flows {
-            if now - flow.active < self.limits.stream_idle || !(flow.is_read() || flow.is_written()) {
+            if !is_selected(flow) || !(flow.is_read() || flow.is_written()) {
                 continue;
             }
             let sending = if flow.is_written() { CUT_SENDING } else { 0 };
             let reading = if flow.is_read() { CUT_READING } else { 0 };
-            woken.extend(flow.cut_in(ResetReason::Idle));
-            woken.extend(flow.cut_out(ResetReason::Idle));
-            // What was not opened there needs no cut.
+            woken.extend(flow.cut_in(why));
+            woken.extend(flow.cut_out(why));
+            // The other side does not know a stream whose header was not sent.
             if flow.opening.take().is_none() {
-                self.cuts
-                    .push_back(Head::cut(*id, sending | reading, ResetReason::Idle));
+                self.cuts.push_back(Head::cut(*id, sending | reading, why));
             }
-        }
-        if self.flows.is_empty() && now - self.empty >= self.limits.idle {
-            self.close("the connection was idle", true, woken);
         }
     }
 

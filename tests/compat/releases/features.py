@@ -46,6 +46,16 @@ class Features(Protocol):
         """Checks that every manager has the results of `use`."""
 
 
+def require_finalize_advice(uses: dict[str, Callable[[], object]]) -> None:
+    for what, use in uses.items():
+        try:
+            use()
+        except Failure as failure:
+            require("quorate cluster finalize" in str(failure), f"{what} was rejected for another reason: {failure}")
+        else:
+            raise Failure(f"{what} was accepted before the cluster was finalized")
+
+
 class Version2:
     """Commits, keys, timers, schedules and sleep, through a binary's command line and the local API of running agents."""
 
@@ -71,13 +81,7 @@ class Version2:
         uses["a timer"] = partial(self._call, OLD_AGENT, "commit", {"timers": {"set": [{"name": "t", "after_seconds": 1}]}})
         uses["a state"] = partial(self._cli, "key", "put", f"{OLD_AGENT}/1", "--value", "1")
         uses["a message to a key"] = partial(self._cli, "hub", "send", f"{OLD_AGENT}@alice", "hello")
-        for what, use in uses.items():
-            try:
-                use()
-            except Failure as failure:
-                require("quorate cluster finalize" in str(failure), f"{what} was rejected for another reason: {failure}")
-            else:
-                raise Failure(f"{what} was accepted before the cluster was finalized")
+        require_finalize_advice(uses)
         created = SPECS.keys() & {agent["name"] for agent in self._cluster.items("agents")}
         require(not created, f"the rejected agents {created} exist")
         progress(f"  {len(uses)} uses of new features were rejected")
@@ -145,8 +149,43 @@ class Version2:
         self._wait_for_replicas("sleeper", "sleeping")
 
 
+class Version3:
+    """Machines, the circuit breaker's hold, and health checks without a port."""
+
+    def __init__(self, cluster: Cluster, binary: Path) -> None:
+        self._cluster = cluster
+        self._cli = partial(cluster.cli, binary)
+
+    def _deploy(self) -> None:
+        spec = self._cluster.directory / "checked.json"
+        spec.write_text(json.dumps({"name": "checked", **IDLE, "expose": {"protocol": "http"}, "health": {"kind": "tcp"}}))
+        self._cli("agent", "deploy", "-f", spec)
+
+    def _hold(self) -> None:
+        self._cli("cluster", "liveness", "set", "--breaker-hold", "true")
+
+    def _machines(self) -> set[str | None]:
+        return {container.get("machine") for container in self._cluster.items("containers")}
+
+    def require_rejected(self) -> None:
+        require_finalize_advice({"a health check without a port": self._deploy, "the breaker's hold": self._hold})
+        require(self._machines() == {None}, "a container has a machine before the cluster was finalized")
+
+    def use(self) -> None:
+        self._deploy()
+        self._cli("agent", "stop", "checked")
+        self._hold()
+        until("a runner has reported its machine", lambda: any(self._machines()))
+        progress("  machines, the breaker's hold and health checks without a port work")
+
+    def require_kept(self) -> None:
+        for manager in MANAGERS:
+            require(self._cluster.get("cluster/liveness", manager)["windows"].get("breaker_hold"), f"manager {manager} does not hold")
+            require(self._cluster.get("agents/checked", manager)["spec"]["health"]["kind"] == "tcp", f"manager {manager} lost a check")
+
+
 # By cluster version. A new version needs an entry.
-FEATURES: dict[int, Callable[[Cluster, Path], Features]] = {2: Version2}
+FEATURES: dict[int, Callable[[Cluster, Path], Features]] = {2: Version2, 3: Version3}
 
 
 def between(cluster: Cluster, binary: Path, after: int, up_to: int) -> list[Features]:

@@ -306,6 +306,7 @@ impl Runner {
             | FromManager::RenewCertificate
             | FromManager::Checkpoint { .. }
             | FromManager::Prefetch { .. }
+            | FromManager::Managers { .. }
             | FromManager::Prefer { .. } => Ok(()),
             other => Err(Failure::Unexpected(format!("{other:?}"))),
         }

@@ -3,7 +3,11 @@
 //! Every problem is counted, but only a few of each type are described. Thousands of lost containers therefore neither enlarge
 //! the response nor hide a problem of another type.
 
-use std::{collections::BTreeMap, fmt::Display};
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    time::{Duration, SystemTime},
+};
 
 use super::{
     digests::Digests,
@@ -19,6 +23,9 @@ use crate::{
     },
     state::State,
 };
+
+/// How long an agent is listed after a restart.
+const RECENT: Duration = Duration::from_secs(3600);
 
 /// Lists up to `per_problem` problems of each type.
 pub(super) fn attention(state: &State, digests: &Digests, output: Output, per_problem: usize) -> Attention {
@@ -50,7 +57,7 @@ fn classify(problem: Type) -> (Severity, ObjectKind) {
         Type::EmergencyStop => (Warning, Cluster),
         Type::EngineUnreachable => (Warning, Engine),
         Type::PoolFailing => (Warning, Pool),
-        Type::AgentUnschedulable | Type::RolloutStalled => (Warning, Agent),
+        Type::AgentUnschedulable | Type::AgentRestarted | Type::RolloutStalled => (Warning, Agent),
         Type::ContainerSuspect | Type::ContainerUnhealthy | Type::DrainStuck => (Warning, Container),
         Type::DeadLetters => (Warning, Mailbox),
         Type::RolloutReverted => (Info, Agent),
@@ -194,17 +201,28 @@ impl Findings {
 
     fn check_agents(&mut self, state: &State, digests: &Digests, output: Output) {
         let mut explainer = Explainer::new(state, output);
-        for digest in digests.agents() {
+        let now = Timestamp::from(SystemTime::now());
+        // An operator who stopped or paused an agent has dealt with it.
+        for digest in digests
+            .agents()
+            .filter(|one| one.agent.desired == Desired::Running)
+        {
             let problem = match digest.state {
                 AgentState::CrashLoop => Type::AgentCrashLoop,
                 AgentState::Failed => Type::AgentFailed,
                 AgentState::Unschedulable => Type::AgentUnschedulable,
+                _ if digest.restarts > 0 && now.since(digest.restarted_at) < RECENT => {
+                    self.add(Type::AgentRestarted, || {
+                        let (name, restarts) = (&digest.name, quantity(digest.restarts.into(), "restart"));
+                        let reason =
+                            format!("{restarts} so far; `quorate agent logs {name}` shows its output");
+                        Detail::of(name, reason).since(digest.restarted_at)
+                    });
+                    continue;
+                }
                 _ => continue,
             };
-            // An operator who stopped or paused the agent has dealt with it.
-            if digest.agent.desired == Desired::Running {
-                self.add(problem, || Detail::of(&digest.name, explainer.agent(digest)));
-            }
+            self.add(problem, || Detail::of(&digest.name, explainer.agent(digest)));
         }
     }
 

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::ranking::Tally;
 use crate::{
     api::views::urgency,
-    model::{Agent, AgentId, AgentState, ContainerId, Name, ReplicaId},
+    model::{Agent, AgentId, AgentState, ContainerId, Name, ReplicaId, Timestamp},
     state::State,
 };
 
@@ -25,6 +25,8 @@ pub(super) struct AgentDigest {
     pub ready: usize,
     pub updated: usize,
     pub restarts: u32,
+    /// The time of the last restart; zero if there was none.
+    pub restarted_at: Timestamp,
     /// The container and the state of each placed replica.
     placed: Box<[(ContainerId, AgentState)]>,
 }
@@ -42,10 +44,25 @@ impl AgentDigest {
                 ordinal: worst.map_or(1, |replica| replica.id.ordinal),
             },
             state: worst.map_or(AgentState::Pending, |replica| replica.state),
-            ready: active().filter(|one| one.state == AgentState::Running).count(),
+            ready: replicas
+                .iter()
+                .filter(|one| one.state == AgentState::Running)
+                .count(),
             updated: active().filter(|one| !agent.is_outdated(one)).count(),
-            restarts: active().map(|one| one.restarts).fold(0, u32::saturating_add),
-            placed: active().map(|one| (one.container, one.state)).collect(),
+            restarts: replicas
+                .iter()
+                .map(|one| one.restarts())
+                .fold(0, u32::saturating_add),
+            restarted_at: agent
+                .replicas
+                .iter()
+                .map(|one| one.restarted_at)
+                .max()
+                .unwrap_or_default(),
+            placed: replicas
+                .iter()
+                .filter_map(|one| Some((one.container()?, one.state)))
+                .collect(),
         }
     }
 }

@@ -62,8 +62,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
 #[utoipa::path(get, path = "/api/v1/cluster/topology/groups", tag = "cluster",
     operation_id = "cluster.topology_groups",
     params(
-        ("group_by" = Option<String>, Query, description = "`engine` (the default), `manager` or `label:KEY`",
-            pattern = "^(engine|manager|label:[A-Za-z0-9._/-]{1,128})$"),
+        ("group_by" = Option<String>, Query, description = "`engine` (the default), `machine`, `manager` or `label:KEY`",
+            pattern = "^(engine|machine|manager|label:[A-Za-z0-9._/-]{1,128})$"),
         ("group" = Option<String>, Query, description = "the key of the group to open, which may be empty"),
         Offset,
         ("limit" = Option<u32>, Query, description = "the maximum number of groups, or with `group` of its containers; \
@@ -76,7 +76,7 @@ pub(super) async fn groups(State(app): State<App>, request: Request) -> Result<R
     let params = call.params(PARAMETERS)?;
     let group_by = params.parse(
         "group_by",
-        "`engine`, `manager`, or `label:` followed by a label key",
+        "`engine`, `machine`, `manager`, or `label:` followed by a label key",
     )?;
     let query = GroupQuery {
         group_by: group_by.unwrap_or(GroupBy::Engine),
@@ -122,6 +122,7 @@ impl NeighbourCache {
 
 enum GroupBy {
     Engine,
+    Machine,
     Manager,
     Label(String),
 }
@@ -132,6 +133,7 @@ impl FromStr for GroupBy {
     fn from_str(text: &str) -> Result<Self, ()> {
         match text {
             "engine" => Ok(Self::Engine),
+            "machine" => Ok(Self::Machine),
             "manager" => Ok(Self::Manager),
             _ => {
                 let key = text.strip_prefix("label:").ok_or(())?;
@@ -214,6 +216,7 @@ impl<'a> Map<'a> {
     fn key_of(&self, container: &'a Container) -> Cow<'a, str> {
         let key = match &self.query.group_by {
             GroupBy::Engine => engine_name(self.state, container).map(|name| Cow::from(name.as_str())),
+            GroupBy::Machine => container.machine().map(Cow::from),
             GroupBy::Manager => container.holder().map(|id| Cow::from(id.to_string())),
             GroupBy::Label(key) => container.labels.get(key).map(Cow::from),
         };
@@ -234,7 +237,7 @@ impl<'a> Map<'a> {
                 .keys()
                 .map(|id| id.to_string().into())
                 .collect(),
-            GroupBy::Label(_) => Vec::new(),
+            GroupBy::Machine | GroupBy::Label(_) => Vec::new(),
         };
         let mut groups: BTreeMap<_, _> = keys.into_iter().map(|key| (key, Group::default())).collect();
         for container in self.state.containers(None) {

@@ -78,9 +78,17 @@ fn summarize(state: &state::State, digests: &Digests, attention: Attention) -> C
 /// The capacity of the containers that have a session, and the part of it that is allocated.
 fn resources(state: &state::State) -> (Resources, Resources) {
     let (mut capacity, mut allocated) = (Resources::default(), Resources::default());
+    let mut counted = std::collections::BTreeSet::new();
     for container in state.containers(None) {
         if matches!(container.state, ContainerState::Ready | ContainerState::Suspect) {
-            capacity = capacity.plus(container.capacity());
+            let mut own = container.capacity();
+            if state
+                .memory_group(container.id)
+                .is_some_and(|group| !counted.insert(group))
+            {
+                own.memory_bytes = 0;
+            }
+            capacity = capacity.plus(own);
             let used = state.placed(container.id).map(|placed| placed.used);
             allocated = allocated.plus(used.unwrap_or_default());
         }

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     cli::{
         Context,
+        containers::inspection,
         output::{all_pages, error::CliError},
     },
     client::{
@@ -171,7 +172,10 @@ pub(super) async fn choose(
     setting: Option<Version>,
     range: &Range,
 ) -> Result<Target, CliError> {
-    let client = &context.client;
+    let (client, began) = (&context.client, tokio::time::Instant::now());
+    while inspection::is_pending(client, began).await {
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    }
     let containers = all_pages(Page::default(), async |page| client.containers(page).await)
         .await?
         .items;

@@ -4,37 +4,31 @@
 //! only while its process is active in the epoch (fencing token) that the manager specifies. If its agent is exclusive (must never
 //! run twice at once), the runner must also hold a lease: a time-limited permission that acknowledged heartbeats renew.
 
+mod dial;
 mod owner;
 
 use std::{
     collections::BTreeMap,
     ffi::OsString,
-    fs::{DirBuilder, File},
+    fs::DirBuilder,
     future::pending,
     io,
-    net::{Ipv4Addr, Ipv6Addr},
-    os::{
-        fd::AsRawFd,
-        unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, lchown},
-    },
+    os::unix::fs::{DirBuilderExt, lchown},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use nix::{
-    fcntl::{self, OFlag},
-    sys::stat::Mode,
-    unistd::Uid,
-};
+use nix::unistd::Uid;
 use tokio::{
     io::AsyncWriteExt,
-    net::{TcpStream, UnixStream},
-    sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch},
-    time::timeout,
+    sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch},
+    time::{sleep, timeout},
 };
 use tokio_util::{either::Either, sync::CancellationToken};
 
+use self::dial::to_port;
+pub(in crate::runner) use self::dial::{Socket, to_loopback};
 use crate::{
     http::{
         Body, Problem, Request, Response,
@@ -48,7 +42,6 @@ use crate::{
     runner::{
         agents::activity::{ActivityMeter, InFlight},
         agents::inputs::InputFiles,
-        blocking,
         hub::AgentHub,
         isolation::account::Account,
         liveness::lease::Lease,
@@ -62,16 +55,14 @@ pub(in crate::runner) const PATH: &str = "/v1/agents/";
 const DIR: &str = "listen";
 const SOCKET: &str = "listen/http.sock";
 
-/// For what listens to take a connection. The manager waits longer.
-const CONNECT: Duration = Duration::from_secs(3);
-
 /// For the manager to reach a replica. It tries several.
 const REACH: Duration = Duration::from_secs(45);
 
 /// The longest wait for calls before the stop signal. It is short, because it also delays an emergency stop.
 const DRAIN: Duration = Duration::from_secs(3);
 
-type Socket = Either<TcpStream, UnixStream>;
+/// The time between two checks of whether the gateway's calls have finished.
+const CHECK: Duration = Duration::from_millis(20);
 
 /// How a call reached the manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,6 +93,10 @@ pub(in crate::runner) struct Endpoint {
     epoch: watch::Receiver<Revision>,
     lease: Option<Lease>,
     socket: PathBuf,
+    /// The value of `$PORT`, if the runner chose it.
+    chosen_port: Option<u16>,
+    /// Notified when the gateway cannot connect.
+    pub refused: Notify,
     user: u32,
     /// Places for the calls that it takes, and for those that it makes. The latter leave it connections to its local API.
     taken: Arc<Semaphore>,
@@ -114,6 +109,7 @@ impl Endpoint {
     /// An exclusive agent has a `lease`.
     pub(in crate::runner) fn new(
         files: &InputFiles,
+        chosen_port: Option<u16>,
         epoch: watch::Receiver<Revision>,
         lease: Option<Lease>,
     ) -> Arc<Self> {
@@ -121,6 +117,8 @@ impl Endpoint {
             epoch,
             lease,
             socket: files.dir.join(SOCKET),
+            chosen_port,
+            refused: Notify::new(),
             user: files.owner.map_or(Uid::effective().as_raw(), |owner| owner.user),
             taken: places(PROXIED_IN / 2),
             made: places(PROXIED_OUT / 2),
@@ -133,11 +131,19 @@ impl Endpoint {
         epoch != 0 && *self.epoch.borrow() == epoch && self.lease.as_ref().is_none_or(Lease::live)
     }
 
+    fn has_gateway_calls(&self) -> bool {
+        self.from_gateway.available_permits() < GATEWAY_CONNECTIONS as usize / 2
+    }
+
     /// Refuses new calls, and waits for those in flight. Only the gateway's get the whole `grace`, because it ends them itself in an
     /// emergency stop. They do not when the runner is `exiting`, which leaves little time for the process itself.
     pub(in crate::runner) async fn drain(&self, grace: Duration, exiting: &CancellationToken) {
         let _ = timeout(grace.min(DRAIN), self.activity.drain()).await;
-        let finished = self.from_gateway.acquire_many(GATEWAY_CONNECTIONS / 2);
+        let finished = async {
+            while self.has_gateway_calls() {
+                sleep(CHECK).await;
+            }
+        };
         let _ = timeout(grace.saturating_sub(DRAIN), exiting.run_until_cancelled(finished)).await;
     }
 
@@ -274,25 +280,6 @@ impl Proxy {
         }
     }
 
-    /// Connects to a port unless another agent listens there. A server of the container itself may stand in for an agent.
-    async fn to_port_of(&self, endpoint: &Endpoint, port: u16) -> Result<TcpStream, ProxyError> {
-        let stream = to_port(port).await?;
-        let (Ok(server), Ok(client)) = (stream.peer_addr(), stream.local_addr()) else {
-            return Err(ProxyError::Unreachable(format!(
-                "the server on port {port} reset the connection"
-            )));
-        };
-        let is_neighbour = |user: &u32| {
-            ![0, endpoint.user].contains(user) && self.endpoints().values().any(|other| other.user == *user)
-        };
-        if owner::of(server, client).await.iter().any(is_neighbour) {
-            return Err(ProxyError::Unreachable(format!(
-                "another agent in the container listens on port {port}: list the port in that agent's `ports`, or use another port"
-            )));
-        }
-        Ok(stream)
-    }
-
     async fn connect(&self, target: ProxyTarget, via: Via) -> Result<Connected, ProxyError> {
         let (placement, epoch, port) = match target {
             ProxyTarget::Port(port) => {
@@ -317,21 +304,18 @@ impl Proxy {
                 ))
             })?;
         let stopping = || ProxyError::NotRunning("the replica is stopping: try again".into());
-        let call = endpoint.activity.incoming().ok_or_else(stopping)?;
+        // A call in flight may be waiting for this one, such as the answer to an MCP server's question.
+        let is_finishing = via == Via::Gateway && endpoint.has_gateway_calls();
+        let call = endpoint.activity.incoming(is_finishing).ok_or_else(stopping)?;
         let place = match via {
             Via::Gateway => place(&endpoint.from_gateway, "the replica has", GATEWAY_CONNECTIONS / 2)?,
             Via::Api | Via::Agent => place(&endpoint.taken, "the replica has", PROXIED_IN / 2)?,
         };
-        let socket = match port {
-            Some(port) => Either::Left(self.to_port_of(&endpoint, port).await?),
-            None => to_socket(endpoint.socket.clone(), endpoint.user)
-                .await
-                .map_err(|error| {
-                    ProxyError::Unreachable(format!(
-                        "the agent has no `ports` and is not listening on `$QUORATE_LISTEN_SOCKET`: {error}"
-                    ))
-                })?,
-        };
+        let socket = self.dial(&endpoint, port).await.inspect_err(|_| {
+            if via == Via::Gateway {
+                endpoint.refused.notify_one();
+            }
+        })?;
         Ok(Connected {
             socket,
             lease: endpoint.lease.clone(),
@@ -340,77 +324,9 @@ impl Proxy {
     }
 }
 
-/// Connects to 127.0.0.1, or else to ::1: a server that listens on `localhost` may have bound either.
-pub(in crate::runner) async fn to_loopback(port: u16) -> std::io::Result<TcpStream> {
-    match TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await {
-        Ok(stream) => Ok(stream),
-        Err(error) => TcpStream::connect((Ipv6Addr::LOCALHOST, port))
-            .await
-            .map_err(|_| error),
-    }
-}
-
-async fn to_port(port: u16) -> Result<TcpStream, ProxyError> {
-    let connected = async {
-        let stream = to_loopback(port).await?;
-        stream.set_nodelay(true).map(|()| stream)
-    };
-    let connected = timeout(CONNECT, connected)
-        .await
-        .unwrap_or_else(|late| Err(late.into()));
-    connected.map_err(|error| {
-        ProxyError::Unreachable(format!(
-            "cannot connect to port {port} on the container's loopback interface: {error}"
-        ))
-    })
-}
-
-/// The runner may be root, and the agent decides what is at the path. So the file is held first and looked at then, and the
-/// connection is made to what is held: a link to the engine's socket is not followed, whenever it is put there.
-async fn to_socket(path: PathBuf, user: u32) -> io::Result<Socket> {
-    let held = blocking(move || {
-        let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        let held = File::from(fcntl::open(&path, flags, Mode::empty())?);
-        let found = held.metadata()?;
-        if !found.file_type().is_socket() || found.uid() != user {
-            return Err(io::Error::other(
-                "the path is not a socket owned by the agent's user",
-            ));
-        }
-        Ok(held)
-    })
-    .await?;
-    let connected = UnixStream::connect(format!("/proc/self/fd/{}", held.as_raw_fd()));
-    Ok(Either::Right(timeout(CONNECT, connected).await??))
-}
-
 #[cfg(test)]
 mod tests {
-    use std::{fs, os::unix::fs::symlink};
-
-    use tokio::net::UnixListener;
-
     use super::*;
-
-    #[tokio::test]
-    async fn only_a_socket_of_the_agents_own_is_connected_to() {
-        let (dir, me) = (tempfile::tempdir().unwrap(), Uid::effective().as_raw());
-        let (path, other) = (
-            PathBuf::from(prepare(dir.path(), None).unwrap().1),
-            dir.path().join("engine.sock"),
-        );
-        let _engine = UnixListener::bind(&other).unwrap();
-        assert!(to_socket(path.clone(), me).await.is_err());
-        symlink(&other, &path).unwrap();
-        assert!(UnixStream::connect(&path).await.is_ok());
-        assert!(to_socket(path.clone(), me).await.is_err());
-        fs::remove_file(&path).unwrap();
-        fs::hard_link(&other, &path).unwrap();
-        assert!(to_socket(path.clone(), me + 1).await.is_err());
-        fs::remove_file(&path).unwrap();
-        let _own = UnixListener::bind(&path).unwrap();
-        to_socket(path, me).await.unwrap();
-    }
 
     #[tokio::test]
     async fn a_placement_is_reached_only_under_its_epoch() {
@@ -433,7 +349,7 @@ mod tests {
         };
         proxy
             .endpoints()
-            .insert(PlacementId(1), Endpoint::new(&files, told, None));
+            .insert(PlacementId(1), Endpoint::new(&files, None, told, None));
         assert!(!reached(0).await && !reached(7).await);
         epoch.send_replace(7);
         assert!(reached(7).await && !reached(6).await && !reached(8).await);

@@ -1,5 +1,6 @@
 //! Tests of agents, placements and rollouts.
 
+mod crashes;
 mod deploy;
 mod emergency;
 mod endings;

@@ -46,9 +46,9 @@ impl StateFixture {
 }
 
 #[test]
-fn while_the_breaker_is_open_silence_makes_nobody_lost() {
+fn before_version_3_the_open_breaker_lets_no_container_be_lost() {
     use ContainerState::{Lost, Ready, Suspect};
-    let mut bench = StateFixture::new();
+    let mut bench = StateFixture::new().at_version(2);
     (1..=3).for_each(|n| bench.ready(n));
     bench.judge(1, Suspect, false).unwrap();
     bench.judge(3, Lost, false).unwrap();

@@ -154,9 +154,9 @@ pub(in crate::state::tests) fn unkeyed(command: &Command) -> Proposal {
     }
 }
 
-/// While the breaker is open only proof of death takes a container away.
+/// While the open breaker holds, only proof of death takes a container away.
 fn nobody_is_lost_by_silence_while_the_breaker_is_open(before: &State, after: &State, command: &Command) {
-    if before.breaker().open.is_none() {
+    if before.breaker().open.is_none() || !before.breaker_holds() {
         return;
     }
     let rank = |c: &Container| (c.state == ContainerState::Lost, c.fenced);

@@ -96,3 +96,35 @@ async fn keep_running_keeps_processes_but_never_revives_an_old_epoch() {
     // The token of the local API belongs to one process.
     receives(&api, "held", true).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_runner_joins_again_with_a_new_token_after_a_backup_with_an_earlier_ca() {
+    let (mut stage, _) = shop().await;
+    save(&stage).await;
+    let identity = stage.cluster.dir.path().join("a/identity.json");
+    let ca = || serde_json::from_slice::<Value>(&fs::read(&identity).unwrap()).unwrap()["ca"].clone();
+    let first = ca();
+    stage.client.rotate_ca().await.unwrap();
+    stage
+        .cluster
+        .eventually("the runner trusts the new CA", async || ca() != first)
+        .await;
+    let second = ca();
+
+    restore(&mut stage, "").await;
+    // Its token is for the first CA, whose key a removed manager would have.
+    let complains = async || stage.processes[0].log().contains("join-token create");
+    stage
+        .cluster
+        .eventually("the runner asks for a token", complains)
+        .await;
+    assert_eq!(ca(), second);
+    let token = stage.ok("cluster join-token create").await;
+    fs::write(stage.cluster.bundle().join("join.token"), token).unwrap();
+    stage
+        .cluster
+        .eventually("the runner has joined", async || ca() != second)
+        .await;
+    stage.cluster.ready("a").await;
+    stage.running("shop").await;
+}
