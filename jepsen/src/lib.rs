@@ -17,6 +17,7 @@
 //! | `nemesis` | the faults, one family a file, each with evidence that it was in effect |
 //! | `beat`, `replica` | an agent that says when it lived; one that also says which spec and secret it has |
 //! | `stateful` | an agent that reports its code, and keeps a counter in its state directory |
+//! | `service` | the web application of the `availability` workload |
 //! | `teller` | a keyed agent whose keys are bank accounts |
 //! | `canary` | a secret's value that must be found nowhere, and the search for it |
 //! | `workload` | what clients do, and what they were told |
@@ -43,6 +44,7 @@ pub mod options;
 pub mod replica;
 pub mod report;
 pub mod run;
+pub mod service;
 pub mod stateful;
 pub mod teller;
 pub mod workload;

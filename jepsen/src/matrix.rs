@@ -7,7 +7,7 @@ use crate::machine::Machine;
 use crate::nemesis::{BLOB_ALL, Plan, RESPAWN, RESTORE};
 use crate::options::{MatrixOptions, RunOptions};
 use crate::run::{Outcome, run};
-use crate::workload::{BACKLOG, BANK, BUNDLES, CHECKPOINTS, MOVES, ROLLOUTS};
+use crate::workload::{AVAILABILITY, BACKLOG, BANK, BUNDLES, CHECKPOINTS, MOVES, ROLLOUTS};
 
 /// The fault sets: a name, its faults, and whether it belongs to the quick matrix.
 const SETS: [(&str, &[&str], bool); 36] = [
@@ -119,6 +119,42 @@ const BLOB_SETS: [(&str, &[&str], bool); 2] = [
 /// The same of `backlog` alone: the workloads of `all` do not allow for the loss of acknowledged writes.
 const RESTORE_SETS: [(&str, &[&str], bool); 1] = [("restore", &[RESTORE], true)];
 
+/// The fault sets of `availability`. Each fault strikes at least once, however long that takes.
+const SERVICE_SETS: [(&str, &[&str], bool); 6] = [
+    (
+        "availability, a machine and the quorum",
+        &["outage-machine", "outage-quorum"],
+        true,
+    ),
+    ("availability, restarts", &["planned-restart"], true),
+    (
+        "availability, machines",
+        &[
+            "outage-machines",
+            "outage-reboot",
+            "outage-partition",
+            "outage-everything",
+        ],
+        false,
+    ),
+    ("availability, managers", &["outage-manager", "disk-full"], false),
+    (
+        "availability, application",
+        &["outage-database", "outage-deploy"],
+        false,
+    ),
+    (
+        "availability, planned",
+        &[
+            "planned-replace",
+            "planned-readdress",
+            "planned-drain",
+            "planned-update",
+        ],
+        false,
+    ),
+];
+
 /// One run of the matrix.
 struct Set {
     name: String,
@@ -127,7 +163,7 @@ struct Set {
     is_quick: bool,
 }
 
-/// The runs of the tables above, and then `bank` under each of their distinct fault sets.
+/// The runs of the tables above, and `bank` under each of their distinct fault sets that needs no application.
 fn sets() -> Vec<Set> {
     let all = SETS.into_iter().map(|set| ("all", set));
     let all = all
@@ -155,6 +191,12 @@ fn sets() -> Vec<Set> {
         }
     }
     sets.append(&mut bank);
+    sets.extend(SERVICE_SETS.map(|(name, faults, is_quick)| Set {
+        name: name.to_owned(),
+        workloads: AVAILABILITY,
+        faults,
+        is_quick,
+    }));
     sets
 }
 
@@ -309,7 +351,7 @@ mod tests {
     #[test]
     fn the_bank_runs_once_under_every_fault_set_and_once_in_the_quick_matrix() {
         let (bank, others): (Vec<_>, Vec<_>) = sets().into_iter().partition(|set| set.workloads == BANK);
-        for other in others {
+        for other in others.iter().filter(|set| set.workloads != AVAILABILITY) {
             let runs = bank.iter().filter(|set| set.faults == other.faults).count();
             assert_eq!(runs, 1, "{}", other.name);
         }

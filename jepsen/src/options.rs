@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::machine::{Choice, Machine};
-use crate::{beat, matrix, nemesis, replica, report, run, stateful, teller, workload};
+use crate::{beat, matrix, nemesis, replica, report, run, service, stateful, teller, workload};
 
 /// Breaks a cluster of real managers under load, and judges what clients were told.
 ///
@@ -62,6 +62,14 @@ pub enum Verb {
     /// The program that the agent of the `bank` workload runs
     #[command(hide = true)]
     Teller,
+    /// The program that agents of the `availability` workload run
+    #[command(hide = true)]
+    Serve {
+        /// The directory that the harness shares with agents
+        lives: PathBuf,
+        /// The version of the application
+        version: String,
+    },
 }
 
 /// What one run is made of.
@@ -167,6 +175,7 @@ pub fn act(options: &Options) -> Result<bool> {
             edition,
             broken,
         } => return replica::act(lives, *edition, *broken).map(|()| true),
+        Verb::Serve { lives, version } => return service::act(lives, version).map(|()| true),
         Verb::Teller => return teller::act().map(|()| true),
         Verb::Stateful { evidence, edition } => return stateful::act(evidence, *edition).map(|()| true),
         _ => {}
@@ -200,7 +209,11 @@ async fn dispatch(verb: &Verb) -> Result<bool> {
         }
         Verb::Check { history } => check(history),
         // It was done before.
-        Verb::Beat { .. } | Verb::Replica { .. } | Verb::Stateful { .. } | Verb::Teller => Ok(true),
+        Verb::Beat { .. }
+        | Verb::Replica { .. }
+        | Verb::Stateful { .. }
+        | Verb::Teller
+        | Verb::Serve { .. } => Ok(true),
     }
 }
 

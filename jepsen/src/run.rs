@@ -34,6 +34,8 @@ const FINAL_READS_WITHIN: Duration = Duration::from_secs(60);
 const LAST_TRY_WITHIN: Duration = Duration::from_secs(3);
 /// Runners, where something is to happen in containers: two that are silent are no mass silence yet.
 const RUNNERS: u64 = 4;
+/// The runners of the `availability` workload: four machines with three each.
+const SERVICE_RUNNERS: u64 = 12;
 /// How long a fault stays at the least and at the most.
 const STAYS: (f64, f64) = (1.5, 4.0);
 
@@ -71,6 +73,11 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
     let seed = options.seed.unwrap_or_else(rand::random);
     let workloads = chosen(&options.workload)?;
     let plan = Plan::of(&options.nemesis, &|tools| machine.lacks(tools))?;
+    let service = workloads.iter().any(|one| one.name() == workload::AVAILABILITY);
+    ensure!(
+        service || !plan.tools.service,
+        "these faults need `--workload availability`"
+    );
     let binary = binary(options.binary.as_deref())?;
     let dir = directory(options, seed)?;
     eprintln!(
@@ -118,12 +125,16 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
     let needs = Needs {
         managers: options.nodes,
         spare: plan.tools.spare,
-        runners: if plan.tools.runners || agents_run {
+        runners: if service {
+            SERVICE_RUNNERS
+        } else if plan.tools.runners || agents_run {
             RUNNERS
         } else {
             0
         },
-        engine: plan.tools.engines.then(|| agent_files.clone()),
+        engine: plan.tools.engines,
+        agent_files: agent_files.clone(),
+        service,
         disks: plan.tools.disks,
         clocks: plan.tools.clocks,
         environment: options.planted.iter().map(|name| planted(name)).collect(),
@@ -149,6 +160,9 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         engine.end().await?;
     }
     for runner in &test.cluster.runners {
+        if service {
+            runner.kill_with_agents().await?;
+        }
         runner.kill().await?;
     }
     for node in &test.cluster.nodes {
@@ -298,6 +312,8 @@ impl Test<'_> {
             agent_files: self.agent_files.clone(),
             product: self.binary.clone(),
             places: self.cluster.places(),
+            gateways: self.cluster.gateways(),
+            streaks: Arc::clone(&self.cluster.streaks),
         }
     }
 

@@ -36,6 +36,8 @@ fn context(
         agent_files: agent_files.clone(),
         product: "quorate".into(),
         places: Vec::new(),
+        gateways: Vec::new(),
+        streaks: Arc::default(),
     }
 }
 

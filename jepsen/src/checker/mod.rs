@@ -5,6 +5,7 @@
 //! is no pass. What does not hold comes with the smallest evidence that shows it.
 
 pub mod append;
+pub mod availability;
 pub mod backlog;
 pub mod bank;
 pub mod bundles;

@@ -11,7 +11,8 @@ use tokio::process::Command;
 pub const API: u16 = 7400;
 const PEERS: u16 = 7401;
 pub const SESSIONS: u16 = 7402;
-pub const PORTS: [u16; 3] = [API, PEERS, SESSIONS];
+pub const GATEWAY: u16 = 7404;
+pub const PORTS: [u16; 4] = [API, PEERS, SESSIONS, GATEWAY];
 
 /// A snapshot after so many entries: often enough that every run has several, on every manager.
 const SNAPSHOT_EVERY: u64 = 2_000;

@@ -40,10 +40,13 @@ pub use self::watch::{Watch, Watched};
 use crate::disk::Disk;
 use crate::history::Recorder;
 use crate::net::{self, Network};
-use crate::workload::{AgentFiles, Endpoint};
+use crate::workload::{AgentFiles, Endpoint, Streaks};
 
 /// How often the supervisor looks after its managers, and how long it waits before it starts one again.
 const SUPERVISE_EVERY: Duration = Duration::from_millis(200);
+
+/// The runners of one machine, in a run that has machines.
+const RUNNERS_PER_MACHINE: usize = 3;
 
 /// What a run needs of its cluster.
 #[derive(Debug, Clone)]
@@ -54,8 +57,11 @@ pub struct Needs {
     pub spare: u64,
     /// Runners. Each has a node of its own, after those of the managers.
     pub runners: u64,
-    /// What agents use in the containers of a Docker Engine, if there is to be one. It has the last node.
-    pub engine: Option<AgentFiles>,
+    /// Whether there is a Docker Engine. It has the last node.
+    pub engine: bool,
+    pub agent_files: AgentFiles,
+    /// Whether managers have gateways, and runners are grouped into machines.
+    pub service: bool,
     pub disks: bool,
     pub clocks: bool,
     /// Environment of every manager.
@@ -87,6 +93,9 @@ pub struct Cluster {
     pub recorder: Arc<Recorder>,
     exits: Mutex<Vec<Exit>>,
     pub watch: Watch,
+    pub agent_files: AgentFiles,
+    pub streaks: Arc<Streaks>,
+    service: bool,
     // Last: whatever was not undone before is undone when everything else is gone.
     _ledger: Arc<Ledger>,
 }
@@ -114,7 +123,7 @@ impl Cluster {
         let network = net::make(
             needs.network,
             Arc::clone(&ledger),
-            count + needs.runners + u64::from(needs.engine.is_some()),
+            count + needs.runners + u64::from(needs.engine),
             &bundle::PORTS,
         )
         .await?;
@@ -124,6 +133,7 @@ impl Cluster {
             ledger: Arc::clone(&ledger),
             environment: needs.environment.clone(),
             settings: needs.settings.clone(),
+            service: needs.service,
             network: Arc::clone(&network),
         };
         let mut nodes = Vec::new();
@@ -155,18 +165,24 @@ impl Cluster {
             .collect();
         let runners = for_runners
             .iter()
-            .map(|(node, _)| Runner::new(dir, setup.clone(), *node, &founders).map(Arc::new))
+            .enumerate()
+            .map(|(at, (node, _))| {
+                let machine = needs
+                    .service
+                    .then(|| format!("machine-{}", 1 + at / RUNNERS_PER_MACHINE));
+                Runner::new(dir, setup.clone(), (*node, machine), &founders).map(Arc::new)
+            })
             .collect::<Result<_>>()?;
         let urls: Vec<_> = founders
             .iter()
             .map(|address| format!("https://{address}:{}", bundle::API))
             .collect();
         let client = client(&urls, &ca, &token)?;
-        let engine = match (&needs.engine, for_engine) {
-            (Some(agent_files), [(node, address)]) => Some(EngineSetup {
+        let engine = match for_engine {
+            [(node, address)] => Some(EngineSetup {
                 place: (*node, (*address).into()),
                 sessions: bundle::sessions(&founders).join(","),
-                agent_files: agent_files.clone(),
+                agent_files: needs.agent_files.clone(),
                 client: client.clone(),
                 recorder: Arc::clone(&recorder),
                 node: setup,
@@ -190,6 +206,9 @@ impl Cluster {
             recorder,
             exits: Mutex::new(Vec::new()),
             watch: Watch::default(),
+            agent_files: needs.agent_files.clone(),
+            streaks: Arc::default(),
+            service: needs.service,
             _ledger: ledger,
         });
         cluster.found().await?;
@@ -227,6 +246,19 @@ impl Cluster {
                 token: self.token.clone(),
             })
             .collect()
+    }
+
+    /// The URLs of the gateways of all nodes.
+    pub fn gateways(&self) -> Vec<String> {
+        let url = |node: &Arc<Node>| format!("http://{}:{}", node.address, bundle::GATEWAY);
+        self.nodes.iter().map(url).collect()
+    }
+
+    /// Waits up to `limit` until the application is served, if the run has one.
+    pub async fn await_service(&self, limit: Duration) {
+        if self.service {
+            self.streaks.await_service(&crate::service::AGENTS, limit).await;
+        }
     }
 
     /// The node with this number.

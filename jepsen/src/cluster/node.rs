@@ -49,6 +49,8 @@ pub struct NodeSetup {
     pub environment: Vec<(String, String)>,
     /// Keys of every manager's configuration, each as `key=value`.
     pub settings: Vec<String>,
+    /// Whether managers have gateways.
+    pub service: bool,
 }
 
 /// A node.
@@ -134,6 +136,14 @@ impl Node {
             .args(["manager", "--config"])
             .arg(self.file())
             .args(self.setup.settings.iter().flat_map(|setting| ["--set", setting]));
+        if self.setup.service {
+            let listen = format!(
+                "gateway.listen={}:{}",
+                self.address,
+                bundle::GATEWAY + self.setup.network.behind()
+            );
+            command.args(["--set", &listen, "--set", "gateway.plain=true"]);
+        }
         command.envs(self.setup.environment.iter().chain(more).cloned());
         if let Some(clock) = &self.clock {
             command.envs(clock.environment());
@@ -315,6 +325,21 @@ impl Node {
         self.kill().await?;
         self.manager().await.wanted = false;
         self.wipe()
+    }
+
+    /// Moves a stopped manager's data to another node, and starts it there with that node's addresses.
+    ///
+    /// # Errors
+    /// The data cannot be moved, or the manager cannot be started.
+    pub async fn move_to(&self, other: &Self) -> Result<()> {
+        other.wipe()?;
+        let moved = std::fs::rename(self.data().join("manager"), other.data().join("manager"));
+        moved.context("a manager's data cannot be moved")?;
+        self.clear().await?;
+        // A manager that has data does not read its token.
+        let (through, token) = (vec![self.address], self.setup.bundle.join("join.token"));
+        other.configure(&JoinMode::Joiner { through, token })?;
+        other.start().await
     }
 
     /// Removes what a manager kept.

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tokio::{process::Command, sync::Mutex};
 
 use super::bundle::{self, SESSIONS};
@@ -17,6 +19,8 @@ pub struct Runner {
     pub node: u64,
     /// The container's name.
     pub name: String,
+    /// The name of its machine, if the run has machines.
+    pub machine: Option<String>,
     dir: PathBuf,
     setup: NodeSetup,
     /// Where managers take sessions; another one first for each runner.
@@ -29,7 +33,12 @@ impl Runner {
     ///
     /// # Errors
     /// Its directory can't be made.
-    pub fn new(dir: &Path, setup: NodeSetup, node: u64, managers: &[IpAddr]) -> Result<Self> {
+    pub fn new(
+        dir: &Path,
+        setup: NodeSetup,
+        (node, machine): (u64, Option<String>),
+        managers: &[IpAddr],
+    ) -> Result<Self> {
         let name = format!("box-{node}");
         let dir = dir.join(&name);
         fs::create_dir_all(&dir).context("a runner's directory can't be made")?;
@@ -39,6 +48,7 @@ impl Runner {
         Ok(Self {
             node,
             name,
+            machine,
             dir,
             setup,
             managers,
@@ -106,6 +116,7 @@ impl Runner {
                 "--managers",
                 &self.managers.join(","),
             ])
+            .args(self.machine.iter().map(|name| format!("--machine={name}")))
             .arg("--data-dir")
             .arg(data)
             .arg("--join-token-file")
@@ -137,6 +148,20 @@ impl Runner {
         Ok(Some(pid))
     }
 
+    /// Kills it with all processes below it, as the death of its machine does. Returns its process id, if it ran.
+    ///
+    /// # Errors
+    /// It cannot be killed.
+    pub async fn kill_with_agents(&self) -> Result<Option<i32>> {
+        self.pause().await?;
+        let pid = self.process.lock().await.as_ref().map(Process::pid);
+        for process in pid.map(descendants).unwrap_or_default() {
+            // It may have exited meanwhile.
+            let _ = kill(Pid::from_raw(process), Signal::SIGKILL);
+        }
+        self.kill().await
+    }
+
     /// Stops it (SIGSTOP), and not its agents; whether it ran.
     ///
     /// # Errors
@@ -166,6 +191,20 @@ impl Runner {
         let table = fs::read_to_string(format!("/proc/{pid}/net/tcp")).ok()?;
         session(&table)
     }
+}
+
+/// The processes below one, parents first.
+fn descendants(pid: i32) -> Vec<i32> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let lists = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
+    let lists = lists.collect::<Vec<_>>().join(" ");
+    let children = lists.split_whitespace().filter_map(|child| child.parse().ok());
+    children
+        .flat_map(|child| [vec![child], descendants(child)].concat())
+        .collect()
 }
 
 /// The other end of an established connection to a session port, in the kernel's table.

@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 use super::{Effect, Fault, NemesisContext};
 use crate::cluster::Cluster;
 
-/// How long a fault may take beyond its stay before it counts as stuck.
-const STUCK_AFTER: Duration = Duration::from_secs(90);
+/// How long an application may take to start.
+const STARTS_WITHIN: Duration = Duration::from_secs(60);
 /// How long all may take to serve again.
 pub const RECOVERS_WITHIN: Duration = Duration::from_secs(10);
 /// How long a leader is waited for before and after a fault.
@@ -87,6 +87,7 @@ pub async fn drive(lane: Lane, ctx: Arc<NemesisContext>, stop: CancellationToken
     let mut strikes = Vec::new();
     let mut turn: Vec<Arc<dyn Fault>> = Vec::new();
     let mut turns = 0;
+    ctx.cluster.await_service(STARTS_WITHIN).await;
     loop {
         if turn.is_empty() {
             if lane.strikes == Some(turns) {
@@ -126,7 +127,7 @@ async fn strike(fault: Arc<dyn Fault>, ctx: &NemesisContext, alone: bool) -> Str
         .recorder
         .nemesis(&format!("start-{name}"), json!({"term": before}));
     eprintln!("  {name}");
-    let struck = timeout(ctx.hold + STUCK_AFTER, fault.strike(ctx)).await;
+    let struck = timeout(ctx.hold + fault.patience(), fault.strike(ctx)).await;
     let (effect, mut error) = match struck {
         Ok(Ok(effect)) => (effect, None),
         Ok(Err(error)) => (Effect::default(), Some(format!("{error:#}"))),
@@ -155,6 +156,7 @@ async fn strike(fault: Arc<dyn Fault>, ctx: &NemesisContext, alone: bool) -> Str
     // A cluster that did not recover has had its time to find a leader.
     let is_late = alone && recovered_in.is_none();
     let after = term(cluster, if is_late { Duration::ZERO } else { LEADER_WITHIN }).await;
+    cluster.await_service(fault.patience()).await;
     if let Some(error) = &error {
         eprintln!("    could not be carried out: {error}");
     }

@@ -16,9 +16,11 @@ mod kill;
 mod leadership;
 mod links;
 mod membership;
+mod outage;
 mod partition;
 mod pause;
 mod plan;
+mod planned;
 mod power;
 mod restore;
 mod runner;
@@ -35,7 +37,9 @@ use serde_json::Value;
 
 pub use self::blobs::BLOB_ALL;
 pub use self::drive::{Lane, RECOVERS_WITHIN, Strike, drive};
+pub use self::outage::must_serve_during;
 pub use self::plan::{FAMILIES, LeftOut, Plan, families};
+pub use self::planned::PLANNED;
 pub use self::restore::RESTORE;
 pub use self::runner::RESPAWN;
 use crate::cluster::{Cluster, Engine};
@@ -54,6 +58,8 @@ pub struct Tools {
     pub engines: bool,
     /// Managers that bring runners into containers.
     pub adoption: bool,
+    /// The application of the `availability` workload.
+    pub service: bool,
 }
 
 impl Tools {
@@ -67,6 +73,7 @@ impl Tools {
             runners: self.runners || other.runners,
             engines: self.engines || other.engines,
             adoption: self.adoption || other.adoption,
+            service: self.service || other.service,
         }
     }
 }
@@ -129,6 +136,11 @@ pub trait Fault: Send + Sync {
 
     fn tools(&self) -> Tools {
         Tools::default()
+    }
+
+    /// How long it may take beyond its stay, and how long an application may take to recover afterwards.
+    fn patience(&self) -> Duration {
+        Duration::from_secs(90)
     }
 
     /// Strikes, stays, and undoes what it did.

@@ -17,8 +17,10 @@ use super::kill::Kill;
 use super::leadership::{Rolling, Transfer};
 use super::links::{LinkFault, LinkQuality};
 use super::membership::{Change, Membership};
+use super::outage::Outage;
 use super::partition::{Cut, Partition};
 use super::pause::Pause;
+use super::planned::Planned;
 use super::power::Power;
 use super::restore::Restore;
 use super::runner::{RunnerFailure, RunnerFault};
@@ -27,7 +29,7 @@ use super::{Fault, Tools};
 use crate::cluster::Guise;
 
 /// The families, each with what it is.
-pub const FAMILIES: [(&str, &str); 20] = [
+pub const FAMILIES: [(&str, &str); 22] = [
     ("kill", "managers that are killed"),
     ("pause", "managers that stand still"),
     ("partition", "links that are cut"),
@@ -59,6 +61,11 @@ pub const FAMILIES: [(&str, &str); 20] = [
         "adoption",
         "containers that stand still while a runner is brought in",
     ),
+    (
+        "outage",
+        "accidents that the application of `availability` must survive",
+    ),
+    ("planned", "changes that must fail no call of `availability`"),
     (
         "everything",
         "kills, pauses, partitions, bad links, clocks and slow disks at once",
@@ -260,6 +267,8 @@ fn all() -> Vec<Arc<dyn Fault>> {
         boxed([Change::Add, Change::Replace, Change::RemoveLeader, Change::Wiped].map(Membership)),
         boxed([BlobDamage::One, BlobDamage::All]),
         boxed([Restore]),
+        boxed(Outage::ALL),
+        boxed(Planned::ALL),
         boxed([Transfer]),
         boxed([Rolling]),
         boxed([Crash]),

@@ -6,6 +6,7 @@
 
 mod append;
 mod attempt;
+mod availability;
 mod bank;
 mod bundles;
 mod checkpoints;
@@ -32,6 +33,7 @@ use quorate::model::AgentSpec;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+pub use self::availability::{NAME as AVAILABILITY, Streaks};
 pub use self::bank::NAME as BANK;
 pub use self::bundles::NAME as BUNDLES;
 pub use self::checkpoints::NAME as CHECKPOINTS;
@@ -100,6 +102,10 @@ pub struct WorkloadContext {
     pub product: PathBuf,
     /// Where managers and runners keep files, for workloads that search them.
     pub places: Vec<SearchedPath>,
+    /// The URLs of all gateways, including those of spare nodes.
+    pub gateways: Vec<String>,
+    /// Where callers of the gateways record whether they are being served.
+    pub streaks: Arc<Streaks>,
 }
 
 /// Something clients do, and how to judge it.
@@ -127,6 +133,7 @@ pub fn known() -> Vec<Arc<dyn Workload>> {
     known.push(Arc::new(bundles::Bundles::default()));
     known.push(Arc::new(bank::Bank::default()));
     known.push(Arc::new(messages::Messages::backlog()));
+    known.push(Arc::new(availability::Availability));
     known
 }
 

@@ -1,5 +1,6 @@
 //! The judges, judged: each accepts what is right, and refuses each single fault that is planted in it.
 
+mod availability;
 mod bank;
 mod brute;
 mod bundles;
