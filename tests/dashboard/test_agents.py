@@ -68,6 +68,14 @@ class Agents(ActionTest):
         names.click()
         expect(page.get_by_role("heading", level=1)).to_have_text("import")
 
+    def test_activity_shows_usage_and_a_timeline(self) -> None:
+        page = self.open("/agents/web/activity", role="viewer")
+        expect(page.locator("line-chart").filter(has_text="Highest")).to_have_count(2)
+        expect(page.locator("line-chart").last).to_contain_text("MiB")
+        events = page.get_by_role("table", name="Events")
+        expect(events).to_contain_text(re.compile("rollout.done", re.IGNORECASE))
+        expect(events).not_to_contain_text(re.compile("rollout.started", re.IGNORECASE))
+
     def test_a_viewer_sees_no_action_and_no_value(self) -> None:
         page = self.open("/agents", role="viewer")
         main = page.get_by_role("main")

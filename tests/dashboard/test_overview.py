@@ -66,6 +66,8 @@ class Overview(ActionTest):
             self.client.api("POST", "containers", {"name": f"rack-{number}", "labels": {"zone": "d"}})
             self.addCleanup(self.client.api, "DELETE", f"containers/rack-{number}")
         page = self.open("/topology")
+        page.get_by_label("Group by").select_option("machine")
+        expect(page.get_by_role("group", name="Map").get_by_role("link", name="Unknown machine")).to_be_visible()
         page.get_by_label("Group by").select_option("label")
         page.get_by_label("Label key").fill("zone")
         page.keyboard.press("Enter")

@@ -44,6 +44,9 @@ class Browser(DashboardTest):
         self.assertGreater(calls, 0)
         expect(page.locator(".stat", has_text="Calls").locator(".stat-value")).to_have_text(str(calls))
         self.assert_accessible(page)
+        page = self.open("/", role="viewer")
+        expect(page.locator(".card", has_text="Gateway calls per minute")).to_contain_text("guestbook")
+        self.assert_accessible(page)
 
     def test_an_admin_creates_a_caller_token(self):
         page = self.open("/gateway")

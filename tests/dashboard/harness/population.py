@@ -72,6 +72,8 @@ def _add_agents(cluster: Cluster) -> None:
             replicas=3,
             spread="container",
             expose={},
+            # The example agent does not listen, so it would never pass the implicit readiness check.
+            health={"kind": "exec", "command": ["true"]},
             env={"VERSION": version},
             labels={"tier": "frontend"},
             resources={"cpu_millis": 250, "memory_bytes": 1 << 30},

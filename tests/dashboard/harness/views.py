@@ -15,9 +15,8 @@ def cluster_views() -> list[str]:
 
 
 def agent_views(name: str) -> list[str]:
-    return _with_tabs(
-        f"/agents/{name}", "gateway", "output", "terminal", "events", "placement", "generations", "checkpoints", "spec", "edit"
-    )
+    tabs = ("activity", "gateway", "output", "terminal", "events", "placement", "generations", "checkpoints", "spec", "edit")
+    return _with_tabs(f"/agents/{name}", *tabs)
 
 
 def container_views(name: str) -> list[str]:

@@ -14,6 +14,7 @@ import { chooseTab } from "../content/tabs.js";
 import { gatewayTab } from "../gateway/tab.js";
 import { eventList } from "../history/event-list.js";
 import { migrate, pause, remove, restart, resume, rollBack, runNow, scale, start, stop } from "./actions.js";
+import { activityTab } from "./activity.js";
 import { checkpointsTab } from "./checkpoints.js";
 import { generationsTab } from "./generations.js";
 import { keysTab } from "./keys.js";
@@ -32,6 +33,7 @@ function eventsTab(page, name) {
 /** @type {import("../content/tabs.js").TabEntry<import("./types.js").Tab>[]} */
 const TABS = [
   { id: "", label: "Replicas", open: replicasTab },
+  { id: "activity", label: "Activity", open: activityTab },
   { id: "gateway", label: "Gateway", open: gatewayTab },
   { id: "output", label: "Output", open: outputTab, role: "operator" },
   { id: "terminal", label: "Terminal", open: terminalTab, role: "operator" },

@@ -58,7 +58,7 @@ function figures({ name, counts, spec, generation, restarts, deployed_at: deploy
       hint: `${count(counts.updated)} placed with it`,
       href: href(path`/agents/${name}/generations`),
     }),
-    stat({ label: "Restarts", value: count(restarts), hint: "In the current placements" }),
+    stat({ label: "Restarts", value: count(restarts), hint: "Of all replicas" }),
     stat({ label: "Deployed", value: age(deployedAt), hint: spec.kind === "job" ? "As a job" : "As a service" }),
   );
 }

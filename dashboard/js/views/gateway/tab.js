@@ -11,7 +11,7 @@ import { accessText, latencyText, protocolText, urlText } from "./cells.js";
 const MINUTE = 60_000;
 
 /** @param {import("./types.js").Calls[]} minutes */
-function charts(minutes) {
+export function callCharts(minutes) {
   const samples = minutes.map((calls) => ({ ...calls, at: calls.since }));
   const series = seriesOf(samples, MINUTE);
   const chart = (/** @type {import("../../ui/chart.js").Chart} */ options) => card({ title: options.label }, lineChart(options));
@@ -51,7 +51,7 @@ function details(agent) {
       stat({ label: "Median", value: latencyText(calls.p50_micros), hint: "Time to first byte" }),
       stat({ label: "p99", value: latencyText(calls.p99_micros), hint: "Time to first byte" }),
     ),
-    charts(agent.minutes),
+    callCharts(agent.minutes),
   ];
 }
 

@@ -11,6 +11,7 @@ import { meter, presentStates, stateBar } from "../../ui/meter.js";
 import { eventList } from "../history/event-list.js";
 import { activityCharts } from "./activity.js";
 import { attention } from "./attention.js";
+import { gatewayCharts } from "./gateway.js";
 import { managersCard, quorumFigure } from "./managers.js";
 
 /**
@@ -96,6 +97,7 @@ export default function overview(page) {
   const summary = page.live(() => "/cluster/summary?per_problem=3");
   const problems = attention(page);
   const charts = activityCharts(page);
+  const calls = gatewayCharts(page);
   const events = eventList(page, { limit: 8 });
   return () => {
     const status = cluster.status?.data;
@@ -112,6 +114,7 @@ export default function overview(page) {
           statesFigure("Agents", "/agents", data.agents, `with ${plural(data.replicas.total, "replica")}`),
           capacityFigure(data),
         ),
+        calls(),
         charts(),
         status && managersCard(status),
         card({ title: "Recent events", flush: true, actions: h("a", { href: href("/events") }, "All events") }, events()),

@@ -23,7 +23,7 @@ const MAX_LISTED_MIGRATIONS = 8;
 function groupByOf(page) {
   const [by, label] = [page.query.get("by"), page.query.get("label")];
   if (by === "label" && label) return `label:${label}`;
-  return by === "manager" ? by : "engine";
+  return by === "machine" || by === "manager" ? by : "engine";
 }
 
 /** @param {Page} page */
@@ -47,7 +47,7 @@ function controls(page, topology, change) {
     page.setQuery({ [name]: event.target.value.trim(), group: null, page: null });
   const by = page.query.get("by") ?? "engine";
   const isClosed = page.query.has("closed");
-  const options = ["engine", "manager", "label"].map((value) => h("option", { value }, `Group by ${value}`));
+  const options = ["engine", "machine", "manager", "label"].map((value) => h("option", { value }, `Group by ${value}`));
   const labelProps = { "aria-label": "Label key", placeholder: "Label key, such as zone", value: page.query.get("label") };
   const onclick = () => page.setQuery({ closed: isClosed ? null : true });
   const toggle = h("button.button", { type: "button", onclick }, isClosed ? "Show containers" : "Hide containers");

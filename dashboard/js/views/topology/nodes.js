@@ -63,6 +63,7 @@ export function managerNodes({ managers, leader, sessions }, layout, highlight) 
  */
 function groupTitle(key, groupBy) {
   if (groupBy === "engine") return key || "No engine";
+  if (groupBy === "machine") return key ? `Machine ${key}` : "Unknown machine";
   if (groupBy === "manager") return key ? `Manager ${key}` : "Not connected";
   const label = groupBy.slice("label:".length);
   return key ? `${label}=${key}` : `No label ${label}`;
