@@ -196,6 +196,14 @@ impl<T: Target> Cluster<T> {
         self.processes[member].kill().await
     }
 
+    /// Stops member `member` with SIGTERM, and waits until it has exited.
+    pub async fn stop(&mut self, member: usize) {
+        self.processes[member].terminate(Duration::ZERO);
+        while self.processes[member].ended().is_none() {
+            sleep(LOOK).await;
+        }
+    }
+
     /// Starts member `member` again, on the data it left, and waits until all are settled.
     ///
     /// # Errors

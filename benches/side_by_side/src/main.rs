@@ -16,7 +16,7 @@
 //! |---|---|
 //! | `options` | flags, and the measures they choose |
 //! | `round` | the order of turns in a round |
-//! | `cluster`, `process` | three members as processes of ours: start, kill, restart, wait until settled |
+//! | `cluster`, `process`, `family` | three members as processes of ours: start, kill, restart, wait until settled |
 //! | `etcd`, `grpc`; `quorate`, `bundle` | how each system is set up, started and spoken to |
 //! | `connect`, `certificate` | TCP, TLS, and etcd's throw-away certificates |
 //! | `load`, `failover` | the closed loop; leader killed → first write acknowledged by another |
@@ -29,6 +29,7 @@
 //! | `keys` | another measurement: keys, commits, timers and sleep |
 //! | `gateway` | another measurement: calls through the gateway, beside nginx |
 //! | `nomad` | another measurement: deploys, the memory of tasks and failover, beside Nomad |
+//! | `outages` | another measurement: what callers see when a machine dies, managers restart or the quorum is lost |
 #![forbid(unsafe_code)]
 
 mod bundle;
@@ -38,6 +39,7 @@ mod connect;
 mod deploy;
 mod etcd;
 mod failover;
+mod family;
 mod figure;
 mod gateway;
 mod grpc;
@@ -47,6 +49,7 @@ mod load;
 mod machine;
 mod nomad;
 mod options;
+mod outages;
 mod process;
 mod progress;
 mod quorate;
@@ -95,6 +98,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
                     Some(Command::Keys(options)) => keys::run(options).await,
                     Some(Command::Gateway(options)) => gateway::run(options).await,
                     Some(Command::Nomad(options)) => nomad::run(options).await,
+                    Some(Command::Outages(options)) => outages::run(options).await,
                     None => round::run(&arguments.side_by_side).await,
                 }
             } => done,

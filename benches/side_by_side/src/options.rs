@@ -33,6 +33,7 @@ pub enum Command {
     Keys(keys::Options),
     Gateway(crate::gateway::Options),
     Nomad(crate::nomad::Options),
+    Outages(crate::outages::Options),
 }
 
 impl Arguments {
@@ -41,9 +42,13 @@ impl Arguments {
         match &self.command {
             Some(Command::Scale(options)) => options.workers,
             Some(Command::Hub(options)) => options.workers,
-            Some(Command::Deploy(_) | Command::Keys(_) | Command::Gateway(_) | Command::Nomad(_)) => {
-                machine_cores()
-            }
+            Some(
+                Command::Deploy(_)
+                | Command::Keys(_)
+                | Command::Gateway(_)
+                | Command::Nomad(_)
+                | Command::Outages(_),
+            ) => machine_cores(),
             None => self.side_by_side.workers,
         }
     }

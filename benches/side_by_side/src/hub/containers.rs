@@ -48,7 +48,13 @@ pub struct Runner(Process);
 
 impl Runner {
     /// Starts one, and waits until it has its session at this member.
-    async fn start(binary: &Path, dir: &Path, target: &Quorate, name: &str, member: usize) -> Result<Self> {
+    pub async fn start(
+        binary: &Path,
+        dir: &Path,
+        target: &Quorate,
+        name: &str,
+        member: usize,
+    ) -> Result<Self> {
         Self::start_via(
             binary,
             dir,
@@ -76,7 +82,7 @@ impl Runner {
             .args(["--managers", &address.to_string()])
             .arg("--join-token-file")
             .arg(target.bundled_path("join.token"))
-            .args(["--set", &format!("labels.side={name}")])
+            .args(["--set", &format!("labels.side={name}"), "--machine", name])
             // Agents stay this program's user, so that it may use their sockets and they may write into its directory.
             .args(["--set", "agents.separation=none"]);
         let runner = Self(Process::spawn(command, dir.join(format!("{name}.log")))?);

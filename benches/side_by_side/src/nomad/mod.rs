@@ -3,12 +3,11 @@
 //! Both systems run the same shell script, whose first action is to read the clock. A deploy lasts from before its request until
 //! that time, so neither system's status reports affect it.
 
-mod family;
 mod servers;
 mod worker;
 
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
 
@@ -17,10 +16,11 @@ use clap::{Args, value_parser};
 use serde_json::json;
 use tokio::time::sleep;
 
+pub use self::servers::locate;
 use self::{servers::Nomad, worker::Worker};
 use crate::{
     cluster::{Cluster, RunDir, Target},
-    failover,
+    failover, family,
     figure::{self, Figure},
     hub::{Containers, SENDING},
     machine::Machine,
@@ -145,6 +145,25 @@ impl Samples {
     }
 }
 
+/// Freezes the client that runs a task, and returns the time until the task has started on another one.
+///
+/// # Errors
+/// A program does not start, or the task does not move.
+pub async fn lose_machine(binary: &Path, dir: RunDir) -> Result<Duration> {
+    let path = dir.path().to_owned();
+    let cluster = Cluster::start(Nomad::prepare(binary, &path)?, dir).await?;
+    let first = Worker::start(&cluster.target, &path, 0).await?;
+    first.run("site", 1).await?;
+    let second = Worker::start(&cluster.target, &path, 1).await?;
+    // A job is rescheduled differently while its deployment is unfinished, which takes 10 s.
+    sleep(Duration::from_secs(12)).await;
+    let (began, frozen) = (SystemTime::now(), family::freeze(first.pid()));
+    let took = second.started("site", 1).await?.duration_since(began);
+    drop((frozen, first, second));
+    cluster.end().await?;
+    took.context("the clock went back")
+}
+
 /// Runs the measurement and prints its table.
 ///
 /// # Errors
@@ -152,7 +171,7 @@ impl Samples {
 pub async fn run(options: &Options) -> Result<()> {
     quorate::security::install_crypto();
     let (binary, version) = round::locate(options.quorate.as_deref()).await?;
-    let (nomad, nomad_version) = servers::locate(&options.nomad).await?;
+    let (nomad, nomad_version) = locate(&options.nomad).await?;
     let dir = RunDir::of_this_run(&options.dir, "nomad", options.keep)?;
     let machine = Machine::look(dir.path())?;
     let [mut ours, mut theirs] = ["Quorate", "Nomad"].map(|system| Samples::new(system, options.replicas));
@@ -171,7 +190,7 @@ pub async fn run(options: &Options) -> Result<()> {
         let mut cluster = Cluster::start(Nomad::prepare(&nomad, &path)?, dir).await?;
         theirs.kill_leaders(&mut cluster, options).await?;
         theirs
-            .deploy(&Worker::start(&cluster.target, &path).await?, options)
+            .deploy(&Worker::start(&cluster.target, &path, 0).await?, options)
             .await?;
         cluster.end().await?;
     }

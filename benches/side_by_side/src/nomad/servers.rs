@@ -54,14 +54,14 @@ pub struct Nomad {
     binary: PathBuf,
     dir: PathBuf,
     pub servers: [Ports; MEMBERS],
-    /// For the client agent.
-    pub worker: Ports,
+    /// For the client agents.
+    pub workers: [Ports; 2],
 }
 
 impl Nomad {
     /// Writes the servers' configuration into `dir`.
     pub fn prepare(binary: &Path, dir: &Path) -> Result<Self> {
-        let free: [u16; 3 * (MEMBERS + 1)] = free_ports()?;
+        let free: [u16; 3 * (MEMBERS + 2)] = free_ports()?;
         let ports = |agent: usize| Ports {
             http: free[3 * agent],
             rpc: free[3 * agent + 1],
@@ -71,7 +71,7 @@ impl Nomad {
             binary: binary.to_owned(),
             dir: dir.to_owned(),
             servers: std::array::from_fn(ports),
-            worker: ports(MEMBERS),
+            workers: [ports(MEMBERS), ports(MEMBERS + 1)],
         };
         let peers = json!(nomad.servers.map(|ports| format!("127.0.0.1:{}", ports.serf)));
         let role = format!(

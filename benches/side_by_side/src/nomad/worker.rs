@@ -8,17 +8,14 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use hyper::Method;
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::{Pid, Uid},
-};
+use nix::unistd::Uid;
 use serde_json::{Value, json};
 
 use super::{
-    Scheduler, family,
+    Scheduler,
     servers::{Nomad, NomadClient, Ports},
 };
-use crate::{hub::until, process::Process};
+use crate::{family, hub::until, process::Process};
 
 /// The same steps as the script of Quorate's agents.
 const SCRIPT: &str = r#"now=$(date +%s%N) file="$0.$NOMAD_ALLOC_INDEX"
@@ -35,8 +32,9 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Starts the agent, and waits until it can run tasks.
-    pub async fn start(nomad: &Nomad, dir: &Path) -> Result<Self> {
+    /// Starts the first or the second agent, and waits until it can run tasks.
+    pub async fn start(nomad: &Nomad, dir: &Path, index: usize) -> Result<Self> {
+        let name = format!("worker-{index}");
         let servers = json!(nomad.servers.map(|ports| format!("127.0.0.1:{}", ports.rpc)));
         let role = format!(
             r#"client {{
@@ -55,7 +53,7 @@ plugin "raw_exec" {{
  }}
 }}"#
         );
-        nomad.configure("worker", nomad.worker, &role)?;
+        nomad.configure(&name, nomad.workers[index], &role)?;
         // As root, Nomad mounts directories for each task. In a namespace of their own they go with the processes.
         let prefix: &[&str] = if Uid::effective().is_root() {
             &["unshare", "--mount"]
@@ -63,19 +61,38 @@ plugin "raw_exec" {{
             &[]
         };
         let worker = Self {
-            process: Process::spawn(nomad.agent(prefix, "worker"), dir.join("worker.log"))?,
+            process: Process::spawn(nomad.agent(prefix, &name), dir.join(format!("{name}.log")))?,
             server: nomad.servers[0],
             dir: dir.to_owned(),
         };
         let mut client = NomadClient::of(worker.server);
         let ready = until("the start of Nomad's client", async || {
-            let node = &client.call(Method::GET, "nodes", &Value::Null).await?[0];
+            let nodes = client.call(Method::GET, "nodes", &Value::Null).await?;
+            let node = nodes
+                .as_array()
+                .into_iter()
+                .flatten()
+                .find(|node| node["Name"] == name);
+            let node = node.context("it has not registered")?;
             let is_ready = node["Status"] == "ready" && node["Drivers"]["raw_exec"]["Healthy"] == true;
             ensure!(is_ready, "its status is {}", node["Status"]);
             Ok(())
         });
         ready.await.with_context(|| worker.process.last_words())?;
         Ok(worker)
+    }
+
+    /// Waits until each task of a job has written its file, removes the files, and returns the last start time.
+    pub async fn started(&self, name: &str, replicas: usize) -> Result<SystemTime> {
+        let mut last = 0;
+        for index in 0..replicas {
+            let file = self.dir.join(format!("{name}.{index}"));
+            let what = format!("the start of {name}/{index}");
+            let started = until(&what, async || Ok(fs::read_to_string(&file)?.trim().parse()?));
+            last = last.max(started.await?);
+            fs::remove_file(&file)?;
+        }
+        Ok(UNIX_EPOCH + Duration::from_nanos(last))
     }
 }
 
@@ -95,14 +112,7 @@ impl Scheduler for Worker {
         NomadClient::of(self.server)
             .call(Method::POST, "jobs", &job)
             .await?;
-        let mut last = 0;
-        for index in 0..replicas {
-            let file = self.dir.join(format!("{name}.{index}"));
-            let what = format!("the start of {name}/{index}");
-            let started = until(&what, async || Ok(fs::read_to_string(&file)?.trim().parse()?));
-            last = last.max(started.await?);
-        }
-        Ok(UNIX_EPOCH + Duration::from_nanos(last))
+        self.started(name, replicas).await
     }
 
     fn pid(&self) -> i32 {
@@ -113,10 +123,6 @@ impl Scheduler for Worker {
 impl Drop for Worker {
     /// Nomad's tasks and their helpers are meant to outlive the agent.
     fn drop(&mut self) {
-        let _ = kill(Pid::from_raw(self.pid()), Signal::SIGSTOP);
-        for id in family::of(self.pid()) {
-            // It may have exited already.
-            let _ = kill(Pid::from_raw(id), Signal::SIGKILL);
-        }
+        drop(family::freeze(self.pid()));
     }
 }

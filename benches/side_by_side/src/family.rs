@@ -2,8 +2,13 @@
 
 use std::fs;
 
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+
 /// The ids of `root` and of all processes below it.
-pub fn of(root: i32) -> Vec<i32> {
+fn of(root: i32) -> Vec<i32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let parents: Vec<(i32, u64)> = ids
@@ -20,6 +25,31 @@ pub fn of(root: i32) -> Vec<i32> {
         next += 1;
     }
     family
+}
+
+/// Processes that are stopped, and as silent as those of a dead machine. Dropping it kills them.
+pub struct Frozen(Vec<i32>);
+
+/// Stops `root` and its descendants.
+pub fn freeze(root: i32) -> Frozen {
+    // First, so that it starts no more processes.
+    signal(&[root], Signal::SIGSTOP);
+    let all = of(root);
+    signal(&all, Signal::SIGSTOP);
+    Frozen(all)
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        signal(&self.0, Signal::SIGKILL);
+    }
+}
+
+fn signal(ids: &[i32], signal: Signal) {
+    for id in ids {
+        // It may have exited already.
+        let _ = kill(Pid::from_raw(*id), signal);
+    }
 }
 
 /// The proportional set size of `root` and its descendants in bytes, without the tasks themselves, which are `sleep`.
