@@ -84,7 +84,7 @@ class Agents(ActionTest):
         expect(main.get_by_role("link", name="Deploy")).to_have_count(0)
         self.visit(page, "/agents/web/spec")
         tabs = page.get_by_role("navigation", name="Agent").get_by_role("link")
-        expect(tabs).to_have_text(["Replicas", "Events", "Placement", "Generations", "Checkpoints", "Spec"])
+        expect(tabs).to_have_text(["Replicas", "Activity", "Events", "Placement", "Generations", "Checkpoints", "Spec"])
         expect(page.get_by_role("group", name="Spec")).to_contain_text('"VERSION": "(hidden)"')
         expect(main.get_by_role("button")).to_have_count(0)
         for path in ("/agents/web/generations", "/agents/trainer/checkpoints"):

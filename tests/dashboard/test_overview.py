@@ -125,8 +125,14 @@ class Overview(ActionTest):
     def test_lift_the_circuit_breaker(self) -> None:
         page = self.open("/?problems=all", role="operator")
         for runner in self.cluster.runners:
+            # The breaker counts machines.
+            zone = self.client.api("GET", f"containers/{runner}")["labels"]["zone"]
+            label = ("container", "label", runner, "--label", f"zone={zone}")
+            self.cluster.cli(*label, "--label", f"quorate.machine={runner}")
+            self.addCleanup(self.cluster.cli, *label)
             self.addCleanup(self.cluster.wait_for_container, runner)
             self.addCleanup(self.cluster.start, runner)
+        for runner in self.cluster.runners:
             self.cluster.kill(runner)
         page.get_by_role("button", name="Lift").click()
         self.submit(page, "Lift", "quorate cluster breaker lift")

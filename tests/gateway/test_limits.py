@@ -96,7 +96,8 @@ class Limits(GatewayTest):
         self.deploy_echo("unplaced", wait=False, constraints="nowhere")
         reply = self.call("/unplaced/", manager=2)
         self.assertEqual((reply.status, reply.json["code"]), (503, "agent_unavailable"))
-        self.deploy_echo("deaf", env={"START_SECONDS": "3600"})
+        # Its own check makes it ready, although it does not listen.
+        self.deploy_echo("deaf", env={"START_SECONDS": "3600"}, health={"kind": "exec", "command": ["true"]})
         until("the gateway stops waiting", lambda: self.call("/deaf/", manager=2).status == 502)
 
     def test_anonymous_calls_wait_for_a_generation_that_is_public(self):

@@ -152,7 +152,8 @@ impl RoomWatch {
             },
         );
         // Before the verdicts are read, so that they include an inspection that has just arrived.
-        if since.elapsed() >= HOPELESS && inspection::is_pending(client, since).await {
+        let is_late = since.elapsed() >= HOPELESS;
+        if is_late && inspection::is_pending(client, since).await {
             self.hopeless_since = Some(since);
             return Ok(());
         }
@@ -161,7 +162,7 @@ impl RoomWatch {
             explained => explained?.items,
         };
         self.hopeless_since = verdicts.iter().all(|one| !one.fits).then_some(since);
-        if self.hopeless_since.is_none_or(|since| since.elapsed() < HOPELESS) {
+        if self.hopeless_since.is_none() || !is_late {
             return Ok(());
         }
         if agent.spec.image.is_some() {

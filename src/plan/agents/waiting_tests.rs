@@ -64,7 +64,7 @@ fn who_waited_for_what_a_lost_plan_took_is_planned_again() {
 
 /// Three containers of 1 GiB on one machine, and for each an agent that needs 600 MiB.
 fn one_machine(machine_bytes: u64) -> StateFixture {
-    let mut bench = StateFixture::default();
+    let mut bench = StateFixture::new();
     for n in 1..=3 {
         bench.ready_with(n, &format!("n={n}"), 0);
         let host = HostInfo {

@@ -4,7 +4,7 @@ mod saves;
 
 use std::fs;
 
-use quorate::model::AgentState;
+use quorate::{client::types::AgentView, model::AgentState};
 use serde_json::{Value, json};
 
 use crate::{
@@ -101,6 +101,7 @@ async fn keep_running_keeps_processes_but_never_revives_an_old_epoch() {
 async fn a_runner_joins_again_with_a_new_token_after_a_backup_with_an_earlier_ca() {
     let (mut stage, _) = shop().await;
     save(&stage).await;
+    let before = stage.running("shop").await.container;
     let identity = stage.cluster.dir.path().join("a/identity.json");
     let ca = || serde_json::from_slice::<Value>(&fs::read(&identity).unwrap()).unwrap()["ca"].clone();
     let first = ca();
@@ -125,6 +126,6 @@ async fn a_runner_joins_again_with_a_new_token_after_a_backup_with_an_earlier_ca
         .cluster
         .eventually("the runner has joined", async || ca() != second)
         .await;
-    stage.cluster.ready("a").await;
-    stage.running("shop").await;
+    let has_moved = |shop: &AgentView| shop.state == AgentState::Running && shop.container != before;
+    stage.until("shop", has_moved).await;
 }
