@@ -145,6 +145,8 @@ if __name__ == "__main__":
     _host.FULL_MAILBOX_SECONDS = 3600
     attempt = Transport._attempt
     Transport._attempt = with_faults  # type: ignore[method-assign]
+    if "KEYED_TOUCH_ON_TERM" in os.environ:
+        signal.signal(signal.SIGTERM, lambda *_: Path(os.environ["KEYED_TOUCH_ON_TERM"]).touch())
     if isinstance(agent, AsyncAgent):
         asyncio.run(agent.run())
     else:

@@ -121,6 +121,19 @@ class Keys(unittest.TestCase):
         self.gate.touch()
         self.assertEqual((reply.result(), do(self.key("a"), ["add", 0]), self.arrivals()), (1, 1, ["a"]))
 
+    def test_a_purge_frees_a_key_whose_handler_hangs(self) -> None:
+        self.start()
+        client.send(self.key("a"), [["wait", str(self.gate)], ["add", 10]])
+        until("the handler waits", self.arrivals)
+        client.purge_mailbox(self.key("a"))
+        self.assertEqual(do(self.key("a"), ["add", 1]), 1)
+        self.gate.touch()
+        self.assertEqual(do(self.key("a"), ["add", 1]), 2)
+
+    def test_the_programs_own_sigterm_handler_is_called_too(self) -> None:
+        os.kill(self.start({"KEYED_TOUCH_ON_TERM": str(self.gate)}), signal.SIGTERM)
+        until("it has been called", self.gate.exists)
+
     def test_sigterm_lets_running_handlers_commit(self) -> None:
         pid = self.start({"KEYED_ASYNC": "1"})
         steps: list[list[object]] = [["until_stopping"], ["note", "done"], ["whoami"]]

@@ -91,3 +91,19 @@ fn keyed_agents_survive_crashes_and_do_not_delay_each_other() {
 fn classes_of_keys_work_without_a_cluster() {
     unittest(&mut from_source(), "test_keyed_classes", Path::new(QUORATE));
 }
+
+#[test]
+fn typed_states_come_back_as_they_were_committed() {
+    unittest(&mut from_source(), "test_typed_state", Path::new(QUORATE));
+}
+
+#[test]
+#[ignore = "make test-system: needs Pydantic"]
+fn pydantic_models_are_states_payloads_and_replies() {
+    let mut command = python(installed("mcp2/bin/python"), "unittest");
+    unittest(
+        command.env("PYTHONPATH", at("python/src")),
+        "test_pydantic",
+        Path::new(QUORATE),
+    );
+}

@@ -12,7 +12,7 @@ from ._client import Client, Inbox
 from ._connect import File
 from ._local import LocalApi
 from ._message import Message
-from ._threads import Job, current_job, off_loop
+from ._threads import Job, cancelling, current_job, off_loop
 from ._worker import Worker
 
 B = TypeVar("B")
@@ -109,7 +109,9 @@ class AsyncAgent(Worker, _AsyncLocalApi):
             current_job.set(None)
             return await result
 
-        return asyncio.run_coroutine_threadsafe(on_loop(), self._loop).result()
+        future = asyncio.run_coroutine_threadsafe(on_loop(), self._loop)
+        with cancelling(future):
+            return future.result()
 
 
 class AsyncInbox(_Twin[Inbox]):

@@ -5,7 +5,8 @@ from __future__ import annotations
 import copy
 import logging
 import threading
-from concurrent.futures import Future
+from collections.abc import Callable
+from concurrent.futures import Future, wait
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -86,9 +87,9 @@ class Committer:
         entity.key, entity._effects, entity._clock = key or "", effects, self._worker._runner.utc_now
         try:
             # The handler gets copies: the originals show what has changed, and are needed if it runs again.
-            entity.state = entity.initial_state() if stored is None else entity.decode_state(copy.deepcopy(stored))
+            entity.state = entity.initial_state() if stored is None else entity.decode_state(entity._migrated(stored))
             own = replace(message, payload=copy.deepcopy(message.payload))
-            result = self._worker._invoke(entity._handler(message), own)
+            result = self._invoke(partial(self._worker._invoke, entity._handler(message), own), entity.handler_timeout)
         finally:
             effects.is_closed = True
         reply = dump(result) if message.kind == "request" else None
@@ -96,6 +97,15 @@ class Committer:
             effects.send.append(Outgoing(f"reply:{message.number}", reply))
         has_changed, state = (False, None) if effects.delete else entity._changed_state(stored)
         return effects, state if has_changed else Keep.STATE, reply
+
+    def _invoke(self, handler: Callable[[], object], timeout: float | None) -> object:
+        if timeout is None:
+            return handler()
+        job = Job(handler)
+        if not wait([job.future], timeout).done:
+            job.abort()
+            raise TimeoutError(f"the handler did not return within its `handler_timeout` of {timeout} s")
+        return job.future.result()
 
     def _commit(self, message: Message, key: str | None, version: int, state: Any, effects: Effects) -> None:
         """The worker's transport repeats a commit with an unknown outcome, under the same id, until it is decided."""
@@ -189,7 +199,8 @@ class KeyHost:
 
     def _handle(self, message: Message, before: tuple[int, Future[bool]] | None) -> bool:
         # A message whose deadline has passed, for example during a partition, may return while its handler still runs.
-        if before and before[1].result() and before[0] == message.number:
+        # Another message means that the earlier one is settled or purged, so its handler can commit nothing more.
+        if before and before[0] == message.number and before[1].result():
             return True
         return self._worker._committer.handle(self.kind, message)
 

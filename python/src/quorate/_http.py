@@ -25,6 +25,16 @@ BROKEN = (OSError, HTTPException)
 JSON = {"content-type": "application/json"}
 
 
+def is_model(kind: object) -> bool:
+    """Whether this is a model class of Pydantic 2, which need not be installed."""
+    return isinstance(kind, type) and hasattr(kind, "model_validate_json")
+
+
+def model_json(value: Any) -> Any:
+    """The JSON values of a Pydantic model, from which its class can build it again."""
+    return value.model_dump(mode="json", by_alias=True, round_trip=True)
+
+
 def encode(value: object) -> bytes:
     """JSON as the cluster takes it."""
     # Escapes would make a text up to three times as large, and too large for a body. Only half a surrogate pair needs one.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import inspect
 from collections.abc import Callable
 from dataclasses import is_dataclass
@@ -12,7 +13,7 @@ from ._commit import Schedule, Timer
 from ._errors import Reject
 from ._http import encode
 from ._message import Message, Options, Outgoing
-from ._typed import dump, load
+from ._typed import dump, load, save
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -58,6 +59,9 @@ class Entity(Generic[S]):
     state: S
     """The key's state. Change it in place, or assign a new one."""
 
+    handler_timeout: ClassVar[float | None] = None
+    """The seconds after which a handler's attempt fails. A coroutine is cancelled; a thread runs on, but commits nothing."""
+
     _state_type: ClassVar[Any] = dict[str, Any]
     _timer_methods: ClassVar[dict[str, str]] = {}
     _effects: Effects
@@ -82,7 +86,7 @@ class Entity(Generic[S]):
         return self.on_message(message)
 
     def send(self, to: str, payload: object = None, **options: Unpack[Options]) -> None:
-        """Sends a durable message with the commit. The payload is a `str`, `bytes`, JSON or a dataclass."""
+        """Sends a durable message with the commit. The payload is a `str`, `bytes`, JSON, a dataclass or a Pydantic model."""
         self._pending().send.append(Outgoing(to, dump(payload), **options))
 
     def set_timer(self, name: str, payload: object = None, **schedule: Unpack[Schedule]) -> None:
@@ -109,13 +113,17 @@ class Entity(Generic[S]):
         """The state of a new key. Override it unless the state is a dict, or a dataclass whose fields all have defaults."""
         return self.decode_state({})
 
+    def migrate_state(self, stored: Any) -> Any:
+        """Converts the JSON of an older state to the current form. It gets every stored state, including current ones."""
+        return stored
+
     def decode_state(self, stored: Any) -> S:
-        """Builds the state from its JSON. Override it to migrate old states, or to use a library such as Pydantic."""
+        """Builds the state from its JSON. Override it for a type that is not supported."""
         return cast(S, load(self._state_type, stored))
 
     def encode_state(self, state: S) -> Any:
         """Converts the state to JSON."""
-        return dump(state)
+        return save(self._state_type, state) if type(self).decode_state is Entity.decode_state else dump(state)
 
     def _pending(self) -> Effects:
         if self._effects.is_closed:
@@ -130,16 +138,19 @@ class Entity(Generic[S]):
                 return cast(Callable[[Message], object], getattr(self, method))
         return self.on_request if message.kind == "request" else self.on_message
 
+    def _migrated(self, stored: Any) -> Any:
+        return self.migrate_state(copy.deepcopy(stored))
+
     def _changed_state(self, stored: Any) -> tuple[bool, Any]:
         """Returns whether the state differs from the stored one, and its JSON."""
         state = self.encode_state(self.state)
         if is_dataclass(self._state_type) and isinstance(stored, dict) and type(self).decode_state is Entity.decode_state:
             # During an update or after a rollback, these may be the fields of a newer version of the class.
-            state = {**stored, **state}
+            state = {**self._migrated(stored), **state}
         if encode(state) == encode(stored):
             return False, state
         # A state that cannot be loaded would fail each later message of the key.
-        self.decode_state(state)
+        self.decode_state(self._migrated(state))
         return True, state
 
 

@@ -12,7 +12,7 @@ from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar
 
 from ._errors import TooLarge
-from ._http import encode
+from ._http import encode, is_model, model_json
 
 if TYPE_CHECKING:
     from _typeshed import DataclassInstance
@@ -79,6 +79,8 @@ class Options(TypedDict, total=False):
 
 def payload_field(payload: object) -> dict[str, Any]:
     """The field that carries a payload. Raises what the cluster would refuse it for."""
+    if is_model(type(payload)):
+        payload = model_json(payload)
     if payload is None:
         return {}
     field: dict[str, Any]

@@ -28,6 +28,7 @@ class Job(Generic[T]):
         self.aborted = threading.Event()
         self.lock = threading.Lock()
         self.socket: socket.socket | None = None
+        self.awaited: Future[Any] | None = None
         threading.Thread(target=copy_context().run, args=(self._run, function), name="quorate", daemon=True).start()
 
     def _run(self, function: Callable[[], T]) -> None:
@@ -41,6 +42,8 @@ class Job(Generic[T]):
         """Has the job raise `Aborted` where it pauses or waits for an answer."""
         with self.lock, suppress(OSError):
             self.aborted.set()
+            if awaited := self.awaited:
+                awaited.cancel()
             if self.socket:
                 # The method of a TLS socket would take its state away from the thread that reads.
                 socket.socket.shutdown(self.socket, socket.SHUT_RDWR)
@@ -76,6 +79,25 @@ def abortable(sock: socket.socket) -> Iterator[None]:
             job.socket = None
             if job.aborted.is_set():
                 raise Aborted
+
+
+@contextmanager
+def cancelling(future: Future[Any]) -> Iterator[None]:
+    """If this is a job, its abort cancels the future meanwhile."""
+    job = current_job.get()
+    if job is None:
+        yield
+        return
+    with job.lock:
+        job.awaited = future
+        if job.aborted.is_set():
+            future.cancel()
+    try:
+        yield
+    finally:
+        job.awaited = None
+        if job.aborted.is_set():
+            raise Aborted
 
 
 async def off_loop(function: Callable[[], T]) -> T:

@@ -22,6 +22,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from queue import Empty, SimpleQueue
+from types import FrameType
 from typing import Any, TypeVar
 
 from ._errors import Fenced, NotFound, QuorateError, Reject, TooLarge
@@ -203,7 +204,14 @@ class Worker:
     def _catch_signals(self) -> None:
         """Before this, a signal ends the process at once: it has nothing to finish or to save."""
         if threading.current_thread() is threading.main_thread():
-            self._signals_before = {number: signal.signal(number, lambda *_: self.stop()) for number in STOP_SIGNALS}
+            self._signals_before = {number: signal.signal(number, self._on_signal) for number in STOP_SIGNALS}
+
+    def _on_signal(self, number: int, frame: FrameType | None) -> None:
+        self.stop()
+        # A web server in this process has to stop too. The usual handlers of SIGINT would interrupt the agent's own stop.
+        if number == signal.SIGTERM and callable(earlier := self._signals_before.get(number)):
+            with suppress(SystemExit, KeyboardInterrupt):
+                earlier(number, frame)
 
     def _release(self) -> None:
         for job in self._jobs:
