@@ -140,6 +140,14 @@ groups:
           summary: "A checkpoint or a message has no intact copy on any manager."
           description: "`quorate cluster health` identifies it and shows the command that accepts the loss."
 
+      - alert: QuorateStateNotSaved
+        expr: max by (job) (quorate_unsaved_replicas) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A replica's state directory cannot be saved, so its newest files exist in only one container."
+          description: "`quorate cluster health` names the replica and the cause."
+
       - alert: QuorateBlobsDamaged
         expr: increase(quorate_blobs_damaged_total[1h]) > 0
         labels: {severity: warning}

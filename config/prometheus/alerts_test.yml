@@ -28,6 +28,7 @@ tests:
       - {series: 'quorate_agents{job="quorate",instance="m1",state="crash_loop"}', values: 0+0x30}
       - {series: 'quorate_hub_dead_letters{job="quorate",instance="m1"}', values: 0+0x30}
       - {series: 'quorate_blobs_lost{job="quorate",instance="m1"}', values: 0+0x30}
+      - {series: 'quorate_unsaved_replicas{job="quorate",instance="m1"}', values: 0+0x30}
       - {series: 'quorate_blobs_damaged_total{job="quorate",instance="m1"}', values: 0+0x30}
       - {series: 'quorate_hub_messages_total{job="quorate",instance="m1",outcome="refused"}', values: 7+0x30}
       - {series: 'quorate_hub_bytes{job="quorate",instance="m1"}', values: 420000000+0x30}
@@ -61,6 +62,7 @@ tests:
       - {series: 'quorate_agents{job="quorate",instance="m1",state="crash_loop"}', values: 2+0x30}
       - {series: 'quorate_hub_dead_letters{job="quorate",instance="m1"}', values: 1+0x30}
       - {series: 'quorate_blobs_lost{job="quorate",instance="m1"}', values: 1+0x30}
+      - {series: 'quorate_unsaved_replicas{job="quorate",instance="m1"}', values: 1+0x30}
       - {series: 'quorate_blobs_damaged_total{job="quorate",instance="m1"}', values: 0+1x30}
       - {series: 'quorate_hub_messages_total{job="quorate",instance="m1",outcome="refused"}', values: 7+3x30}
       - {series: 'quorate_hub_bytes{job="quorate",instance="m1"}', values: 440000000+0x30}
@@ -86,6 +88,7 @@ tests:
           - {labels: '{alertname="QuorateAgentsCrashing"}', value: 1}
           - {labels: '{alertname="QuorateDeadLetters"}', value: 1}
           - {labels: '{alertname="QuorateDataLost"}', value: 1}
+          - {labels: '{alertname="QuorateStateNotSaved"}', value: 1}
           - {labels: '{alertname="QuorateBlobsDamaged",instance="m1"}', value: 1}
           - {labels: '{alertname="QuorateMailboxFull"}', value: 1}
           - {labels: '{alertname="QuorateHubFilling"}', value: 1}

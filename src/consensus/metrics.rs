@@ -15,7 +15,7 @@ use crate::{
         AGENT_RESTARTS, AGENTS, APPLIED_REVISION, BREAKER_OPEN, CHECKPOINT_BYTES, COMMITS, CONTAINERS,
         DISK_FREE, DISK_SIZE, HAS_QUORUM, HAS_ROOM, HUB_BYTES, HUB_DEAD_LETTERS, HUB_MESSAGES, HUB_WAITING,
         IS_LEADER, KEYS, KEYS_MEMORY, MANAGERS, MANAGERS_HEALTHY, MIGRATIONS, PROPOSAL_SECONDS, PROPOSALS,
-        QUEUE_LENGTH, READ_ROUND_SECONDS, SLEEPING, STATE_BYTES, TERM, TIMER_FIRINGS, TIMERS,
+        QUEUE_LENGTH, READ_ROUND_SECONDS, SLEEPING, STATE_BYTES, TERM, TIMER_FIRINGS, TIMERS, UNSAVED,
     },
 };
 
@@ -190,6 +190,7 @@ fn show_hub(state: &State) {
     gauge!(HUB_BYTES).set(totals.bytes as f64);
     let (keys, (commits, firings)) = (state.key_usage(), state.key_counts());
     gauge!(SLEEPING).set(state.sleeping_replicas() as f64);
+    gauge!(UNSAVED).set(state.unsaved_replicas().len() as f64);
     gauge!(KEYS).set(keys.keys as f64);
     gauge!(STATE_BYTES).set(keys.bytes as f64);
     gauge!(KEYS_MEMORY).set(keys.memory as f64);

@@ -198,6 +198,13 @@ fn next_to_replace(state: &State, pool: &Pool) -> Option<Result<u64, String>> {
 /// Names a replica in one of a pool's containers that fits nowhere else after those before it have moved, in the form that the state keeps.
 fn immovable(state: &State, pool: &Pool, number: u64) -> Option<String> {
     let container = state.pool_container(pool, number)?;
+    if state.has_tied_replica(container.id) || state.staying_in(container.id).any(|one| state.is_unsaved(one))
+    {
+        return Some(format!(
+            "cannot replace `{}`: it has a state directory that is not saved",
+            container.name
+        ));
+    }
     let mut running = state.staying_in(container.id).filter(|one| !one.is_terminal());
     let mut supposed = state.clone();
     running.find_map(|one| {

@@ -205,6 +205,7 @@ impl Runner {
         let looks = InspectionSettings {
             root: root.to_owned(),
             dir: dir.clone(),
+            state: facilities.state.clone(),
             spawner: facilities.spawner.clone(),
             separation: facilities.separation.clone(),
             boot: about.boot,

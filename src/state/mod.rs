@@ -146,6 +146,12 @@ pub struct State {
     /// The states and timers of each agent's keys and replicas.
     key_stores: OrdMap<AgentId, Arc<KeyStore>>,
     gateway: GatewaySettings,
+    /// For each replica whose last save failed, the container that has its state directory.
+    unsaved: OrdMap<ReplicaId, ContainerId>,
+    /// The revision of the last recovery or restore at cluster version 3 or later.
+    recovered: Revision,
+    /// The revision at which the cluster was finalized at version 3; zero before that.
+    v3_since: Revision,
     index: Index,
     written: Written,
 }
@@ -191,6 +197,9 @@ const PARTS: &[Part] = &[
     part!(holds, table "holds", Agent),
     part!(key_stores, table "keys"),
     part!(gateway, value "gateway", Cluster),
+    part!(unsaved, table "unsaved", Agent),
+    part!(recovered, value "recovered"),
+    part!(v3_since, value "v3-since"),
 ];
 
 impl State {

@@ -1,9 +1,14 @@
 //! State directories: an unmodified program keeps its files through crashes, moves and the loss of its container.
 
+use std::{fs, path::PathBuf};
+
 use quorate::{client::Page, dev::docker::docker, model::AgentState};
 use serde_json::json;
 
-use crate::stage::{IDLE, Stage};
+use crate::{
+    stage::{IDLE, Stage},
+    support::Cluster,
+};
 
 async fn logs_end_with(stage: &Stage, agent: &str, expected: &str) {
     let line = format!("agent logs {agent}");
@@ -95,9 +100,98 @@ async fn a_job_saves_before_it_is_done_and_a_failed_save_is_reported() {
             "not saved: the files exceed the limit of 1024 MiB",
         )
         .await;
-    stage.inside("a", "rm /data/agents/*/state/huge");
+    // The next process has another user, and must be able to write to the directory that it takes over.
+    stage.ok("agent update big --user 1234 --wait").await;
+    stage
+        .ok("agent exec big -- echo x >>$QUORATE_STATE_DIR/huge")
+        .await;
+    stage.reaches("big", AgentState::Running, "not saved").await;
+    stage.inside("a", "rm /data/agents/replicas/*/state/huge");
     stage
         .until("big", |agent| !agent.reason.contains("not saved"))
         .await;
     assert_eq!(stage.running("big").await.restarts, 0);
+}
+
+/// The path of the state directory, as the running process of `app` sees it.
+async fn directory(stage: &Stage) -> PathBuf {
+    stage.running("app").await;
+    stage
+        .ok("agent exec app -- printf %s $QUORATE_STATE_DIR")
+        .await
+        .into()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_that_cannot_be_saved_outlasts_a_move_and_an_update() {
+    let stage = Stage::with_processes(&["a", "b"]).await;
+    let every = |seconds: u32| json!({"checkpoint": {"directory": true, "every_seconds": seconds}});
+    stage.deploy("app", IDLE, every(3600)).await;
+    let path = directory(&stage).await;
+    fs::write(path.join("notes"), "friday").unwrap();
+    fs::File::create(path.join("huge"))
+        .unwrap()
+        .set_len(2 << 30)
+        .unwrap();
+
+    stage.fails("agent migrate app", 1, "could not be saved").await;
+    stage
+        .needs_attention("state_not_saved", "exists only in container")
+        .await;
+    stage.deploy("app", IDLE, every(1)).await;
+    stage.ok("agent update app --env A=1 --wait").await;
+    assert_eq!(directory(&stage).await, path);
+    stage.reaches("app", AgentState::Running, "not saved").await;
+    assert!(!stage.fed("cluster health", b"").await.status.success());
+
+    fs::remove_file(path.join("huge")).unwrap();
+    let is_healthy = async || stage.fed("cluster health", b"").await.status.success();
+    stage.cluster.eventually("a save succeeds", is_healthy).await;
+    stage.ok("agent migrate app").await;
+    assert_eq!(
+        fs::read(directory(&stage).await.join("notes")).unwrap(),
+        b"friday"
+    );
+    stage
+        .cluster
+        .eventually("the old copy is deleted", async || !path.exists())
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_from_before_a_reboot_is_set_aside_until_its_agent_is_deleted() {
+    let mut stage = Stage::without_docker(Cluster::of(3)).await;
+    stage
+        .add_process_with("a", |command| _ = command.env("QUORATE_ASSESS_EVERY", "1s"))
+        .await;
+    stage
+        .deploy(
+            "app",
+            IDLE,
+            json!({"checkpoint": {"directory": true, "every_seconds": 3600}}),
+        )
+        .await;
+    let path = directory(&stage).await;
+    fs::write(path.join("notes"), "torn").unwrap();
+    let marker = path.with_extension("json");
+    let text = fs::read_to_string(&marker)
+        .unwrap()
+        .replace(r#""boot":""#, r#""boot":"before "#);
+    fs::write(marker, text).unwrap();
+
+    stage.ok("agent restart app --wait").await;
+    assert!(!directory(&stage).await.join("notes").exists());
+    stage.needs_attention("state_set_aside", "set-aside").await;
+    let aside = fs::read_dir(stage.cluster.dir.path().join("a/agents/set-aside"))
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap()
+        .path();
+    assert_eq!(fs::read(aside.join("state/notes")).unwrap(), b"torn");
+    stage.ok("agent rm app --wait").await;
+    stage
+        .cluster
+        .eventually("it is deleted", async || !aside.exists())
+        .await;
 }

@@ -45,6 +45,7 @@ pub(in crate::api) fn health_of(
     checks.extend(managers_checks(status, managers, has_quorum));
     checks.extend(room_checks(managers));
     checks.extend(blobs_checks(state));
+    checks.extend(saves_checks(state));
     checks.push(clocks_check(status));
     checks.extend(engines_checks(state));
     checks.push(containers_check(state));
@@ -131,6 +132,31 @@ fn blobs_checks(state: &State) -> Vec<Check> {
     let more = owners.len().saturating_sub(MAX_LOSSES);
     let more = (more > 0).then(|| format!("{more} more checkpoints or messages are lost"));
     lines("blobs", lost.chain(more), None)
+}
+
+fn saves_checks(state: &State) -> Vec<Check> {
+    let all = describe_unsaved(state);
+    let more = all.len().saturating_sub(MAX_LOSSES);
+    let more = (more > 0).then(|| format!("{more} more state directories are not saved"));
+    let listed = all
+        .take(MAX_LOSSES)
+        .map(|(name, problem)| format!("agent `{name}`: {problem}"));
+    lines("saves", listed.chain(more), None)
+}
+
+/// For each replica whose state directory is not saved, its agent's name and the problem.
+pub(super) fn describe_unsaved(state: &State) -> impl ExactSizeIterator<Item = (String, String)> {
+    let now = Timestamp::from(SystemTime::now());
+    state.unsaved_replicas().into_iter().map(move |(replica, (cause, container))| {
+        let name = state.agent(replica.agent).map(|agent| agent.spec.name.to_string());
+        let saved = state.checkpoint(replica).map_or_else(
+            || "has never been saved".to_owned(),
+            |last| format!("was last saved {} s ago", now.since(last.at).as_secs()),
+        );
+        let (ordinal, container) = (replica.ordinal, state.container_name(container));
+        let problem = format!("the state directory of replica {ordinal} {saved}, and exists only in container `{container}`: {cause}");
+        (name.unwrap_or_default(), problem)
+    })
 }
 
 fn certificates_checks(ca_ends_at: Timestamp, managers: &[ManagerView]) -> Vec<Check> {

@@ -58,7 +58,7 @@ pub(in crate::api) async fn usage(State(app): State<App>, request: Request) -> R
             let container = state.container(placement.container);
             state.is_v3()
                 && container.is_some_and(|one| {
-                    one.state == ContainerState::Ready && one.capabilities.measures_agents()
+                    one.state == ContainerState::Ready && one.capabilities.is_0_3_or_later()
                 })
         });
     let measurements: Vec<_> = placements

@@ -123,6 +123,8 @@ pub enum AttentionType {
     ContainerLost,
     /// A second runner has presented the key of a container's runner.
     ContainerCloned,
+    /// A replica's state directory cannot be saved.
+    StateNotSaved,
     /// A replica crashed in every container in which it was tried.
     AgentCrashLoop,
     /// A replica failed and will not be restarted.
@@ -149,6 +151,8 @@ pub enum AttentionType {
     ContainerUnhealthy,
     /// A drain cannot move a replica, or has missed its deadline.
     DrainStuck,
+    /// A container has unsaved state directories that their replicas no longer use.
+    StateSetAside,
     /// A mailbox has dead letters.
     DeadLetters,
     /// An agent's last rollout failed, and the previous spec was restored.

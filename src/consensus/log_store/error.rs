@@ -21,8 +21,8 @@ pub enum OpenError {
     },
     /// What is on disk is damaged or incomplete. Going on could lose acknowledged entries or vote
     /// twice, so it is never attempted.
-    #[error("the log in {} is damaged, and this manager cannot be recovered: remove its data and \
-             join it again as a new manager", .dir.display())]
+    #[error("the log in {} is damaged: if other managers have a quorum, replace this one \
+             with a new manager; otherwise keep its data directory, and see docs/recovery.md", .dir.display())]
     Damaged {
         /// The log's directory.
         dir: PathBuf,

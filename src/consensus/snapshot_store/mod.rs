@@ -56,8 +56,8 @@ pub enum SnapshotError {
         source: io::Error,
     },
     /// The newest snapshot here is damaged. The log behind it is purged, so the state is gone.
-    #[error("the snapshot {} is damaged, and this manager cannot be recovered: remove its data and \
-             join it again as a new manager", .path.display())]
+    #[error("the snapshot {} is damaged: if other managers have a quorum, replace this one \
+             with a new manager; otherwise keep its data directory, and see docs/recovery.md", .path.display())]
     Damaged {
         /// The file.
         path: PathBuf,

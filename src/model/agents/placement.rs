@@ -200,6 +200,13 @@ impl Placement {
         self.unresponsive && self.state == AgentState::Running
     }
 
+    /// Why the last periodic save of its state directory failed, if it did.
+    pub(crate) fn save_failure(&self) -> Option<&str> {
+        let (_, why) = self.reason.split_once(crate::model::text::NOT_SAVED)?;
+        // These reasons contain no output of the agent.
+        self.reason.starts_with("running as process").then_some(why)
+    }
+
     /// Whether the placement's state is final: its process is not restarted in this placement.
     pub fn is_terminal(&self) -> bool {
         self.state.is_terminal()

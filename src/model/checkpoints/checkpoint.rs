@@ -136,6 +136,15 @@ pub enum RunnerCall {
         /// Its activity.
         activity: crate::model::ProcessActivity,
     },
+    /// Asks what to do with an unsaved state directory that has outlasted its epoch. The answer is [`CallResponse::Directory`].
+    CheckDirectory {
+        /// The replica that wrote it.
+        replica: crate::model::ReplicaId,
+        /// The epoch under which it was written.
+        epoch: Revision,
+        /// The version of the checkpoint that it is based on.
+        base: Option<Revision>,
+    },
 }
 
 /// A manager's response to a [`RunnerCall`].
@@ -165,6 +174,19 @@ pub enum CallResponse {
     },
     /// The report is in the log.
     Recorded,
+    /// The status of an unsaved state directory.
+    Directory(DirectoryStatus),
+}
+
+/// How an unsaved state directory relates to the cluster's state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DirectoryStatus {
+    /// It is the replica's newest state.
+    Current,
+    /// The replica has another checkpoint by now, or the cluster has been restored or recovered.
+    Superseded,
+    /// Its agent has been deleted.
+    Deleted,
 }
 
 /// The largest [`CallResponse`], in bytes.

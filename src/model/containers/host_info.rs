@@ -95,6 +95,9 @@ pub struct HostInfo {
     /// Null for a runner before version 0.3, and until the cluster is finalized at version 3.
     #[serde(default)]
     pub machine: Option<String>,
+    /// The directory in which the runner has set aside unsaved state directories; null if there are none.
+    #[serde(default)]
+    pub set_aside: Option<String>,
 }
 
 named!(
@@ -108,7 +111,8 @@ named!(
         "declared",
         "separation",
         "platform",
-        "machine"
+        "machine",
+        "set_aside"
     ]
 );
 
@@ -206,6 +210,12 @@ impl HostInfo {
             self.machine.take_if(|name| !Self::is_capability(name)).is_some(),
             "machine",
         );
+        note(
+            self.set_aside
+                .as_mut()
+                .is_some_and(|path| clean(path, 4 * MAX_TEXT)),
+            "set_aside",
+        );
         (self, cut)
     }
 }
@@ -262,6 +272,7 @@ mod tests {
             separation: Isolation::default(),
             platform: [("glibc".into(), "2.36".into())].into(),
             machine: Some("host-1".into()),
+            set_aside: None,
         }
     }
 
@@ -274,6 +285,7 @@ mod tests {
     fn a_lie_is_cut_to_what_can_be_kept_and_named() {
         let liar = HostInfo {
             machine: Some("a b".into()),
+            set_aside: Some("a\nb".into()),
             number: u64::MAX,
             kernel: format!("6.1\u{1b}[2J{}", "x".repeat(1 << 20)),
             cpus: u32::MAX,
@@ -314,6 +326,7 @@ mod tests {
             "separation",
             "platform",
             "machine",
+            "set_aside",
         ];
         assert_eq!(cut, all);
         let size = postcard::to_stdvec(&kept).unwrap().len();

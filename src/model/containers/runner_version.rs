@@ -14,8 +14,8 @@ impl Capabilities {
         self.runner.starts_with("0.2.")
     }
 
-    /// Whether the runner can measure the resource usage of one agent.
-    pub(crate) fn measures_agents(&self) -> bool {
+    /// Whether the runner is of version 0.3 or later, which measures each agent's resource usage and keeps unsaved state directories.
+    pub(crate) fn is_0_3_or_later(&self) -> bool {
         !self.has_old_runner() && !self.needs_check_port()
     }
 }

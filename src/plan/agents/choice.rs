@@ -11,7 +11,7 @@ use super::{
     score::{Score, score},
 };
 use crate::{
-    model::{Agent, AgentSpec, Container, ContainerId, Domain, MACHINE_KEY, Replica, Strategy},
+    model::{Agent, AgentSpec, Container, ContainerId, Domain, MACHINE_KEY, Replica, ReplicaId, Strategy},
     state::{
         State,
         fit::{FeasibilityChecker, FilterFailure, TopologyCounts},
@@ -103,6 +103,12 @@ impl<'a> Choice<'a> {
             lacks_bundles: self.has_bundles.is_some_and(|id| id != container.id),
             score: score(self.strategy, &Host::of(self.state, container)),
         })
+    }
+
+    /// Also applies what restricts one replica of the agent.
+    pub(super) fn for_replica(self, replica: ReplicaId) -> Self {
+        let applicant = self.applicant.for_replica(replica);
+        Self { applicant, ..self }
     }
 
     /// Takes this container only where no other one fits.

@@ -59,6 +59,10 @@ impl Verdict<'_> {
 pub fn explain<'a>(state: &'a State, agent: &'a Agent) -> Vec<(ContainerId, Verdict<'a>)> {
     let waiting = agent.replica_ids().find(|id| state.is_pending(*id));
     let choice = Choice::of(state, agent, waiting.and_then(|id| agent.replica(id.ordinal)));
+    let choice = match waiting {
+        Some(id) => choice.for_replica(id),
+        None => choice,
+    };
     let is_held = agent
         .rollout
         .as_ref()

@@ -156,7 +156,7 @@ impl Planner {
             return;
         };
         if plan.bindings.is_empty() && plan.preemption.is_none() {
-            let Some((container, victims)) = preempt::victims(state, agent) else {
+            let Some((container, victims)) = preempt::victims(state, agent, id) else {
                 return;
             };
             plan.preemption = binding(state, id, container).map(|binding| Preemption { binding, victims });
@@ -176,23 +176,34 @@ impl Planner {
             for (before, id) in line.replicas.iter().enumerate().take(limit - plan.bindings.len()) {
                 let Some(agent) = state.agent(id.agent) else { break };
                 plan.looked_at += 1;
-                let best = Choice::of(&supposed, agent, agent.replica(id.ordinal)).best();
+                let best = Choice::of(&supposed, agent, agent.replica(id.ordinal))
+                    .for_replica(*id)
+                    .best();
                 match best.map(|container| Vec::from_iter(binding(state, *id, container))) {
                     Ok(bindings) => {
                         plan.bindings.extend(&bindings);
+                        line.sleeps = false;
                         // Bindings are refused one by one; the command never is.
                         let _ = supposed.simulate(&Command::Agent(AgentCommand::Place(bindings)));
                     }
                     Err(reason) => {
                         // What this plan supposes may never come true.
                         line.sleeps = plan.bindings.is_empty();
-                        let more = line.replicas.len() - before - 1;
+                        // The others are not restricted to the container that keeps this one.
+                        let is_tied = state.tie(*id).is_some();
+                        let more = if is_tied {
+                            0
+                        } else {
+                            line.replicas.len() - before - 1
+                        };
                         plan.waiting.push(Waiting {
                             replica: *id,
                             more,
                             reason,
                         });
-                        break;
+                        if !is_tied {
+                            break;
+                        }
                     }
                 }
             }
@@ -344,6 +355,7 @@ impl Line {
         let overdue = untold.filter(|(_, replica)| now.since(replica.waiting_since) >= UNSCHEDULABLE_AFTER);
         let replicas: Vec<_> = overdue.map(|(id, _)| id).take(limit).collect();
         let reason = Choice::of(state, state.agent(replicas.first()?.agent)?, None)
+            .for_replica(replicas[0])
             .best()
             .err()?
             .to_string();

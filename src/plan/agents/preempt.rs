@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    model::{Agent, Container, ContainerId, PlacementId, Resources},
+    model::{Agent, Container, ContainerId, PlacementId, ReplicaId, Resources},
     state::{
         State,
         fit::{FeasibilityChecker, FilterFailure, Offer},
@@ -19,11 +19,15 @@ struct Victim {
 }
 
 /// The container in which making room for an agent costs least, and who has to leave it.
-pub(super) fn victims(state: &State, agent: &Agent) -> Option<(ContainerId, Vec<PlacementId>)> {
+pub(super) fn victims(
+    state: &State,
+    agent: &Agent,
+    replica: ReplicaId,
+) -> Option<(ContainerId, Vec<PlacementId>)> {
     if agent.spec.priority == 0 {
         return None;
     }
-    let applicant = FeasibilityChecker::of(state, agent);
+    let applicant = FeasibilityChecker::of(state, agent).for_replica(replica);
     let full = state
         .containers(None)
         .filter(|one| matches!(applicant.check(one), Err(FilterFailure::NoRoom { .. })));

@@ -55,6 +55,12 @@ pub fn drains(state: &State) -> Vec<MigrationCommand> {
                 Err(why) => obstacle = obstacle.or_else(|| words(state, source, &why)),
             }
         }
+        if obstacle.is_none() && state.has_tied_replica(container.id) {
+            obstacle = Some(
+                "it has a state directory that is not saved; `quorate cluster health` names the replica"
+                    .into(),
+            );
+        }
         // While replicas leave, those that wait for their turn are no news.
         let gets_on = supposed.moving().any(|one| one.from == container.id);
         let obstacle = obstacle.filter(|_| !gets_on);

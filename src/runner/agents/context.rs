@@ -17,6 +17,7 @@ use crate::{
     runner::{
         blocking,
         bundles::cache::{BUNDLES_DIR, BundleCache},
+        checkpoints::store::StateStore,
         connection::reports::Reports,
         containers::{host_info, incarnation},
         hub::link::HubLink,
@@ -35,6 +36,7 @@ use crate::{
 /// The services that all placements of a runner share. They live as long as the runner.
 pub(in crate::runner) struct RunnerServices {
     pub dirs: Dirs,
+    pub state: Arc<StateStore>,
     pub bundles: BundleCache,
     pub spawner: Spawner,
     pub separation: Isolator,
@@ -83,6 +85,7 @@ impl RunnerServices {
             users: registers.then_some(in_container).and_then(UserDb::open),
             // The groups of an adopted container were meant for its own program.
             groups: Groups::find(in_container && config.adopted.is_none()),
+            state: Arc::new(StateStore::new(&dirs.agents)),
             bundles: BundleCache::open(dirs.agents.join(BUNDLES_DIR)),
             tails: TailUploader::new(dirs.logs.clone()),
             dirs,
@@ -132,7 +135,11 @@ impl RunnerServices {
                 users.remove(&|home| home.starts_with(&dir));
             }
             ChangeMarker::of(&self.dirs.log(id)).clear();
-            self.dirs.vacate(id);
+            match self.state.release(&self.dirs.home(id)) {
+                Ok(()) => self.dirs.vacate(id),
+                // The next start of the runner tries again.
+                Err(error) => tracing::warn!(placement = %id, %error, "cannot release a state directory"),
+            }
         };
         blocking(remove).await;
     }

@@ -46,6 +46,12 @@ impl Actor {
         if let Err(words) = Scope::of(&order.spec) {
             return ProcessEnd::not_started(words);
         }
+        if let Err(why) = self.claim_directory(order).await {
+            return ProcessEnd::not_started(why);
+        }
+        let Some(keep) = self.is_directory_current(order).await else {
+            return ProcessEnd::Ordered;
+        };
         let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
         let (setup, listener, launch, wiring) =
             match blocking(move || Setup::fresh(&context, who, &asked, restarts)).await {
@@ -57,7 +63,7 @@ impl Actor {
                 "cannot give the agent access to its checkpoint: {error}"
             ));
         }
-        if let Err(why) = self.restore_directory(order, setup.files.owner).await {
+        if let Err(why) = self.restore_directory(order, keep, setup.files.owner).await {
             return ProcessEnd::not_started(why);
         }
         match self.context.facilities.spawner.spawn(launch, wiring).await {

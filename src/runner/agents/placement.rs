@@ -289,6 +289,8 @@ impl Actor {
     async fn after_exit(&self, order: &DesiredPlacement) {
         self.context.facilities.tails.expedite(self.id);
         self.context.facilities.clone().take_back(self.id).await;
+        // This moves the directory of a process that an older runner started. A failure shows at the next start.
+        let _ = self.claim_directory(order).await;
         self.save_after_exit(order).await;
     }
 

@@ -16,7 +16,7 @@ use crate::{
     http::Listener,
     model::{AgentSpec, OutputPolicy},
     runner::{
-        checkpoints::{checkpoint, directory},
+        checkpoints::checkpoint,
         isolation::{account::Account, gpus},
         liveness::boot_instant::BootInstant,
         process::{
@@ -128,7 +128,7 @@ impl Setup {
         let saved = facilities.dirs.home(id).join(checkpoint::FILE);
         env.push(("QUORATE_CHECKPOINT".into(), saved.into()));
         if spec.has_state_dir() {
-            let dir = facilities.dirs.home(id).join(directory::DIR);
+            let dir = facilities.state.path(&facilities.dirs.home(id), who.replica);
             env.push(("QUORATE_STATE_DIR".into(), dir.into()));
         }
         if !record.gpus.is_empty() {

@@ -19,8 +19,11 @@ use super::{
 use crate::{
     model::{BundleId, ContainerId, Handover, PlacementId, PlacementRole, ReplicaId, Revision},
     runner::{
-        blocking, bundles::provide::prefetch, checkpoints::checkpoint::CheckpointFile,
-        connection::list::Listed, process::handle::Process,
+        blocking,
+        bundles::provide::prefetch,
+        checkpoints::{checkpoint::CheckpointFile, unused},
+        connection::list::Listed,
+        process::handle::Process,
     },
     task::spawn_boxed,
 };
@@ -38,6 +41,7 @@ pub(in crate::runner) struct Supervisor {
     prefetches: BTreeMap<PlacementId, AbortOnDropHandle<()>>,
     /// The newest list that was taken.
     revision: Revision,
+    _review: AbortOnDropHandle<()>,
 }
 
 #[derive(Debug)]
@@ -78,7 +82,9 @@ impl Supervisor {
                 context.facilities.gpus.note(*id, &record.gpus);
             }
         }
+        let review = unused::review(context.facilities.clone(), context.container);
         Self {
+            _review: AbortOnDropHandle::new(spawn_boxed(review)),
             left,
             context,
             placements: BTreeMap::new(),

@@ -1,8 +1,8 @@
 //! The state directory of a placement: restores it before a start, and saves it periodically and after an exit.
 //!
-//! The directory may be newer than the latest checkpoint, for example when a save failed or the runner was killed. A marker
-//! file records which checkpoint it is based on, so that it is replaced only if another writer has saved a later one. Without
-//! the marker, the directory is incomplete and is never saved. Nothing is synced, so a marker is void after the machine restarts.
+//! The directory may be newer than the latest checkpoint, for example when a save failed or the runner was killed. The next process
+//! of the replica in this container then takes it over, if the managers confirm that nothing has superseded it. Otherwise it is set
+//! aside.
 
 use std::{
     fs::{self, File},
@@ -11,28 +11,31 @@ use std::{
     time::Duration,
 };
 
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{checkpoint, freeze::Frozen, snapshot::Snapshot};
+use super::{
+    checkpoint,
+    freeze::Frozen,
+    marker::{Marker, Origin},
+    ownership,
+    snapshot::Snapshot,
+    store::{DIR, StateStore, entries, ignore_absent},
+    unused,
+};
 use crate::{
     archive::{self, Kind},
     http::Code,
     machine::boot_id,
-    model::{AgentState, Revision, error_chain, text::NOT_SAVED},
+    model::{AgentState, DirectoryStatus, Revision, error_chain, text::NOT_SAVED},
     runner::{
         agents::{
+            dirs::passable,
             placement::{Actor, DesiredPlacement, TargetState},
-            removal,
         },
         blocking,
         isolation::account::Account,
     },
 };
-
-/// The directory, in the placement's directory.
-pub(in crate::runner) const DIR: &str = "state";
-const MARKER: &str = "state.json";
 
 /// The interval between saves if the spec has none.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
@@ -43,43 +46,9 @@ const LAST_SAVE_WITHIN: Duration = Duration::from_secs(120);
 /// How long a save may continue after the runner's shutdown has run out of time.
 const AFTER_DEADLINE: Duration = Duration::from_secs(1);
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
-struct Marker {
-    /// The machine's boot id.
-    boot: String,
-    /// The epoch of the last process that had the directory.
-    epoch: Revision,
-    /// The version of the checkpoint that the directory was restored from, or last saved as.
-    base: Option<Revision>,
-    /// Whether a process may have changed the directory since then.
-    dirty: bool,
-}
-
-impl Marker {
-    /// The marker, if the directory is at least as new as checkpoint `latest`.
-    fn read(home: &Path, epoch: Revision, latest: Option<Revision>) -> Option<Self> {
-        let marker: Self = serde_json::from_slice(&fs::read(home.join(MARKER)).ok()?).ok()?;
-        (marker.boot == boot_id() && (marker.epoch == epoch || marker.base == latest)).then_some(marker)
-    }
-
-    fn write(home: &Path, epoch: Revision, base: Option<Revision>, dirty: bool) -> io::Result<()> {
-        let (new, boot) = (home.join(MARKER).with_extension("new"), boot_id());
-        fs::write(
-            &new,
-            serde_json::to_vec(&Self {
-                boot,
-                epoch,
-                base,
-                dirty,
-            })?,
-        )?;
-        fs::rename(new, home.join(MARKER))
-    }
-}
-
 /// Continues the processes of a placement, which a runner that was killed during a copy has left stopped. Blocks.
 pub(in crate::runner) fn thaw(home: &Path, shim: i32) {
-    if home.join(MARKER).exists() {
+    if StateStore::is_used_by(home) {
         Frozen::thaw(shim);
     }
 }
@@ -90,35 +59,32 @@ struct SaveError {
     is_temporary: bool,
 }
 
-/// Makes the directory in `home` hold the state of checkpoint `latest` or a newer one. Blocks.
-fn restore(home: &Path, epoch: Revision, latest: Option<Revision>, owner: Option<Account>) -> io::Result<()> {
-    let ignore_absent = |removed: io::Result<()>| match removed {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    };
+/// Prepares the directory in `entry` for a process of `owner`. Unless it is kept, it is unpacked from `checkpoint`. Blocks.
+fn restore(
+    store: &StateStore,
+    entry: &Path,
+    keep: bool,
+    checkpoint: Option<&Path>,
+    owner: Option<Account>,
+) -> io::Result<()> {
     // A runner that was killed during a save has left its archive.
-    for entry in fs::read_dir(home)?.flatten() {
-        if entry
-            .path()
-            .extension()
-            .is_some_and(|extension| extension == "tar")
-        {
-            ignore_absent(fs::remove_file(entry.path()))?;
-        }
+    for archive in entries(entry).filter(|path| path.extension().is_some_and(|extension| extension == "tar"))
+    {
+        ignore_absent(fs::remove_file(archive))?;
     }
-    let dir = home.join(DIR);
-    if Marker::read(home, epoch, latest).is_none() || !dir.is_dir() {
-        ignore_absent(fs::remove_file(home.join(MARKER)))?;
-        ignore_absent(removal::remove(&dir))?;
-        let from: Box<dyn Read> = match latest {
-            Some(_) => Box::new(File::open(home.join(checkpoint::FILE))?),
-            None => Box::new(io::empty()),
-        };
-        let owner = owner.map(|account| (account.user, account.group));
-        archive::unpack(from, &dir, Kind::StateDirectory { owner })
-            .map_err(|error| io::Error::other(error_chain(&error)))?;
+    let dir = entry.join(DIR);
+    if keep && dir.is_dir() {
+        return ownership::hand_over(&dir, owner);
     }
-    Marker::write(home, epoch, latest, true)
+    store.clear(entry)?;
+    let from: Box<dyn Read> = match checkpoint {
+        Some(path) => Box::new(File::open(path)?),
+        None => Box::new(io::empty()),
+    };
+    let owner = owner.map(|account| (account.user, account.group));
+    archive::unpack(from, &dir, Kind::StateDirectory { owner })
+        .map_err(|error| io::Error::other(error_chain(&error)))?;
+    Ok(())
 }
 
 impl Actor {
@@ -126,22 +92,100 @@ impl Actor {
         self.context.facilities.dirs.home(self.id)
     }
 
-    /// Prepares the directory for a process that is about to start. The latest checkpoint has been fetched.
+    fn marker(&self, order: &DesiredPlacement, base: Option<Revision>) -> Marker {
+        Marker {
+            boot: boot_id(),
+            epoch: order.epoch,
+            base,
+            dirty: true,
+            inherited: false,
+            origin: Some(Origin {
+                container: self.context.container,
+                replica: self.replica,
+                agent: order.spec.name.clone(),
+            }),
+        }
+    }
+
+    /// Makes this placement, which has no process, the owner of its replica's directory.
+    ///
+    /// # Errors
+    /// Why no process can start.
+    pub(in crate::runner) async fn claim_directory(&self, order: &DesiredPlacement) -> Result<(), String> {
+        if !order.spec.has_state_dir() {
+            return Ok(());
+        }
+        let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
+        let origin = self.marker(order, None).origin;
+        let claimed = blocking(move || {
+            let entry = store.claim(&home, replica)?;
+            let legacy = Marker::try_read(&entry)
+                .ok()
+                .flatten()
+                .filter(|marker| marker.origin.is_none());
+            legacy.map_or(Ok(()), |marker| Marker { origin, ..marker }.write(&entry))
+        });
+        claimed
+            .await
+            .map_err(|error| format!("cannot create the state directory: {error}"))
+    }
+
+    /// Whether the claimed directory has the replica's newest state. Returns `None` if the order ends before that is known.
+    pub(in crate::runner) async fn is_directory_current(&self, order: &DesiredPlacement) -> Option<bool> {
+        if !order.spec.has_state_dir() {
+            return Some(false);
+        }
+        let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
+        let marker =
+            blocking(move || Marker::read(&store.parent(&home, replica)).filter(Marker::is_intact)).await;
+        let Some(marker) = marker else {
+            return Some(false);
+        };
+        let (uplink, latest) = (&self.context.facilities.uplink, self.checkpoint.latest());
+        let mut pauses = checkpoint::PAUSES;
+        let ask = async {
+            while marker.epoch != order.epoch && marker.dirty && unused::can_ask(uplink) {
+                match unused::status(uplink, self.context.container, &marker).await {
+                    Some(status) => return status == DirectoryStatus::Current,
+                    None => sleep(pauses.next_max_delay()).await,
+                }
+            }
+            marker.epoch == order.epoch || marker.base == latest.map(|latest| latest.version)
+        };
+        tokio::select! {
+            is_current = ask => Some(is_current),
+            () = self.dismissed(order) => None,
+        }
+    }
+
+    /// Prepares the claimed directory for a process that is about to start. The latest checkpoint has been fetched.
     ///
     /// # Errors
     /// Why the process cannot start.
     pub(in crate::runner) async fn restore_directory(
         &self,
         order: &DesiredPlacement,
+        keep: bool,
         owner: Option<Account>,
     ) -> Result<(), String> {
         if !order.spec.has_state_dir() {
             return Ok(());
         }
-        let (home, epoch) = (self.home(), order.epoch);
+        let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
         let latest = self.checkpoint.latest().map(|latest| latest.version);
-        let restored = blocking(move || restore(&home, epoch, latest, owner)).await;
-        restored.map_err(|error| match latest {
+        let mut marker = self.marker(order, latest);
+        let restored = blocking(move || {
+            let (entry, checkpoint) = (
+                store.parent(&home, replica),
+                latest.map(|_| home.join(checkpoint::FILE)),
+            );
+            marker.inherited = Marker::read(&entry)
+                .is_some_and(|old| old.inherited || old.dirty && old.epoch != marker.epoch);
+            restore(&store, &entry, keep, checkpoint.as_deref(), owner)?;
+            marker.write(&entry)?;
+            passable(&entry)
+        });
+        restored.await.map_err(|error| match latest {
             Some(version) => format!("cannot restore the state directory from checkpoint {version}: {error}"),
             None => format!("cannot create the state directory: {error}"),
         })
@@ -242,13 +286,10 @@ impl Actor {
 
     /// Saves the directory if it may have changed. `shim` is that of the running process, if there is one.
     async fn save(&self, order: &DesiredPlacement, shim: Option<i32>) -> Result<(), SaveError> {
-        let result = self
-            .try_save(order.epoch, shim)
-            .await
-            .map_err(|failure| SaveError {
-                reason: format!("{NOT_SAVED}{}", failure.reason),
-                ..failure
-            });
+        let result = self.try_save(order, shim).await.map_err(|failure| SaveError {
+            reason: format!("{NOT_SAVED}{}", failure.reason),
+            ..failure
+        });
         let unsaved = result.as_ref().err().map(|failure| failure.reason.clone());
         if *self.checkpoint.unsaved.borrow() != unsaved {
             if let Some(reason) = &unsaved {
@@ -259,68 +300,42 @@ impl Actor {
         result
     }
 
-    async fn try_save(&self, epoch: Revision, shim: Option<i32>) -> Result<(), SaveError> {
+    async fn try_save(&self, order: &DesiredPlacement, shim: Option<i32>) -> Result<(), SaveError> {
         self.checkpoint.discard_unsent().await;
-        let (home, latest) = (self.home(), self.checkpoint.latest().map(|latest| latest.version));
+        let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
+        let epoch = order.epoch;
         let taken = blocking(move || {
-            let is_dirty = Marker::read(&home, epoch, latest).is_some_and(|marker| marker.dirty);
-            is_dirty
-                .then(|| Snapshot::take(&home.join(DIR), shim))
+            let parent = store.parent(&home, replica);
+            let marker =
+                Marker::try_read(&parent).map_err(|error| format!("cannot read its marker: {error}"))?;
+            // A directory of another epoch has not been taken over yet, and may be superseded.
+            let marker = marker.filter(|marker| marker.dirty && marker.is_intact() && marker.epoch == epoch);
+            marker
+                .map(|marker| Ok((Snapshot::take(&parent.join(DIR), shim)?, marker.inherited, parent)))
                 .transpose()
         });
-        let permanent = |reason| SaveError {
+        let permanent = |reason: String| SaveError {
             reason,
             is_temporary: false,
         };
-        let Some(snapshot) = taken.await.map_err(permanent)? else {
+        let Some((snapshot, inherited, parent)) = taken.await.map_err(permanent)? else {
             return Ok(());
         };
+        // The managers keep the replica in this container until they get a save, even one without changes.
         let saved = self
             .checkpoint
-            .save_snapshot(epoch, snapshot, shim.is_none())
+            .save_snapshot(epoch, snapshot, shim.is_none() || inherited)
             .await;
         let saved = saved.map_err(|problem| SaveError {
-            is_temporary: !problem.is(Code::Fenced),
+            is_temporary: !problem.is(Code::Fenced) && !problem.is(Code::QuotaExceeded),
             reason: problem.json()["detail"].as_str().unwrap_or_default().to_owned(),
         })?;
-        let home = self.home();
-        // With the old marker, the same directory is merely saved again.
-        let _ = blocking(move || Marker::write(&home, epoch, Some(saved.version), shim.is_some())).await;
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_directory_is_replaced_only_by_another_writers_checkpoint() {
-        let home = tempfile::tempdir().unwrap();
-        let (home, file) = (home.path(), home.path().join(DIR).join("file"));
-        let restored = |epoch, latest| {
-            restore(home, epoch, latest, None).unwrap();
-            fs::read_to_string(&file).unwrap_or_default()
+        let marker = Marker {
+            dirty: shim.is_some(),
+            ..self.marker(order, Some(saved.version))
         };
-        assert_eq!(restored(5, None), "");
-        fs::write(&file, "saved").unwrap();
-        let snapshot = Snapshot::take(&home.join(DIR), None).unwrap();
-        fs::rename(&snapshot.path, home.join(checkpoint::FILE)).unwrap();
-        fs::write(&file, "unsaved").unwrap();
-        assert_eq!(
-            restored(5, Some(6)),
-            "unsaved",
-            "its own save, whose answer was lost"
-        );
-        assert_eq!(
-            restored(7, Some(6)),
-            "unsaved",
-            "a new epoch, but no other writer"
-        );
-        assert_eq!(restored(9, Some(8)), "saved");
-        fs::write(&file, "torn by a power failure").unwrap();
-        let marker = fs::read_to_string(home.join(MARKER)).unwrap();
-        fs::write(home.join(MARKER), marker.replace(&boot_id(), "an earlier boot")).unwrap();
-        assert_eq!(restored(9, Some(8)), "saved");
+        // With the old marker, the same directory is merely saved again.
+        let _ = blocking(move || marker.write(&parent)).await;
+        Ok(())
     }
 }

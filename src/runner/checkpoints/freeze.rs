@@ -1,4 +1,6 @@
 //! Stops an agent's processes while its state directory is copied. The shim keeps running, so it can still kill them.
+//!
+//! Parents stop before their children and continue after them, so a shell never sees one of its jobs as stopped.
 
 use std::{
     collections::BTreeSet,
@@ -18,9 +20,9 @@ use crate::runner::process::stray::visit_descendants;
 /// How long the processes may take to finish their system calls.
 const STOPS_WITHIN: Duration = Duration::from_secs(5);
 
-/// Stopped processes. They continue when this is dropped.
+/// Stopped processes, parents first. They continue when this is dropped.
 #[derive(Debug)]
-pub(super) struct Frozen(BTreeSet<i32>);
+pub(super) struct Frozen(Vec<i32>);
 
 impl Frozen {
     /// Stops all descendants of a shim, and waits until none of their threads runs. Blocks.
@@ -28,13 +30,19 @@ impl Frozen {
     /// # Errors
     /// When they do not stop in time.
     pub(super) fn new(shim: i32) -> Result<Self, String> {
-        let (mut frozen, began) = (Self(BTreeSet::new()), Instant::now());
+        let (mut frozen, began) = (Self(Vec::new()), Instant::now());
+        let (mut signalled, mut stopped) = (BTreeSet::new(), BTreeSet::from([shim]));
         loop {
             let mut is_quiet = true;
             visit_descendants(Path::new("/proc"), shim, |pid| {
-                // One more pass follows each new process, which may have started another.
-                if frozen.0.insert(pid) || !has_stopped(pid) {
-                    is_quiet = false;
+                if signalled.contains(&pid) && has_stopped(pid) {
+                    // One more pass follows each process that stops, because it may have started another.
+                    is_quiet &= !stopped.insert(pid);
+                    return;
+                }
+                is_quiet = false;
+                if parent(pid).is_none_or(|parent| stopped.contains(&parent)) {
+                    frozen.0.extend(signalled.insert(pid).then_some(pid));
                     // It may have exited.
                     let _ = kill(Pid::from_raw(pid), Signal::SIGSTOP);
                 }
@@ -53,7 +61,7 @@ impl Frozen {
 
     /// Continues the descendants of a shim, which a runner that was killed during a copy may have left stopped. Blocks.
     pub(super) fn thaw(shim: i32) {
-        let mut frozen = Self(BTreeSet::new());
+        let mut frozen = Self(Vec::new());
         visit_descendants(Path::new("/proc"), shim, |pid| {
             frozen.0.extend(has_stopped(pid).then_some(pid));
         });
@@ -62,11 +70,23 @@ impl Frozen {
 
 impl Drop for Frozen {
     fn drop(&mut self) {
-        for pid in &self.0 {
+        for pid in self.0.iter().rev() {
             // It may have been killed.
             let _ = kill(Pid::from_raw(*pid), Signal::SIGCONT);
         }
     }
+}
+
+/// The parent of a process, unless the process has exited.
+fn parent(pid: i32) -> Option<i32> {
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let fields = stat.rsplit(|byte| *byte == b')').next()?;
+    std::str::from_utf8(fields)
+        .ok()?
+        .split_whitespace()
+        .nth(1)?
+        .parse()
+        .ok()
 }
 
 /// Whether all threads of a process are stopped or have exited.
@@ -85,7 +105,11 @@ fn has_stopped(pid: i32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::{os::unix::process::CommandExt, process::Command};
+    use std::{
+        io::Read,
+        os::unix::process::CommandExt,
+        process::{Command, Stdio},
+    };
 
     use super::*;
 
@@ -115,5 +139,22 @@ mod tests {
         kill(Pid::from_raw(-pid), Signal::SIGKILL).unwrap();
         shim.wait().unwrap();
         assert_eq!([has_started, stood_still, continued], [true; 3]);
+    }
+
+    #[test]
+    fn a_parent_never_sees_its_child_as_stopped() {
+        let watch = "import os\nchild = os.fork() or os.execvp('cat', ['cat'])\nprint(flush=True)\n\
+            print(os.WIFSTOPPED(os.waitpid(child, os.WUNTRACED)[1]))";
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", "python3 -c \"$0\"; true", watch])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut shim = command.spawn().unwrap();
+        shim.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        for _ in 0..200 {
+            drop(Frozen::new(shim.id().cast_signed()).unwrap());
+        }
+        assert_eq!(shim.wait_with_output().unwrap().stdout, b"False\n");
     }
 }

@@ -3,5 +3,9 @@
 pub(super) mod checkpoint;
 pub(super) mod directory;
 mod freeze;
+mod marker;
+mod ownership;
 mod snapshot;
+pub(super) mod store;
 pub(super) mod transfer;
+pub(super) mod unused;

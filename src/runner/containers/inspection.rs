@@ -29,6 +29,7 @@ pub(in crate::runner) struct InspectionSettings {
     pub root: PathBuf,
     /// The runner's data directory.
     pub dir: PathBuf,
+    pub state: Arc<crate::runner::checkpoints::store::StateStore>,
     pub spawner: Spawner,
     pub separation: Isolator,
     pub boot: u64,
@@ -87,7 +88,12 @@ impl InspectionSettings {
     /// `None` when the runtime is ending.
     async fn look(&self, interpreters: &mut Interpreters) -> Option<HostInfo> {
         let (root, dir) = (self.root.clone(), self.dir.clone());
-        let read = spawn_blocking(move || read(&root, &dir)).await.ok()?;
+        let state = self.state.clone();
+        let read = spawn_blocking(move || HostInfo {
+            set_aside: state.set_aside_path().map(|path| path.display().to_string()),
+            ..read(&root, &dir)
+        });
+        let read = read.await.ok()?;
         let confinement = self.separation.of_look();
         let interpreters = interpreters.find(&self.spawner, &self.dir, confinement, self.boot);
         let seen = HostInfo {

@@ -57,7 +57,7 @@ pub(in crate::session) fn news(
         assessment.platform.clear();
     }
     if !state.is_v3() {
-        assessment.machine = None;
+        (assessment.machine, assessment.set_aside) = (None, None);
     }
     let known = state.container(id).filter(|container| container.boot == boot);
     let known = known.and_then(|container| container.assessment.as_ref());

@@ -77,6 +77,12 @@ pub(in crate::session) async fn answer(
         RunnerCall::Activity { placement, activity } => {
             record_activity(core, author, placement, activity).await
         }
+        RunnerCall::CheckDirectory { replica, epoch, base } => {
+            let state = core.consensus.read().await;
+            Err(state.map_or_else(failed, |state| {
+                CallResponse::Directory(state.directory_status(replica, epoch, base))
+            }))
+        }
         RunnerCall::Hub => return crate::session::hub::serve(core, author, stream).await,
         RunnerCall::Proxy => return super::proxy::serve(core, author, stream).await,
     };

@@ -14,7 +14,10 @@ use serde::Serialize;
 
 pub use super::topology_counts::TopologyCounts;
 use crate::{
-    model::{Agent, AgentSpec, Constraints, Container, ContainerState, HealthStatus, Name, Resources},
+    model::{
+        Agent, AgentSpec, Constraints, Container, ContainerId, ContainerState, HealthStatus, Name, ReplicaId,
+        Resources,
+    },
     state::State,
 };
 
@@ -106,6 +109,8 @@ pub enum FilterFailure<'a> {
     OldRunner,
     /// The spec has a health check without a port, which the container's runner does not support.
     RunnerNeedsCheckPort,
+    /// The replica's state directory could not be saved, and is in another container.
+    UnsavedElsewhere,
 }
 
 /// Runs the scheduling filters for one agent against one state.
@@ -114,6 +119,8 @@ pub struct FeasibilityChecker<'a> {
     state: &'a State,
     spec: &'a AgentSpec,
     shunned: Vec<TopologyCounts<'a>>,
+    /// The container that has the replica's unsaved state directory.
+    tie: Option<ContainerId>,
 }
 
 impl<'a> FeasibilityChecker<'a> {
@@ -123,7 +130,14 @@ impl<'a> FeasibilityChecker<'a> {
             state,
             spec: &agent.spec,
             shunned: TopologyCounts::named(state, agent, &agent.spec.anti_affinity),
+            tie: None,
         }
+    }
+
+    /// Also applies what restricts one replica of the agent.
+    pub(crate) fn for_replica(self, replica: ReplicaId) -> Self {
+        let tie = self.state.tie(replica).map(|container| container.id);
+        Self { tie, ..self }
     }
 
     /// Whether one more replica may be placed there: the whole pipeline.
@@ -139,7 +153,15 @@ impl<'a> FeasibilityChecker<'a> {
     /// # Errors
     /// The first filter that says no.
     pub fn check_offer(&self, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
-        check(Needs::of(self.spec), offer)?;
+        let needs = Needs::of(self.spec);
+        match self.tie {
+            None => open(offer.container)?,
+            // A cordon or a drain would otherwise leave the replica without any container.
+            Some(tie) if tie == offer.container.id => state(offer.container)?,
+            Some(_) => return Err(FilterFailure::UnsavedElsewhere),
+        }
+        suited(needs, offer)?;
+        left(needs, offer)?;
         let capabilities = &offer.container.capabilities;
         if self.spec.needs_new_runner() && capabilities.has_old_runner() {
             return Err(FilterFailure::OldRunner);
@@ -290,6 +312,7 @@ impl fmt::Display for FilterFailure<'_> {
             Self::NoRoom { needs, free } => write!(f, "insufficient capacity: needs {needs}, {free} free"),
             Self::AntiAffinity { agent, by } => write!(f, "a replica of `{agent}` is in the same {by}"),
             Self::PortTaken { port } => write!(f, "another agent listens on port {port}"),
+            Self::UnsavedElsewhere => f.write_str("does not have the replica's unsaved state directory"),
             Self::OldRunner => f.write_str("has a runner older than 0.2, which cannot run this spec"),
             Self::RunnerNeedsCheckPort => {
                 f.write_str("has a runner older than 0.3, which needs `health.port`")
@@ -331,6 +354,7 @@ impl FilterFailure<'_> {
                 "add a container elsewhere, run fewer replicas, or change `anti_affinity`"
             }
             Self::PortTaken { .. } => "add a container, run fewer replicas, or change the agent's `ports`",
+            Self::UnsavedElsewhere => "`quorate cluster health` names the container that has it",
             Self::OldRunner | Self::RunnerNeedsCheckPort => "upgrade the runner in one of them",
         }
     }
@@ -360,6 +384,7 @@ impl FilterFailure<'_> {
             }
             Self::AntiAffinity { agent, by } => format!("{n} {has} a replica of `{agent}` in the same {by}"),
             Self::PortTaken { port } => format!("{n} {has} port {port} in use"),
+            Self::UnsavedElsewhere => format!("{n} {does} not have its unsaved state directory"),
             Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
             Self::RunnerNeedsCheckPort => {
                 format!("{n} {has} a runner older than 0.3, which needs `health.port`")

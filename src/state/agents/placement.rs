@@ -40,7 +40,12 @@ impl State {
             && self.is_pending(id)
             // The source of a migration that overlapped may still be stopping.
             && self.placements_of_replica(id).next().is_none();
-        if !as_planned || FeasibilityChecker::of(self, agent).check(container).is_err() {
+        if !as_planned
+            || FeasibilityChecker::of(self, agent)
+                .for_replica(id)
+                .check(container)
+                .is_err()
+        {
             return false;
         }
         self.add_placement(id, binding.generation, binding.container, PlacementRole::Active);
@@ -88,6 +93,9 @@ impl State {
     /// Notes that a replica has got an active placement in this entry.
     pub(in crate::state) fn begin_epoch(&mut self, id: ReplicaId) {
         let epoch = self.revision;
+        if let Some(container) = self.active(id).map(|placement| placement.container) {
+            self.note_start(id, container);
+        }
         self.release_letters(id, false);
         self.change_replica(id, |replica| {
             (replica.epoch, replica.reason, replica.unschedulable) = (epoch, None, false);
@@ -122,7 +130,8 @@ impl State {
     /// not, unless its spec says so.
     pub fn yields(&self, placement: &Placement, to: &AgentSpec) -> bool {
         let gives_way = |spec: &AgentSpec| {
-            let loses_little = spec.may_overlap() || self.checkpoint(placement.replica).is_some();
+            let loses_little = (spec.may_overlap() || self.checkpoint(placement.replica).is_some())
+                && !self.is_unsaved(placement);
             spec.priority < to.priority
                 && (spec.preemptible || loses_little)
                 && self.may_interrupt(placement, self.preemption_time())
@@ -252,6 +261,7 @@ impl State {
     pub(super) fn observe_placement(&mut self, old: &Placement, mut new: Placement) {
         new.version = self.revision;
         self.index.restarts = self.index.restarts - u64::from(old.restarts) + u64::from(new.restarts);
+        self.index.note_saves(&new);
         self.written.placements.push(new.id);
         self.placements.insert(new.id, Arc::new(new));
         self.touch_agent(old.replica.agent);
@@ -360,6 +370,7 @@ impl Index {
         if placement.displaced.is_some() && !placement.leaving {
             self.displaced.insert(placement.id);
         }
+        self.note_saves(placement);
         self.restarts += u64::from(placement.restarts);
         self.placed_agents += usize::from(!self.is_placed(placement.replica.agent));
         self.by_replica.insert((placement.replica, placement.id));
@@ -381,6 +392,7 @@ impl Index {
         if placement.displaced.is_some() {
             self.displaced.remove(&placement.id);
         }
+        self.forget_saves(placement);
         self.restarts -= u64::from(placement.restarts);
         self.by_replica.remove(&(placement.replica, placement.id));
         self.placed_agents -= usize::from(!self.is_placed(placement.replica.agent));

@@ -69,7 +69,7 @@ impl State {
                 trial.add_placement(old.replica, agent.generation, home.id, PlacementRole::Active);
                 return None;
             };
-            let fits = trial.place_first_fit(agent, old.replica, &mut candidates);
+            let fits = !self.is_unsaved(old) && trial.place_first_fit(agent, old.replica, &mut candidates);
             (!fits).then(|| {
                 (
                     at,

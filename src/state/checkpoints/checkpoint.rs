@@ -219,6 +219,10 @@ impl State {
 
     /// Sets a replica's checkpoints, and drops all chunks that they do not need.
     fn set_checkpoints(&mut self, replica: ReplicaId, kept: Arc<[Checkpoint]>) {
+        // With another latest checkpoint, an unsaved directory has been saved or superseded.
+        if kept.last().copied() != self.checkpoint(replica) && self.unsaved.contains_key(&replica) {
+            self.unsaved.remove(&replica);
+        }
         let versions = self.chunk_lists(replica).map(|(version, _)| version);
         let dropped = versions.filter(|version| kept.iter().all(|one| one.version != *version));
         for version in dropped.collect::<Vec<_>>() {
@@ -233,6 +237,7 @@ impl State {
 
     /// Forgets the checkpoints of an agent that is gone.
     pub(in crate::state) fn drop_checkpoints(&mut self, agent: AgentId) {
+        self.drop_unsaved(agent);
         let key = |ordinal| (ReplicaId { agent, ordinal }, 0);
         let staging = self
             .chunks

@@ -7,11 +7,8 @@ use std::collections::BTreeSet;
 
 use crate::{
     command::{Outcome, Precondition, Rejection, Stored, Writer},
-    model::{
-        Agent, AgentSpec, Blob, Checkpoint, EventType, MAX_CHUNKS, MAX_STATE_DIR_BYTES, Placement, ReplicaId,
-        Revision, Subject, text::NOT_SAVED,
-    },
-    state::{Decision, State, cluster::quota::bounded},
+    model::{Agent, AgentSpec, Blob, Checkpoint, MAX_CHUNKS, MAX_STATE_DIR_BYTES, ReplicaId, Revision},
+    state::{Decision, State},
 };
 
 /// The version under which the chunks of an unfinished save are retained. No checkpoint has it.
@@ -86,23 +83,6 @@ impl State {
                 one.version
             )))
         })
-    }
-
-    /// Records an event if the last report of a placement says that its state directory was not saved.
-    pub(in crate::state) fn note_unsaved(&mut self, placement: &Placement, reason: &str) {
-        let spec = self.spec_of(placement).filter(|spec| spec.has_state_dir());
-        if let Some((spec, (_, why))) = spec.zip(reason.split_once(&format!("; {NOT_SAVED}"))) {
-            let (name, replica) = (spec.name.clone(), placement.replica);
-            let reason = bounded(&format!(
-                "replica {} has ended, and {NOT_SAVED}{why}",
-                replica.ordinal
-            ));
-            self.tell_of(
-                Subject::Agent(replica.agent),
-                Some(name),
-                (EventType::DataLost, reason),
-            );
-        }
     }
 
     /// The chunks of each version of a replica's checkpoint, and the staged ones.

@@ -4,3 +4,4 @@
 mod checkpoint;
 mod chunks;
 mod lost_blobs;
+mod unsaved;

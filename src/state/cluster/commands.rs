@@ -86,6 +86,7 @@ impl State {
                 let was_v3 = self.is_v3();
                 self.cluster_version = self.cluster_version.max(*version);
                 if self.is_v3() && !was_v3 {
+                    self.v3_since = self.revision;
                     self.retry_abandoned_services();
                 }
                 Ok(Outcome::Done)

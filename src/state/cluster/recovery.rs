@@ -63,6 +63,10 @@ impl State {
         let before = self.before();
         self.advance(self.recovered_revision(now), self.term + TERMS);
         self.cluster_id = cluster_id;
+        if self.is_v3() {
+            self.recovered = self.revision;
+            self.unsaved.clear();
+        }
         self.next_placement.0 = self.next_placement.0.max(self.revision);
         self.next_manager += MANAGERS;
         let mut others = members;

@@ -269,8 +269,10 @@ impl State {
 
     /// Whether nothing runs in a container, or is about to. A replica that waits to be moved after crashes still needs it.
     pub fn is_idle(&self, id: ContainerId) -> bool {
-        self.placements_in(id)
-            .all(|one| self.is_v2() && one.is_terminal() && !self.index.crashed.contains(&one.replica))
+        !self.has_tied_replica(id)
+            && self
+                .placements_in(id)
+                .all(|one| self.is_v2() && one.is_terminal() && !self.index.crashed.contains(&one.replica))
     }
 
     fn put_pool(&mut self, mut pool: Pool) {
@@ -329,7 +331,10 @@ impl State {
                 container: String::new(),
             });
         (container.resources, container.assessment) = (resources, assessment);
-        self.index.shared_memory.insert(&container, 0);
+        // A limit is known from the spec even before any container has been inspected.
+        if container.assessment.is_some() || pool.spec.resources.memory_bytes == 0 {
+            self.index.shared_memory.insert(&container, 0);
+        }
         self.containers.insert(id, Arc::new(container));
     }
 

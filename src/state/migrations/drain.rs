@@ -123,15 +123,16 @@ impl State {
                 continue;
             };
             // Of a replica that has ended there is nothing to move.
-            let forced = self.is_forced(&known, self.now);
             let stopped = self
                 .staying_in(known.id)
-                .filter(|one| forced || one.is_terminal());
+                .filter(|one| self.is_forced_out(one, &known, self.now) || one.is_terminal());
             for placement in stopped.cloned().collect::<Vec<_>>() {
                 self.stop_placement(&placement, "its container was not drained by the deadline");
             }
             let (state, obstacle) = match drain.on_deadline {
-                _ if self.placed(known.id).is_none() => (DrainState::Drained, None),
+                _ if self.placed(known.id).is_none() && !self.has_tied_replica(id) => {
+                    (DrainState::Drained, None)
+                }
                 OnDeadline::Pause if is_late(drain, self.now) => (DrainState::Paused, drain.obstacle.clone()),
                 OnDeadline::Abort if is_late(drain, self.now) => {
                     self.set_drain(&known, None);
@@ -154,7 +155,13 @@ impl State {
     pub(in crate::state) fn drains_are_due(&self, now: Timestamp) -> bool {
         self.draining().any(|one| {
             let acts = |drain: &Drain| match drain.on_deadline {
-                OnDeadline::Force => self.staying_in(one.id).next().is_some(),
+                OnDeadline::Force => {
+                    let ends_a_tie = self.has_tied_replica(one.id) && self.discards_unsaved(one, now);
+                    ends_a_tie
+                        || self
+                            .staying_in(one.id)
+                            .any(|placement| self.is_forced_out(placement, one, now))
+                }
                 OnDeadline::Pause | OnDeadline::Abort => drain.state == DrainState::Draining,
             };
             one.drain
@@ -163,8 +170,12 @@ impl State {
         })
     }
 
+    fn is_forced_out(&self, placement: &Placement, container: &Container, now: Timestamp) -> bool {
+        self.discards_unsaved(container, now) || self.is_forced(container, now) && !self.is_unsaved(placement)
+    }
+
     /// Whether the replicas in a container are stopped without regard to their budgets.
-    pub(super) fn is_forced(&self, container: &Container, now: Timestamp) -> bool {
+    pub(in crate::state) fn is_forced(&self, container: &Container, now: Timestamp) -> bool {
         let drain = container.drain.as_deref();
         drain.is_some_and(|drain| drain.on_deadline == OnDeadline::Force && is_late(drain, now))
     }

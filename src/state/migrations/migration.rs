@@ -64,6 +64,7 @@ impl State {
             .zip(self.active(replica))
             .ok_or("the replica is not placed in a container")?;
         let host = self.containers.get(&source.container);
+        let is_optional = !matches!(cause, MigrationCause::Update | MigrationCause::Preemption);
         Err(if self.index.moving.contains_key(&replica) {
             "the replica is already being moved"
         } else if source.is_terminal() || !self.shall_run(source) {
@@ -74,6 +75,8 @@ impl State {
             "the replica is waiting to be replaced by a rollout"
         } else if host.is_none_or(|host| host.state != ContainerState::Ready) {
             "the replica's container is unresponsive"
+        } else if is_optional && self.is_unsaved(source) {
+            "its state directory is not saved, so a move would lose files; `quorate cluster health` shows the cause"
         } else {
             return Ok(source);
         })

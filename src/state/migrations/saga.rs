@@ -256,6 +256,14 @@ fn prepared(state: &State, migration: &Migration, now: Timestamp) -> Result<bool
 fn frozen(state: &State, migration: &Migration, now: Timestamp) -> Result<bool, String> {
     fit_target(state, migration)?;
     planted!(CutoverBeforeEnd => return Ok(true););
+    let is_tied = state
+        .tie(migration.replica)
+        .is_some_and(|tie| tie.id != migration.to);
+    if is_tied && source_is_gone(state, migration, now)? {
+        return Err(
+            "its state directory could not be saved; `quorate cluster health` shows the cause".into(),
+        );
+    }
     Ok(migration.overlaps || source_is_gone(state, migration, now)?)
 }
 

@@ -48,6 +48,8 @@ pub(in crate::state) struct Index {
     pub crashed: OrdSet<ReplicaId>,
     /// Placements that have lost their room and are not told to stop yet.
     pub displaced: OrdSet<PlacementId>,
+    /// Placements whose last periodic save failed.
+    pub failing_saves: OrdSet<PlacementId>,
     /// Agents with a roll-out under way.
     pub rolling: OrdSet<AgentId>,
     /// The next time of each job whose schedule is active.

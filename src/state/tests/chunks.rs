@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     command::{AgentEdit, CheckpointCommand, Stored, Writer},
-    model::{Blob, BlobId, Desired, EventType, text::NOT_SAVED},
+    model::{Blob, BlobId, Desired, DirectoryStatus, DrainState, EventType, OnDeadline, text::NOT_SAVED},
 };
 
 fn running() -> StateFixture {
@@ -112,18 +112,111 @@ fn a_save_cannot_use_foreign_chunks_a_stale_epoch_or_more_than_the_quota() {
     assert_eq!(named(&bench), [1]);
 }
 
-#[test]
-fn a_replica_that_leaves_without_saving_causes_an_event() {
-    let mut bench = running();
+/// Agent 1 in container 1 of two, after a restart in which its last save failed.
+fn unsaved(runner: &str) -> StateFixture {
+    let mut bench = StateFixture::with_room(2).at_version(3);
+    bench.running_in(&[1], 1, 0, json!({"checkpoint": {"directory": true}}));
+    let known = bench.state.container(ContainerId(1)).unwrap().clone();
+    let mut container = (*known).clone();
+    container.capabilities.runner = runner.into();
+    bench.state.replace_container(&known, container);
     bench.apply(changing(1, AgentEdit::Restart)).unwrap();
+    stop_unsaved(&mut bench);
+    bench
+}
+
+fn stop_unsaved(bench: &mut StateFixture) {
     let report = PlacementReport {
         reason: format!("stopped as requested; {NOT_SAVED}disk full"),
         ..bench.seen(1, AgentState::Stopped)
     };
     bench.say(1, 1, report).unwrap();
+}
+
+fn loss(bench: &StateFixture) -> Option<String> {
     let events = bench.state.events(None).unwrap();
-    let lost = events.iter().find(|event| event.what == EventType::DataLost);
-    assert!(lost.unwrap().reason.ends_with("was not saved: disk full"));
+    events
+        .iter()
+        .find(|event| event.what == EventType::DataLost)
+        .map(|event| event.reason.clone())
+}
+
+#[test]
+fn a_replica_that_leaves_an_old_runner_without_saving_causes_an_event() {
+    assert!(
+        loss(&unsaved("0.2.0"))
+            .unwrap()
+            .ends_with("was not saved: disk full")
+    );
+}
+
+#[test]
+fn an_unsaved_directory_ties_its_replica_to_the_container_until_a_save() {
+    let mut bench = unsaved("0.3.0");
+    assert!(!bench.state.is_idle(ContainerId(1)));
+    assert!(!bench.place(1, 2) && bench.place(1, 1));
+    bench.report(1, 1, AgentState::Running).unwrap();
+    assert!(bench.apply(bench.moving(replica(1), 2)).is_err());
+    assert_eq!((bench.state.unsaved_replicas().len(), loss(&bench)), (1, None));
+
+    let writer = process(&bench, 1);
+    bench.apply(staging(1, writer, vec![stored(1)])).unwrap();
+    bench.apply(saving(1, writer, &[1])).unwrap();
+    assert!(bench.state.unsaved_replicas().is_empty());
+    bench.apply(bench.moving(replica(1), 2)).unwrap();
+}
+
+#[test]
+fn a_drain_waits_for_an_unsaved_directory_until_it_is_forced() {
+    let mut bench = unsaved("0.3.0");
+    let drain = |within, on_deadline| {
+        Command::Migration(crate::command::MigrationCommand::Drain {
+            containers: crate::command::Selection::One(ContainerId(1), Precondition::Any),
+            within,
+            on_deadline,
+        })
+    };
+    let progress = |bench: &StateFixture| bench.container(1).drain.as_ref().unwrap().state;
+    bench.apply(drain(None, OnDeadline::Pause)).unwrap();
+    assert_eq!(progress(&bench), DrainState::Draining);
+    assert!(!bench.place(1, 2));
+    bench
+        .apply(drain(Some(std::time::Duration::ZERO), OnDeadline::Force))
+        .unwrap();
+    assert_eq!(progress(&bench), DrainState::Drained);
+    assert!(bench.place(1, 2) && loss(&bench).is_some());
+}
+
+#[test]
+fn a_tied_replica_leaves_a_lost_container_and_the_loss_is_reported() {
+    let mut bench = unsaved("0.3.0");
+    bench.judge(1, ContainerState::Lost, true).unwrap();
+    assert!(bench.place(1, 2));
+    assert!(loss(&bench).unwrap().contains("left in container `c1`"));
+}
+
+#[test]
+fn a_directory_is_superseded_only_by_another_writer_or_a_restore() {
+    use DirectoryStatus::{Current, Deleted, Superseded};
+    let mut bench = running().at_version(3);
+    let writer = process(&bench, 1);
+    let status =
+        |bench: &StateFixture, agent, epoch| bench.state.directory_status(replica(agent), epoch, None);
+    assert_eq!(status(&bench, 1, writer.epoch - 1), Current);
+    bench.apply(staging(1, writer, vec![stored(1)])).unwrap();
+    bench.apply(saving(1, writer, &[1])).unwrap();
+    assert_eq!(status(&bench, 1, writer.epoch - 1), Superseded);
+    assert_eq!(
+        status(&bench, 1, writer.epoch),
+        Current,
+        "its own save, whose response was lost"
+    );
+    assert_eq!(status(&bench, 9, writer.epoch), Deleted);
+    bench.state.recover("new".into(), 1, [1].into());
+    assert_eq!(
+        [1, 9].map(|agent| status(&bench, agent, writer.epoch)),
+        [Superseded; 2]
+    );
 }
 
 #[test]

@@ -180,8 +180,12 @@ class Version3:
 
     def require_kept(self) -> None:
         for manager in MANAGERS:
-            require(self._cluster.get("cluster/liveness", manager)["windows"].get("breaker_hold"), f"manager {manager} does not hold")
-            require(self._cluster.get("agents/checked", manager)["spec"]["health"]["kind"] == "tcp", f"manager {manager} lost a check")
+            require(
+                self._cluster.get("cluster/liveness", manager)["windows"].get("breaker_hold"), f"manager {manager} does not hold"
+            )
+            require(
+                self._cluster.get("agents/checked", manager)["spec"]["health"]["kind"] == "tcp", f"manager {manager} lost a check"
+            )
 
 
 # By cluster version. A new version needs an entry.

@@ -16,6 +16,7 @@ use super::{
     tables::mailboxes::is_full,
 };
 use crate::{
+    api::cluster::health::describe_unsaved,
     api_types::{Attention, AttentionItem, AttentionType as Type, Severity},
     model::{
         AgentState, Container, ContainerState, Desired, DrainState, EngineState, HealthStatus, ObjectKind,
@@ -52,13 +53,17 @@ fn classify(problem: Type) -> (Severity, ObjectKind) {
         Type::BreakerOpen => (Critical, Breaker),
         Type::DataLost | Type::HubFull => (Critical, Cluster),
         Type::ContainerLost | Type::ContainerCloned => (Critical, Container),
-        Type::AgentCrashLoop | Type::AgentFailed | Type::RolloutFailed => (Critical, Agent),
+        Type::StateNotSaved | Type::AgentCrashLoop | Type::AgentFailed | Type::RolloutFailed => {
+            (Critical, Agent)
+        }
         Type::MailboxFull => (Critical, Mailbox),
         Type::EmergencyStop => (Warning, Cluster),
         Type::EngineUnreachable => (Warning, Engine),
         Type::PoolFailing => (Warning, Pool),
         Type::AgentUnschedulable | Type::AgentRestarted | Type::RolloutStalled => (Warning, Agent),
-        Type::ContainerSuspect | Type::ContainerUnhealthy | Type::DrainStuck => (Warning, Container),
+        Type::ContainerSuspect | Type::ContainerUnhealthy | Type::DrainStuck | Type::StateSetAside => {
+            (Warning, Container)
+        }
         Type::DeadLetters => (Warning, Mailbox),
         Type::RolloutReverted => (Info, Agent),
         Type::AwaitingApproval | Type::AwaitingRunner => (Info, Container),
@@ -154,6 +159,9 @@ impl Findings {
             );
             self.add(Type::DataLost, || Detail::unnamed(reason));
         }
+        for (name, problem) in describe_unsaved(state) {
+            self.add(Type::StateNotSaved, || Detail::of(name, problem));
+        }
         if state.is_hub_full() {
             let reason = "the hub accepts messages only for nearly empty mailboxes; `quorate hub mailbox` shows their usage";
             self.add(Type::HubFull, || Detail::unnamed(reason));
@@ -175,6 +183,18 @@ impl Findings {
         if let Some(problem) = problem {
             self.add(problem, || {
                 Detail::of(name, &container.reason).since(container.since)
+            });
+        }
+        if let Some(path) = container
+            .assessment
+            .as_ref()
+            .and_then(|host| host.set_aside.as_ref())
+        {
+            self.add(Type::StateSetAside, || {
+                let reason = format!(
+                    "unsaved files that their replicas no longer use are in {path}; copy or delete them with `quorate container exec`"
+                );
+                Detail::of(name, reason)
             });
         }
         if let Some(evidence) = &container.cloned {

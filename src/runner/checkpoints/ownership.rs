@@ -1,0 +1,60 @@
+//! Gives a state directory to the user of its replica's next process.
+
+use std::{
+    fs::File,
+    io,
+    os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
+    path::Path,
+};
+
+use nix::unistd::{Gid, Uid};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, chownat, openat, statat};
+
+use crate::runner::isolation::account::Account;
+
+/// Each level holds two open files. Entries below keep their owner; such a directory cannot be saved either.
+const MAX_DEPTH: usize = 128;
+
+/// Changes the owner of all entries that the directory's owner has. It follows no link. Blocks.
+pub(super) fn hand_over(dir: &Path, to: Option<Account>) -> io::Result<()> {
+    let to = to.map_or_else(
+        || (Uid::effective().as_raw(), Gid::effective().as_raw()),
+        |to| (to.user, to.group),
+    );
+    let root = File::options()
+        .read(true)
+        .custom_flags(nix::libc::O_NOFOLLOW)
+        .open(dir)?;
+    let from = root.metadata()?.uid();
+    if from == to.0 {
+        return Ok(());
+    }
+    change_children(&root, from, to, MAX_DEPTH)?;
+    // Last, so that the next attempt completes an interrupted one.
+    fchown(&root, Some(to.0), Some(to.1))
+}
+
+fn change_children(dir: &File, from: u32, to: (u32, u32), depth: usize) -> io::Result<()> {
+    for entry in Dir::read_from(dir)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if matches!(name.to_bytes(), b"." | b"..") {
+            continue;
+        }
+        let found = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        if FileType::from_raw_mode(found.st_mode) == FileType::Directory && depth > 0 {
+            let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            change_children(
+                &openat(dir, name, flags, Mode::empty())?.into(),
+                from,
+                to,
+                depth - 1,
+            )?;
+        }
+        if found.st_uid == from {
+            let (user, group) = (rustix::fs::Uid::from_raw(to.0), rustix::fs::Gid::from_raw(to.1));
+            chownat(dir, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
+        }
+    }
+    Ok(())
+}

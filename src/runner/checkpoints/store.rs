@@ -1,0 +1,279 @@
+//! Where a container keeps state directories. They belong to replicas, so they keep their paths and outlast placements.
+//!
+//! ```text
+//! DATA/agents/replicas/AGENT-ORDINAL/     state/, state.json, and `owner` while a placement uses it
+//! DATA/agents/set-aside/NAME-ORDINAL.N/   state/ and state.json of an unsaved directory that its replica no longer uses
+//! DATA/agents/PLACEMENT/replica           the name of the placement's entry in `replicas`
+//! ```
+//!
+//! A directory with unsaved changes is deleted only after its agent has been. All functions block.
+
+use std::{
+    fs::{self, DirBuilder, Permissions},
+    io,
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    path::{Path, PathBuf},
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use super::marker::{self, Marker};
+use crate::{
+    model::{DirectoryStatus, ReplicaId},
+    runner::agents::{dirs::passable, removal},
+};
+
+/// The state directory itself, in its parent.
+pub(super) const DIR: &str = "state";
+
+const OWNER: &str = "owner";
+const CLAIM: &str = "replica";
+
+/// With this many directories set aside, the container starts no replica that would need a new one.
+const MAX_SET_ASIDE: usize = 256;
+
+/// The state directories of one runner.
+#[derive(Debug)]
+pub(in crate::runner) struct StateStore {
+    replicas: PathBuf,
+    aside: PathBuf,
+    /// Held while a directory changes its owner or its place. A placement can start while its predecessor is being removed.
+    lock: Mutex<()>,
+}
+
+impl StateStore {
+    /// The store in the directory that also has the placements' homes.
+    pub(in crate::runner) fn new(agents: &Path) -> Self {
+        Self {
+            replicas: agents.join("replicas"),
+            aside: agents.join("set-aside"),
+            lock: Mutex::default(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ()> {
+        self.lock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn entry(&self, replica: ReplicaId) -> PathBuf {
+        self.replicas
+            .join(format!("{}-{}", replica.agent, replica.ordinal))
+    }
+
+    /// The parent of a placement's state directory. A runner before version 0.3 used the placement's home.
+    pub(super) fn parent(&self, home: &Path, replica: ReplicaId) -> PathBuf {
+        if home.join(marker::FILE).exists() {
+            home.to_owned()
+        } else {
+            self.entry(replica)
+        }
+    }
+
+    /// Whether the placement with this home has a state directory.
+    pub(super) fn is_used_by(home: &Path) -> bool {
+        home.join(CLAIM).exists() || home.join(marker::FILE).exists()
+    }
+
+    /// The value of `$QUORATE_STATE_DIR`.
+    pub(in crate::runner) fn path(&self, home: &Path, replica: ReplicaId) -> PathBuf {
+        self.parent(home, replica).join(DIR)
+    }
+
+    /// The place of the directories that were set aside, if there are any.
+    pub(in crate::runner) fn set_aside_path(&self) -> Option<&Path> {
+        entries(&self.aside).next().map(|_| self.aside.as_path())
+    }
+
+    /// Makes a placement without a process the owner of its replica's entry, and returns the entry. Only the runner can enter it.
+    pub(super) fn claim(&self, home: &Path, replica: ReplicaId) -> io::Result<PathBuf> {
+        let (_lock, entry) = (self.lock(), self.entry(replica));
+        let is_legacy = home.join(marker::FILE).exists();
+        if !is_legacy && !entry.exists() && entries(&self.aside).count() >= MAX_SET_ASIDE {
+            let aside = self.aside.display();
+            return Err(io::Error::other(format!(
+                "{MAX_SET_ASIDE} unsaved directories are in {aside}; delete some of them"
+            )));
+        }
+        DirBuilder::new().recursive(true).mode(0o700).create(home)?;
+        passable(&self.replicas)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&entry)?;
+        close(&entry)?;
+        fs::write(home.join(CLAIM), file_name(&entry))?;
+        fs::write(entry.join(OWNER), file_name(home))?;
+        if is_legacy {
+            // The marker moves last, so an interrupted move is completed by the next claim.
+            if home.join(DIR).exists() {
+                self.clear(&entry)?;
+                fs::rename(home.join(DIR), entry.join(DIR))?;
+            }
+            fs::rename(home.join(marker::FILE), entry.join(marker::FILE))?;
+        }
+        Ok(entry)
+    }
+
+    /// Empties a claimed entry. A directory with unsaved changes is set aside.
+    pub(super) fn clear(&self, entry: &Path) -> io::Result<()> {
+        self.set_aside(entry)?;
+        ignore_absent(fs::remove_file(entry.join(marker::FILE)))?;
+        ignore_absent(removal::remove(&entry.join(DIR)))
+    }
+
+    /// Moves the directory in `parent` to those that are set aside, if it has unsaved changes.
+    fn set_aside(&self, parent: &Path) -> io::Result<()> {
+        let is_unsaved = |marker: &Marker| marker.dirty && entries(&parent.join(DIR)).next().is_some();
+        let Some(marker) = Marker::read(parent).filter(is_unsaved) else {
+            return Ok(());
+        };
+        let name = marker.origin.as_ref().map_or_else(
+            || file_name(parent),
+            |from| format!("{}-{}", from.agent, from.replica.ordinal),
+        );
+        let to = self.aside.join(format!("{name}.{:08x}", rand::random::<u32>()));
+        DirBuilder::new().recursive(true).mode(0o700).create(&to)?;
+        let moved = marker
+            .write(&to)
+            .and_then(|()| fs::rename(parent.join(DIR), to.join(DIR)));
+        moved.inspect_err(|_| drop(removal::remove(&to)))?;
+        tracing::warn!(dir = %to.display(), "set aside an unsaved state directory that its replica no longer uses");
+        Ok(())
+    }
+
+    /// Ends a placement's claim before its home is deleted. A saved directory is moved there, and an unsaved one stays.
+    ///
+    /// # Errors
+    /// The home may still contain unsaved files.
+    pub(in crate::runner) fn release(&self, home: &Path) -> io::Result<()> {
+        let _lock = self.lock();
+        self.set_aside(home)?;
+        let Ok(entry) = fs::read_to_string(home.join(CLAIM)).map(|name| self.replicas.join(name)) else {
+            return Ok(());
+        };
+        if fs::read_to_string(entry.join(OWNER)).ok() != Some(file_name(home)) {
+            return Ok(());
+        }
+        if Marker::read(&entry).is_some_and(|marker| marker.dirty) {
+            // Its user id may now be given to another agent.
+            close(&entry)?;
+            fs::remove_file(entry.join(OWNER))
+        } else {
+            fs::rename(&entry, home.join("released"))
+        }
+    }
+
+    /// The unsaved directories that no placement uses, including those that are set aside.
+    pub(super) fn unused(&self) -> Vec<(PathBuf, Marker)> {
+        let all = entries(&self.replicas).chain(entries(&self.aside));
+        all.filter_map(|entry| Some((entry.clone(), unused_marker(&entry)?)))
+            .collect()
+    }
+
+    /// Acts on the managers' response about an unused directory, unless a placement has claimed it meanwhile.
+    pub(super) fn settle(&self, entry: &Path, marker: &Marker, status: DirectoryStatus) -> io::Result<()> {
+        let lock = self.lock();
+        if unused_marker(entry).as_ref() != Some(marker) {
+            return Ok(());
+        }
+        match status {
+            DirectoryStatus::Superseded if entry.starts_with(&self.replicas) => self.set_aside(entry)?,
+            DirectoryStatus::Current | DirectoryStatus::Superseded => return Ok(()),
+            // Agent ids are not reused, so nothing claims it during the removal, which may take long.
+            DirectoryStatus::Deleted => drop(lock),
+        }
+        removal::remove(entry)
+    }
+}
+
+fn unused_marker(entry: &Path) -> Option<Marker> {
+    Marker::read(entry).filter(|_| !entry.join(OWNER).exists())
+}
+
+fn close(entry: &Path) -> io::Result<()> {
+    fs::set_permissions(entry, Permissions::from_mode(0o700))
+}
+
+pub(super) fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned()
+}
+
+pub(super) fn ignore_absent(removed: io::Result<()>) -> io::Result<()> {
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::AgentId;
+
+    const REPLICA: ReplicaId = ReplicaId {
+        agent: AgentId(1),
+        ordinal: 1,
+    };
+
+    /// Writes a directory with one file, and a marker as version 0.2 does.
+    fn fill(parent: &Path, dirty: bool) {
+        fs::create_dir_all(parent.join(DIR)).unwrap();
+        fs::write(parent.join("state/notes"), "friday").unwrap();
+        let marker = format!(r#"{{"boot": "b", "epoch": 5, "base": 3, "dirty": {dirty}}}"#);
+        fs::write(parent.join(marker::FILE), marker).unwrap();
+    }
+
+    #[test]
+    fn the_directory_of_an_older_runner_moves_to_its_replica_and_outlasts_its_placement() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, [first, second]) = (
+            StateStore::new(dir.path()),
+            ["p-1", "p-2"].map(|id| dir.path().join(id)),
+        );
+        fill(&first, true);
+        assert_eq!(store.path(&first, REPLICA), first.join(DIR));
+        let entry = store.claim(&first, REPLICA).unwrap();
+        assert!(store.path(&first, REPLICA).join("notes").exists() && !first.join(DIR).exists());
+        store.release(&first).unwrap();
+        let (_, marker) = store.unused().pop().unwrap();
+
+        store.claim(&second, REPLICA).unwrap();
+        fill(&entry, false);
+        // Neither a late release nor a late response affects the new owner.
+        store.release(&first).unwrap();
+        store.settle(&entry, &marker, DirectoryStatus::Deleted).unwrap();
+        assert!(entry.join("state/notes").exists());
+        store.release(&second).unwrap();
+        assert!(!entry.exists() && store.set_aside_path().is_none());
+    }
+
+    #[test]
+    fn a_directory_with_an_unreadable_marker_is_set_aside() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = StateStore::new(dir.path());
+        let entry = store.claim(&dir.path().join("p-1"), REPLICA).unwrap();
+        fill(&entry, false);
+        fs::write(entry.join(marker::FILE), "{").unwrap();
+        store.clear(&entry).unwrap();
+        assert!(entries(store.set_aside_path().unwrap()).any(|one| one.join("state/notes").exists()));
+    }
+
+    #[test]
+    fn a_full_store_takes_no_new_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, home) = (StateStore::new(dir.path()), dir.path().join("p-1"));
+        for _ in 0..MAX_SET_ASIDE {
+            fill(&home, true);
+            store.release(&home).unwrap();
+        }
+        let error = store.claim(&dir.path().join("p-2"), REPLICA).unwrap_err();
+        assert!(error.to_string().contains("256 unsaved directories"), "{error}");
+    }
+}
