@@ -10,7 +10,7 @@ use tracing::{info, warn};
 
 use crate::{
     consensus::{core::Core, error::MembershipError, handle::MembershipRequest, replication::requests::Join},
-    model::{ManagerId, Member, PeerInfo, dns},
+    model::{ManagerId, Member, PeerInfo},
     peers::ConnectionKind,
 };
 
@@ -74,12 +74,13 @@ async fn request(core: &Core, member: &Member) -> Result<(), String> {
 }
 
 /// Whether two `HOST:PORT` name the same socket, such as an IP address and its host name.
+#[cfg(feature = "program")]
 async fn are_aliases(one: &str, other: &str) -> bool {
     let resolve = async |address: &str| {
         let (host, port) = address.rsplit_once(':')?;
         timeout(
             CHECK,
-            dns::resolve(host.trim_matches(['[', ']']), port.parse().ok()?),
+            crate::model::dns::resolve(host.trim_matches(['[', ']']), port.parse().ok()?),
         )
         .await
         .ok()?
@@ -88,6 +89,12 @@ async fn are_aliases(one: &str, other: &str) -> bool {
     let (one, other) = (resolve(one).await, resolve(other).await);
     one.zip(other)
         .is_some_and(|(one, other)| one.iter().any(|socket| other.contains(socket)))
+}
+
+/// The simulation has no host names.
+#[cfg(not(feature = "program"))]
+fn are_aliases(_: &str, _: &str) -> std::future::Ready<bool> {
+    std::future::ready(false)
 }
 
 impl Core {

@@ -27,6 +27,7 @@ pub enum StreamService {
 
 /// The resource usage of a placement's processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg(feature = "program")]
 pub(crate) struct ProcessUsage {
     pub cpu_time_millis: u64,
     pub memory_bytes: u64,
@@ -39,6 +40,7 @@ impl StreamService {
     }
 
     /// Whether it carries a call to a program. Such a stream may finish after its session has closed.
+    #[cfg(feature = "program")]
     pub(crate) fn is_call(self) -> bool {
         self.is_proxied() || matches!(self, Self::Gateway(_))
     }

@@ -111,6 +111,7 @@ impl State {
     }
 
     /// Tells a runner what to do with a directory that was written under `epoch`, on top of checkpoint `base`.
+    #[cfg_attr(not(feature = "program"), allow(dead_code))]
     pub(crate) fn directory_status(
         &self,
         replica: ReplicaId,

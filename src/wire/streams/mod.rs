@@ -245,6 +245,7 @@ impl Mux {
     }
 
     /// Resets the streams that were marked with [`Stream::mark_expendable`].
+    #[cfg_attr(not(feature = "program"), allow(dead_code))]
     pub(crate) fn reset_expendable(&self) {
         let mut woken = Vec::new();
         self.shared

@@ -36,11 +36,13 @@ impl Stream {
     }
 
     /// Makes a tracker wait until this stream is dropped.
+    #[cfg_attr(not(feature = "program"), allow(dead_code))]
     pub(crate) fn track(&mut self, token: TaskTrackerToken) {
         self._tracked = Some(token);
     }
 
     /// Selects this stream for [`Mux::reset_expendable`](super::Mux::reset_expendable).
+    #[cfg_attr(not(feature = "program"), allow(dead_code))]
     pub(crate) fn mark_expendable(&self) {
         let mark = |flow: &mut Flow| {
             flow.expendable = true;
