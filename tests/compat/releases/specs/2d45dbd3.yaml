@@ -9,8 +9,16 @@ agents:
     allow: { send: ["cart@eu/*"] }
     expose: { protocol: webhook }
   - name: site
-    command: /bin/sleep
-    args: ["100000"]
+    command: python3
+    args:
+      - -c
+      - |
+        import os, socket
+        server = socket.socket(socket.AF_UNIX)
+        server.bind(os.environ["QUORATE_LISTEN_SOCKET"])
+        server.listen()
+        while True:
+            server.accept()[0].close()
     expose: { protocol: http, origins: ["https://app.example.org"] }
     checkpoint: { directory: true, every: 1h }
   - { name: dozing, command: /bin/sleep, args: ["100000"], sleep_after: 1s }
