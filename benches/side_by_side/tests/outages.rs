@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use serde_json::Value;
 
 #[test]
-#[ignore = "make test-faults: kills managers and runners for half a minute"]
+#[ignore = "make test-faults: takes long"]
 fn every_outage_is_measured() {
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("figures.json");
