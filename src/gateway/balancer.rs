@@ -29,7 +29,7 @@ pub(super) enum Pin {
     Replica(u32),
     /// Only the placement of this replica that has this epoch. The call fails when that is gone.
     Process(u32, Revision),
-    /// The same, even if the process was told to stop. The request belongs to a call that the process is finishing.
+    /// The same, even if the process is stopping. The request belongs to a call that the process is finishing.
     Finishing(u32, Revision),
 }
 
@@ -71,7 +71,7 @@ pub(super) fn serving<'a>(state: &'a State, agent: &'a Agent) -> impl Iterator<I
     })
 }
 
-/// The placements of an agent that were told to stop, and may still be finishing calls.
+/// The placements of an agent that are stopping, and may still be finishing calls.
 pub(super) fn finishing<'a>(state: &'a State, agent: &'a Agent) -> impl Iterator<Item = &'a Arc<Placement>> {
     state.placements_of(agent.id).filter(move |one| {
         one.epoch != 0

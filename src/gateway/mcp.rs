@@ -83,7 +83,7 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
     }
 }
 
-/// The pin for a session's process, if that was told to stop.
+/// The pin for a session's process, if that process is stopping.
 fn finishing_process(call: &Call, pin: Pin) -> Option<Pin> {
     let state = call.gateway.deps.consensus.objects();
     let mut stopping = finishing(&state, state.agent(call.agent.id)?);

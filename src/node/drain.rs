@@ -1,4 +1,4 @@
-//! What a manager does before it stops, so that no call fails: it moves its leadership and its runners away, and finishes its calls.
+//! Drains a manager before it stops, so that no call fails: it moves its leadership and its runners away, and finishes its calls.
 
 use std::time::Duration;
 

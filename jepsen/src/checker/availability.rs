@@ -1,4 +1,4 @@
-//! What the users of an application must see: service returns unaided, planned changes fail no call, and status is true.
+//! Checks availability from outside: service returns unaided, planned changes fail no call, and status is true.
 
 use super::{Findings, Verdict};
 use crate::history::{Call, History, Window, calls, windows};

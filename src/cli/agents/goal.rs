@@ -126,7 +126,7 @@ impl Goal {
         }
     }
 
-    /// What can still happen to this change after the wait has ended, if its rollout is on probation.
+    /// The notice that the rollout is still on probation after the wait, if it is.
     pub(super) fn probation(&self, agent: &AgentView) -> Option<String> {
         let rollout = agent
             .rollout

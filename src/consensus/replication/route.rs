@@ -28,7 +28,7 @@ pub(in crate::consensus) enum Route {
 }
 
 impl Core {
-    /// The way to whoever leads, as far as is known here.
+    /// The route to the leader that this manager currently knows.
     pub fn route(&self) -> Route {
         let (leader, member) = {
             let metrics = self.raft.metrics();

@@ -163,7 +163,7 @@ fn question(request: &PublicRequest, probe: &Probe) -> PublicRequest {
     asked
 }
 
-/// The processes that were told to stop. They may still be working on a task for a call in flight.
+/// The processes that are stopping. They may still be working on a task for a call in flight.
 fn finishing_processes(call: &Call) -> Vec<Pin> {
     let state = call.gateway.deps.consensus.objects();
     let stopping = finishing(&state, state.agent(call.agent.id).unwrap_or(&call.agent));

@@ -55,7 +55,7 @@ const FINISH: Duration = Duration::from_secs(600);
 /// The time between two checks of whether a closing connection is still in use.
 const CHECK: Duration = Duration::from_millis(100);
 
-/// What a connection may carry.
+/// The phase of a connection, which determines the streams that it accepts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Phase {
     /// Everything: its session is open.
@@ -67,7 +67,7 @@ pub(super) enum Phase {
     Closing,
 }
 
-/// What opening a stream connection needs.
+/// The settings and services for opening a stream connection.
 #[derive(Clone)]
 pub(in crate::runner) struct Dialer {
     pub address: String,

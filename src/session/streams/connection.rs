@@ -49,7 +49,7 @@ const LIMITS: Limits = Limits {
     stream_idle: Duration::from_secs(300),
 };
 
-/// What a runner presents to open a stream connection.
+/// The credential that a runner presents to open a stream connection.
 #[derive(Debug)]
 pub(in crate::session) struct Claim {
     pub container: ContainerId,

@@ -37,7 +37,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 pub struct Availability;
 
-/// What the callers share.
+/// The state that all callers share.
 struct Callers {
     http: reqwest::Client,
     balancer: Balancer,
