@@ -189,6 +189,11 @@ impl Managers {
         self.tour.turn_to(address);
     }
 
+    /// As [`Tour::opened`].
+    pub(in crate::runner) fn opened(&mut self) {
+        self.tour.opened();
+    }
+
     /// As [`Tour::failed`].
     pub(in crate::runner) fn failed(&mut self, after: Duration) -> Option<Duration> {
         self.tour.failed(after)

@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use rand::seq::SliceRandom;
+use tokio::time::Instant;
 
 use crate::backoff::Backoff;
 
@@ -54,6 +55,7 @@ pub struct Tour {
     /// Sessions and attempts that failed since one lasted.
     failures: usize,
     backoff: Backoff,
+    last_opened: Option<Instant>,
 }
 
 impl Tour {
@@ -66,6 +68,7 @@ impl Tour {
             configured,
             failures: 0,
             backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+            last_opened: None,
         }
     }
 
@@ -102,6 +105,16 @@ impl Tour {
     pub fn turn_to(&mut self, address: &str) {
         if let Some(at) = self.all.iter().position(|known| known == address) {
             self.at = at;
+        }
+    }
+
+    /// Records that a session has opened, so that the failed attempts before it do not delay the next one. Sessions that follow
+    /// each other quickly keep backing off.
+    pub fn opened(&mut self) {
+        let previous = self.last_opened.replace(Instant::now());
+        if previous.is_none_or(|at| at.elapsed() > LONGEST_PAUSE) {
+            self.failures = 0;
+            self.backoff.reset();
         }
     }
 
@@ -175,6 +188,21 @@ mod tests {
                     .is_some_and(|pause| pause <= FIRST_PAUSE)
             );
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_short_session_after_an_outage_is_followed_by_no_pause() {
+        let mut tour = tour(&["a:1", "b:1", "c:1"]);
+        for _ in 0..20 {
+            tour.failed(Duration::ZERO);
+        }
+        tour.opened();
+        assert_eq!(tour.failed(HEARTBEAT), None);
+        let pauses = [(); 2].map(|()| {
+            tour.opened();
+            tour.failed(Duration::ZERO).is_some()
+        });
+        assert_eq!(pauses, [false, true], "sessions that keep closing back off");
     }
 
     #[test]

@@ -134,6 +134,7 @@ impl<'a> Session<'a> {
             tls: tls.clone(),
             trusted: identity.trust.fingerprint(),
         };
+        runner.managers.opened();
         runner.streams.supersede();
         runner.facilities.uplink.begin_session(version);
         runner.admitted(container, start).await;
