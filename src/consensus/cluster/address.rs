@@ -1,15 +1,25 @@
 //! Updates the addresses of a manager in the membership when its configuration has changed.
 //!
 //! The manager asks to join again. Its key and its data directory identify it, so the leader only has to check that it has moved.
+//!
+//! A manager that stops during the change may never receive it, so its own membership cannot tell whether the leader has stored it.
+//! A marker file makes it ask again, even at its old addresses. It does not ask without a marker or a change: an outdated copy of its
+//! data directory at the old address would then replace the moved manager whenever that one is down.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 use openraft::{ChangeMembers, async_runtime::watch::WatchReceiver};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::{
-    consensus::{core::Core, error::MembershipError, handle::MembershipRequest, replication::requests::Join},
+    consensus::{
+        core::Core,
+        error::MembershipError,
+        handle::MembershipRequest,
+        replication::{requests::Join, runtime::blocking},
+        storage::durable::sync_dir,
+    },
     model::{ManagerId, Member, PeerInfo},
     peers::ConnectionKind,
 };
@@ -25,6 +35,9 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 const REQUEST: Duration = Duration::from_secs(10);
 const CHECK: Duration = Duration::from_secs(2);
 
+/// The file in the log's directory that exists from before the first request until the change is confirmed.
+const MARKER: &str = "address-change";
+
 /// Returns once the membership has this manager at `info`.
 pub(super) async fn announce(core: &Core, info: PeerInfo) {
     let (id, began) = (core.me.id, Instant::now());
@@ -32,8 +45,14 @@ pub(super) async fn announce(core: &Core, info: PeerInfo) {
         info,
         incarnation: core.me.incarnation,
     };
-    while let Some(known) = core.member(id).filter(|known| known.info != member.info) {
+    let is_outdated = || core.member(id).is_some_and(|known| known.info != member.info);
+    if !is_outdated() && !core.log.dir().is_some_and(|dir| dir.join(MARKER).exists()) {
+        return;
+    }
+    set_marker(core, true).await;
+    while let Some(known) = core.member(id) {
         let why = match request(core, &member).await {
+            Ok(()) if !is_outdated() => break,
             Ok(()) => "the leader has not applied the change; it needs version 0.3 or later".to_owned(),
             Err(why) => why,
         };
@@ -41,6 +60,24 @@ pub(super) async fn announce(core: &Core, info: PeerInfo) {
             warn!(registered = %known.info, configured = %member.info, error = %why, "cannot update this manager's addresses");
         }
         sleep((began.elapsed() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
+    }
+    set_marker(core, false).await;
+}
+
+/// Creates or removes the marker durably. A failure does not stop the change, which needs the marker only if it is interrupted.
+async fn set_marker(core: &Core, is_changing: bool) {
+    let Some(dir) = core.log.dir().map(Path::to_owned) else {
+        return;
+    };
+    let written = blocking(move || {
+        match is_changing {
+            true => fs::File::create(dir.join(MARKER))?.sync_all()?,
+            false => fs::remove_file(dir.join(MARKER))?,
+        }
+        sync_dir(&dir)
+    });
+    if let Ok(Err(error)) = written.await {
+        warn!(%error, file = MARKER, "cannot record the progress of this manager's address change");
     }
 }
 

@@ -65,6 +65,7 @@ type VoteOf<C> = <C as RaftTypeConfig>::Vote;
 pub struct LogStore<C: RaftTypeConfig> {
     shared: Arc<Shared<C>>,
     queue: UnboundedSender<Op<C>>,
+    dir: Option<Arc<Path>>,
 }
 
 impl<C: RaftTypeConfig> Clone for LogStore<C> {
@@ -72,6 +73,7 @@ impl<C: RaftTypeConfig> Clone for LogStore<C> {
         Self {
             shared: Arc::clone(&self.shared),
             queue: self.queue.clone(),
+            dir: self.dir.clone(),
         }
     }
 }
@@ -91,10 +93,11 @@ impl<C: RaftTypeConfig> LogStore<C> {
     /// See [`OpenError`]: in use, damaged, or the file system refused.
     pub fn open(dir: &Path, fatal: FatalHook) -> Result<Self, OpenError> {
         let disk = disk::JournaledDisk::open(dir)?;
-        let (store, writer) =
+        let (mut store, writer) =
             Self::on_disk(Arc::new(disk), TailLimits::default(), fatal).map_err(|e| OpenError::of(dir, e))?;
         driver::spawn(writer, store.queue.downgrade(), driver::Watch::default())
             .map_err(|source| OpenError::of(dir, LoadError::Io(source)))?;
+        store.dir = Some(dir.into());
         Ok(store)
     }
 
@@ -121,7 +124,14 @@ impl<C: RaftTypeConfig> LogStore<C> {
         let shared = Arc::new(Shared::new(view, Arc::clone(&disk), fatal));
         let (queue, receiver) = unbounded_channel();
         let writer = Writer::new(Arc::clone(&shared), disk, receiver, loaded);
-        Ok((Self { shared, queue }, writer))
+        Ok((
+            Self {
+                shared,
+                queue,
+                dir: None,
+            },
+            writer,
+        ))
     }
 
     /// Writes what waits, brings the watermark up to date and lets go of the directory, which can be
@@ -140,6 +150,11 @@ impl<C: RaftTypeConfig> LogStore<C> {
         {
             let _ = done.await;
         }
+    }
+
+    /// The directory of its files; `None` on a simulated disk.
+    pub(super) fn dir(&self) -> Option<&Path> {
+        self.dir.as_deref()
     }
 
     /// The first index that is not purged.

@@ -193,6 +193,7 @@ impl<C: RaftTypeConfig> Writer<C> {
                 .put_committed()
                 .and_then(|()| self.sync())
                 .and_then(|()| self.mark())
+                .and_then(|()| self.disk.retire_journal())
         {
             self.fail("closing the log", &e);
         }

@@ -113,3 +113,19 @@ async fn a_follower_that_has_lost_what_it_acknowledged_gets_it_again() {
         assert_eq!(manager.fatal.try_recv().ok(), None);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_manager_starts_without_its_journal_after_a_clean_stop() {
+    let (net, dir) = (Net::default(), Arc::new(TempDir::new().unwrap()));
+    let start = |dir| Manager::start(&net, 1, 101, dir, BootstrapMode::Form([(1, info(1))].into()));
+    let manager = start(dir).await;
+    founded(std::slice::from_ref(&manager)).await;
+    manager.put("a", "1").await.unwrap();
+    let dir = manager.stop(&net).await;
+    std::fs::remove_file(dir.path().join("raft/journal")).unwrap();
+    let manager = start(dir).await;
+    eventually("the write is back", || {
+        manager.consensus.state().config("a").is_some()
+    })
+    .await;
+}

@@ -206,3 +206,57 @@ async fn a_leader_hands_over_before_it_is_removed() {
         manager.put("k", "v").await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_manager_that_stopped_while_changing_its_address_returns_to_the_old_one() {
+    let net = Net::default();
+    let mut managers = three(&net).await;
+    let start = |dir| {
+        Manager::start(
+            &net,
+            3,
+            103,
+            dir,
+            BootstrapMode::Form((1..=3).map(|id| (id, info(id))).collect()),
+        )
+    };
+    let dir = managers.remove(2).stop(&net).await;
+    let marker = dir.path().join("raft/address-change");
+    net.announced.lock().unwrap().insert(3, info(9));
+    let moving = start(dir).await;
+    eventually("the change has begun", || marker.exists()).await;
+    let dir = moving.stop(&net).await;
+
+    // The leader stores the change, and the stopped manager never receives it.
+    let moved = crate::model::Member {
+        info: info(9),
+        incarnation: 103,
+    };
+    let stored = async {
+        for manager in managers.iter().cycle() {
+            let change = openraft::ChangeMembers::SetNodes(BTreeMap::from([(3, moved.clone())]));
+            if manager
+                .running
+                .core
+                .raft
+                .change_membership(change, true)
+                .await
+                .is_ok()
+            {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(Duration::from_secs(120), stored).await.unwrap();
+    let is_at = |id| {
+        managers
+            .iter()
+            .all(|one| one.running.core.peers.others()[&3].info == info(id))
+    };
+    eventually("the others have the new address", || is_at(9)).await;
+
+    let _back = start(dir).await;
+    eventually("the others have the old address", || is_at(3)).await;
+    eventually("the change is complete", || !marker.exists()).await;
+}

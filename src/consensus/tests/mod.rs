@@ -48,6 +48,8 @@ struct Net {
     clocks: Arc<Mutex<BTreeMap<ManagerId, Clock>>>,
     /// Those of managers whose log is in memory.
     disks: Arc<Mutex<BTreeMap<ManagerId, Arc<MemoryDisk>>>>,
+    /// The addresses that a manager announces at its next start, instead of those at which it listens.
+    announced: Arc<Mutex<BTreeMap<ManagerId, PeerInfo>>>,
 }
 
 /// One manager's way into the net.
@@ -168,8 +170,9 @@ impl Manager {
         let disk = net.disks.lock().unwrap().get(&id).cloned();
         stores.log = disk.map_or(stores.log, disks::log_on);
         let clock = net.clocks.lock().unwrap().get(&id).cloned();
+        let announced = net.announced.lock().unwrap().remove(&id);
         let options = Options {
-            info: info(id),
+            info: announced.unwrap_or_else(|| info(id)),
             stores,
             clock: clock.unwrap_or_else(Clock::system),
             raft,

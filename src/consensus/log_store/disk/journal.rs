@@ -37,6 +37,14 @@ pub(super) fn encoded_size(change: &Change) -> usize {
     CHANGE_HEAD + change.key().len() + change.row().map_or(0, <[u8]>::len)
 }
 
+/// The content of a journal when it is opened.
+#[derive(Debug)]
+pub(super) struct Replay {
+    pub changes: Vec<Change>,
+    /// The offset of a last record that is torn or damaged.
+    pub dropped_at: Option<usize>,
+}
+
 /// The open journal.
 #[derive(Debug)]
 pub(super) struct Journal {
@@ -61,7 +69,7 @@ impl Journal {
     }
 
     /// Opens the journal, and returns the changes of `generation` in order. They are durable then.
-    pub fn open(dir: &Path, generation: &[u8]) -> io::Result<(Self, Vec<Change>)> {
+    pub fn open(dir: &Path, generation: &[u8]) -> io::Result<(Self, Replay)> {
         let file = OpenOptions::new().read(true).write(true).open(dir.join(NAME))?;
         let mut bytes = vec![0; SIZE];
         file.read_exact_at(&mut bytes, 0)?;
@@ -79,7 +87,8 @@ impl Journal {
         // After a kill or a failed sync, the last record may be only in the kernel's cache.
         file.write_all_at(&bytes[..end], 0)?;
         file.sync_data()?;
-        Ok((Self::of(file), changes))
+        let dropped_at = bytes[end..].starts_with(generation).then_some(end);
+        Ok((Self::of(file), Replay { changes, dropped_at }))
     }
 
     /// A journal that counts as full until [`Self::restart`] is called.

@@ -10,6 +10,9 @@
 //!
 //! - Sled has the old generation. It then has no change that is not in the journal, and replaying the journal completes it.
 //! - Sled has the new generation. It then has every change of the journal, and none is replayed.
+//!
+//! A clean close retires the journal: sled gets all changes, and then the generation is removed. Without a generation the file is
+//! not read, also by older releases, so it may be missing or damaged. It is created again only after the opened log was synced.
 
 use std::{
     io, mem,
@@ -22,7 +25,7 @@ use std::{
 
 use super::{
     Change, LogDisk, SledDisk,
-    journal::{self, Journal},
+    journal::{self, Journal, Replay},
 };
 use crate::consensus::log_store::{Damage, LoadError, OpenError};
 
@@ -148,11 +151,19 @@ fn replay(sled: &SledDisk, dir: &Path) -> Result<Option<Journal>, LoadError> {
     let Some(generation) = sled.generation()? else {
         return Ok(None);
     };
-    let (mut journal, changes) = Journal::open(dir, &generation).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => Damage::MissingFile("the journal file").into(),
-        io::ErrorKind::UnexpectedEof => Damage::MissingFile("the end of the journal file").into(),
-        _ => LoadError::Io(error),
-    })?;
+    let (mut journal, Replay { changes, dropped_at }) =
+        Journal::open(dir, &generation).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => Damage::MissingFile("the journal file").into(),
+            io::ErrorKind::UnexpectedEof => Damage::MissingFile("the end of the journal file").into(),
+            _ => LoadError::Io(error),
+        })?;
+    if let Some(offset) = dropped_at {
+        tracing::warn!(
+            offset,
+            "dropped the incomplete last record of the Raft log's journal; this is normal after a power cut, but otherwise \
+             the disk may have damaged an acknowledged write"
+        );
+    }
     changes
         .into_iter()
         .try_for_each(|change| sled.apply(vec![change]))?;
@@ -249,5 +260,15 @@ impl LogDisk for JournaledDisk {
 
     fn enable_journal(&self) {
         self.is_wanted.store(true, Ordering::Relaxed);
+    }
+
+    fn retire_journal(&self) -> io::Result<()> {
+        let Some(mut journal) = lock(&self.journal).take() else {
+            return Ok(());
+        };
+        // The file stays as it is: until the sync returns, a crash can leave sled with the generation that needs it.
+        self.bypass(&mut journal)?;
+        self.sled.clear_generation()?;
+        self.sled.sync()
     }
 }

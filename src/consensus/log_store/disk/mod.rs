@@ -81,6 +81,11 @@ pub trait LogDisk: Send + Sync + 'static {
     fn tick(&self) -> io::Result<()> {
         Ok(())
     }
+
+    /// Called last, when the log is closed without an error. The disk then makes its rows independent of any journal.
+    fn retire_journal(&self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Most bytes in the record beside the rows.

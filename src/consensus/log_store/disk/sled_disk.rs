@@ -118,7 +118,7 @@ impl SledDisk {
         })
     }
 
-    /// The generation of the journal that continues this database; `None` if it never had one.
+    /// The generation of the journal that continues this database; `None` if it needs none.
     pub(super) fn generation(&self) -> io::Result<Option<Vec<u8>>> {
         guard(|| {
             if !self.db.tree_names().iter().any(|name| name == JOURNAL.as_bytes()) {
@@ -140,6 +140,11 @@ impl SledDisk {
                 .insert(GENERATION, generation)
                 .map(drop)
         })
+    }
+
+    /// Records that no journal continues this database. That becomes durable in order with the rows.
+    pub(super) fn clear_generation(&self) -> io::Result<()> {
+        guard(|| self.db.open_tree(JOURNAL)?.remove(GENERATION).map(drop))
     }
 
     /// Appends zeros up to the next step, if sled has written beyond the last one.

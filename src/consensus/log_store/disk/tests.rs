@@ -93,8 +93,12 @@ fn a_torn_record_is_dropped_whole() {
         .iter()
         .rposition(|byte| *byte != 0)
         .unwrap();
+    let generation = fs::read(&path).unwrap()[..size_of::<journal::Generation>()].to_vec();
+    let replay = || journal::Journal::open(crash.path(), &generation).unwrap().1;
+    assert_eq!(replay().dropped_at, None);
     let file = fs::File::options().write(true).open(path).unwrap();
     file.write_all_at(&[0], end as u64).unwrap();
+    assert!(replay().dropped_at.is_some());
     assert_eq!(recovered(&crash), rows(&[("a", "1")]));
 }
 
@@ -189,6 +193,13 @@ fn a_missing_or_short_journal_is_damage() {
     assert!(is_damaged());
     fs::remove_file(&path).unwrap();
     assert!(is_damaged());
+    // This may be the only copy of the cluster's data.
+    let advice = JournaledDisk::open(dir.path()).unwrap_err().to_string();
+    assert!(advice.contains("keep its data directory"), "{advice}");
+    assert!(
+        !advice.contains("remove") && !advice.contains("delete"),
+        "{advice}"
+    );
 }
 
 #[test]
@@ -205,5 +216,40 @@ fn until_the_journal_is_enabled_sled_alone_has_every_synced_change() {
     assert_eq!(
         rows_of(&SledDisk::open(crash.path()).unwrap()),
         rows(&[("a", "1"), ("b", "1")])
+    );
+}
+
+#[test]
+fn a_retired_journal_is_not_needed_and_a_crash_while_retiring_it_loses_nothing() {
+    let (dir, disk) = with_journal();
+    let (before, expected) = (copy(dir.path()), rows(&[("a", "1")]));
+    disk.put(b"a", b"1").unwrap();
+    disk.sync().unwrap();
+    disk.retire_journal().unwrap();
+    assert_eq!(recovered(&crashed(before.path(), dir.path())), expected);
+    let path = dir.path().join(journal::NAME);
+    fs::write(&path, "damaged").unwrap();
+    assert_eq!(recovered(&copy(dir.path())), expected);
+    fs::remove_file(&path).unwrap();
+    assert_eq!(recovered(&copy(dir.path())), expected);
+}
+
+#[test]
+fn a_new_journal_follows_a_retired_one() {
+    let (dir, disk) = with_journal();
+    disk.put(b"a", b"1").unwrap();
+    disk.sync().unwrap();
+    disk.retire_journal().unwrap();
+    drop(disk);
+    let disk = JournaledDisk::open(dir.path()).unwrap();
+    disk.put(b"a", b"2").unwrap();
+    disk.enable_journal();
+    disk.sync().unwrap();
+    let before = copy(dir.path());
+    disk.put(b"b", b"3").unwrap();
+    disk.sync().unwrap();
+    assert_eq!(
+        recovered(&crashed(before.path(), dir.path())),
+        rows(&[("a", "2"), ("b", "3")])
     );
 }
