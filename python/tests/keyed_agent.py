@@ -1,19 +1,36 @@
 """The keyed agent of the tests. A payload is a list of steps, each the name of a method and its arguments."""
 
 import asyncio
+import json
 import os
 import secrets
 import signal
 import sys
 import time
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from quorate import Agent, AsyncAgent, Entity, Message, OutcomeUnknown, Outgoing, QuorateError, Reject, Timer, _host, on_timer
+from quorate import (
+    Agent,
+    AsyncAgent,
+    Cancelled,
+    Entity,
+    Message,
+    OutcomeUnknown,
+    Outgoing,
+    QuorateError,
+    Read,
+    Reject,
+    Timer,
+    _host,
+    on_timer,
+)
 from quorate._http import Call, Transport
 
 agent = AsyncAgent() if os.environ.get("KEYED_ASYNC") else Agent()
+agent.serve_page("<p>Grüße")
 calls = agent.blocking if isinstance(agent, AsyncAgent) else agent
 runs: dict[int, int] = {}
 faults: dict[str, str] = {}
@@ -35,6 +52,12 @@ class Scripted(Entity[Account]):
         for name, *arguments in message.payload or []:
             result = getattr(self, name)(*arguments)
         return result
+
+    def on_read(self, request: Read) -> Any:
+        if "step" not in request.query:
+            return {"key": self.key, "total": self.state.total}
+        name, *arguments = json.loads(request.query["step"])
+        return getattr(self, name)(*arguments)
 
     @on_timer("t*")
     def fired(self, message: Message) -> None:
@@ -63,6 +86,25 @@ class Scripted(Entity[Account]):
             if how == "exit":
                 sys.exit(1)
             raise Reject("never") if how == "reject" else ValueError("not yet")
+
+    def refuse(self) -> None:
+        raise Reject("never")
+
+    def announce(self) -> None:
+        self.emit(calls.identity().replica)
+
+    def flood(self, chunks: int) -> None:
+        for _ in range(chunks):
+            self.emit("x" * 60_000)
+            # Without a pause, this process would drop most chunks before they reach the gateway.
+            time.sleep(0.01)
+
+    def until_cancelled(self) -> None:
+        """Returns normally, which must not lead to a commit."""
+        with suppress(Cancelled):
+            while True:
+                self.emit("more")
+                time.sleep(0.02)
 
     def ask(self, to: str, steps: object) -> Any:
         return calls.request(to, steps).payload

@@ -352,8 +352,8 @@ class KeyContract(Contract):
             self.until("it repeats", partial(self.has_repeated, f"{name}@b", timer))
 
     def test_setting_or_cancelling_a_timer_withdraws_its_waiting_firing(self) -> None:
-        key = self.start_keyed() + "@a"
-        # The first firing fails once, so the others are waiting behind it when it commits.
+        key = self.start_keyed(mailbox={"max_attempts": 2}) + "@a"
+        # With `mailbox`, a failed firing blocks its key, so the others are waiting behind the first when it commits.
         steps = [["fail", "error", 2], ["cancel_timer", "t2"], ["timer", "t3", {"after": 3600}]]
         self.do(key, ["timer", "t1", {"after": 0}, steps], *(["timer", f"t{n}", {"after": 0.001 * n}] for n in (2, 3, 4)))
         self.assertEqual([line[0] for line in self.noted(key, 2)], ["t1", "t4"])
@@ -376,7 +376,50 @@ class KeyContract(Contract):
         self.until("it is routed", lambda: self.state(f"{name}@c")["total"] == 4)
 
 
-class Fake(KeyContract, unittest.TestCase):
+class RetryContract(KeyContract):
+    """Adds the rules of `retry` and of failed requests."""
+
+    def test_a_request_that_becomes_a_dead_letter_fails_its_caller(self) -> None:
+        name = self.start_keyed(mailbox={"max_attempts": 1})
+        cases = [("reject", quorate.RequestRejected, "never"), ("error", quorate.RequestFailed, "ValueError: not yet")]
+        for to, (how, kind, reason) in itertools.product((name, f"{name}@a"), cases):
+            with self.assertRaisesRegex(quorate.NoReply, reason) as caught:
+                self.do(to, ["fail", how, 2])
+            self.assertIs(type(caught.exception), kind)
+        self.assertEqual(len(self.dead(name)), 4)
+        self.assertRaisesRegex(quorate.RequestFailed, "RequestRejected", self.do, name, ["ask", f"{name}@a", [["refuse"]]])
+
+    def test_a_window_outlasts_the_attempts_and_then_ends(self) -> None:
+        retry = {"max_delay_seconds": 1, "message_seconds": 3600, "timer_seconds": 1}
+        name = self.start_keyed(mailbox={"max_attempts": 1}, retry=retry)
+        self.assertEqual(self.do(f"{name}@a", ["fail", "error", 3], ["add", 1]), 1)
+        self.do(f"{name}@a", ["timer", "t", {"after": 0}, [["fail", "error", 1000]]])
+        self.assertEqual([one["reason"] for one in self.dead(name)], ["attempts"])
+
+    def test_a_failed_firing_waits_for_the_delay_of_the_spec_without_blocking_its_key(self) -> None:
+        key = self.start_keyed(retry={"first_delay_seconds": 3600, "max_delay_seconds": 3600}) + "@a"
+        self.do(key, ["timer", "t1", {"every": 1, "after": 0}, [["fail", "error", 2]]], ["timer", "t2", {"after": 3}])
+        self.assertEqual([line[0] for line in self.noted(key, 1)], ["t2"])
+        self.assertGreater(self.client.read_state(key)["waiting"], 0)
+        self.do(key, ["cancel_timer", "t1"])
+        self.assertEqual([self.client.read_state(key)[field] for field in ("waiting", "dead_letters")], [0, 0])
+
+    def test_dead_firings_of_one_timer_are_merged(self) -> None:
+        name = self.start_keyed()
+        for steps in ([["refuse"]], [["refuse"]], [["refuse"]], [["add", 1], ["refuse"]]):
+            self.do(f"{name}@a", ["timer", "t", {"after": 0}, steps])
+            self.until("it has fired", lambda: not self.timers(f"{name}@a"))
+        self.do(f"{name}@a")
+        self.assertEqual([one["message"]["timer"]["missed"] for one in self.dead(name)], [2, 0])
+
+    def test_firings_leave_half_of_a_backlog_to_requests(self) -> None:
+        key = self.start_keyed(keys={"max_backlog": 4}, retry={"first_delay_seconds": 300}) + "@a"
+        self.do(key, *(["timer", f"t{n}", {"after": 0}, [["fail", "error", 2]]] for n in range(6)))
+        self.until("some have fired", lambda: len(self.timers(key)) <= 4)
+        self.assertEqual((self.do(key, ["add", 1]), len(self.timers(key))), (1, 4))
+
+
+class Fake(RetryContract, unittest.TestCase):
     client: FakeCluster
 
     def setUp(self) -> None:
@@ -402,7 +445,7 @@ class Fake(KeyContract, unittest.TestCase):
         self.fail(f"not within {PATIENCE} simulated seconds: {what}")
 
 
-class Real(KeyContract, unittest.TestCase):
+class Real(RetryContract, unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
         cluster = Cluster("--no-adopt")
@@ -436,6 +479,7 @@ class Real(KeyContract, unittest.TestCase):
         march, october = (max(week[calendar.SUNDAY] for week in calendar.monthcalendar(year, month)) for month in (3, 10))
         expressions = ["30 9 * * MON-FRI", "*/7 3-9/2 1,15 * *", "0 0 13 * fri", "0 0 29 FEB *", "15 0 12 * * 7", "@weekly"]
         expressions += ["0 8 * * SAT-SUN", "0 0 */10 * 1", f"30 2 {march} 3 *", f"*/20 2 {march} 3 *", f"30 2 {october} 10 *"]
+        expressions += ["5/15 /6 * * *", "0 0 * * 1/2"]
         schedules = [{"cron": one, "timezone": zone} for one in expressions for zone in ("Europe/Berlin", "Asia/Kathmandu")]
         before = int(1000 * time.time())
         self.do(key, *(["timer", str(index), schedule] for index, schedule in enumerate(schedules)))

@@ -248,6 +248,21 @@ class Timers(WithCluster):
             self.assertEqual(self.state("skip")["rang"], [["01 04:00+0100", 3]])
             self.assertEqual(self.state("all")["rang"], [[f"01 0{hour}:00+0100", 0] for hour in (1, 2, 3, 4)])
 
+    def test_a_failed_firing_is_retried_for_a_day_unless_the_spec_has_a_mailbox(self) -> None:
+        class Broken(Alarms):
+            def ring(self, message: Message) -> None:
+                raise ConnectionError
+
+        cases: list[tuple[dict[str, Any], int]] = [({}, 86400), ({"mailbox": {"ack_seconds": 10}}, 15)]
+        for spec, seconds in cases:
+            self.start(Broken, **spec)
+            with self.assertLogs("quorate"):
+                self.cluster.request("x@a", {"after": 0})
+                self.cluster.advance(seconds - 1)
+                self.assertEqual(self.cluster.dead_letters(), [])
+                self.cluster.advance(301)
+            self.assertEqual(len(self.cluster.dead_letters()), 1)
+
     def test_features_that_are_not_simulated_fail_the_test(self) -> None:
         self.assertRaisesRegex(NotImplementedError, "expire_seconds", self.start, Alarms, keys={"expire_seconds": 1})
         self.assertRaises(quorate.Invalid, self.start, Alarms, keys={"max_key": 1})

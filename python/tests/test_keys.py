@@ -1,4 +1,4 @@
-"""Keyed agents in real processes: crashes around the commit, concurrency, long handlers, shutdown, and the assistant example."""
+"""Keyed agents in real processes: crashes around the commit, concurrency, long handlers and shutdown."""
 
 import asyncio
 import itertools
@@ -130,6 +130,12 @@ class Keys(unittest.TestCase):
         self.gate.touch()
         self.assertEqual(do(self.key("a"), ["add", 1]), 2)
 
+    def test_a_purge_cancels_a_hung_coroutine_and_frees_its_place(self) -> None:
+        self.start({"KEYED_ASYNC": "1", "KEYED_CONCURRENCY": "1"}, mailbox={"ack_seconds": 6})
+        self.hold("a", ["add", 10], on_loop=True)
+        client.purge_mailbox(self.key("a"))
+        self.assertEqual(do(self.key("a"), ["add", 1]), 1)
+
     def test_the_programs_own_sigterm_handler_is_called_too(self) -> None:
         os.kill(self.start({"KEYED_TOUCH_ON_TERM": str(self.gate)}), signal.SIGTERM)
         until("it has been called", self.gate.exists)
@@ -181,16 +187,3 @@ class Keys(unittest.TestCase):
         self.start()
         self.assertEqual(client.request(f"{self.name}/1", [["add", 2]], transient=True, timeout=PATIENCE).payload, 2)
         self.assertEqual(state(f"{self.name}/1")["total"], 2)
-
-
-class Example(unittest.TestCase):
-    def test_the_assistant_is_deployed_and_reminds_a_user(self) -> None:
-        reminders = client.inbox("reminders", subscribe=["chat.reminders"])
-        client.deploy(PACKAGE.parent / "examples/assistant", program=cluster.program, wait=2 * PATIENCE)
-        self.addCleanup(client.remove, "chat")
-        user = "chat@ada@example.org"
-        answers = [client.request(user, text, timeout=PATIENCE).payload for text in ("Hi", "Remind me in 1 second to rest")]
-        [reminder] = until("it reminds", lambda: reminders.receive(wait_seconds=1))
-        self.assertEqual((reminder.sender, reminder.payload), (user, {"user": "ada@example.org", "text": "It is time to rest."}))
-        said = [turn["text"] for turn in state(user)["turns"] if turn["role"] == "assistant"]
-        self.assertEqual(said, [*answers, "It is time to rest."])

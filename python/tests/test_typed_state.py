@@ -93,6 +93,10 @@ class RoundTrip(unittest.TestCase):
         self.assertEqual(save(dict[str, int] | str, Counter("aa")), {"a": 2})
         self.assertEqual(save(list[dict[str, Any]] | str, ({"a": (1,)},)), [{"a": [1]}])
 
+    def test_a_date_is_refused_in_a_field_that_would_read_it_as_another_type(self):
+        for kind, value in ((str, date(2030, 1, 2)), (datetime, date(2030, 1, 2))):
+            self.assertRaises(TypeError, save, kind, value)
+
     def test_only_ambiguous_objects_name_their_class(self):
         saved = save(list[User | Assistant], [User("a"), Assistant("b")])
         self.assertEqual(saved, [{"text": "a"}, {"text": "b", "__class__": "Assistant"}])

@@ -3,13 +3,15 @@
 The logic is written once, and blocks: `_http` makes and repeats calls, `_hub` has what agents and operators both do with
 messages, `_local` is the local API, `_worker` the life of an agent, and `_client` the public API. `_aio` runs the same
 code on threads for asyncio. `_deploy` transfers bundles. `_keyed` has the base class of keys, `_typed` converts their states,
-and `_host` runs and commits their handlers. `quorate.testing` is for unit tests, and is not imported here.
+and `_host` runs and commits their handlers. For keys over HTTP, `_output` sends partial output and `_web` serves reads.
+`quorate.testing` is for unit tests, and is not imported here.
 """
 
 from ._aio import AsyncAgent, AsyncClient, AsyncInbox
 from ._client import Client, Inbox
 from ._commit import Committed, StoredState, StoredTimer, Timer
 from ._errors import (
+    Cancelled,
     DeployFailed,
     Dropped,
     Fenced,
@@ -25,13 +27,15 @@ from ._errors import (
     QuorateError,
     QuotaExceeded,
     Reject,
+    RequestFailed,
+    RequestRejected,
     RolloutFailed,
     TooLarge,
     Unauthenticated,
     Unavailable,
 )
 from ._http import Response
-from ._keyed import Entity, on_timer
+from ._keyed import Entity, Read, on_timer
 from ._local import Identity, Versioned
 from ._message import Accepted, Firing, Message, Outgoing, current_trace, trace
 from ._stream import Stream
@@ -45,6 +49,7 @@ __all__ = [
     "AsyncAgent",
     "AsyncClient",
     "AsyncInbox",
+    "Cancelled",
     "Client",
     "Committed",
     "DeployFailed",
@@ -67,7 +72,10 @@ __all__ = [
     "PreconditionFailed",
     "QuorateError",
     "QuotaExceeded",
+    "Read",
     "Reject",
+    "RequestFailed",
+    "RequestRejected",
     "Response",
     "RolloutFailed",
     "StoredState",

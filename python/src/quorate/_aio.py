@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import math
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from contextlib import asynccontextmanager
 from functools import partial, wraps
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
 from ._client import Client, Inbox
 from ._connect import File
+from ._errors import Unavailable
 from ._local import LocalApi
 from ._message import Message
 from ._threads import Job, cancelling, current_job, off_loop
@@ -19,8 +23,12 @@ B = TypeVar("B")
 P = ParamSpec("P")
 R = TypeVar("R")
 
-# Calls of one object at a time; others wait. A runner takes 64 connections of an agent, and the agent's life needs some.
+# Calls of one object at a time; others are queued. An older runner accepts 64 connections, and the agent's life needs some.
 CALLS = 48
+# Calls that wait for another party have these places instead, so that they do not hold up the other calls.
+WAITING_CALLS = 384
+# The connections that an agent needs apart from those: for its calls, commits, output, reads and life.
+OTHER_CONNECTIONS = 128
 
 
 class _Twin(Generic[B]):
@@ -28,6 +36,32 @@ class _Twin(Generic[B]):
         self.blocking = blocking
         """The same calls for code that runs on a thread."""
         self._calls = asyncio.Semaphore(CALLS)
+        self._waiting_calls: asyncio.Semaphore | None = None
+        self._sizing = asyncio.Lock()
+
+    async def _has_spare_connections(self) -> bool:
+        return True
+
+    async def _take_waiting_place(self) -> asyncio.Semaphore:
+        async with self._sizing:
+            if not self._waiting_calls:
+                self._waiting_calls = asyncio.Semaphore(WAITING_CALLS) if await self._has_spare_connections() else self._calls
+        await self._waiting_calls.acquire()
+        return self._waiting_calls
+
+    @asynccontextmanager
+    async def _waiting_place(self, timeout: float | None) -> AsyncIterator[None]:
+        # Before Python 3.12, `asyncio.wait_for` can swallow a cancellation.
+        taking = asyncio.ensure_future(self._take_waiting_place())
+        try:
+            await asyncio.wait([taking], timeout=timeout)
+            if not taking.done():
+                raise Unavailable("overloaded", f"no connection was free within {timeout} s, so the call was not sent")
+            taking.result()
+            yield
+        finally:
+            if not taking.cancel() and not taking.cancelled() and not taking.exception():
+                taking.result().release()
 
 
 def _awaited(method: Callable[Concatenate[B, P], R]) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]:
@@ -39,17 +73,38 @@ def _awaited(method: Callable[Concatenate[B, P], R]) -> Callable[Concatenate[Any
     return twin
 
 
+def _waiting(method: Callable[Concatenate[B, P], R]) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]:
+    """As `_awaited`, for a call that waits for another party. Its `timeout` includes the time in the queue."""
+    default = (method.__kwdefaults__ or {}).get("timeout")
+
+    @wraps(method)
+    async def twin(self: _Twin[B], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        timeout: Any = kwargs.get("timeout", default)
+        queued = time.monotonic()
+        # The cluster counts timeouts in whole seconds.
+        async with self._waiting_place(None if timeout is None else max(timeout, 1)):
+            if timeout and (waited := math.floor(time.monotonic() - queued)):
+                kwargs["timeout"] = max(timeout - waited, min(timeout, 1))
+            return await off_loop(partial(method, self.blocking, *args, **kwargs))
+
+    return twin
+
+
 class _AsyncLocalApi(_Twin[LocalApi]):
     def __init__(self) -> None:
         super().__init__(LocalApi())
 
+    async def _has_spare_connections(self) -> bool:
+        identity = await off_loop(self.blocking.identity)
+        return (identity.max_connections or 0) >= WAITING_CALLS + OTHER_CONNECTIONS
+
     send = _awaited(LocalApi.send)
     batch = _awaited(LocalApi.batch)
-    request = _awaited(LocalApi.request)
-    call = _awaited(LocalApi.call)
+    request = _waiting(LocalApi.request)
+    call = _waiting(LocalApi.call)
     identity = _awaited(LocalApi.identity)
-    config = _awaited(LocalApi.config)
-    secret = _awaited(LocalApi.secret)
+    config = _waiting(LocalApi.config)
+    secret = _waiting(LocalApi.secret)
     load_checkpoint = _awaited(LocalApi.load_checkpoint)
     save_checkpoint = _awaited(LocalApi.save_checkpoint)
     commit = _awaited(LocalApi.commit)
@@ -117,14 +172,14 @@ class AsyncAgent(Worker, _AsyncLocalApi):
 class AsyncInbox(_Twin[Inbox]):
     """An `Inbox` for `async for`."""
 
-    receive = _awaited(Inbox.receive)
+    receive = _waiting(Inbox.receive)
     ack = _awaited(Inbox.ack)
     nack = _awaited(Inbox.nack)
     extend = _awaited(Inbox.extend)
     reply = _awaited(Inbox.reply)
     send = _awaited(Inbox.send)
     batch = _awaited(Inbox.batch)
-    request = _awaited(Inbox.request)
+    request = _waiting(Inbox.request)
     delete = _awaited(Inbox.delete)
 
     async def __aiter__(self) -> AsyncIterator[Message]:
@@ -179,7 +234,7 @@ class AsyncClient(_Twin[Client]):
     events = _awaited(Client.events)
     send = _awaited(Client.send)
     batch = _awaited(Client.batch)
-    request = _awaited(Client.request)
+    request = _waiting(Client.request)
     watch = _awaited(Client.watch)
     keys = _awaited(Client.keys)
     read_state = _awaited(Client.read_state)

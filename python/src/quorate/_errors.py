@@ -13,6 +13,10 @@ class Reject(Exception):
     """A handler raises this when no attempt will help. The message becomes a dead letter, with these words."""
 
 
+class Cancelled(BaseException):
+    """`Entity.emit` raises this on a thread after the request was cancelled. `except Exception` does not catch it."""
+
+
 class QuorateError(Exception):
     """What the cluster has refused, or could not be asked. Nothing was changed, unless it is an `OutcomeUnknown`."""
 
@@ -83,6 +87,14 @@ class NoReply(OutcomeUnknown):
     """Nobody has replied in time. The request may have been handled all the same."""
 
 
+class RequestFailed(NoReply):
+    """The request has become a dead letter, so no reply will come. `detail` has the reason."""
+
+
+class RequestRejected(RequestFailed):
+    """The receiver has rejected the request, for example by raising `Reject`."""
+
+
 class Dropped(QuorateError):
     """A watch was too slow, and has missed messages. It goes on when it is read again."""
 
@@ -112,6 +124,8 @@ _BY_CODE: dict[str, type[QuorateError]] = {
     "not_listening": NotListening,
     "outcome_unknown": OutcomeUnknown,
     "quota_exceeded": QuotaExceeded,
+    "request_failed": RequestFailed,
+    "request_rejected": RequestRejected,
     "target_unreachable": NotListening,
     # The refusal within a batch has a code and no status.
     "forbidden": Forbidden,

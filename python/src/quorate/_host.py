@@ -5,9 +5,9 @@ from __future__ import annotations
 import copy
 import logging
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -15,17 +15,21 @@ from typing import TYPE_CHECKING, Any
 from ._commit import Keep
 from ._errors import Fenced, MailboxFull, NotFound, NotHeld, PreconditionFailed, Reject
 from ._http import Backoff
-from ._keyed import Effects, Entity
+from ._keyed import Effects, Entity, Read
 from ._message import Message, Outgoing, trace
-from ._threads import Job
+from ._output import Output
+from ._threads import Aborted, Job
 from ._typed import dump
 
 if TYPE_CHECKING:
     from ._worker import Worker
 
 MAX_CONCURRENCY = 1000
-# A runner accepts 64 connections of a process, and the handlers' own calls may use 48.
+# An older runner accepts 64 connections of a process, and the handlers' own calls may use 48.
 CONCURRENT_COMMITS = 8
+CONCURRENT_OUTPUTS = 32
+# The interval at which running HTTP requests are checked for a cancellation, in seconds.
+CANCEL_CHECK_SECONDS = 1
 # A handler runs this often for one delivery if another writer keeps changing the state.
 MAX_RUNS = 3
 # A commit waits this long for room in a receiver's mailbox before the attempt fails, in seconds.
@@ -40,6 +44,8 @@ class Committer:
     def __init__(self, worker: Worker) -> None:
         self._worker = worker
         self._connections = threading.Semaphore(CONCURRENT_COMMITS)
+        self._output_connections = threading.Semaphore(CONCURRENT_OUTPUTS)
+        self._cancellable: set[Output] = set()
 
     def handle(self, kind: type[Entity[Any]], message: Message) -> bool:
         """Returns whether the message was committed. If not, it will be delivered again or is a dead letter."""
@@ -60,6 +66,24 @@ class Committer:
             return True
         return False
 
+    def read(self, kind: type[Entity[Any]], key: str, stored: Any, request: Read) -> object:
+        """Runs `on_read`, and returns its result as a payload."""
+        entity = self._entity(kind, key, stored, Effects(None))
+        return dump(self._invoke(entity, entity.on_read, request))
+
+    def check_cancellations(self) -> None:
+        """Interrupts the handlers of cancelled HTTP requests. Those that emit output notice it sooner."""
+        outputs = [output for output in self._cancellable.copy() if not output.is_cancelled]
+        gone = self._worker._mailbox._settle("extend", [output.message for output in outputs])
+        for output in outputs:
+            if output.message.number in gone:
+                output.cancel()
+
+    def abort(self) -> None:
+        """Interrupts the handlers of all HTTP requests."""
+        for output in self._cancellable.copy():
+            output.cancel()
+
     def _handle(self, kind: type[Entity[Any]], message: Message) -> None:
         key = None if message.version is None else message.key
         version, stored = message.version, message.state
@@ -72,7 +96,8 @@ class Committer:
             try:
                 self._commit(message, key, version, state, effects)
             except PreconditionFailed:
-                if run == MAX_RUNS:
+                # A caller can tell the output of two runs apart only if they are different attempts.
+                if run == MAX_RUNS or (effects.output and effects.output.count):
                     raise
                 version = None
             else:
@@ -83,25 +108,48 @@ class Committer:
 
     def _run(self, kind: type[Entity[Any]], key: str | None, stored: Any, message: Message) -> tuple[Effects, Any, Any]:
         """Returns the handler's effects, the state to commit, and the reply."""
-        entity, effects = kind(), Effects()
-        entity.key, entity._effects, entity._clock = key or "", effects, self._worker._runner.utc_now
-        try:
+        with self._effects(message) as effects:
             # The handler gets copies: the originals show what has changed, and are needed if it runs again.
-            entity.state = entity.initial_state() if stored is None else entity.decode_state(entity._migrated(stored))
-            own = replace(message, payload=copy.deepcopy(message.payload))
-            result = self._invoke(partial(self._worker._invoke, entity._handler(message), own), entity.handler_timeout)
-        finally:
-            effects.is_closed = True
+            entity = self._entity(kind, key or "", stored, effects)
+            result = self._invoke(entity, entity._handler(message), replace(message, payload=copy.deepcopy(message.payload)))
         reply = dump(result) if message.kind == "request" else None
         if message.kind == "request" and not message.transient:
-            effects.send.append(Outgoing(f"reply:{message.number}", reply))
+            # The reply takes another route than the chunks, so the gateway needs their number to wait for the last ones.
+            headers = {"quorate-chunks": str(effects.output.count)} if effects.output and effects.output.count else {}
+            effects.send.append(Outgoing(f"reply:{message.number}", reply, headers=headers))
         has_changed, state = (False, None) if effects.delete else entity._changed_state(stored)
         return effects, state if has_changed else Keep.STATE, reply
 
-    def _invoke(self, handler: Callable[[], object], timeout: float | None) -> object:
-        if timeout is None:
-            return handler()
-        job = Job(handler)
+    @contextmanager
+    def _effects(self, message: Message) -> Iterator[Effects]:
+        """Surrounds one run of a handler. After a cancellation, neither its result nor its exception counts."""
+        output = Output(self._worker._runner, self._output_connections, message)
+        effects = Effects(output)
+        if output.has_caller:
+            self._cancellable.add(output)
+        try:
+            yield effects
+        finally:
+            effects.is_closed = True
+            self._cancellable.discard(output)
+            output.close()
+            if output.is_cancelled:
+                raise _Lost("the request was cancelled, or this process no longer holds it")
+
+    def _entity(self, kind: type[Entity[Any]], key: str, stored: Any, effects: Effects) -> Entity[Any]:
+        entity = kind()
+        entity.key, entity._effects, entity._clock = key, effects, self._worker._runner.utc_now
+        entity.state = entity.initial_state() if stored is None else entity.decode_state(entity._migrated(stored))
+        return entity
+
+    def _invoke(self, entity: Entity[Any], handler: Callable[[Any], object], argument: object) -> object:
+        timeout, output = entity.handler_timeout, entity._effects.output
+        if timeout is None and not (output and output.has_caller):
+            return self._worker._invoke(handler, argument)
+        job = Job(partial(self._worker._invoke, handler, argument))
+        if output:
+            output.attach(job)
+        # A cancelled thread keeps its place until it returns. Otherwise callers could start any number of threads.
         if not wait([job.future], timeout).done:
             job.abort()
             raise TimeoutError(f"the handler did not return within its `handler_timeout` of {timeout} s")
@@ -181,6 +229,14 @@ class KeyHost:
         with self._changed:
             for job in self._running:
                 job.abort()
+        self._worker._committer.abort()
+
+    def give_up(self, messages: list[Message]) -> None:
+        """Interrupts the handlers of messages that this process no longer holds, so that they free their places."""
+        with self._changed:
+            for job, message in self._running.items():
+                if any(message is one for one in messages):
+                    job.abort()
 
     def _room(self) -> int:
         return self._concurrency - len(self._running) - len(self._batches)
@@ -202,7 +258,10 @@ class KeyHost:
         # Another message means that the earlier one is settled or purged, so its handler can commit nothing more.
         if before and before[0] == message.number and before[1].result():
             return True
-        return self._worker._committer.handle(self.kind, message)
+        try:
+            return self._worker._committer.handle(self.kind, message)
+        except Aborted:
+            return False
 
     def _finish(self, job: Job[bool], done: Future[bool]) -> None:
         with self._changed:

@@ -120,6 +120,9 @@ class Wire:
 class Transport:
     """Some endpoints of which each can answer each call: `https://…`, `http://…` or `unix:PATH`. Threads may share it."""
 
+    is_simulated = False
+    """Whether this belongs to `quorate.testing`, which makes no calls in the background."""
+
     def __init__(
         self,
         endpoints: Sequence[str],

@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from ._errors import NoReply, OutcomeUnknown, QuorateError, Unavailable, error_of, passes
+from ._errors import NoReply, OutcomeUnknown, QuorateError, RequestFailed, Unavailable, error_of, passes
 from ._http import JSON, Backoff, Call, Transport, segment
 from ._message import Accepted, Message, Options, Outgoing, from_json, trace_to_send
 
@@ -60,6 +60,7 @@ class Sender:
         """Sends a request, and gives its first reply. Raises `NoReply` after `timeout` seconds.
 
         A durable one may wait for an hour, which is how long its id is kept, and a transient one for a minute.
+        If it becomes a dead letter, `RequestFailed` or `RequestRejected` is raised at once.
         """
         if not 0 < timeout <= (60 if options.get("transient") else 3600):
             raise ValueError("`timeout` must be greater than 0 and at most 3600 seconds, or 60 for a transient request")
@@ -71,8 +72,8 @@ class Sender:
             seconds = left if message.transient else min(left, ROUND_SECONDS)
             try:
                 return Message.of(self._post("request", message.json, message.transient, seconds))
-            except NoReply:
-                if seconds == left:
+            except NoReply as error:
+                if seconds == left or isinstance(error, RequestFailed):
                     raise
                 is_accepted = True
             except Unavailable as error:
@@ -128,7 +129,10 @@ class Mailbox(Sender):
         """Answers a request, which acknowledges it."""
         self.send(f"reply:{request.number}", payload, traceparent=request.traceparent or trace_to_send())
 
-    def _settle(self, verb: str, messages: Sequence[Message], **more: object) -> None:
+    def _settle(self, verb: str, messages: Sequence[Message], **more: object) -> list[int]:
+        """Returns the numbers of the messages that this receiver does not hold."""
         numbers = [one.number for one in messages if not one.transient]
-        if numbers:
-            self._transport.call(Call.of("POST", self._mailbox + verb, {"numbers": numbers, **more}))
+        if not numbers:
+            return []
+        answer = self._transport.call(Call.of("POST", self._mailbox + verb, {"numbers": numbers, **more})).json()
+        return list(answer.get("unknown", ()))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import copy
 import inspect
-from collections.abc import Callable
-from dataclasses import is_dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, is_dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, cast, get_args, get_origin, is_typeddict
 
@@ -13,6 +13,7 @@ from ._commit import Schedule, Timer
 from ._errors import Reject
 from ._http import encode
 from ._message import Message, Options, Outgoing
+from ._output import Output
 from ._typed import dump, load, save
 
 if TYPE_CHECKING:
@@ -36,10 +37,22 @@ def on_timer(name: str) -> Callable[[M], M]:
     return mark
 
 
+@dataclass(frozen=True)
+class Read:
+    """An HTTP `GET` of a key."""
+
+    query: Mapping[str, str]
+    """The parameters of the URL. A repeated one has its last value."""
+    headers: Mapping[str, str]
+    """The request's headers, with names in lower case. `quorate-caller` names the caller's token."""
+
+
 class Effects:
     """The messages and timer changes of one run of a handler."""
 
-    def __init__(self) -> None:
+    def __init__(self, output: Output | None) -> None:
+        self.output = output
+        """`None` in a read, which can have no effects."""
         self.send: list[Outgoing] = []
         self.set_timers: dict[str, Timer] = {}
         self.cancel_timers: set[str] = set()
@@ -85,6 +98,21 @@ class Entity(Generic[S]):
         """Handles a request, and returns the reply."""
         return self.on_message(message)
 
+    def on_read(self, request: Read) -> object:
+        """Answers an HTTP `GET` from the last committed state, even while another handler runs. It commits nothing."""
+        raise NotImplementedError
+
+    def emit(self, chunk: object) -> None:
+        """Streams partial output, such as a `str` or other JSON, to the request's HTTP caller, if there is one. Never blocks.
+
+        After the caller has cancelled the request, this raises `Cancelled` on a thread. A coroutine is cancelled instead.
+        """
+        output = self._effects.output
+        if not output or not output.is_cancelled:
+            self._pending()
+        if output:
+            output.emit(chunk)
+
     def send(self, to: str, payload: object = None, **options: Unpack[Options]) -> None:
         """Sends a durable message with the commit. The payload is a `str`, `bytes`, JSON, a dataclass or a Pydantic model."""
         self._pending().send.append(Outgoing(to, dump(payload), **options))
@@ -126,6 +154,8 @@ class Entity(Generic[S]):
         return save(self._state_type, state) if type(self).decode_state is Entity.decode_state else dump(state)
 
     def _pending(self) -> Effects:
+        if not self._effects.output:
+            raise RuntimeError("`on_read` is read-only: send, emit, delete and change timers in `on_request`")
         if self._effects.is_closed:
             raise RuntimeError("the handler has already returned, so this cannot be committed: await your tasks in the handler")
         return self._effects

@@ -6,7 +6,7 @@ import os
 import secrets
 from collections.abc import Iterable, Mapping
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from ._commit import Committed, Keep, StoredState, Timer
@@ -55,6 +55,10 @@ class Identity:
     generation: int
     container: str
     ack_seconds: int
+    retry: Mapping[str, int] | None = field(default=None, hash=False)
+    """The spec's `retry`, if it has one."""
+    max_connections: int | None = None
+    """The connections that the runner accepts from this process. An older runner does not report it, and accepts 64."""
 
 
 @dataclass(frozen=True)

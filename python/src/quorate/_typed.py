@@ -61,6 +61,9 @@ def save(kind: Any, value: Any, path: str = "state") -> Any:
         kinds = _item_types(origin, arguments, len(value), path)
         saved = [save(one, item, f"{path}[{index}]") for index, (one, item) in enumerate(zip(kinds, value, strict=True))]
         return sorted(saved, key=json.dumps) if isinstance(value, (set, frozenset)) else saved
+    # The JSON of a date is a string, which each of these types would read as its own.
+    if isinstance(value, date) and kind in (str, datetime) and not isinstance(value, kind):
+        raise _mismatch(kind, value, path)
     return dump(value)
 
 

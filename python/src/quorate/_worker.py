@@ -14,6 +14,7 @@ from __future__ import annotations
 import inspect
 import logging
 import math
+import os
 import signal
 import threading
 import time
@@ -23,17 +24,21 @@ from dataclasses import dataclass
 from functools import partial
 from queue import Empty, SimpleQueue
 from types import FrameType
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._errors import Fenced, NotFound, QuorateError, Reject, TooLarge
-from ._host import Committer, KeyHost
+from ._host import CANCEL_CHECK_SECONDS, Committer, KeyHost
 from ._http import Call
 from ._hub import BATCH_MESSAGES, Mailbox
 from ._keyed import Entity, check_class
 from ._local import HUB, LocalApi, long_poll, to_runner
 from ._message import Message, covers, payload_field, trace
+from ._output import GATEWAY
 from ._state import Ledger
 from ._threads import Job, pause
+
+if TYPE_CHECKING:
+    from ._web import Server
 
 Handler = Callable[[Message], object]
 H = TypeVar("H", bound=Handler)
@@ -87,6 +92,8 @@ class Worker:
         self._committer = Committer(self)
         self._key_host: KeyHost | None = None
         self._replica_class: type[Entity[Any]] | None = None
+        self._page_html: bytes | None = None
+        self._read_server: Server | None = None
         self._starts: list[Callable[[], object]] = []
         self._timers: list[_Timer] = []
         self._snapshot: Callable[[], object] | None = None
@@ -138,6 +145,10 @@ class Worker:
         self._replica_class = kind
         return kind
 
+    def serve_page(self, html: str) -> None:
+        """Sets the page at the root URL of an agent with `expose = "keys"`. All other paths are keys, so inline its assets."""
+        self._page_html = html.encode()
+
     def on_start(self, function: F) -> F:
         """Decorates what runs once the process is the replica and has its state, before any message."""
         self._starts.append(function)
@@ -187,6 +198,11 @@ class Worker:
 
     def _activate(self) -> None:
         """Waits until this process is the replica, and takes up its state."""
+        if self._key_host and os.environ.get("QUORATE_EXPOSE") == "keys" and not self._runner.is_simulated:
+            # Other agents start faster without `http.server`.
+            from ._web import Server, Site
+
+            self._read_server = Server(Site(self), os.environ["QUORATE_LISTEN_SOCKET"])
         if self._heartbeat_seconds:
             self._repeat(self._heartbeat_seconds, partial(self._runner.call, Call("POST", "/v1/heartbeat")))
         # It has loaded what it needs. One that stands by must pass its check before it becomes the replica.
@@ -218,6 +234,8 @@ class Worker:
             job.abort()
         if self._key_host:
             self._key_host.abort()
+        if self._read_server:
+            self._read_server.close()
         for number, handler in self._signals_before.items():
             signal.signal(number, handler)
         self._runner.close()
@@ -254,6 +272,9 @@ class Worker:
 
     def _serve(self) -> None:
         self._start()
+        if self._read_server:
+            self._then(self._read_server.serve, lambda _: None)
+            self._repeat(CANCEL_CHECK_SECONDS, self._committer.check_cancellations)
         if self._has_state or self._snapshot:
             self._wait_for_checkpoint_request()
         if self._receives():
@@ -312,7 +333,9 @@ class Worker:
             pause(min(self._api.identity().ack_seconds / 3, LONGEST_UNEXTENDED))
             held = self._key_host.held() if self._key_host else self._held
             for start in range(0, len(held), BATCH_MESSAGES):
-                self._mailbox.extend(*held[start : start + BATCH_MESSAGES])
+                gone = self._mailbox._settle("extend", held[start : start + BATCH_MESSAGES])
+                if self._key_host and gone:
+                    self._key_host.give_up([message for message in held if message.number in gone])
 
     def _work(self, messages: list[Message]) -> None:
         self._handle_all(messages)
@@ -407,11 +430,14 @@ class Worker:
         done.clear()
 
     def _refuse(self, message: Message, error: Exception) -> None:
-        delay = min(2 ** (message.attempt - 1), LONGEST_DELAY)
+        # With `retry` in the spec, the cluster chooses the delay. The spec can change while this process runs.
+        delay = 0 if self._api.identity().retry is not None else min(2 ** (message.attempt - 1), LONGEST_DELAY)
         reason = str(error) if isinstance(error, Reject) else f"{type(error).__name__}: {error}"
         # Half of a surrogate pair is no JSON for the cluster.
         reason = reason[:200].encode(errors="replace").decode()
-        self._mailbox.nack(message, delay_seconds=delay, dead=isinstance(error, (Reject, TooLarge)), reason=reason)
+        # An HTTP caller gets the reason of a rejection, and the operator gets no dead letter, so only `Reject` rejects its request.
+        is_final = isinstance(error, Reject) or (isinstance(error, TooLarge) and message.sender != GATEWAY)
+        self._mailbox.nack(message, delay_seconds=delay, dead=is_final, reason=reason)
 
 
 class _Failed(Exception):

@@ -5,12 +5,16 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timezone
+from typing import Any
 
 from .._client import HUB, Client
+from .._http import Response
 from .._hub import Sender
 from ._agent import FakeAgent, Program
+from ._gateway import Gateway, KeyResponse, timeout_of
 from ._hub import Mailbox
 from ._policy import NAME, Policy, check, check_keys, check_topics
+from ._retry import Retry
 from ._routes import FakeManager
 from ._scheduler import Scheduler
 from ._store import Store
@@ -28,6 +32,7 @@ class FakeCluster(Client):
         if now and now.utcoffset() is None:
             raise TypeError("`now` must have a time zone, such as `tzinfo=timezone.utc`")
         self._scheduler = Scheduler(int(1000 * (now or datetime.now(timezone.utc)).timestamp()))
+        self._gateway = Gateway(self._scheduler)
         Sender.__init__(self, FakeManager(self._scheduler), HUB)
 
     def __enter__(self) -> FakeCluster:  # noqa: PYI034 - `typing.Self` needs Python 3.11
@@ -54,6 +59,8 @@ class FakeCluster(Client):
         secrets: Sequence[str] = (),
         keyed: bool = False,
         keys: Mapping[str, int] | None = None,
+        retry: Mapping[str, int] | None = None,
+        expose: str | Mapping[str, Any] | None = None,
     ) -> FakeAgent:
         """Starts an agent. The keyword arguments are the fields of its spec; `configs` and `secrets` list names.
 
@@ -69,6 +76,9 @@ class FakeCluster(Client):
         policy = Policy(name, check_topics(subscribe), allow or {}, configs, secrets)
         own = Mailbox(name, topics=set(policy.subscribe), store=Store(name, keyed, keys))
         own.limit(mailbox or {})
+        own.retry = None if retry is None else Retry.of(retry)
+        own.timer_retry = own.retry or (Retry() if mailbox is None else None)
+        timeout = None if expose is None else timeout_of(expose, keyed)
         agent = FakeAgent(self._scheduler, program, policy, own)
         self._scheduler.agents[name], self._scheduler.hub.mailboxes[name] = agent, own
         try:
@@ -76,8 +86,33 @@ class FakeCluster(Client):
         except BaseException:
             del self._scheduler.agents[name], self._scheduler.hub.mailboxes[name]
             raise
+        if timeout:
+            self._gateway.timeouts[name] = timeout
         self._scheduler.settle()
         return agent
+
+    def post(
+        self,
+        to: str,
+        payload: object = None,
+        *,
+        id: str | None = None,
+        headers: Mapping[str, str] | None = None,
+        cancel_after: int | None = None,
+    ) -> KeyResponse:
+        """Simulates an HTTP `POST` to `AGENT@KEY`, whose `Idempotency-Key` is `id`. The agent needs `expose="keys"`.
+
+        With `cancel_after`, the caller cancels the request when it has received that many chunks.
+        """
+        return self._gateway.post(to, payload, id, headers or {}, cancel_after)
+
+    def get(self, address: str, *, query: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None) -> Response:
+        """Simulates an HTTP `GET` of `AGENT@KEY`, or of the page of `AGENT`."""
+        return self._gateway.get(address, query or {}, headers or {})
+
+    def cancel(self, address: str, id: str) -> int:
+        """Simulates an HTTP `DELETE` of a request to `AGENT@KEY`. Returns 204, 404 if it is unknown, or 409 if it has finished."""
+        return self._gateway.cancel(address, id)
 
     def advance(self, seconds: float) -> None:
         """Lets simulated time pass: timers fire, `every` functions run, and failed and delayed messages arrive."""

@@ -45,6 +45,8 @@ def _values(field: str, low: int, high: int, names: Sequence[str] = ()) -> set[i
     if re.fullmatch(r"[0-9*,/-]*[LW#+?][0-9*,/LW#-]*", field):
         raise unsupported("`L`, `W`, `#`, `+` and `?` in cron expressions")
     values: set[int] = set()
+    # A step without a full range, such as `5/15` or `/15`, continues to the field's maximum.
+    field = re.sub(r"(^|,)([0-9]*)/", lambda step: f"{step[1]}{step[2] or low}-{high}/", field)
     for part in field.split(","):
         match = re.fullmatch(r"([0-9]+)|(?:\*|([0-9]+)-([0-9]+))(?:/([0-9]+))?", part)
         if not match:

@@ -4,14 +4,26 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from .._errors import Forbidden, Invalid, MailboxFull, NotFound, NotListening, QuorateError
+from .._errors import (
+    Forbidden,
+    Invalid,
+    MailboxFull,
+    NotFound,
+    NotHeld,
+    NotListening,
+    QuorateError,
+    RequestFailed,
+    RequestRejected,
+)
 from .._message import covers
+from .._output import GATEWAY
 from ._policy import ADDRESS, Policy, check, check_keys, invalid, split, unsupported
+from ._retry import Retry
 from ._store import Owner, Record, Store
 
 Json = dict[str, Any]
@@ -39,6 +51,8 @@ class Entry:
     attempts: int = 0
     failure: str = ""
     is_held: bool = False
+    retry_at: int = 0
+    """A failed firing is delayed until then, and does not block its series."""
 
     @property
     def key(self) -> str | None:
@@ -61,6 +75,14 @@ class Mailbox:
     blocked: dict[str, float] = field(default_factory=dict)
     """The series that are held or delayed, and until when."""
     store: Store = field(default_factory=Store)
+    retry: Retry | None = None
+    timer_retry: Retry | None = None
+
+    def withdraw(self, number: int) -> None:
+        """Removes a message, and frees its series if that was waiting for it."""
+        entry = self.entries.pop(number)
+        if entry.is_held or (entry.attempts and not entry.retry_at):
+            self.blocked.pop(entry.message["series"], None)
 
     def addressed_to(self, address: str) -> list[Entry]:
         return [entry for entry in self.entries.values() if entry.message["to"] == address]
@@ -85,6 +107,9 @@ class Hub:
         self.mailboxes: dict[str, Mailbox] = {}
         self.dead: dict[int, tuple[Entry, Json]] = {}
         self.replies: dict[int, Json] = {}
+        self.failures: dict[int, RequestFailed] = {}
+        self.listeners: dict[int, Callable[[int, list[Any]], None]] = {}
+        """The HTTP callers that wait, by request. Each takes an attempt and chunks."""
         self._numbers = itertools.count(1)
         self._accepted: dict[tuple[str, str], tuple[int, Json]] = {}
 
@@ -138,12 +163,20 @@ class Hub:
             raise NotFound("not_found", f"agent `{name}` has no replica {replica}")
         return [mailbox]
 
-    def send(self, policy: Policy | None, own: Mailbox | None, post: Json, kind: str = "message", owner: Owner = None) -> Json:
-        """Accepts a message from an agent, or from the operator if there is no `policy`.
+    def send(
+        self,
+        policy: Policy | None,
+        own: Mailbox | None,
+        post: Json,
+        kind: str = "message",
+        owner: Owner = None,
+        caller: str = "operator:admin",
+    ) -> Json:
+        """Accepts a message from an agent, or from the `caller` if there is no `policy`.
 
         `own` is the sender's mailbox, and `owner` is the key whose commit sends the message.
         """
-        sender = f"{policy.name}/1" if policy else "operator:admin"
+        sender = f"{policy.name}/1" if policy else caller
         to = self._check(policy, post)
         when, first = self._accepted.get((sender, post["id"]), (0, None))
         if first and self.now - when < 1000 * ID_RETENTION_SECONDS:
@@ -202,13 +235,17 @@ class Hub:
                 mailbox.store.records.setdefault(key, Record(updated_at=self.time))
         return len(with_room), len(recipients) - len(with_room)
 
-    def has_room(self, mailbox: Mailbox) -> bool:
+    def has_room(self, mailbox: Mailbox, share: float = 1) -> bool:
         dead = sum(letter["mailbox"] == mailbox.address for _, letter in self.dead.values())
-        return len(mailbox.entries) + dead < mailbox.limits["max_messages"]
+        return len(mailbox.entries) + dead < share * mailbox.limits["max_messages"]
 
-    def has_room_for_key(self, mailbox: Mailbox, key: str) -> bool:
+    def has_room_for_key(self, mailbox: Mailbox, key: str, share: float = 1) -> bool:
         address = mailbox.store.address(key)
-        return len(mailbox.addressed_to(address)) + self.count_dead(address) < mailbox.store.limits["max_backlog"]
+        return len(mailbox.addressed_to(address)) + self.count_dead(address) < share * mailbox.store.limits["max_backlog"]
+
+    def has_room_for_firing(self, mailbox: Mailbox, owner: Owner) -> bool:
+        """Firings may use half of a mailbox and of a key's backlog, so that they cannot keep requests out."""
+        return self.has_room(mailbox, share=0.5) and (owner is None or self.has_room_for_key(mailbox, owner, share=0.5))
 
     def count_dead(self, address: str) -> int:
         return sum(entry.message["to"] == address for entry, _ in self.dead.values())
@@ -220,10 +257,17 @@ class Hub:
         self.replies.setdefault(number, {**reply, "kind": "reply", "attempt": 1, "duplicate": False})
         self.ack(own, [number])
 
+    def output(self, mailbox: Mailbox, number: int, attempt: int, chunks: list[Any]) -> None:
+        if not self._held(mailbox, [number]):
+            raise NotHeld("not_held", f"this process does not hold request {number}")
+        if listener := self.listeners.get(number):
+            listener(attempt, chunks)
+
     def take(self, mailbox: Mailbox, limit: int, only_key: str | None = None) -> list[Json]:
         """Delivers up to `limit` messages, and one at most to each key. One that has failed before is delivered on its own."""
         self.expire(mailbox)
-        ready = [one for one in mailbox.entries.values() if one.due <= self.now and one.message["series"] not in mailbox.blocked]
+        due = [one for one in mailbox.entries.values() if max(one.due, one.retry_at) <= self.now]
+        ready = [one for one in due if one.message["series"] not in mailbox.blocked]
         ready.sort(key=lambda one: (PRIORITIES.index(one.message["priority"]), one.message["number"]))
         by_series: dict[str, list[Entry]] = {}
         for entry in ready:
@@ -265,9 +309,7 @@ class Hub:
         for entry in held:
             self._give_back(mailbox, entry.message["series"])
         for entry in held:
-            self._fail(mailbox, entry, reason, dead)
-            if delay_seconds and entry.message["number"] in mailbox.entries:
-                mailbox.blocked[entry.message["series"]] = self.now + 1000 * delay_seconds
+            self._fail(mailbox, entry, reason, dead, delay_seconds)
 
     def release(self, mailbox: Mailbox, failure: str | None) -> None:
         """Returns all held messages to the mailbox. A `failure` costs the first one of each series an attempt."""
@@ -282,19 +324,44 @@ class Hub:
         if held and failure:
             self._fail(mailbox, min(held, key=lambda entry: entry.message["number"]), failure)
 
-    def _fail(self, mailbox: Mailbox, entry: Entry, failure: str, is_rejected: bool = False) -> None:
+    def _fail(self, mailbox: Mailbox, entry: Entry, failure: str, is_rejected: bool = False, delay_seconds: int = 0) -> None:
         entry.attempts, entry.failure = entry.attempts + 1, failure
-        if is_rejected or entry.attempts >= mailbox.limits["max_attempts"]:
+        is_firing = "timer" in entry.message
+        retry = mailbox.timer_retry if is_firing else mailbox.retry
+        is_in_window = retry and self.now < entry.due + 1000 * retry.window_seconds(is_firing)
+        delay = 1000 * (delay_seconds or (retry.delay_seconds(entry.attempts) if retry else 0))
+        if is_rejected or (entry.attempts >= mailbox.limits["max_attempts"] and not is_in_window):
             self._bury(mailbox, entry, "rejected" if is_rejected else "attempts")
+        elif retry and is_firing:
+            entry.retry_at = self.now + delay
+        elif delay:
+            mailbox.blocked[entry.message["series"]] = self.now + delay
 
     def _bury(self, mailbox: Mailbox, entry: Entry, reason: str) -> None:
-        del mailbox.entries[entry.message["number"]]
+        message = mailbox.entries.pop(entry.message["number"]).message
+        if message["kind"] == "request" and reason != "expired" and split(message["to"])[0] in ("agent", "inbox"):
+            kind, code = (RequestRejected, "request_rejected") if reason == "rejected" else (RequestFailed, "request_failed")
+            self.failures[message["number"]] = kind(code, entry.failure)
+        if message["from"] == GATEWAY and reason == "rejected":
+            return
+        if "timer" in message:
+            self._merge_dead_firings(message)
         letter: Json = {"number": self.next_number(), "mailbox": mailbox.address, "reason": reason, "detail": entry.failure}
         letter |= {"attempts": entry.attempts, "died_at": self.time, "message": entry.view(max(entry.attempts, 1))}
         self.dead[letter["number"]] = (entry, letter)
 
+    def _merge_dead_firings(self, newest: Json) -> None:
+        def identity(message: Json) -> object:
+            return message["to"], message.get("timer", {}).get("name"), message.get("json")
+
+        for number, (older, _) in list(self.dead.items()):
+            if identity(older.message) == identity(newest):
+                newest["timer"]["missed"] += older.message["timer"]["missed"] + 1
+                del self.dead[number]
+
     def resend(self, number: int) -> None:
         entry, letter = self.dead.pop(number)
+        self.failures.pop(entry.message["number"], None)
         self.mailboxes[letter["mailbox"]].entries[entry.message["number"]] = Entry(
             entry.message, self.now, entry.ttl, entry.deliveries
         )
@@ -311,5 +378,5 @@ class Hub:
         times: list[float] = [math.inf]
         for mailbox in self.mailboxes.values():
             times += mailbox.blocked.values()
-            times += [at for entry in mailbox.entries.values() for at in (entry.due, entry.due + entry.ttl)]
+            times += [at for entry in mailbox.entries.values() for at in (entry.due, entry.retry_at, entry.due + entry.ttl)]
         return min(at for at in times if at > self.now)

@@ -111,9 +111,8 @@ class Keys:
 
     def _withdraw(self, mailbox: Mailbox, owner: Owner, names: set[str]) -> None:
         for number, name in _waiting_firings(mailbox, owner).items() if names else ():
-            if name in names and (entry := mailbox.entries.pop(number)).attempts:
-                # The series was waiting to retry this firing.
-                mailbox.blocked.pop(entry.message["series"], None)
+            if name in names:
+                mailbox.withdraw(number)
 
     def _timers(self) -> Iterator[tuple[Mailbox, Owner, Timer]]:
         for mailbox in self._hub.mailboxes.values():
@@ -137,7 +136,7 @@ class Keys:
         if occurrence.due is not None:
             if timer.repeats and timer.spec["missed"] != "all" and name in _waiting_firings(mailbox, owner).values():
                 unreported += 1
-            elif hub.has_room(mailbox) and (owner is None or hub.has_room_for_key(mailbox, owner)):
+            elif hub.has_room_for_firing(mailbox, owner):
                 self._send_firing(mailbox, owner, timer, {"name": name, "due": occurrence.due, "missed": unreported})
                 unreported = 0
             else:

@@ -7,6 +7,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from dataclasses import asdict
 from datetime import datetime
 from http.client import HTTPMessage
 from typing import TYPE_CHECKING, Any, cast
@@ -37,6 +38,7 @@ class RunCalled(BaseException):
 class _Fake(Transport):
     """The calls that agents and operators share."""
 
+    is_simulated = True
     policy: Policy | None = None
 
     def __init__(self, scheduler: Scheduler) -> None:
@@ -72,8 +74,10 @@ class _Fake(Transport):
             number = self.hub.send(self.policy, own, post, "request")["number"]
             # An agent waits on the call stack. If it let bystanders run, their requests to it could never be answered.
             only = [one.address for one in self.hub.mailboxes.values() if number in one.entries] if self.policy else None
-        if not self.scheduler.wait(seconds, lambda: number in self.hub.replies, only):
+        if not self.scheduler.wait(seconds, lambda: number in self.hub.replies or number in self.hub.failures, only):
             raise NoReply("no_reply", f"`{post['to']}` did not reply in time; the logger `quorate` shows failed attempts")
+        if number not in self.hub.replies:
+            raise self.hub.failures[number]
         return self.hub.replies[number]
 
     def batch(self, own: Mailbox | None, posts: list[Json]) -> Json:
@@ -101,6 +105,8 @@ class _Fake(Transport):
                 self.hub.nack(own, **body)
             case "extend" if own:
                 self.hub.extend(own, body["numbers"])
+            case "output" if own:
+                self.hub.output(own, body["number"], body["attempt"], body["chunks"])
             case _:
                 raise unsupported(f"the call hub/{verb}")
         return {}
@@ -152,6 +158,7 @@ class FakeRunner(_Fake):
                 return {}
             case ["self"]:
                 identity = {"agent": self.policy.name, "replica": 1, "replicas": 1, "epoch": self.epoch, "generation": 1}
+                identity |= {"retry": self.mailbox.retry and asdict(self.mailbox.retry), "max_connections": 512}
                 return {**identity, "container": "testing", "ack_seconds": self.mailbox.limits["ack_seconds"]}
             case ["checkpoint"] if call.method == "PUT":
                 return self._save(call.body or b"")
