@@ -148,6 +148,14 @@ groups:
           summary: "A replica's state directory cannot be saved, so its newest files exist in only one container."
           description: "`quorate cluster health` names the replica and the cause."
 
+      - alert: QuorateLimitNear
+        expr: max by (job, limit) (quorate_limit_usage_ratio{limit!="hub"}) >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "At least 80% of the limit {{ $labels.limit }} is used. Writes are rejected when it is reached."
+          description: "`quorate cluster health` names the agent or mailbox, and the remedy."
+
       - alert: QuorateBlobsDamaged
         expr: increase(quorate_blobs_damaged_total[1h]) > 0
         labels: {severity: warning}
@@ -164,11 +172,11 @@ groups:
           description: "`quorate hub mailbox -o wide` lists them. Fix their receivers, or raise `mailbox` in their specs."
 
       - alert: QuorateHubFilling
-        expr: max by (job) (quorate_hub_bytes) > 0.8 * 512 * 1024 * 1024
+        expr: max by (job) (quorate_hub_bytes) > 0.8 * 384 * 1024 * 1024
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Mailboxes use more than 80% of the hub's capacity. A full hub rejects all messages."
+          summary: "Mailboxes use more than 80% of the hub's capacity. A full hub accepts messages only for nearly empty mailboxes."
           description: "`quorate hub mailbox --sort-by size` lists them by size. Fix their receivers, and purge dead letters."
 
       - alert: QuorateRedisAway

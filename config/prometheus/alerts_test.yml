@@ -29,9 +29,10 @@ tests:
       - {series: 'quorate_hub_dead_letters{job="quorate",instance="m1"}', values: 0+0x30}
       - {series: 'quorate_blobs_lost{job="quorate",instance="m1"}', values: 0+0x30}
       - {series: 'quorate_unsaved_replicas{job="quorate",instance="m1"}', values: 0+0x30}
+      - {series: 'quorate_limit_usage_ratio{job="quorate",instance="m1",limit="keys"}', values: 0.79+0x30}
       - {series: 'quorate_blobs_damaged_total{job="quorate",instance="m1"}', values: 0+0x30}
       - {series: 'quorate_hub_messages_total{job="quorate",instance="m1",outcome="refused"}', values: 7+0x30}
-      - {series: 'quorate_hub_bytes{job="quorate",instance="m1"}', values: 420000000+0x30}
+      - {series: 'quorate_hub_bytes{job="quorate",instance="m1"}', values: 320000000+0x30}
       - {series: 'quorate_cache_connected{job="quorate",instance="m1"}', values: 1+0x30}
     promql_expr_test:
       - {expr: ALERTS, eval_time: 25m, exp_samples: []}
@@ -63,9 +64,10 @@ tests:
       - {series: 'quorate_hub_dead_letters{job="quorate",instance="m1"}', values: 1+0x30}
       - {series: 'quorate_blobs_lost{job="quorate",instance="m1"}', values: 1+0x30}
       - {series: 'quorate_unsaved_replicas{job="quorate",instance="m1"}', values: 1+0x30}
+      - {series: 'quorate_limit_usage_ratio{job="quorate",instance="m1",limit="keys"}', values: 0.8+0x30}
       - {series: 'quorate_blobs_damaged_total{job="quorate",instance="m1"}', values: 0+1x30}
       - {series: 'quorate_hub_messages_total{job="quorate",instance="m1",outcome="refused"}', values: 7+3x30}
-      - {series: 'quorate_hub_bytes{job="quorate",instance="m1"}', values: 440000000+0x30}
+      - {series: 'quorate_hub_bytes{job="quorate",instance="m1"}', values: 330000000+0x30}
       - {series: 'quorate_cache_connected{job="quorate",instance="m1"}', values: 0+0x30}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
@@ -89,6 +91,7 @@ tests:
           - {labels: '{alertname="QuorateDeadLetters"}', value: 1}
           - {labels: '{alertname="QuorateDataLost"}', value: 1}
           - {labels: '{alertname="QuorateStateNotSaved"}', value: 1}
+          - {labels: '{alertname="QuorateLimitNear"}', value: 1}
           - {labels: '{alertname="QuorateBlobsDamaged",instance="m1"}', value: 1}
           - {labels: '{alertname="QuorateMailboxFull"}', value: 1}
           - {labels: '{alertname="QuorateHubFilling"}', value: 1}

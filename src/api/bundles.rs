@@ -1,5 +1,7 @@
 //! `/api/v1/bundles/{sha256}`: upload, inspect and download bundles. Like an agent's logs, its code is hidden from viewers.
 
+use std::time::SystemTime;
+
 use axum::{
     extract::{Request, State},
     http::StatusCode,
@@ -101,7 +103,8 @@ pub(super) async fn download(State(app): State<App>, request: Request) -> Result
         (status = 202, body = BundleView, description = "More parts are expected"),
         (status = 409, description = "`quota_exceeded`: the storage quota is exhausted; `not_finalized`: the cluster's upgrade \
             is not finalized"),
-        (status = 503, description = "`blob_missing`: no reachable manager has an earlier part"),
+        (status = 503, description = "`blob_missing`: no reachable manager has an earlier part; `no_room`: this \
+            manager's disk is nearly full"),
         (status = 504, description = "`outcome_unknown`: send the part again"),
     ))]
 pub(super) async fn upload(State(app): State<App>, request: Request) -> Result<Response, Problem> {
@@ -129,7 +132,11 @@ pub(super) async fn upload(State(app): State<App>, request: Request) -> Result<R
             .then_some(BundleCommand::Touch(id)),
         None => {
             let expected = state.upload_offset(id, bytes);
-            state.room_for_bundle(id, bytes - expected, app.blobs().quota())?;
+            // Log time stands still in an idle cluster.
+            state
+                .at(SystemTime::now().into())
+                .room_for_bundle(id, bytes - expected, app.blobs().quota())?;
+            require_disk_space(&app, bytes - expected).await?;
             match offset == expected && !part.is_empty() {
                 true => Some(store_part(&app, &by, &state, Blob { id: id.0, bytes }, offset, part).await?),
                 false => None,
@@ -147,6 +154,17 @@ pub(super) async fn upload(State(app): State<App>, request: Request) -> Result<R
         StatusCode::ACCEPTED
     };
     Ok(context::json(status, state.revision(), &view))
+}
+
+/// Refuses an upload that would take the disk space that other writes need.
+pub(super) async fn require_disk_space(app: &App, bytes: u64) -> Result<(), Problem> {
+    if app.blobs().has_disk_space(bytes) {
+        return Ok(());
+    }
+    app.blobs().evict_bundles().await;
+    let detail = "this manager has too little free disk space for the upload: free up space or delete agents, and try again in \
+        a minute, when unused bundles have been deleted";
+    Err(Problem::new(Code::NoRoom, detail))
 }
 
 async fn propose(app: &App, by: &Principal, command: BundleCommand) -> Result<(), Problem> {

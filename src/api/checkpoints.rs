@@ -60,7 +60,13 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
 
 fn all_of(state: &state::State, agent: AgentId) -> Vec<Arc<CheckpointView>> {
     let replicas = state.checkpoints_of(agent);
-    let all = replicas.flat_map(|(id, all)| all.iter().map(move |one| CheckpointView::new(id.ordinal, one)));
+    let all = replicas.flat_map(|(id, all)| {
+        all.iter().map(move |one| CheckpointView {
+            generation: state.kept_for(id, one.version),
+            restoring: state.pending_restore(id) == Some(one.version),
+            ..CheckpointView::new(id.ordinal, one)
+        })
+    });
     let mut all: Vec<_> = all.map(Arc::new).collect();
     all.sort_unstable_by_key(|one| one.version);
     all
@@ -195,6 +201,7 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
     state.may_save(replica, None)?;
     condition.check(state.checkpoint(replica).map(|latest| latest.version))?;
     state.room_for_checkpoint(replica, blob, blobs.quota())?;
+    super::bundles::require_disk_space(&app, blob.bytes.saturating_sub(offset)).await?;
     let mut upload = blobs.upload(Uploader::Operator(replica), blob).await?;
     if offset == upload.received() {
         upload.write(part).await?;

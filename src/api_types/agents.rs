@@ -224,6 +224,10 @@ pub struct RollbackRequest {
     /// The generation to restore. Defaults to the most recent generation that worked and ran something different.
     #[schema(value_type = Option<u64>)]
     pub generation: Option<Generation>,
+    /// Also restores each replica's last checkpoint or state directory of that generation. The replicas restart together. The states
+    /// of keys, timers and messages do not change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restore_data: bool,
 }
 
 /// The predicted result of a change. Nothing was changed.

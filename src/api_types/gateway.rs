@@ -5,6 +5,7 @@ use utoipa::ToSchema;
 
 use crate::model::{
     ExposeAuth, ExposeProtocol, GatewayPolicy, ManagerId, Name, NamePattern, Revision, Timestamp,
+    hub::AddressPattern,
 };
 
 /// The requests per second of a caller token that was created without a rate.
@@ -79,9 +80,13 @@ pub struct GatewayCalls {
 pub struct CallerTokenRequest {
     /// The token's name, which must be unique among tokens.
     pub name: Name,
-    /// The agents that the token may call. They need not exist yet.
-    #[schema(min_items = 1, max_items = 64)]
+    /// The agents that the token may call. They need not exist yet. The list may be empty if `keys` is not.
+    #[schema(max_items = 64)]
     pub agents: Vec<NamePattern>,
+    /// The keys of further agents that the token may call: `chat@alice`, or `chat@eu/*` for all with that prefix.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub keys: Vec<AddressPattern>,
     /// The requests per second that the token may make through each manager. Defaults to 1000.
     #[serde(default)]
     #[schema(minimum = 1, maximum = 1_000_000)]

@@ -20,11 +20,17 @@ pub struct CheckpointView {
     pub bytes: u64,
     /// The SHA-256 of the data, as 64 hexadecimal digits.
     pub sha256: String,
-    /// The epoch under which the checkpoint was written; null if an operator uploaded it.
+    /// The epoch under which the checkpoint was written; null if an operator uploaded or restored it.
     #[schema(value_type = Option<u64>)]
     pub epoch: Option<Revision>,
     /// When the checkpoint was saved.
     pub saved_at: Timestamp,
+    /// The earlier generation whose last checkpoint this is. Present only if the checkpoint is kept for a rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u64>,
+    /// Whether a rollback has chosen this checkpoint for the replica's next start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restoring: bool,
 }
 
 impl CheckpointView {
@@ -37,6 +43,8 @@ impl CheckpointView {
             sha256: checkpoint.blob.id.to_string(),
             epoch: Some(checkpoint.epoch).filter(|epoch| *epoch != 0),
             saved_at: checkpoint.at,
+            generation: None,
+            restoring: false,
         }
     }
 }

@@ -25,6 +25,7 @@ mod parts;
 mod reconcile;
 mod removal;
 mod scrub;
+mod space;
 mod store;
 #[cfg(test)]
 mod tests;

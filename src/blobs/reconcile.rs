@@ -44,8 +44,12 @@ struct Found {
 }
 
 impl Blobs {
-    /// Looks after the files for ever. It rests while nothing changes.
+    /// Looks after the files for ever.
     pub async fn tend(self: Arc<Self>) {
+        tokio::join!(self.clone().reconcile(), self.watch_space());
+    }
+
+    async fn reconcile(self: Arc<Self>) {
         let mut applied = self.consensus.watch(Tables::of(&[ObjectKind::Checkpoint]));
         let (mut mark, mut backoff, mut skip) = (None, Backoff::new(REST, LONGEST_REST), 0);
         // An earlier process has stored blobs as of revisions that are not known any more. None is later than a read of now.

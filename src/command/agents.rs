@@ -143,6 +143,8 @@ pub enum AgentEdit {
     Restart,
     /// It goes on after it was paused, and so does its roll-out.
     Resume,
+    /// As `Rollback`, and its replicas restart from their last checkpoints of that generation.
+    RollbackWithData(Option<Generation>),
 }
 
 /// A decision of a plan that displaces others.

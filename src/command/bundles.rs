@@ -43,4 +43,6 @@ pub enum BundleCommand {
         /// Whether the bundles are ready, or why not.
         result: Result<(), String>,
     },
+    /// Deletes unused bundles before their retention has ended, because space is short.
+    Evict,
 }

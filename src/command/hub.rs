@@ -97,6 +97,8 @@ pub enum HubOp {
         /// The blobs of its large state and payloads.
         stored: Vec<Stored>,
     },
+    /// Cancels the gateway's request with this message id.
+    Cancel(SmolStr),
 }
 
 impl HubOp {

@@ -164,6 +164,11 @@ impl Command {
     /// at that: an older manager could not read it, or would lose a part of it.
     pub fn since(&self) -> u16 {
         match self {
+            Self::Bundle(BundleCommand::Evict)
+            | Self::Agent(AgentCommand::Change {
+                change: AgentEdit::RollbackWithData(_),
+                ..
+            }) => 3,
             Self::Checkpoint(
                 CheckpointCommand::RecordLosses { .. }
                 | CheckpointCommand::StageChunks { .. }
@@ -184,6 +189,14 @@ impl Command {
                 if !assessment.platform.is_empty() =>
             {
                 2
+            }
+            Self::Cluster(ClusterCommand::CreateToken(token))
+                if token.scope.as_ref().is_some_and(|scope| !scope.keys.is_empty()) =>
+            {
+                3
+            }
+            Self::Hub(HubCommand::Batch(ops)) if ops.iter().any(|(_, op)| matches!(op, HubOp::Cancel(_))) => {
+                3
             }
             Self::Cluster(ClusterCommand::SetGatewayPolicy { .. }) => 2,
             Self::Cluster(ClusterCommand::CreateToken(token)) if token.scope.is_some() => 2,

@@ -24,6 +24,7 @@ mod last_poll;
 mod networks;
 mod observed;
 mod pools;
+mod unsaved;
 mod watch;
 
 use std::{collections::BTreeSet, time::Duration};

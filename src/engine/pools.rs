@@ -93,19 +93,21 @@ fn pull_error(error: Bollard) -> PoolError {
 pub type RegistryLogin = Zeroizing<String>;
 
 /// One of a pool's containers, as its engine lists it.
-struct Listed {
-    id: String,
-    name: String,
+pub(super) struct Listed {
+    pub id: String,
+    pub name: String,
     state: String,
 }
 
 /// An engine on which a pool keeps containers.
 pub struct PoolEngine {
-    connection: Connection,
+    pub(super) connection: Connection,
     is_plain_tcp: bool,
 }
 
-async fn changed<T>(call: impl Future<Output = Result<T, bollard::errors::Error>>) -> Result<T, CallError> {
+pub(super) async fn changed<T>(
+    call: impl Future<Output = Result<T, bollard::errors::Error>>,
+) -> Result<T, CallError> {
     Ok(timeout(CHANGE, call).await.map_err(|_| CallError::TimedOut)??)
 }
 
@@ -203,7 +205,7 @@ impl PoolEngine {
         pulled.map_err(|_| CallError::TimedOut)?.map_err(pull_error)
     }
 
-    async fn list(&self, pool: PoolId, name: Option<&str>) -> Result<Vec<Listed>, CallError> {
+    pub(super) async fn list(&self, pool: PoolId, name: Option<&str>) -> Result<Vec<Listed>, CallError> {
         let (mut all, owner) = (Vec::new(), pool.to_string());
         let filters = json!({"label": [format!("{POOL_LABEL}={owner}")], "name": Vec::from_iter(name)});
         let listing = self.connection.list_with(filters, |one| {

@@ -12,7 +12,10 @@ use data_encoding::BASE64;
 use super::{Call, site::Site};
 use crate::{
     http::{Code, Problem},
-    model::{Agent, AgentSpec, ExposeProtocol, Timestamp, Token, TokenId},
+    model::{
+        Agent, AgentSpec, ExposeProtocol, Timestamp, Token, TokenId,
+        hub::{Address, AddressPattern},
+    },
     security::{Action, ApiToken, BrowserToken},
     state::State,
 };
@@ -80,9 +83,30 @@ impl Caller {
 
     /// Whether it could also call the agent if that were not public.
     pub fn has_token_for(&self, state: &State, spec: &AgentSpec) -> bool {
+        // Only these protocols check the key.
+        let has_keys = spec.keyed
+            && matches!(
+                spec.exposed_as(),
+                Some(ExposeProtocol::Keys | ExposeProtocol::Webhook)
+            );
+        self.has_token(state, spec, |keys| {
+            has_keys && matches!(keys, AddressPattern::Keys(agents, _) if agents.matches(&spec.name))
+        })
+    }
+
+    /// Whether it may reach this address of an agent that it may call.
+    pub fn may_reach(&self, state: &State, spec: &AgentSpec, to: &Address) -> bool {
+        state.is_public(spec) || self.has_token(state, spec, |keys| keys.matches(to))
+    }
+
+    /// Whether its token allows the whole agent, or has a pattern of keys that `suffices`.
+    fn has_token(&self, state: &State, spec: &AgentSpec, suffices: impl Fn(&AddressPattern) -> bool) -> bool {
         let token = self.id().and_then(|id| state.token(id));
         let is_named = |token: &Arc<Token>| match &token.scope {
-            Some(scope) => scope.agents.iter().any(|pattern| pattern.matches(&spec.name)),
+            Some(scope) => {
+                scope.agents.iter().any(|pattern| pattern.matches(&spec.name))
+                    || scope.keys.iter().any(&suffices)
+            }
             None => token.role.allows(Action::Write),
         };
         token.is_some_and(|token| is_named(token) && is_current(token, state))

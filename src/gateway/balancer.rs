@@ -62,7 +62,7 @@ impl Pin {
 /// The healthy placements of an agent that take new calls. Those of a generation from before it was exposed take none.
 pub(super) fn serving<'a>(state: &'a State, agent: &'a Agent) -> impl Iterator<Item = &'a Arc<Placement>> {
     state.placements_of(agent.id).filter(move |one| {
-        one.role == PlacementRole::Active
+        (one.role == PlacementRole::Active || state.serves_beside_successor(one))
             && one.state == AgentState::Running
             && state.shall_run(one)
             && agent

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     Call,
-    balancer::{Pin, serving},
+    balancer::{Pin, finishing, serving},
     limits::Counted,
     pool::{PoolKey, Pooled},
 };
@@ -68,7 +68,7 @@ fn unavailable(why: &str) -> Problem {
 /// What happens to a call when its replica is told to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnStop {
-    /// It gets the stop grace to finish.
+    /// It gets the drain time to finish.
     Finish,
     /// The same, but it is cut off if new calls would have to wait for it. A WebSocket rarely finishes by itself.
     Yield,
@@ -131,7 +131,7 @@ impl Call {
                 }
                 drop(held);
             });
-            match request.send(upstream, peer, release).await {
+            match request.send(upstream, peer, self.expose.timeout(), release).await {
                 Ok(mut response) => {
                     let (ordinal, epoch) = peer.replica.unwrap_or_default();
                     response.extensions_mut().insert(AnsweredBy(ordinal, epoch));
@@ -152,6 +152,7 @@ impl Call {
     async fn connect(&self, pin: Pin, on_stop: OnStop, may_reuse: bool) -> Result<Lease, ForwardError> {
         let (gateway, began) = (&self.gateway, Instant::now());
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
+        let mut wait = gateway.settings.wait;
         let (mut tried, mut failure, mut is_confirmed) = (Vec::new(), None, false);
         loop {
             let state = Arc::clone(&gateway.deps.consensus.objects());
@@ -171,13 +172,22 @@ impl Call {
                 }
                 continue;
             }
+            // The wait for a replica begins when the one that the call needs has drained.
+            let is_awaited =
+                |one: &&Arc<Placement>| pin.ordinal().is_none_or(|ordinal| ordinal == one.replica.ordinal);
+            if finishing(&state, agent)
+                .filter(is_awaited)
+                .any(|one| state.drain_seconds(one) > 0)
+            {
+                wait = gateway.settings.wait + began.elapsed().min(self.expose.timeout());
+            }
             if let Some(error) = self.final_error(&state, agent, pin, failure.as_ref()) {
                 // This manager may not have applied the change that the caller relies on.
                 if is_confirmed || !gateway.catch_up().await {
                     return Err(error);
                 }
                 is_confirmed = true;
-            } else if began.elapsed() >= gateway.settings.wait || gateway.stopping.is_cancelled() {
+            } else if began.elapsed() >= wait || gateway.stopping.is_cancelled() {
                 let seconds = began.elapsed().as_secs();
                 let cause = failure.map_or_else(|| "none is running".into(), |error| error.to_string());
                 return Err(

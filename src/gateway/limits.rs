@@ -25,7 +25,7 @@ use crate::{
 /// The largest body that the gateway reads itself. Bodies that it only forwards have no limit.
 pub(super) const MAX_BODY_BYTES: usize = MAX_PAYLOAD_BYTES;
 
-/// The time limit for receiving such a body.
+/// The time limit for receiving such a body, unless the spec sets a longer timeout.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The total size of such bodies. One client may use half of it.
@@ -222,7 +222,9 @@ impl Call {
         data: Body,
     ) -> Result<(Bytes, QuotaPermit), Problem> {
         let mut share = self.buffer_share();
-        let bytes = body::read(headers, data, MAX_BODY_BYTES, BODY_TIMEOUT, &mut share).await?;
+        let configured = Duration::from_secs(self.expose.timeout_seconds.unwrap_or(0).into());
+        let within = BODY_TIMEOUT.max(configured);
+        let bytes = body::read(headers, data, MAX_BODY_BYTES, within, &mut share).await?;
         Ok((bytes, share))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  request ─> site ─> access ─┬─> http, mcp, a2a ─> balancer ─> pooled connection ─> runner ─> replica
-//!           (which   (who may ├─> webhook ─> hub
+//!           (which   (who may ├─> webhook, keys ─> hub
 //!            agent)   call it) └─> directory
 //! ```
 //!
@@ -19,6 +19,7 @@ mod balancer;
 mod directory;
 mod forward;
 mod health;
+mod keys;
 mod limits;
 mod listener;
 mod mcp;
@@ -53,7 +54,7 @@ pub(crate) use self::{
 };
 use crate::{
     consensus::{Consensus, SharedRead},
-    http::{Code, Problem, semantics},
+    http::{Code, Problem, proxy::IdleTimer, semantics},
     hub::Hub,
     model::{Agent, Cidr, Expose, ExposeProtocol, GatewayAddress},
     security::Keyring,
@@ -108,7 +109,7 @@ impl fmt::Debug for Gateway {
 }
 
 /// An authorized request to an agent.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Call {
     gateway: Arc<Gateway>,
     agent: Arc<Agent>,
@@ -196,7 +197,10 @@ impl Call {
         let began = Instant::now();
         let response = match access::check_origin(&self, request.headers()) {
             Ok(shared_with) => {
-                let mut response = self.dispatch(request).await.into_response();
+                let idle = IdleTimer::of(&request);
+                let dispatched = std::pin::pin!(self.dispatch(request));
+                let answered = idle.suspend(self.expose.timeout(), dispatched).await;
+                let mut response = answered.into_response();
                 access::share(&mut response, shared_with);
                 response
             }
@@ -218,6 +222,7 @@ impl Call {
             ExposeProtocol::Http => self.http(request).await,
             ExposeProtocol::Mcp | ExposeProtocol::McpStdio => Box::pin(mcp::serve(self, request)).await,
             ExposeProtocol::A2a => Box::pin(a2a::serve(self, request)).await,
+            ExposeProtocol::Keys => Box::pin(keys::serve(self, request)).await,
             ExposeProtocol::Webhook => Box::pin(webhook::serve(self, request)).await,
         }
     }

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// How a request addresses the gateway.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Site {
     pub scheme: &'static str,
     /// The host and port in the request.

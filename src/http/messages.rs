@@ -3,18 +3,20 @@
 use std::time::Duration;
 
 use axum::http::HeaderMap;
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use smol_str::{SmolStr, format_smolstr};
 
 use super::{
-    Code, IntoResponse, Json, Problem, Response,
+    Code, IntoResponse, Json, Problem, Response, json_text,
     request::{body, params::Params},
 };
 use crate::model::hub::{
     AcceptedMessages, CommitRequest, Committed, Disposition, Fetch, HubCall, HubError, HubErrorKind,
     HubResponse, MAX_HUB_WAIT, MAX_PAYLOAD_BYTES, MessageKind, MessageNumbers, MessageRefusal, MessageView,
-    NackRequest, NewMessage, NewMessages, OutgoingMessage, ReceiveRequest, ReceivedMessages, SettledMessages,
-    StateView, Subscriptions, is_traceparent,
+    NackRequest, NewMessage, NewMessages, OutgoingMessage, PartialOutput, ReceiveRequest, ReceivedMessages,
+    SettledMessages, StateView, Subscriptions, is_traceparent,
 };
 
 /// The largest body of a call, in bytes: the largest payload in Base64, and some more.
@@ -48,6 +50,8 @@ pub enum HubVerb {
     Commit,
     /// Reads a state and its timers.
     State,
+    /// Sends partial output to the caller of a request.
+    Output,
 }
 
 fn code_of(kind: HubErrorKind) -> Code {
@@ -64,6 +68,10 @@ fn code_of(kind: HubErrorKind) -> Code {
         HubErrorKind::Unknown => Code::OutcomeUnknown,
         HubErrorKind::VersionMismatch => Code::PreconditionFailed,
         HubErrorKind::NotHeld => Code::NotHeld,
+        HubErrorKind::Rejected => Code::RequestRejected,
+        HubErrorKind::Failed => Code::RequestFailed,
+        HubErrorKind::Cancelled => Code::RequestCancelled,
+        HubErrorKind::Finished => Code::RequestFinished,
     }
 }
 
@@ -120,6 +128,7 @@ impl HubVerb {
                 )
             }
             Self::Commit => commit(headers, body::parse(json)?)?,
+            Self::Output => output(body::parse(json)?),
             Self::State => HubCall::ReadState(params.parse("key", "a key of 1 to 256 bytes")?),
             Self::Subscribe => HubCall::Subscribe {
                 add: topics()?,
@@ -138,6 +147,7 @@ impl HubVerb {
     /// `no_reply`.
     pub fn response(self, answer: HubResponse) -> Result<Response, Problem> {
         Ok(match answer {
+            _ if self == Self::Output => Json(serde_json::json!({})).into_response(),
             HubResponse::Sent(sent) if self == Self::Send => Json(sent.accepted.first()).into_response(),
             HubResponse::Sent(sent) => {
                 let refusal = sent.refusal.map(|why| MessageRefusal {
@@ -187,6 +197,26 @@ fn commit(headers: &HeaderMap, mut request: CommitRequest) -> Result<HubCall, Pr
     let id = idempotency_key(headers).unwrap_or_else(|| format_smolstr!("{:016x}", rand::random::<u64>()));
     let send = posts(headers, std::mem::take(&mut request.send), None)?;
     Ok(HubCall::Commit(Box::new(request.into_commit(id, send)?)))
+}
+
+/// The body of `POST /v1/hub/output`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OutputRequest {
+    number: u64,
+    attempt: u32,
+    index: u32,
+    chunks: Vec<Box<RawValue>>,
+}
+
+fn output(request: OutputRequest) -> HubCall {
+    let chunks = request.chunks.iter();
+    HubCall::Output(PartialOutput {
+        request: request.number,
+        attempt: request.attempt,
+        index: request.index,
+        chunks: chunks.map(|chunk| json_text::on_one_line(chunk.get())).collect(),
+    })
 }
 
 fn one_post(headers: &HeaderMap, json: &[u8]) -> Result<OutgoingMessage, Problem> {

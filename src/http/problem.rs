@@ -80,6 +80,16 @@ codes! {
     QuotaExceeded = CONFLICT, "quota_exceeded", "A cluster limit has been reached";
     /// A commit acknowledges a message that is not, or no longer, delivered to this process.
     NotHeld = CONFLICT, "not_held", "The process does not hold the message";
+    /// The request was cancelled, and nothing of it was committed.
+    RequestCancelled = CONFLICT, "request_cancelled", "The request was cancelled";
+    /// The request cannot be cancelled, because it has finished.
+    RequestFinished = CONFLICT, "request_finished", "The request has finished";
+    /// The request has finished, and its reply is no longer stored.
+    ReplyExpired = GONE, "reply_expired", "The reply is no longer stored";
+    /// The receiver rejected the request. Sending it again will not help.
+    RequestRejected = UNPROCESSABLE_ENTITY, "request_rejected", "The receiver rejected the request";
+    /// The request used up its attempts, or was removed from its mailbox. No reply will come.
+    RequestFailed = BAD_GATEWAY, "request_failed", "The request failed";
     /// The limit of this mailbox, or the total limit of all mailboxes, has been reached.
     MailboxFull = CONFLICT, "mailbox_full", "The mailbox is full";
     /// The receiver of a message is stopped or not running.

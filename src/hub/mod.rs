@@ -20,6 +20,7 @@
 //! Sessions and the API authenticate callers. The mailbox rules are in `state/hub`.
 
 mod batch;
+pub(crate) mod followers;
 mod jetstream;
 mod keys;
 mod ops;
@@ -43,6 +44,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use self::{
     batch::Batcher,
+    followers::Followers,
     payload::{LOAD_TIMEOUT, Payloads},
     relay::Relays,
     traffic::Traffic,
@@ -80,6 +82,7 @@ pub struct Hub {
     blobs: Arc<Blobs>,
     payloads: Payloads,
     waiters: Waiters,
+    followers: Followers,
     transients: Transients,
     relays: Relays,
     watchers: Watchers,
@@ -98,6 +101,7 @@ impl Hub {
             blobs: blobs.clone(),
             payloads: Payloads::new(blobs),
             waiters: Waiters::default(),
+            followers: Followers::default(),
             transients: Transients::default(),
             relays: Relays::new(peers),
             watchers: Watchers::default(),
@@ -143,6 +147,14 @@ impl Hub {
         permit: Box<dyn Send>,
     ) -> Result<HubResponse, HubError> {
         call.check()?;
+        if let HubCall::Commit(commit) = &call
+            && commit.has_v3_timer()
+        {
+            let why = "a cron step such as `0/15` needs cluster version 3: write `0-59/15`, or run `quorate cluster finalize`";
+            let too_early = || crate::model::hub::HubErrorKind::Invalid.because(why);
+            self.look(|state| state.is_v3().then_some(()).ok_or_else(too_early))
+                .await?;
+        }
         if call.needs_v2() {
             self.look(|state| state.is_v2().then_some(()).ok_or_else(HubError::not_finalized))
                 .await?;
@@ -160,6 +172,10 @@ impl Hub {
                 self.settle(caller, numbers, verdict).await.map(HubResponse::from)
             }
             HubCall::Commit(commit) => self.commit(caller, commit).await.map(HubResponse::Committed),
+            HubCall::Output(output) => {
+                self.send_output(caller, output).await?;
+                Ok(HubResponse::Sent(Default::default()))
+            }
             HubCall::ReadState(key) => {
                 let snapshot = Box::pin(self.read_state(caller, key.as_ref())).await?;
                 Ok(HubResponse::State(Box::new(snapshot)))
@@ -206,6 +222,7 @@ impl Hub {
         loop {
             let state = Arc::clone(&self.consensus.objects());
             self.waiters.wake(state.changed_mailboxes(&seen));
+            self.followers.wake(&state, &seen);
             // All of it would keep what other tables have let go, for as long as no message comes.
             seen = state.only_mailboxes();
             drop(state);

@@ -130,3 +130,14 @@ impl HubRequest<HubOp> for Settle {
         HubOp::Settle(self.0, self.1)
     }
 }
+
+/// Cancels a request of the gateway, by its message id.
+pub(super) struct Cancel(pub SmolStr);
+
+impl HubRequest<HubOp> for Cancel {
+    type Response = ();
+
+    fn encode(self) -> HubOp {
+        HubOp::Cancel(self.0)
+    }
+}

@@ -1,4 +1,4 @@
-//! What managers pass to each other beside the log: transient messages, and copies for watchers.
+//! What managers pass to each other beside the log: transient messages, partial output, and copies for watchers.
 //!
 //! Each other manager has a queue of its own, which is sent in order. What does not fit into it or gets no answer is dropped:
 //! sending it again could deliver it twice.
@@ -21,7 +21,7 @@ use super::{Hub, lock};
 use crate::{
     model::{
         ManagerId, ReplicaId,
-        hub::{Address, MailboxId, Message},
+        hub::{Address, MailboxId, Message, is_transient},
     },
     peers::{ConnectionKind, PeerRequest, Peers, QuestionId},
     task::spawn_boxed,
@@ -177,7 +177,10 @@ impl Hub {
 
     fn arrive(&self, message: &Arc<Message>, replicas: &[ReplicaId]) {
         if let Address::Reply(request) = message.post.to {
-            self.transients.answer(request, message);
+            match is_transient(request) {
+                true => _ = self.transients.answer(request, message),
+                false => self.followers.deliver(message),
+            }
         }
         self.watchers.show(message);
         for replica in replicas {

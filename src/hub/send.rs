@@ -168,7 +168,11 @@ impl Hub {
             .sender;
         let waiter = self.waiters.enter(vec![MailboxId::Replies(sender)]);
         loop {
-            let reply = self.consensus.objects().reply_to(sender, request).cloned();
+            let reply = self
+                .consensus
+                .objects()
+                .request_outcome(sender, request)
+                .transpose()?;
             if let Some(mut reply) = reply.map(Delivery::first) {
                 let loaded = self.load_payload(&mut reply).await;
                 loaded.map_err(|why| {

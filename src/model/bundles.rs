@@ -103,9 +103,12 @@ pub struct Bundle {
     pub version: Revision,
     /// The log time of the last upload request.
     pub touched_at: Timestamp,
+    /// Whether an agent has used it since that request, so that no deploy is waiting for it.
+    #[serde(default)]
+    pub deployed: bool,
 }
 
-named!(Bundle, omit & []);
+named!(Bundle, omit & ["deployed"]);
 
 impl Bundle {
     /// The number of bytes that have been uploaded.

@@ -1,12 +1,13 @@
 //! How agents are exposed through the gateway, and who may call them. `docs/gateway.md` describes the behaviour.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
     AgentKind, AgentSpec, ChangePolicy, Name, NamePattern, Revision, SpecError, encoding::named::named,
+    hub::AddressPattern,
 };
 
 /// The maximum number of patterns in a caller token or in the gateway's policy.
@@ -16,6 +17,8 @@ pub const MAX_GATEWAY_PATTERNS: usize = 64;
 pub const GATEWAY_CONNECTIONS: u32 = 1024;
 
 const MAX_ORIGINS: usize = 32;
+
+const DEFAULT_TIMEOUT_SECONDS: u32 = 120;
 
 /// The protocol that an exposed agent speaks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -32,13 +35,15 @@ pub enum ExposeProtocol {
     A2a,
     /// Each `POST` becomes a durable message in the agent's mailbox.
     Webhook,
+    /// Each `POST` becomes a durable request to the key in its path, and returns the reply. It requires `keyed`.
+    Keys,
 }
 
 impl ExposeProtocol {
     /// The path that clients are given, relative to the agent's root.
     pub fn entry_path(self) -> &'static str {
         match self {
-            Self::Http => "/",
+            Self::Http | Self::Keys => "/",
             Self::Mcp | Self::McpStdio => "/mcp",
             Self::A2a | Self::Webhook => "",
         }
@@ -104,14 +109,30 @@ pub struct Expose {
     /// `X-GitHub-Delivery` that is present.
     #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9-]+$")]
     pub id_header: Option<String>,
+    /// The time within which a response must start, in seconds. It does not run while an upload progresses. Defaults to 120.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 3600)]
+    pub timeout_seconds: Option<u32>,
 }
 
 named!(
     Expose,
-    omit & ["protocol", "auth", "origins", "signature", "id_header"]
+    omit & [
+        "protocol",
+        "auth",
+        "origins",
+        "signature",
+        "id_header",
+        "timeout_seconds"
+    ]
 );
 
 impl Expose {
+    /// The time within which a response must start.
+    pub fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS).into())
+    }
+
     /// The size that it adds to [`AgentSpec::bytes`].
     pub(in crate::model) fn bytes(&self) -> u64 {
         256 + self.origins.iter().map(|one| 24 + one.len() as u64).sum::<u64>()
@@ -149,6 +170,17 @@ impl AgentSpec {
             .is_some_and(|protocol| protocol != ExposeProtocol::Webhook)
     }
 
+    /// Whether the gateway turns calls into requests to its keys.
+    pub(crate) fn exposes_keys(&self) -> bool {
+        self.exposed_as() == Some(ExposeProtocol::Keys)
+    }
+
+    /// Whether a process is ready only once the gateway can connect to it. An agent that exposes keys need not listen.
+    #[cfg(feature = "program")]
+    pub(crate) fn must_listen(&self) -> bool {
+        self.takes_gateway_calls() && !self.exposes_keys()
+    }
+
     /// Whether its program runs behind the bridge for MCP servers that use standard input and output.
     pub fn is_bridged(&self) -> bool {
         self.exposed_as() == Some(ExposeProtocol::McpStdio)
@@ -174,6 +206,14 @@ impl AgentSpec {
             (
                 self.kind == AgentKind::Service || is_webhook,
                 "a job cannot take calls: make it a service, or set `expose.protocol` to `webhook`",
+            ),
+            (
+                self.keyed || !self.exposes_keys(),
+                "only a keyed agent can expose keys: set `keyed = true`, or pass `--keyed`",
+            ),
+            (
+                (1..=3600).contains(&expose.timeout().as_secs()),
+                "`expose.timeout_seconds` must be 1 to 3600",
             ),
             (
                 expose.origins.len() <= MAX_ORIGINS && expose.origins.iter().all(|one| is_origin(one)),
@@ -211,6 +251,9 @@ pub struct CallerScope {
     pub agents: Vec<NamePattern>,
     /// The requests per second that the token may make through each manager.
     pub rate: u32,
+    /// The keys of further agents that the token may call, such as `chat@eu/*`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<AddressPattern>,
 }
 
 named!(CallerScope, omit & []);

@@ -162,9 +162,12 @@ pub struct Drain {
     /// process connects.
     #[serde(default)]
     pub by_runner: bool,
+    /// Whether unsaved state directories are given up at the deadline, because an operator, and not a pool, has forced the drain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub discards: bool,
 }
 
-named!(Drain, omit & ["obstacle", "deadline", "by_runner"]);
+named!(Drain, omit & ["obstacle", "deadline", "by_runner", "discards"]);
 
 /// Moves of one rebalance, at most.
 pub const MAX_REBALANCE_MOVES: u32 = 1_000;

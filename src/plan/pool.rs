@@ -198,10 +198,13 @@ fn next_to_replace(state: &State, pool: &Pool) -> Option<Result<u64, String>> {
 /// Names a replica in one of a pool's containers that fits nowhere else after those before it have moved, in the form that the state keeps.
 fn immovable(state: &State, pool: &Pool, number: u64) -> Option<String> {
     let container = state.pool_container(pool, number)?;
-    if state.has_tied_replica(container.id) || state.staying_in(container.id).any(|one| state.is_unsaved(one))
+    if state.has_tied_replica(container.id)
+        || state.keeps_set_aside(container.id)
+        || state.staying_in(container.id).any(|one| state.is_unsaved(one))
     {
         return Some(format!(
-            "cannot replace `{}`: it has a state directory that is not saved",
+            "cannot replace `{0}`: it has a state directory that is not saved; to discard it, run \
+             `quorate container drain {0} --deadline 1s --on-deadline force`",
             container.name
         ));
     }

@@ -58,7 +58,7 @@ async fn ask_and_recover(
     println!(
         "manager {id} is the only manager of cluster {cluster}, with all changes up to revision {revision}"
     );
-    println!("next: delete the data of the other managers ({others}), start this one, and join new ones");
+    println!("next: move the data of the other managers ({others}) aside, start this one, and join new ones");
     Ok(end::OK)
 }
 

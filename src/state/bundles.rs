@@ -1,8 +1,9 @@
 //! Bundles: their uploads, and their retention.
 //!
-//! Every retained generation of an agent pins its bundles. A bundle that nothing pins is deleted once its retention has ended.
+//! Every retained generation of an agent pins its bundles. A bundle that nothing pins is deleted once its retention has ended,
+//! or *evicted* earlier if space is short.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use crate::{
     command::{BundleCommand, Outcome, Rejection, Stored},
@@ -12,11 +13,14 @@ use crate::{
     state::{Decision, Index, State},
 };
 
-const MAX_BUNDLES: usize = 100_000;
+pub(super) const MAX_BUNDLES: usize = 100_000;
 const MAX_PARTS: usize = 8_192;
 
 /// The most bundles that one log entry deletes.
 const COLLECTED_AT_ONCE: usize = 32;
+
+/// How long an upload is safe from eviction, so that its deploy can finish.
+const DEPLOYED_WITHIN: Duration = Duration::from_secs(600);
 
 impl State {
     pub(in crate::state) fn decide_bundle(&mut self, command: &BundleCommand) -> Decision {
@@ -45,12 +49,17 @@ impl State {
             }
             BundleCommand::Touch(id) => {
                 if let Some(bundle) = self.bundles.get_mut(id) {
-                    Arc::make_mut(bundle).touched_at = self.now;
+                    let bundle = Arc::make_mut(bundle);
+                    (bundle.touched_at, bundle.deployed) = (self.now, false);
                 }
             }
             BundleCommand::Collect => {
                 let expired: Vec<_> = self.expired_bundles(self.now).take(COLLECTED_AT_ONCE).collect();
                 expired.into_iter().for_each(|id| self.remove_bundle(id));
+            }
+            BundleCommand::Evict => {
+                let unused: Vec<_> = self.evictable_bundles(self.now).take(COLLECTED_AT_ONCE).collect();
+                unused.into_iter().for_each(|id| self.remove_bundle(id));
             }
             BundleCommand::Prefetched {
                 container,
@@ -101,8 +110,10 @@ impl State {
             parts,
             version: self.revision,
             touched_at: self.now,
+            deployed: false,
         };
         self.bundles.insert(id, Arc::new(bundle));
+        self.evict_bundles_over(stored.quota);
         Ok(())
     }
 
@@ -122,7 +133,62 @@ impl State {
                 "the cluster already has {MAX_BUNDLES} bundles: delete agents that are no longer needed"
             )));
         }
-        self.room_for_blobs(bytes, quota)
+        // An upload that is resumed cannot evict its own parts.
+        let own = if self.is_evictable(id, self.now) {
+            self.bundle_weight(id)
+        } else {
+            0
+        };
+        self.room_for_blobs(bytes.saturating_add(own), quota)
+    }
+
+    fn bundle_weight(&self, id: BundleId) -> u64 {
+        self.bundles
+            .get(&id)
+            .map_or(0, |bundle| bundle.parts.iter().map(|part| part.weight()).sum())
+    }
+
+    fn is_evictable(&self, id: BundleId, now: Timestamp) -> bool {
+        let is_awaited =
+            |bundle: &Arc<Bundle>| !bundle.deployed && now.since(bundle.touched_at) < DEPLOYED_WITHIN;
+        self.is_v3() && !self.bundles.get(&id).is_none_or(is_awaited) && self.bundle_user(id).is_none()
+    }
+
+    /// The bundles that no generation uses, and that no deploy is about to use.
+    pub(crate) fn evictable_bundles(&self, now: Timestamp) -> impl Iterator<Item = BundleId> {
+        self.bundles
+            .keys()
+            .copied()
+            .filter(move |id| self.is_evictable(*id, now))
+    }
+
+    /// Whether `total` bytes of blobs are within the quota, if necessary after an eviction.
+    pub(in crate::state) fn fits_quota(&self, total: u64, quota: u64) -> bool {
+        let evictable = self.evictable_bundles(self.now).map(|id| self.bundle_weight(id));
+        total <= quota || total - quota <= evictable.sum::<u64>()
+    }
+
+    /// Evicts bundles until the blobs are within the quota.
+    pub(in crate::state) fn evict_bundles_over(&mut self, quota: u64) {
+        if self.blob_bytes() <= quota {
+            return;
+        }
+        for id in self.evictable_bundles(self.now).collect::<Vec<_>>() {
+            if self.blob_bytes() > quota {
+                self.remove_bundle(id);
+            }
+        }
+    }
+
+    /// Records that the deploy for which a spec's bundles were uploaded has happened.
+    pub(in crate::state) fn mark_deployed(&mut self, spec: &AgentSpec) {
+        for id in spec.bundle_ids() {
+            if self.is_v3()
+                && let Some(bundle) = self.bundles.get_mut(&id)
+            {
+                Arc::make_mut(bundle).deployed = true;
+            }
+        }
     }
 
     /// The offset at which the upload of a bundle of this size continues. A bundle that has lost a part starts over.

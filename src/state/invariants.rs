@@ -75,6 +75,14 @@ impl State {
                 .all(|id| self.agents.contains_key(&id.agent)),
             &|| "a checkpoint has outlived its agent".into(),
         )?;
+        let has_checkpoint = |(id, version): (&crate::model::ReplicaId, &u64)| {
+            self.checkpoints(*id).iter().any(|one| one.version == *version)
+        };
+        holds(
+            self.restore_points.keys().all(|id| self.agents.contains_key(id))
+                && self.restores.iter().all(has_checkpoint),
+            &|| "a restore point has outlived its agent, or a restore its checkpoint".into(),
+        )?;
         self.hub_violation().map_or(Ok(()), |what| self.violated(what))?;
         self.emergency_violation()
             .map_or(Ok(()), |what| self.violated(what))?;

@@ -33,6 +33,7 @@ use imbl::OrdMap;
 use self::{
     access::audit::Audit,
     agents::{emergency::Hold, placement::Placements},
+    checkpoints::restore_points::RestorePoint,
     cluster::events::Events,
     hub::{Discarded, HubHead, RecentMessageIds},
     store::{
@@ -57,6 +58,8 @@ use crate::{
 pub use self::access::audit::AuditRecord;
 pub use self::agents::fit;
 pub(crate) use self::agents::shared_memory::MemoryGroup;
+#[cfg(feature = "program")]
+pub(crate) use self::cluster::limits::{Limit, LimitUsage};
 pub use self::cluster::quota::{
     MAX_AGENTS, MAX_CONFIG_TOTAL_BYTES, MAX_CONTAINER_TOTAL_BYTES, MAX_CONTAINERS, MAX_ENGINES, MAX_JOINED,
     MAX_SPEC_TOTAL_BYTES, MAX_TOKENS,
@@ -152,6 +155,10 @@ pub struct State {
     recovered: Revision,
     /// The revision at which the cluster was finalized at version 3; zero before that.
     v3_since: Revision,
+    /// The earlier generations of each agent whose last checkpoints are kept, oldest first.
+    restore_points: OrdMap<AgentId, Arc<[RestorePoint]>>,
+    /// See [`State::pending_restore`].
+    restores: OrdMap<ReplicaId, Revision>,
     index: Index,
     written: Written,
 }
@@ -200,6 +207,8 @@ const PARTS: &[Part] = &[
     part!(unsaved, table "unsaved", Agent),
     part!(recovered, value "recovered"),
     part!(v3_since, value "v3-since"),
+    part!(restore_points, table "restore-points"),
+    part!(restores, table "restores"),
 ];
 
 impl State {

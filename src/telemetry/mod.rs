@@ -106,6 +106,7 @@ names! {
     counter COMMITS = "quorate_commits_total", Count, "Accepted commits in the whole cluster. All managers report the same value.";
     counter TIMER_FIRINGS = "quorate_timer_firings_total", Count, "Messages that timers have sent in the whole cluster. All managers report the same value.";
     gauge CHECKPOINT_BYTES = "quorate_checkpoint_bytes", Bytes, "Bytes used by checkpoints, bundles and large states of keys, counted against `blobs.quota`.";
+    gauge LIMIT_USAGE = "quorate_limit_usage_ratio", Count, "The used fraction of each storage `limit`, for the agent or mailbox that is closest to it.";
     gauge UNSAVED = "quorate_unsaved_replicas", Count, "Replicas whose state directory cannot be saved.";
     gauge BLOBS_LOST = "quorate_blobs_lost", Count, "Checkpoints and message payloads of which no manager has an intact copy.";
     gauge BLOBS_MISSING = "quorate_blobs_missing", Count, "Checkpoints and message payloads that this manager has yet to fetch.";

@@ -4,9 +4,11 @@ crate::python_modules::modules! {
     "tests/gateway", "make test-system: needs a browser, the MCP and A2A SDKs":
     test_a2a,
     test_access,
+    test_assistant,
     test_browser,
     test_http,
     test_limits,
     test_mcp,
+    test_timeouts,
     test_webhooks,
 }

@@ -225,3 +225,39 @@ async fn a_pool_shrinks_to_zero_while_its_agent_sleeps_and_grows_for_a_message()
     stage.running("work").await;
     assert_eq!(fixture.containers().len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
+async fn a_pool_keeps_a_dead_container_whose_state_directory_was_not_saved() {
+    let fixture = Fixture::new().await;
+    let Fixture { stage, label, image } = &fixture;
+    let policy = format!("--engine local --max 1 --network host --label {label} --allow {image}");
+    stage.ok(&format!("pool images {policy}")).await;
+    let script = "cd $QUORATE_STATE_DIR; echo only copy > note; busybox truncate -s 2G big; echo $PWD; exec busybox sleep 1000";
+    let checkpoint = json!({"directory": true, "every_seconds": 1});
+    let spec = json!({"name": "notes", "image": image, "command": "sh", "args": ["-c", script], "checkpoint": checkpoint});
+    let (code, said) = fixture.deploy(spec).await;
+    assert_eq!(code, Some(0), "{said}");
+    let is_failing = async || {
+        let health = stage.fed("cluster health", b"").await;
+        String::from_utf8_lossy(&health.stdout).contains("exists only in container")
+    };
+    stage.cluster.eventually("the saves fail", is_failing).await;
+    let (logs, name) = (stage.ok("agent logs notes").await, fixture.containers().remove(0));
+    let directory = logs.lines().find(|line| line.starts_with('/')).unwrap();
+
+    docker(&["kill", &name]).unwrap();
+    let kept = format!("{name}-unsaved");
+    let is_replaced = async || {
+        let all = fixture.containers();
+        all.len() == 2 && all.contains(&kept)
+    };
+    stage
+        .cluster
+        .eventually("the container is kept", is_replaced)
+        .await;
+    let copy = stage.cluster.dir.path().join("note");
+    docker(&["cp", &format!("{kept}:{directory}/note"), copy.to_str().unwrap()]).unwrap();
+    assert_eq!(fs::read_to_string(copy).unwrap(), "only copy\n");
+    assert!(stage.ok("events").await.contains(&kept));
+}

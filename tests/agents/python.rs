@@ -107,3 +107,15 @@ fn pydantic_models_are_states_payloads_and_replies() {
         Path::new(QUORATE),
     );
 }
+
+#[test]
+fn keys_are_served_over_http() {
+    unittest(&mut from_source(), "test_keys_over_http", Path::new(QUORATE));
+}
+
+#[test]
+fn streams_reads_and_waiting_requests_work_without_a_cluster() {
+    for module in ["test_streaming", "test_call_limits", "test_contract.Fake"] {
+        unittest(&mut from_source(), module, Path::new(QUORATE));
+    }
+}

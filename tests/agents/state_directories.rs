@@ -6,6 +6,7 @@ use quorate::{client::Page, dev::docker::docker, model::AgentState};
 use serde_json::json;
 
 use crate::{
+    checkpoints::restores,
     stage::{IDLE, Stage},
     support::Cluster,
 };
@@ -193,5 +194,85 @@ async fn a_directory_from_before_a_reboot_is_set_aside_until_its_agent_is_delete
     stage
         .cluster
         .eventually("it is deleted", async || !aside.exists())
+        .await;
+}
+
+/// Deploys `app` without periodic saves, and writes `notes` into its directory.
+async fn deploy_with_notes(stage: &Stage) -> PathBuf {
+    let fields = json!({"checkpoint": {"directory": true, "every_seconds": 3600, "keep": 1}, "update": {"settle_seconds": 1}});
+    let script =
+        format!(r#"[ -z "$BROKEN" ] || {{ echo damaged >$QUORATE_STATE_DIR/notes; exit 1; }}; {IDLE}"#);
+    stage.deploy("app", &script, fields).await;
+    let path = directory(stage).await;
+    fs::write(path.join("notes"), "friday").unwrap();
+    path
+}
+
+async fn notes(stage: &Stage) -> String {
+    fs::read_to_string(directory(stage).await.join("notes")).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_restores_the_files_that_a_crashing_version_has_damaged() {
+    let stage = Stage::with_processes(&["a"]).await;
+    deploy_with_notes(&stage).await;
+    stage
+        .fails("agent update app --env BROKEN=1 --wait", 1, "generation 2 failed")
+        .await;
+    stage
+        .until("app", |app| {
+            app.rollout.as_ref().is_some_and(|one| one.state.is_complete())
+        })
+        .await;
+    assert_eq!(notes(&stage).await, "damaged\n");
+    assert!(stage.ok("agent checkpoint ls app").await.contains("generation 1"));
+    stage.ok("agent rollback app --to 1 --restore-data --wait").await;
+    assert_eq!(notes(&stage).await, "friday");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_goes_back_with_a_restored_cluster_and_its_later_files_are_set_aside() {
+    let mut stage = Stage::with_processes(&["a"]).await;
+    let path = deploy_with_notes(&stage).await;
+    stage.ok("agent restart app --wait").await;
+    restores::save(&stage).await;
+    fs::write(path.join("notes"), "saturday").unwrap();
+    restores::restore(&mut stage, "").await;
+    assert_eq!(notes(&stage).await, "friday");
+    let aside = fs::read_dir(stage.cluster.dir.path().join("a/agents/set-aside")).unwrap();
+    let mut files = aside.map(|entry| fs::read(entry.unwrap().path().join("state/notes")).unwrap());
+    assert!(files.any(|notes| notes == b"saturday"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_that_health_names_gives_up_an_unsaved_directory() {
+    let stage = Stage::with_processes(&["a", "b"]).await;
+    let path = deploy_with_notes(&stage).await;
+    fs::File::create(path.join("huge"))
+        .unwrap()
+        .set_len(2 << 30)
+        .unwrap();
+    stage
+        .fails("agent migrate app", 1, "quorate cluster health")
+        .await;
+    let before = stage.running("app").await.container;
+    let mut advice = None;
+    let has_advice = async || {
+        let checks = stage.client.cluster_health().await.unwrap().checks;
+        advice = checks.into_iter().find(|check| check.name == "saves");
+        advice.is_some()
+    };
+    stage
+        .cluster
+        .eventually("health reports the directory", has_advice)
+        .await;
+    let detail = advice.unwrap().detail;
+    stage
+        .ok(detail.rsplit_once("`quorate ").unwrap().1.trim_end_matches('`'))
+        .await;
+    stage
+        .until("app", |app| {
+            app.state == AgentState::Running && app.container != before
+        })
         .await;
 }

@@ -38,6 +38,10 @@ def goes_together(operation, body):
         return not body.get("numbers") if body.get("all") else body.get("name") is None
     if operation == "tokens.create":
         return body["role"] != "caller"
+    if operation == "gateway.create_token":
+        keys = body.get("keys", [])
+        is_key = [0 < len(one.partition("@")[2].encode()) <= 256 for one in keys]
+        return 1 <= len(body["agents"]) + len(keys) <= 64 and all(is_key)
     if operation == "join_tokens.create":
         return body["role"] == "runner" or not any(map(body.get, ("labels", "name", "capacity")))
     return True

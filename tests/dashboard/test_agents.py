@@ -117,6 +117,7 @@ class Agents(ActionTest):
         self.assertEqual(json.loads(download.value.path().read_text()), self.spec("web"))
 
     def test_generations_are_compared_and_rolled_back(self) -> None:
+        self.expect_status(409)
         for version in ("a", "b", "c"):
             self.cluster.deploy("versioned", env={"VERSION": version})
         page = self.open("/agents/versioned/generations", role="operator")
@@ -128,6 +129,9 @@ class Agents(ActionTest):
         expect(dry_run(page).locator("ins")).to_have_text(['"VERSION": "a"'])
         expect(dry_run(page)).to_contain_text("1 process")
         self.assertEqual(self.spec("versioned")["env"], {"VERSION": "c"})
+        page.get_by_label("Also restore its saved data").check()
+        expect(page.get_by_role("dialog")).to_contain_text("no intact checkpoint of generation 1")
+        page.get_by_label("Also restore its saved data").uncheck()
         self.submit(page, "Roll back", "quorate agent rollback versioned --to 1")
         self.assertEqual(self.spec("versioned")["env"], {"VERSION": "a"})
 

@@ -16,6 +16,13 @@ class Overview(ActionTest):
         problem.get_by_role("link", name="import").click()
         expect(page).to_have_url(self.cluster.url("/agents/import"))
 
+    def test_each_nearly_full_limit_of_an_agent_is_listed(self) -> None:
+        self.cluster.deploy("crowded", keyed=True, keys={"max_keys": 1, "max_bytes": 10})
+        self.addCleanup(self.client.api, "DELETE", "agents/crowded")
+        self.client.api("PUT", "agents/crowded/state?key=a", {"state": "1234567"})
+        problems = self.open("/?problems=all").get_by_role("listitem").filter(has_text="Agent near limit")
+        expect(problems).to_contain_text(["1 of 1 keys", "of 10 bytes of state"])
+
     def test_counts_are_live_and_link_to_their_lists(self) -> None:
         page = self.open(role="viewer")
         expect(page.get_by_role("region", name="Managers")).to_contain_text("3 of 3 healthy")

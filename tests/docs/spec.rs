@@ -31,7 +31,7 @@ const FIELD_TABLE: &str = "| Field | Type | Default | Description |\n|---|---|--
 fn minimal_spec() -> Value {
     json!({
         "name": "a", "configs": [{"name": "a"}], "health": {"kind": "ready"}, "affinity": [{}],
-        "update": {}, "checkpoint": {}, "allow": {}, "mailbox": {}, "keys": {}, "autoscale": {},
+        "update": {}, "checkpoint": {}, "allow": {}, "mailbox": {}, "keys": {}, "autoscale": {}, "retry": {},
         "bundles": {"code": "0".repeat(64)}, "schedule": {"cron": "* * * * *"},
         "expose": {"signature": {"secret": "a"}},
     })

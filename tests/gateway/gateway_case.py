@@ -40,9 +40,9 @@ class Reply:
         return self.headers["Quorate-Target"]
 
 
-def deploy_example(cluster: Cluster, name: str) -> str:
+def deploy_example(cluster: Cluster, name: str, *flags: str) -> str:
     """Deploys a project of `examples`, with the caller's home directory for the caches of uv. Returns what the command prints."""
-    line = [cluster.program, "--dir", cluster.directory, f"--timeout={PATIENCE}s", "deploy", ROOT / "examples" / name]
+    line = [cluster.program, "--dir", cluster.directory, f"--timeout={PATIENCE}s", "deploy", ROOT / "examples" / name, *flags]
     env = os.environ | {"PATH": f"{ROOT / 'target/uv/bin'}:{os.environ['PATH']}"}
     done = subprocess.run(line, env=env, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr

@@ -22,7 +22,10 @@ use crate::{
     api_types::{CallerTokenRequest, Changed, DEFAULT_CALLER_RATE, List, NewToken, TokenRequest, TokenView},
     command::{ClusterCommand, Command, Outcome, Precondition},
     http::{Code, Problem, precondition},
-    model::{CallerScope, MAX_GATEWAY_PATTERNS, Name, ObjectKind, Revision, Role, Token, TokenId},
+    model::{
+        CallerScope, MAX_GATEWAY_PATTERNS, Name, ObjectKind, Revision, Role, Token, TokenId,
+        hub::AddressPattern,
+    },
     security::Action,
     state,
 };
@@ -140,10 +143,16 @@ async fn create_caller(State(app): State<App>, request: Request) -> Result<Respo
     issue(&app, request, |asked: CallerTokenRequest| {
         let rate = asked.rate.unwrap_or(DEFAULT_CALLER_RATE);
         let invalid = |why: String| Err(Problem::new(Code::InvalidField, why));
-        if !(1..=MAX_GATEWAY_PATTERNS).contains(&asked.agents.len()) {
+        if !(1..=MAX_GATEWAY_PATTERNS).contains(&(asked.agents.len() + asked.keys.len())) {
             return invalid(format!(
-                "`agents` must have 1 to {MAX_GATEWAY_PATTERNS} names or patterns"
+                "`agents` must have 1 to {MAX_GATEWAY_PATTERNS} names or patterns, together with `keys`"
             ));
+        } else if !asked
+            .keys
+            .iter()
+            .all(|one| matches!(one, AddressPattern::Keys(..)))
+        {
+            return invalid("each entry of `keys` must name an agent and a key, such as `chat@eu/*`".into());
         } else if !(1..=1_000_000).contains(&rate) {
             return invalid(format!("`rate` is {rate}: use a value from 1 to 1000000"));
         }
@@ -156,6 +165,7 @@ async fn create_caller(State(app): State<App>, request: Request) -> Result<Respo
             token,
             Some(Box::new(CallerScope {
                 agents: asked.agents,
+                keys: asked.keys,
                 rate,
             })),
         ))

@@ -134,14 +134,26 @@ pub(super) async fn scale(State(app): State<App>, request: Request) -> Result<Re
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: the agent is being deleted, or its history has no such generation; \
+        (status = 409, description = "`busy`: the agent is being deleted, its history has no such generation, or that \
+            generation's data is not kept; `not_finalized`: the cluster's upgrade is not finalized; \
             `quota_exceeded`: a cluster-wide limit would be exceeded"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn rollback(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut change = Change::admit(app, request).await?;
-    let (RollbackRequest { generation }, body) = change.call.json_or_default().await?;
-    change.make(&body, edit(AgentEdit::Rollback(generation))).await
+    let (
+        RollbackRequest {
+            generation,
+            restore_data,
+        },
+        body,
+    ) = change.call.json_or_default().await?;
+    let rollback = if restore_data {
+        AgentEdit::RollbackWithData
+    } else {
+        AgentEdit::Rollback
+    };
+    change.make(&body, edit(rollback(generation))).await
 }
 
 /// Restart an agent

@@ -6,14 +6,14 @@ use crate::{
     api_types::{Check, Health, ManagerView},
     consensus::Status,
     model::{BlobOwner, ContainerState, EngineState, Timestamp},
-    state::State,
+    state::{LimitUsage, State},
 };
 
 /// Before a certificate ends there is a warning for so long. Managers' are renewed months before.
 const WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The most lost checkpoints and messages that get a line of their own.
-const MAX_LOSSES: usize = 20;
+/// The most problems of one check that get a line of their own.
+const MAX_LISTED: usize = 20;
 
 /// What to do where there is no quorum.
 const NO_QUORUM: &str =
@@ -64,6 +64,7 @@ fn check(name: &str, healthy: bool, detail: String) -> Check {
         name: name.to_owned(),
         healthy,
         detail,
+        warning: false,
     }
 }
 
@@ -117,7 +118,7 @@ fn blobs_checks(state: &State) -> Vec<Check> {
         return Vec::new();
     }
     let owners = state.blob_owners(&|id| state.is_blob_lost(id));
-    let lost = owners.iter().take(MAX_LOSSES).map(|(blob, owner)| {
+    let lost = owners.iter().take(MAX_LISTED).map(|(blob, owner)| {
         let accept = match owner {
             BlobOwner::Checkpoint { name, version, .. } => {
                 format!("run `quorate agent checkpoint rm {name} {version}`")
@@ -129,17 +130,31 @@ fn blobs_checks(state: &State) -> Vec<Check> {
         };
         format!("{owner} is lost on all managers (blob {blob}); to accept the loss, {accept}")
     });
-    let more = owners.len().saturating_sub(MAX_LOSSES);
+    let more = owners.len().saturating_sub(MAX_LISTED);
     let more = (more > 0).then(|| format!("{more} more checkpoints or messages are lost"));
     lines("blobs", lost.chain(more), None)
 }
 
+/// A warning for each limit that is nearly reached, the fullest first.
+pub(super) fn limits_checks(state: &State, quota: u64) -> Vec<Check> {
+    let mut near: Vec<_> = state.limit_usage(quota).filter(LimitUsage::is_near).collect();
+    near.sort_by(|a, b| b.ratio().total_cmp(&a.ratio()));
+    let more = near.len().saturating_sub(MAX_LISTED);
+    let more = (more > 0).then(|| format!("{more} more limits are nearly reached"));
+    let listed = near.iter().take(MAX_LISTED).map(|usage| usage.describe(state));
+    let warning = |detail| Check {
+        warning: true,
+        ..check("limits", true, detail)
+    };
+    listed.chain(more).map(warning).collect()
+}
+
 fn saves_checks(state: &State) -> Vec<Check> {
     let all = describe_unsaved(state);
-    let more = all.len().saturating_sub(MAX_LOSSES);
+    let more = all.len().saturating_sub(MAX_LISTED);
     let more = (more > 0).then(|| format!("{more} more state directories are not saved"));
     let listed = all
-        .take(MAX_LOSSES)
+        .take(MAX_LISTED)
         .map(|(name, problem)| format!("agent `{name}`: {problem}"));
     lines("saves", listed.chain(more), None)
 }
@@ -154,7 +169,10 @@ pub(super) fn describe_unsaved(state: &State) -> impl ExactSizeIterator<Item = (
             |last| format!("was last saved {} s ago", now.since(last.at).as_secs()),
         );
         let (ordinal, container) = (replica.ordinal, state.container_name(container));
-        let problem = format!("the state directory of replica {ordinal} {saved}, and exists only in container `{container}`: {cause}");
+        let problem = format!(
+            "the state directory of replica {ordinal} {saved}, and exists only in container `{container}`: {cause}; fix that, or \
+             give up the unsaved files with `quorate container drain {container} --deadline 1s --on-deadline force`"
+        );
         (name.unwrap_or_default(), problem)
     })
 }

@@ -8,7 +8,7 @@ use axum::{
 
 use tokio::time::Instant;
 
-use super::health::health_of;
+use super::health::{health_of, limits_checks};
 use crate::{
     api::{
         App, Routes,
@@ -109,8 +109,14 @@ pub(in crate::api) async fn health(State(app): State<App>, request: Request) -> 
     let (status, managers) = app.roll_call().take().await;
     let state = app.consensus().state();
     let (revision, ca_ends_at) = (state.revision(), app.ca_view().ends_at);
+    let quota = app.blobs().quota();
     // While a blob is lost, this scans all messages.
-    let health = run_blocking(move || health_of(&state, &status, &managers, quorum, Some(ca_ends_at))).await;
+    let health = run_blocking(move || {
+        let mut health = health_of(&state, &status, &managers, quorum, Some(ca_ends_at));
+        health.checks.extend(limits_checks(&state, quota));
+        health
+    })
+    .await;
     let health = health.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
     let answer = context::json(StatusCode::OK, revision, &health);
     Ok(cached::explained(answer, miss))

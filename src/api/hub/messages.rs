@@ -171,6 +171,8 @@ pub(in crate::api) async fn batch(State(app): State<App>, request: Request) -> R
         (status = 409, description = "`mailbox_full`: the mailbox is full; `not_listening`: no receiver is listening; \
             `quota_exceeded`: there are too many recipients"),
         (status = 413, description = "`too_large`: the payload is over 8 MiB, or over 64 KiB in a transient message"),
+        (status = 422, description = "`request_rejected`: the receiver rejected the request"),
+        (status = 502, description = "`request_failed`: the request used up its attempts, or was removed from its mailbox"),
         (status = 504, description = "`no_reply`: no reply arrived in time; the request may still be processed"),
     ))]
 pub(in crate::api) async fn ask(State(app): State<App>, request: Request) -> Result<Response, Problem> {

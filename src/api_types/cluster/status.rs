@@ -227,6 +227,9 @@ pub struct Check {
     pub healthy: bool,
     /// What the check found and, if it failed, what to do.
     pub detail: String,
+    /// Whether the check passed, but found a limit that is nearly or fully reached.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub warning: bool,
 }
 
 /// A request to transfer leadership.

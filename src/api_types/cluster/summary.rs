@@ -153,6 +153,12 @@ pub enum AttentionType {
     DrainStuck,
     /// A container has unsaved state directories that their replicas no longer use.
     StateSetAside,
+    /// The cluster has reached 80 % of `blobs.quota`, or of its capacity for bundles, messages or keys.
+    ClusterNearLimit,
+    /// An agent has reached 80 % of the limit on a state directory or a checkpoint, or on its keys, state or timers.
+    AgentNearLimit,
+    /// A mailbox has reached 80 % of one of its limits.
+    MailboxNearLimit,
     /// A mailbox has dead letters.
     DeadLetters,
     /// An agent's last rollout failed, and the previous spec was restored.

@@ -16,7 +16,7 @@ use crate::{
         Page,
         types::{CallerTokenRequest, TokenRequest, TokenView},
     },
-    model::{Name, NamePattern, Role},
+    model::{Name, NamePattern, Role, hub::AddressPattern},
 };
 
 /// The subcommands of `quorate token`.
@@ -29,14 +29,16 @@ pub enum TokenCommand {
         /// Role that determines what the token permits
         #[arg(long, value_enum, required_unless_present = "agents")]
         role: Option<TokenRole>,
-        /// Create a caller token, which may only call these agents through the gateway; `*` matches any characters (repeatable)
+        /// Create a caller token, which may only call these agents through the gateway; `*` matches any characters, and
+        /// `chat@eu/*` limits it to some keys (repeatable)
         #[arg(
             long = "agent",
             value_name = "PATTERN",
             value_delimiter = ',',
+            value_parser = callable,
             conflicts_with = "role"
         )]
-        agents: Vec<NamePattern>,
+        agents: Vec<AddressPattern>,
         /// Requests per second that a caller token may make through each manager [default: 1000]
         #[arg(long, value_name = "COUNT", conflicts_with = "role")]
         rate: Option<u32>,
@@ -68,6 +70,17 @@ pub enum TokenRole {
     Viewer,
     /// The permissions of an agent inside its container
     Agent,
+}
+
+/// Parses a pattern of agents or of keys.
+fn callable(text: &str) -> Result<AddressPattern, String> {
+    if text.contains('@') {
+        return text.parse();
+    }
+    let agents = text.parse::<NamePattern>();
+    agents
+        .map(AddressPattern::Agents)
+        .map_err(|error| error.to_string())
 }
 
 /// Seconds out of `90`, `90s`, `30m`, `12h` or `7d`.
@@ -102,7 +115,11 @@ impl Row for TokenView {
 
     fn cells(&self, _: bool) -> Vec<String> {
         let agents = self.scope.as_ref().map(|scope| {
-            let patterns: Vec<_> = scope.agents.iter().map(ToString::to_string).collect();
+            let keys = scope
+                .keys
+                .iter()
+                .map(|one| one.to_string().replacen("agent:", "", 1));
+            let patterns: Vec<_> = scope.agents.iter().map(ToString::to_string).chain(keys).collect();
             patterns.join(",")
         });
         vec![
@@ -121,13 +138,21 @@ pub(in crate::cli) async fn run(context: &Context, verb: TokenCommand) -> Result
         TokenCommand::Create {
             name,
             role: None,
-            agents,
+            agents: patterns,
             rate,
             expires,
         } => {
+            let (mut agents, mut keys) = (Vec::new(), Vec::new());
+            for pattern in patterns {
+                match pattern {
+                    AddressPattern::Agents(names) => agents.push(names),
+                    other => keys.push(other),
+                }
+            }
             let asked = CallerTokenRequest {
                 name,
                 agents,
+                keys,
                 rate,
                 expires_in_seconds: expires,
             };

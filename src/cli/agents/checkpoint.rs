@@ -79,7 +79,7 @@ pub enum CheckpointCommand {
 
 impl Row for CheckpointView {
     fn head(wide: bool) -> Vec<&'static str> {
-        let head = ["VERSION", "REPLICA", "SIZE", "EPOCH", "AGE"];
+        let head = ["VERSION", "REPLICA", "SIZE", "EPOCH", "AGE", "ROLLBACK"];
         head.into_iter().chain(wide.then_some("SHA256")).collect()
     }
 
@@ -91,6 +91,10 @@ impl Row for CheckpointView {
             bytes(self.bytes),
             or_dash(self.epoch),
             age(self.saved_at),
+            match self.restoring {
+                true => "at next start".into(),
+                false => or_dash(self.generation.map(|number| format!("generation {number}"))),
+            },
         ];
         cells
             .into_iter()

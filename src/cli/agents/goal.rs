@@ -41,7 +41,7 @@ impl Goal {
             // This fails for a spec with fields of a newer manager.
             AgentAction::UpdateJson(wanted) => spec = <AgentSpec as Deserialize>::deserialize(wanted).ok(),
             AgentAction::Scale(count) => replicas = Some(count),
-            AgentAction::Rollback(_) => {}
+            AgentAction::Rollback(_) | AgentAction::RollbackWithData(_) => {}
             AgentAction::Restart | AgentAction::Start | AgentAction::Resume => {
                 desired = Some(Desired::Running)
             }

@@ -108,6 +108,9 @@ pub enum AgentCommand {
         /// Generation (spec version) to restore [default: the last working generation that ran something different]
         #[arg(long, value_name = "GENERATION")]
         to: Option<Generation>,
+        /// Also restore each replica's state directory or checkpoint as that generation left it; the replicas restart together
+        #[arg(long)]
+        restore_data: bool,
     },
     /// Restart an agent's replicas a few at a time, and start those that have exited
     Restart(Changes),
@@ -212,10 +215,17 @@ pub(super) async fn run(context: &Context, mut verb: AgentCommand) -> Result<(),
                 .make(context, AgentAction::Scale(replicas), "scaled")
                 .await?
         }
-        AgentCommand::Rollback { change, to } => {
-            change
-                .make(context, AgentAction::Rollback(to), "rolled back")
-                .await?
+        AgentCommand::Rollback {
+            change,
+            to,
+            restore_data,
+        } => {
+            let action = if restore_data {
+                AgentAction::RollbackWithData
+            } else {
+                AgentAction::Rollback
+            };
+            change.make(context, action(to), "rolled back").await?
         }
         AgentCommand::Restart(changes) => {
             changes

@@ -105,7 +105,7 @@ pub struct SpecArgs {
     #[arg(long)]
     pub(in crate::cli) at_least_once: bool,
     /// Publish the agent on the gateway, with the protocol that it speaks
-    #[arg(long, value_name = "PROTOCOL", value_parser = ["http", "mcp", "mcp-stdio", "a2a", "webhook"])]
+    #[arg(long, value_name = "PROTOCOL", value_parser = ["http", "mcp", "mcp-stdio", "a2a", "webhook", "keys"])]
     pub(in crate::cli) expose: Option<String>,
     /// Publish the agent for callers without a token; an admin must allow that with `quorate gateway allow`
     #[arg(long)]
@@ -113,6 +113,9 @@ pub struct SpecArgs {
     /// Time between the stop signal and SIGKILL, such as 30s
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(in crate::cli) stop_grace: Option<u64>,
+    /// Time for a replica to finish its messages and calls before a planned change stops it, such as 5m
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    pub(in crate::cli) drain: Option<u64>,
     /// Subscribe to message topics, such as `market.*`; `*` matches one dot-separated segment, and a trailing `>` matches the
     /// rest (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
@@ -267,6 +270,7 @@ impl SpecArgs {
                 json!(self.at_least_once.then_some("at_least_once")),
             ),
             ("stop_grace_seconds", json!(self.stop_grace)),
+            ("drain_seconds", json!(self.drain)),
             ("subscribe", list(&self.subscribe)),
             ("allow.send", list(&self.allow_send)),
             ("allow.call", list(&self.allow_call)),

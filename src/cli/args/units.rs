@@ -60,7 +60,7 @@ type Field = (
     fn(&str) -> Result<u64, String>,
 );
 
-const FIELDS: [Field; 17] = [
+const FIELDS: [Field; 23] = [
     ("/resources", "cpu", "cpu_millis", cpu),
     ("/resources", "memory", "memory_bytes", size),
     ("", "stop_grace", "stop_grace_seconds", seconds),
@@ -78,6 +78,12 @@ const FIELDS: [Field; 17] = [
     ("/mailbox", "max", "max_bytes", size),
     ("/keys", "max", "max_bytes", size),
     ("/keys", "expire", "expire_seconds", seconds),
+    ("", "drain", "drain_seconds", seconds),
+    ("/expose", "timeout", "timeout_seconds", seconds),
+    ("/retry", "first_delay", "first_delay_seconds", seconds),
+    ("/retry", "max_delay", "max_delay_seconds", seconds),
+    ("/retry", "timers", "timer_seconds", seconds),
+    ("/retry", "messages", "message_seconds", seconds),
 ];
 
 /// Turns `memory = "256MiB"` and the like in a part of a spec into what the API takes.

@@ -205,7 +205,12 @@ impl Row for Check {
     }
 
     fn cells(&self, _: bool) -> Vec<String> {
-        vec![self.name.clone(), yes(self.healthy), self.detail.clone()]
+        let healthy = if self.warning {
+            "warning".into()
+        } else {
+            yes(self.healthy)
+        };
+        vec![self.name.clone(), healthy, self.detail.clone()]
     }
 }
 

@@ -29,7 +29,7 @@ const OPTIONAL_KEYS: &str = r#"
 # resources = { cpu = "500m", memory = "256MiB" }
 # constraints = "zone=a"
 
-# A URL on the gateway: http, webhook, mcp, mcp-stdio or a2a.
+# A URL on the gateway: http, keys, webhook, mcp, mcp-stdio or a2a.
 # expose = "http"
 
 # The code is read-only. Files in $QUORATE_STATE_DIR are kept through restarts and moves. Use this

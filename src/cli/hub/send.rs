@@ -169,6 +169,7 @@ fn failure(error: ClientError, message: &NewMessage) -> CliError {
             "use a token with the operator role, and a topic that does not start with `cluster`".to_owned(),
         ),
         _ if error.had_no_effect() => None,
+        (_, Some("request_failed")) => None,
         (Some(id), Some("no_reply")) if !message.transient => Some(format!(
             "if a receiver has taken the request, or --ttl is longer than --wait, retry with `--id {id}` to keep waiting; \
              otherwise the request has expired and is listed by `quorate hub dead-letters ls`"

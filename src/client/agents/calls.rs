@@ -41,6 +41,8 @@ pub enum AgentAction<'a> {
     Delete,
     /// Give it another spec, which is sent exactly as it is; see [`Client::agent_with_json`].
     UpdateJson(&'a Value),
+    /// As `Rollback`, and its replicas restart from their last checkpoints of that generation.
+    RollbackWithData(Option<Generation>),
 }
 
 impl AgentAction<'_> {
@@ -51,7 +53,13 @@ impl AgentAction<'_> {
             Self::Update(spec) => Outgoing::write(Method::PUT, &path).json(spec)?,
             Self::UpdateJson(spec) => Outgoing::write(Method::PUT, &path).json(spec)?,
             Self::Scale(replicas) => post("scale").json(&ScaleRequest { replicas })?,
-            Self::Rollback(generation) => post("rollback").json(&RollbackRequest { generation })?,
+            Self::Rollback(generation) | Self::RollbackWithData(generation) => {
+                let restore_data = matches!(self, Self::RollbackWithData(_));
+                post("rollback").json(&RollbackRequest {
+                    generation,
+                    restore_data,
+                })?
+            }
             Self::Restart => post("restart"),
             Self::Start => post("start"),
             Self::Stop => post("stop"),

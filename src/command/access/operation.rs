@@ -194,7 +194,7 @@ impl AgentCommand {
                 let operation = match change {
                     AgentEdit::Update(_) => "agents.update",
                     AgentEdit::Scale(_) => "agents.scale",
-                    AgentEdit::Rollback(_) => "agents.rollback",
+                    AgentEdit::Rollback(_) | AgentEdit::RollbackWithData(_) => "agents.rollback",
                     AgentEdit::Restart => "agents.restart",
                     AgentEdit::Resume => "agents.resume",
                 };

@@ -165,6 +165,10 @@ async fn carry_out(
             .make_with(pool, number, digest, login.as_ref(), program)
             .await
             .map(|()| None),
+        (Job::Remove(number), _) if pool.members.get(&number).is_some_and(|one| one.has_unsaved) => {
+            engine.keep(pool.id, &pool.member_name(number)).await?;
+            Ok(Some(PoolStep::Removed(number)))
+        }
         (Job::Remove(number), _) => {
             engine
                 .remove(pool.id, |name| pool.number_of(name) == Some(number))

@@ -84,7 +84,7 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
 }
 
 /// Many senders give up after a 4xx, so a condition that will pass is reported as 503.
-fn retryable(problem: Problem) -> Problem {
+pub(super) fn retryable(problem: Problem) -> Problem {
     if [Code::MailboxFull, Code::QuotaExceeded, Code::NotListening]
         .into_iter()
         .any(|code| problem.is(code))
@@ -95,8 +95,19 @@ fn retryable(problem: Problem) -> Problem {
     problem
 }
 
-/// The agent, or the key that the rest of the path names.
-fn address(call: &Call, path: &str) -> Result<Address, Problem> {
+/// The agent, or the key that the rest of the path names, if the caller may reach it.
+pub(super) fn address(call: &Call, path: &str) -> Result<Address, Problem> {
+    let (to, state) = (parse_address(call, path)?, call.gateway.deps.consensus.objects());
+    if !call.caller.may_reach(&state, &call.agent.spec, &to) {
+        return Err(Problem::new(
+            Code::Forbidden,
+            "this token is limited to other keys of the agent",
+        ));
+    }
+    Ok(to)
+}
+
+fn parse_address(call: &Call, path: &str) -> Result<Address, Problem> {
     let (spec, rest) = (&call.agent.spec, path.strip_prefix('/').unwrap_or(path));
     if rest.is_empty() {
         return Ok(Address::Agent(spec.name.clone()));
@@ -156,7 +167,7 @@ fn delivery_id(call: &Call, request: &PublicRequest, body: &[u8]) -> Option<Vec<
 }
 
 /// Delivery ids are scoped to a token and a key, so that one caller cannot suppress the deliveries of another.
-fn message_id(call: &Call, to: &Address, delivery: Option<Vec<u8>>) -> SmolStr {
+pub(super) fn message_id(call: &Call, to: &Address, delivery: Option<Vec<u8>>) -> SmolStr {
     let Some(delivery) = delivery else {
         return format!("{:032x}", rand::random::<u128>()).into();
     };
@@ -180,7 +191,7 @@ fn message_id(call: &Call, to: &Address, delivery: Option<Vec<u8>>) -> SmolStr {
         .into()
 }
 
-fn message(id: SmolStr, to: Address, request: &PublicRequest, body: Bytes) -> OutgoingMessage {
+pub(super) fn message(id: SmolStr, to: Address, request: &PublicRequest, body: Bytes) -> OutgoingMessage {
     let mut message = OutgoingMessage::new(id.clone(), to, body.clone());
     message.headers = headers(request);
     message.traceparent = request

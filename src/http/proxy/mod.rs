@@ -9,6 +9,7 @@
 //!
 //! This module does not authorize requests, limit their number or forward trailers.
 
+mod deadline;
 mod public;
 mod rules;
 pub(super) mod splice;
@@ -29,9 +30,12 @@ use tokio_util::sync::CancellationToken;
 
 use self::rules::text;
 pub(crate) use self::{
+    deadline::GATEWAY_IDLE,
     public::{Forwarded, PublicRequest},
+    splice::splice_for_gateway,
     upstream::{Release, Upstream},
 };
+pub(crate) use super::serving::idle_timer::IdleTimer;
 use super::{Code, PeerAddress, Problem, splice};
 use crate::model::{ProxyChoice, ProxyError, ProxyPeer};
 
@@ -256,7 +260,9 @@ async fn exchange(
     until: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Response, Problem> {
     let upstream = Upstream::over(connection, until).await?;
-    let sent = upstream.send(request, upgrade, wait, Box::new(drop)).await;
+    let sent = upstream
+        .send(request, upgrade, deadline::fixed(wait), Box::new(drop))
+        .await;
     sent.map_err(|failure| failure.problem)
 }
 

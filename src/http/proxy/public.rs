@@ -14,7 +14,7 @@ use axum::{
 use hyper::{body::Body as _, upgrade::OnUpgrade};
 
 use super::{
-    LONGEST_WAIT, Relayed, Release, Upstream,
+    Relayed, Release, Upstream, deadline,
     rules::{self, text},
 };
 use crate::{http::Problem, model::ProxyPeer};
@@ -151,11 +151,12 @@ impl PublicRequest {
         }
     }
 
-    /// Sends it to `peer`.
+    /// Sends it to `peer`. The response must start within `wait` after the last part of the body that was sent.
     pub async fn send(
         mut self,
         upstream: Upstream,
         peer: &ProxyPeer,
+        wait: Duration,
         release: Release,
     ) -> Result<Response, PublicFailure> {
         // A Unix socket has no port, but servers such as the MCP SDK for Python accept `localhost` only with one.
@@ -164,14 +165,17 @@ impl PublicRequest {
         let host = text(if self.is_local { &local } else { &self.host });
         self.headers.insert(header::HOST, host);
         let is_repeatable = self.method.is_safe() && self.body.is_end_stream();
-        let mut request = Request::new(self.take_body());
+        let (body, expired) = deadline::after_upload(self.take_body(), wait);
+        let mut request = Request::new(body);
         (*request.method_mut(), *request.uri_mut()) = (self.method.clone(), self.uri.clone());
         *request.headers_mut() = match is_repeatable {
             true => self.headers.clone(),
             false => mem::take(&mut self.headers),
         };
-        let wait = Duration::from_secs(LONGEST_WAIT);
-        let mut response = match upstream.send(request, self.upgrade.clone(), wait, release).await {
+        let mut response = match upstream
+            .send(request, self.upgrade.clone(), expired, release)
+            .await
+        {
             Ok(response) => response,
             Err(failure) => {
                 let may_retry = failure.unsent.is_some() || is_repeatable && failure.is_disconnect;

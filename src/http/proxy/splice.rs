@@ -11,6 +11,8 @@ use tokio::{
     time::timeout,
 };
 
+use super::GATEWAY_IDLE;
+
 /// Bytes of each direction's buffer.
 const BUFFER: usize = 16 << 10;
 
@@ -36,20 +38,37 @@ pub async fn splice(
     caller: impl AsyncRead + AsyncWrite,
     target: impl AsyncRead + AsyncWrite,
 ) -> io::Result<()> {
+    splice_within(caller, target, STALLED, SILENT).await
+}
+
+/// Like [`splice`], for a caller that enforces the agent's own timeout.
+pub(crate) async fn splice_for_gateway(
+    caller: impl AsyncRead + AsyncWrite,
+    target: impl AsyncRead + AsyncWrite,
+) -> io::Result<()> {
+    splice_within(caller, target, GATEWAY_IDLE, GATEWAY_IDLE).await
+}
+
+async fn splice_within(
+    caller: impl AsyncRead + AsyncWrite,
+    target: impl AsyncRead + AsyncWrite,
+    stalled: Duration,
+    silent: Duration,
+) -> io::Result<()> {
     let ((mut from_caller, to_caller), (from_target, to_target)) = (split(caller), split(target));
     let moved = Notify::new();
     let up = async {
-        let mut carried = carry(&mut from_caller, to_target, &moved).await;
+        let mut carried = carry(&mut from_caller, to_target, &moved, stalled).await;
         if matches!(&carried, Err(Broke::Writing(error)) if error.kind() != io::ErrorKind::TimedOut) {
             // A server may answer and close before it has read all. The other direction says how it ended.
-            carried = timeout(STALLED, carry(&mut from_caller, sink(), &moved))
+            carried = timeout(stalled, carry(&mut from_caller, sink(), &moved, stalled))
                 .await
                 .unwrap_or(carried);
         }
         carried.map_err(|(Broke::Reading(error) | Broke::Writing(error))| error)
     };
     let down = async {
-        match carry(from_target, to_caller, &moved).await {
+        match carry(from_target, to_caller, &moved, stalled).await {
             Ok(()) => Ok(()),
             Err(Broke::Writing(error)) => Err(error),
             Err(Broke::Reading(error)) => {
@@ -58,14 +77,19 @@ pub async fn splice(
             }
         }
     };
-    let silent = async { while timeout(SILENT, moved.notified()).await.is_ok() {} };
+    let silent = async { while timeout(silent, moved.notified()).await.is_ok() {} };
     tokio::select! {
         both = async { tokio::try_join!(up, down) } => both.map(drop),
         () = silent => Err(io::ErrorKind::TimedOut.into()),
     }
 }
 
-async fn carry(from: impl AsyncRead, to: impl AsyncWrite, moved: &Notify) -> Result<(), Broke> {
+async fn carry(
+    from: impl AsyncRead,
+    to: impl AsyncWrite,
+    moved: &Notify,
+    stalled: Duration,
+) -> Result<(), Broke> {
     let (mut from, mut to, mut buffer) = (pin!(from), pin!(to), vec![0; BUFFER]);
     loop {
         let size = from.read(&mut buffer).await.map_err(Broke::Reading)?;
@@ -76,7 +100,7 @@ async fn carry(from: impl AsyncRead, to: impl AsyncWrite, moved: &Notify) -> Res
             to.write_all(&buffer[..size]).await?;
             to.flush().await
         };
-        let written = timeout(STALLED, written).await;
+        let written = timeout(stalled, written).await;
         written
             .unwrap_or_else(|late| Err(late.into()))
             .map_err(Broke::Writing)?;
@@ -132,5 +156,14 @@ mod tests {
         let (_caller, target, task) = spliced();
         drop(target);
         assert_eq!(task.await.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_target_of_the_gateway_may_take_an_hour_to_read_its_request() {
+        let ((mut caller, near), (far, mut target)) = (duplex(4096), duplex(1024));
+        tokio::spawn(splice_for_gateway(near, far));
+        caller.write_all(&[0; 4096]).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(3600)).await;
+        target.read_exact(&mut [0; 4096]).await.unwrap();
     }
 }

@@ -4,7 +4,6 @@ use std::{
     io,
     pin::Pin,
     task::{Context, Poll, ready},
-    time::Duration,
 };
 
 use axum::{
@@ -21,7 +20,6 @@ use hyper::{
     upgrade::OnUpgrade,
 };
 use hyper_util::rt::TokioIo;
-use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
@@ -100,18 +98,22 @@ impl Upstream {
         self.sender.is_ready() && !self.over.is_cancelled()
     }
 
-    /// Sends a request, and waits up to `wait` for the response to start.
+    /// Sends a request, and waits for the response to start until `expired` ends.
     pub(super) async fn send(
         mut self,
         request: Request,
         upgrade: Option<OnUpgrade>,
-        wait: Duration,
+        expired: impl Future<Output = Problem>,
         release: Release,
     ) -> Result<Response, Failure> {
         let offered: Vec<_> = rules::tokens(request.headers(), header::UPGRADE).collect();
         let is_head = request.method() == Method::HEAD;
-        let answered = timeout(wait, self.sender.try_send_request(request)).await;
-        let response = answered.map_err(|_| late(wait))?.map_err(|mut error| Failure {
+        let answered = tokio::select! {
+            biased;
+            answered = self.sender.try_send_request(request) => answered,
+            problem = expired => return Err(problem.into()),
+        };
+        let response = answered.map_err(|mut error| Failure {
             unsent: error.take_message().map(Box::new),
             is_disconnect: !error.error().is_parse(),
             problem: broken(error.into_error()),
@@ -222,14 +224,6 @@ async fn flush_before_error(data: Result<Bytes, axum::Error>) -> Result<Bytes, a
         tokio::task::yield_now().await;
     }
     data
-}
-
-fn late(wait: Duration) -> Problem {
-    let why = format!(
-        "the target did not start responding within {} s: check that the request body is complete and that the target responds",
-        wait.as_secs()
-    );
-    Problem::new(Code::NoReply, why)
 }
 
 fn broken(error: hyper::Error) -> Problem {

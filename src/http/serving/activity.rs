@@ -37,6 +37,8 @@ pub(in crate::http) struct Activity {
     ended: AtomicU64,
     /// Pieces of answers that last.
     told: AtomicU64,
+    /// The number of [`Waiting`] guards.
+    waiting: AtomicU64,
     /// Whether the next answer is the last one.
     closing: AtomicBool,
 }
@@ -58,9 +60,24 @@ impl Activity {
         self.told.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts the connection as active until the guard is dropped.
+    pub fn wait_for_handler(&self) -> Waiting<'_> {
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        Waiting(self)
+    }
+
     /// Whether no other request will be taken after this one, and the client is to be told.
     pub fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Relaxed)
+    }
+}
+
+/// A wait for a handler that has a time limit of its own.
+pub(in crate::http) struct Waiting<'a>(&'a Activity);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -225,7 +242,7 @@ impl Watch {
                 }
                 _ = look.tick() => {
                     let now = self.activity.so_far();
-                    if now != seen {
+                    if now != seen || self.activity.waiting.load(Ordering::Relaxed) > 0 {
                         (seen, since) = (now, time::Instant::now());
                     } else if since.elapsed() >= self.bound(now) {
                         since = time::Instant::now();

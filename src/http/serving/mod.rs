@@ -4,6 +4,7 @@ mod activity;
 mod close_signal;
 mod first_bytes;
 pub(super) mod hosts;
+pub(super) mod idle_timer;
 pub(super) mod listener;
 pub(super) mod server;
 mod unread;

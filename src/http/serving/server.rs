@@ -43,6 +43,7 @@ use super::{
     close_signal::{CloseMode, CloseSignal, Receiver},
     first_bytes::{begins_with_http2, begins_with_tls, tell_of_tls},
     hosts::Hosts,
+    idle_timer::IdleTimer,
     listener::{Accepted, Listener, Transport},
     unread,
     write_coalescing::{Gather, Unvectored},
@@ -293,6 +294,9 @@ where
             if let Some(from) = from {
                 request.extensions_mut().insert(PeerAddress(from));
             }
+            if !S::HTTP2 {
+                request.extensions_mut().insert(IdleTimer(Arc::clone(&activity)));
+            }
             let (front, activity) = (Arc::clone(&front), Arc::clone(&activity));
             // It takes kilobytes, and HTTP/2 moves it several times on its way into a task.
             Box::pin(async move { Ok::<_, Infallible>(answer(&front, &activity, request).await) })
@@ -418,6 +422,9 @@ async fn answer<S: Serve>(
     response
 }
 
+#[cfg(test)]
+#[path = "idle_timer_tests.rs"]
+mod idle_timer_tests;
 #[cfg(test)]
 #[path = "server_tests.rs"]
 mod tests;

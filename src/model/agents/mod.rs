@@ -3,6 +3,7 @@
 
 pub(super) mod agent;
 pub(super) mod constraints;
+mod draining;
 pub(super) mod emergency;
 pub(super) mod health;
 pub(super) mod placement;

@@ -13,7 +13,7 @@ use crate::model::{
     Expose, Handover, HealthCheck, Injection, InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal,
     Resources, RestartPolicy, Schedule, Strategy, UpdatePolicy,
     encoding::named::named,
-    hub::{Allow, KeyPolicy, MailboxPolicy, TopicPattern},
+    hub::{Allow, KeyPolicy, MailboxPolicy, RetryPolicy, TopicPattern},
 };
 
 /// The size that `bundles` adds to [`AgentSpec::bytes`].
@@ -182,6 +182,14 @@ pub struct AgentSpec {
     /// Publishes the agent on the gateway, for browsers, webhooks, and MCP and A2A clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expose: Option<Box<Expose>>,
+    /// How long a replica may finish its messages and calls before a planned change stops it, in seconds. The default is an hour for
+    /// scale-down, sleep and rebalance. For updates and moves it is 120, or a changed `stop_grace_seconds`, if another replica can serve.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 86400)]
+    pub drain_seconds: Option<u32>,
+    /// When failed messages and timer firings are retried, and for how long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry: Option<Box<RetryPolicy>>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "crate::model::next::Motto::is_none")]
@@ -232,7 +240,9 @@ named!(
         "schedule",
         "sleep_after_seconds",
         "autoscale",
-        "expose"
+        "expose",
+        "drain_seconds",
+        "retry"
     ]
 );
 
@@ -256,7 +266,7 @@ fn is_zero(seconds: &u32) -> bool {
     *seconds == 0
 }
 
-fn default_grace() -> u64 {
+pub(super) fn default_grace() -> u64 {
     10
 }
 
@@ -310,7 +320,14 @@ impl AgentSpec {
         if !self.motto.is_none() {
             return crate::model::cluster::next::SINCE;
         }
-        if self.checks_gateway_endpoint() {
+        if self.schedule.iter().any(|one| one.recurrence().needs_v3()) {
+            return 3;
+        }
+        let has_timeout = self
+            .expose
+            .as_ref()
+            .is_some_and(|one| one.timeout_seconds.is_some());
+        if self.needs_runner_0_3() || has_timeout || self.drain_seconds.is_some() || self.retry.is_some() {
             3
         } else if self.needs_new_runner() || self.schedule.is_some() {
             2
@@ -327,6 +344,11 @@ impl AgentSpec {
             || self.mentions_keys()
             || self.sleeps()
             || self.expose.is_some()
+    }
+
+    /// Whether runners before version 0.3 cannot run it.
+    pub(crate) fn needs_runner_0_3(&self) -> bool {
+        self.checks_gateway_endpoint() || self.exposes_keys()
     }
 
     /// Whether its checkpoint is a directory that the runner saves.
@@ -353,6 +375,8 @@ impl AgentSpec {
             restart: self.restart,
             stop_signal: self.stop_signal,
             stop_grace_seconds: self.stop_grace_seconds,
+            drain_seconds: self.drain_seconds,
+            retry: self.retry.clone(),
             update: self.update,
             checkpoint: self.checkpoint,
             handover: self.handover,
@@ -375,6 +399,7 @@ impl AgentSpec {
             // The replicas may be on runners that are too old for any `expose`.
             && self.expose.is_some() == other.expose.is_some()
             && self.is_bridged() == other.is_bridged()
+            && self.exposes_keys() == other.exposes_keys()
     }
 
     /// Whether a process that ended by itself is started again.

@@ -91,6 +91,7 @@ impl AgentSpec {
             return Err(SpecError::User(user.chars().take(80).collect()));
         }
         within("stop_grace_seconds", self.stop_grace_seconds, 0..=HOUR)?;
+        within("drain_seconds", self.drain_seconds.unwrap_or(0), 0..=24 * HOUR)?;
         within("timeout_seconds", self.timeout_seconds, 0..=YEAR)?;
         within("progress_seconds", self.progress_seconds, 0..=YEAR)?;
         let check = self.health.as_deref();
@@ -101,6 +102,7 @@ impl AgentSpec {
         self.check_bundles()?;
         self.check_hub()?;
         self.check_keys()?;
+        self.check_retry()?;
         self.check_schedule()?;
         self.check_sleep()?;
         self.check_expose()?;

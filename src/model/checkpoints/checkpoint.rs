@@ -145,6 +145,8 @@ pub enum RunnerCall {
         /// The version of the checkpoint that it is based on.
         base: Option<Revision>,
     },
+    /// Asks how long a stopping placement may finish its work. The answer is [`CallResponse::Drain`].
+    Drain(PlacementId),
 }
 
 /// A manager's response to a [`RunnerCall`].
@@ -176,6 +178,13 @@ pub enum CallResponse {
     Recorded,
     /// The status of an unsaved state directory.
     Directory(DirectoryStatus),
+    /// The current terms of a placement's drain.
+    Drain {
+        /// The time limit, from the start of the drain.
+        seconds: u64,
+        /// Whether its process has messages that it has not settled.
+        holds_messages: bool,
+    },
 }
 
 /// How an unsaved state directory relates to the cluster's state.

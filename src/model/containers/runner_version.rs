@@ -9,13 +9,8 @@ impl Capabilities {
         self.runner.starts_with("0.1.")
     }
 
-    /// Whether the runner is of version 0.2, whose health checks need a port.
-    pub(crate) fn needs_check_port(&self) -> bool {
-        self.runner.starts_with("0.2.")
-    }
-
     /// Whether the runner is of version 0.3 or later, which measures each agent's resource usage and keeps unsaved state directories.
     pub(crate) fn is_0_3_or_later(&self) -> bool {
-        !self.has_old_runner() && !self.needs_check_port()
+        !self.has_old_runner() && !self.runner.starts_with("0.2.")
     }
 }

@@ -160,9 +160,12 @@ pub struct PoolMember {
     /// Whether it was created from an earlier spec, and is to be replaced.
     #[serde(default)]
     pub outdated: bool,
+    /// Whether it died with unsaved state directories, so that it is renamed instead of removed.
+    #[serde(default)]
+    pub has_unsaved: bool,
 }
 
-named!(PoolMember, omit & ["leaving", "outdated"]);
+named!(PoolMember, omit & ["leaving", "outdated", "has_unsaved"]);
 
 /// A pool in the registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 
 use super::{
     Address, Commit, CommitResult, Key, MAX_BATCH, MAX_PAYLOAD_BYTES, MAX_SUBSCRIPTIONS, MAX_TTL_SECONDS,
-    Message, OutgoingMessage, OwnerSnapshot, TopicPattern, is_transient,
+    Message, OutgoingMessage, OwnerSnapshot, PartialOutput, TopicPattern, is_transient,
 };
 use crate::model::{AgentId, ContainerId, Name, PlacementId, Revision, TokenId, primitives::text::sanitize};
 
@@ -48,7 +48,7 @@ pub enum HubCaller {
         /// The inbox that the client reads, and that its receipts go to.
         inbox: Option<Name>,
     },
-    /// The gateway, which delivers a webhook to this agent.
+    /// The gateway, which delivers a webhook or a request for a key to this agent.
     Webhook(AgentId),
 }
 
@@ -103,6 +103,8 @@ pub enum HubCall {
     Commit(Box<Commit>),
     /// Reads the state and the timers of a key, or of the calling replica.
     ReadState(Option<Key>),
+    /// Sends partial output to the caller of a request that the process holds.
+    Output(PartialOutput),
 }
 
 impl HubCall {
@@ -180,6 +182,7 @@ impl HubCall {
                 )))
             }
             Self::Commit(commit) => commit.check(),
+            Self::Output(output) => output.check(),
             Self::Subscribe { .. } | Self::ReadState(_) => Ok(()),
         }
     }
@@ -190,7 +193,7 @@ impl HubCall {
             Self::Commit(_) | Self::ReadState(_) => true,
             Self::Send(posts) => posts.iter().any(|post| post.to.key().is_some()),
             Self::Request(post, _) => post.to.key().is_some(),
-            Self::Receive(..) | Self::Settle(..) | Self::Subscribe { .. } => false,
+            Self::Receive(..) | Self::Settle(..) | Self::Subscribe { .. } | Self::Output(_) => false,
         }
     }
 
@@ -202,6 +205,7 @@ impl HubCall {
             | Self::Settle(..)
             | Self::Subscribe { .. }
             | Self::Commit(_)
+            | Self::Output(_)
             | Self::ReadState(_) => None,
         }
     }
@@ -215,6 +219,7 @@ impl HubCall {
             | Self::Settle(..)
             | Self::Subscribe { .. }
             | Self::Commit(_)
+            | Self::Output(_)
             | Self::ReadState(_) => false,
         }
     }
@@ -324,6 +329,14 @@ pub enum HubErrorKind {
     VersionMismatch,
     /// The commit acknowledges a message that the calling process does not hold.
     NotHeld,
+    /// The receiver rejected the request.
+    Rejected,
+    /// The request used up its attempts, or was removed from its mailbox.
+    Failed,
+    /// The caller cancelled the request.
+    Cancelled,
+    /// The request can no longer be cancelled.
+    Finished,
 }
 
 impl HubErrorKind {

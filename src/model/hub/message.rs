@@ -41,7 +41,7 @@ pub enum Sender {
     Replica(ReplicaId),
     /// Whoever holds this API token.
     Operator(TokenId),
-    /// The callers of this agent's webhook.
+    /// The callers of this agent's webhook or keys, through the gateway.
     Webhook(AgentId),
 }
 

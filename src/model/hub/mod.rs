@@ -13,17 +13,19 @@ mod jetstream;
 mod keys;
 mod mailbox;
 mod message;
+mod output;
 mod policy;
 #[cfg(feature = "program")]
 pub(crate) mod request;
+mod retry;
 mod rules;
 mod shapes;
 mod topic;
 
 pub use self::deprecated::*;
 pub use self::{
-    address::*, call::*, jetstream::*, keys::*, mailbox::*, message::*, policy::*, rules::*, shapes::*,
-    topic::*,
+    address::*, call::*, jetstream::*, keys::*, mailbox::*, message::*, output::*, policy::*, retry::*,
+    rules::*, shapes::*, topic::*,
 };
 
 /// Gives a type the form of its text in data, and checks that text when it is read.

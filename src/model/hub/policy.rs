@@ -33,7 +33,7 @@ pub enum AddressPattern {
 }
 
 impl AddressPattern {
-    fn matches(&self, address: &Address) -> bool {
+    pub(crate) fn matches(&self, address: &Address) -> bool {
         match (self, address) {
             (
                 Self::Agents(pattern),

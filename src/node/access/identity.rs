@@ -49,14 +49,14 @@ pub enum IdentityError {
     },
     /// The log is gone.
     #[error(
-        "{0} has a manager identity but no Raft log: the log was removed or lost; remove the whole directory and \
-         join as a new manager"
+        "{0} has a manager identity but no Raft log: the log was removed or lost; put it back, or move the directory \
+         aside and join as a new manager; keep the directory if no other manager has the data"
     )]
     LogGone(PathBuf),
     /// The keys are gone.
     #[error(
-        "{0} has a manager identity but no keys: the keys were removed or lost; remove the whole directory and \
-         join as a new manager"
+        "{0} has a manager identity but no keys: the keys were removed or lost; put them back, or move the directory \
+         aside and join as a new manager; keep the directory if no other manager has the data"
     )]
     KeysGone(PathBuf),
     /// Keys, certificates, the bundle.

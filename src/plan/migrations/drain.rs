@@ -57,7 +57,8 @@ pub fn drains(state: &State) -> Vec<MigrationCommand> {
         }
         if obstacle.is_none() && state.has_tied_replica(container.id) {
             obstacle = Some(
-                "it has a state directory that is not saved; `quorate cluster health` names the replica"
+                "it has a state directory that is not saved; `quorate cluster health` names the replica; to discard it, \
+                 drain with `--deadline 1s --on-deadline force`"
                     .into(),
             );
         }

@@ -39,6 +39,8 @@ struct Counts {
     busy_until: Instant,
     /// Whether it is being stopped, and takes no new calls.
     draining: bool,
+    /// Whether it has ever asked for messages.
+    receives: bool,
 }
 
 /// The activity of one process. Clones share it.
@@ -64,6 +66,7 @@ impl ActivityMeter {
             last_active: now,
             busy_until: now,
             draining: false,
+            receives: false,
         }))
     }
 
@@ -85,6 +88,22 @@ impl ActivityMeter {
         self.record(|_| {});
     }
 
+    /// Records that the process has asked for messages. Waiting for them is no activity.
+    pub(in crate::runner) fn note_receiver(&self) {
+        self.0.send_if_modified(|counts| {
+            counts.receives = true;
+            false
+        });
+    }
+
+    pub(super) fn is_receiver(&self) -> bool {
+        self.0.borrow().receives
+    }
+
+    pub(super) fn has_calls(&self) -> bool {
+        self.0.borrow().incoming > 0
+    }
+
     /// Records a busy notice.
     pub(in crate::runner) fn busy_until(&self, until: Instant) {
         self.record(|counts| counts.busy_until = until);
@@ -102,9 +121,13 @@ impl ActivityMeter {
         self.begin(|counts| &mut counts.outgoing)
     }
 
+    pub(super) fn refuse_calls(&self) {
+        self.record(|counts| counts.draining = true);
+    }
+
     /// Refuses new calls, and waits for those in flight.
     pub(in crate::runner) async fn drain(&self) {
-        self.record(|counts| counts.draining = true);
+        self.refuse_calls();
         // This meter is the sender, so the channel cannot close.
         let _ = self.0.subscribe().wait_for(|counts| counts.incoming == 0).await;
     }
@@ -168,7 +191,7 @@ fn differs(old: ProcessActivity, new: ProcessActivity) -> bool {
     (old.busy, old.idle) != (new.busy, new.idle) || old.calls.abs_diff(new.calls) > old.calls / 8
 }
 
-async fn submit(uplink: &Uplink, call: &RunnerCall) -> Option<CallResponse> {
+pub(super) async fn submit(uplink: &Uplink, call: &RunnerCall) -> Option<CallResponse> {
     let (mut stream, _place) = uplink.call(call).await.ok()?;
     hear(&mut stream).await.ok()
 }

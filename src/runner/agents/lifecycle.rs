@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     http::Listener,
-    model::{AgentState, ProcessSignal, Revision},
+    model::{AgentSpec, AgentState, ProcessSignal, Revision},
     runner::{
         blocking,
         hub::AgentHub,
@@ -74,10 +74,10 @@ impl Origin {
 }
 
 /// The notifications that a process receives through its local API.
-struct AgentNotices {
+pub(super) struct AgentNotices {
     /// Zero while the process is on standby.
     epoch: watch::Sender<Revision>,
-    wanted: watch::Sender<Option<CheckpointReason>>,
+    pub wanted: watch::Sender<Option<CheckpointReason>>,
 }
 
 /// Follows one process of a placement until it exits.
@@ -110,6 +110,9 @@ impl Lifecycle<'_> {
             cues.epoch.subscribe(),
             lease.clone(),
         );
+        if self.origin == Origin::TakenUp {
+            endpoint.activity.note_receiver();
+        }
         let api = AgentApi {
             endpoint: endpoint.clone(),
             hub: AgentHub::new(
@@ -180,22 +183,7 @@ impl Lifecycle<'_> {
             }
             let runs = matches!(latest.want, TargetState::Run | TargetState::StandBy);
             if !runs || !latest.continues(self.order) || orders.has_changed().is_err() {
-                // A call may have arrived after the decision to sleep.
-                if latest.spec.sleeps() || self.order.spec.takes_gateway_calls() {
-                    tokio::select! {
-                        biased;
-                        () = &mut fenced => return self.end_fenced().await,
-                        () = self.actor.context.hurry.cancelled() => {}
-                        () = endpoint.drain(self.stop_policy().grace, &self.actor.context.exiting) => {}
-                    }
-                }
-                cues.wanted.send_replace(Some(CheckpointReason::Last));
-                return match self.stop("stopping as requested", fenced).await {
-                    Some(end @ ProcessEnd::Itself { code, .. }) if !latest.spec.restarts_after(code == 0) => {
-                        end
-                    }
-                    _ => ProcessEnd::Ordered,
-                };
+                return Box::pin(self.retire(&latest.spec, (cues, endpoint), asked, fenced)).await;
             }
             self.process.request(Request::Configure(self.stop_policy()));
             self.refresh(&latest).await;
@@ -226,16 +214,22 @@ impl Lifecycle<'_> {
                 }
                 () = sleep_until(asked + seconds(policy.every_seconds)), if acts && policy.every_seconds > 0 => {
                     asked = Instant::now();
-                    cues.wanted.send_replace(Some(CheckpointReason::Periodic));
-                    // One that is still starting may have no handler yet.
-                    let signal = policy.signal.filter(|_| self.setup.record.healthy);
-                    signal.into_iter().for_each(|signal| self.notify(signal));
+                    self.request_checkpoint(cues, &latest.spec);
                 }
             }
         }
     }
 
-    async fn end_fenced(&mut self) -> ProcessEnd {
+    pub(super) fn request_checkpoint(&mut self, cues: &AgentNotices, spec: &AgentSpec) {
+        cues.wanted.send_replace(Some(CheckpointReason::Periodic));
+        // A process that is still starting may have no handler yet.
+        let signal = spec.checkpoint.and_then(|policy| policy.signal);
+        if let Some(signal) = signal.filter(|_| self.setup.record.healthy) {
+            self.notify(signal);
+        }
+    }
+
+    pub(super) async fn end_fenced(&mut self) -> ProcessEnd {
         self.report(
             AgentState::Stopping,
             "fenced: no manager renewed the runner's lease in time".into(),
@@ -305,7 +299,7 @@ impl Lifecycle<'_> {
                         .failed(&healthy)
                         .await
                     }
-                    None if spec.takes_gateway_calls() => match gateway.watch(&healthy).await {},
+                    None if spec.must_listen() => match gateway.watch(&healthy).await {},
                     None => pending().await,
                 }
             };
@@ -330,7 +324,7 @@ impl Lifecycle<'_> {
         }
     }
 
-    async fn ended(&self, keeper: Option<ExitStatus>) -> ProcessEnd {
+    pub(super) async fn ended(&self, keeper: Option<ExitStatus>) -> ProcessEnd {
         let (code, words) = match self.actor.how_it_ended(keeper).await {
             ProcessEnd::Itself {
                 code: code @ 1..,
@@ -369,7 +363,7 @@ impl Lifecycle<'_> {
     /// The stop signal, the grace, SIGKILL. An exclusive agent's grace ends with its lease.
     ///
     /// Returns how the main process ended, if it had already exited by itself.
-    async fn stop(&mut self, why: &str, fenced: impl Future<Output = ()>) -> Option<ProcessEnd> {
+    pub(super) async fn stop(&mut self, why: &str, fenced: impl Future<Output = ()>) -> Option<ProcessEnd> {
         self.report(AgentState::Stopping, why.into());
         let policy = self.stop_policy();
         let requested = self.process.request(Request::Stop(policy));
@@ -393,7 +387,7 @@ impl Lifecycle<'_> {
         }
     }
 
-    fn stop_policy(&self) -> StopPolicy {
+    pub(super) fn stop_policy(&self) -> StopPolicy {
         let spec = self.actor.latest(self.order).spec;
         StopPolicy {
             signal: spec.stop_signal,

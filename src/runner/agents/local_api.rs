@@ -46,8 +46,8 @@ use crate::{
     },
 };
 
-/// Connections of one agent at a time.
-const CONNECTIONS: usize = 64;
+/// The limit on one process's connections. Each request that waits for its reply needs one.
+const CONNECTIONS: usize = 512;
 
 /// How long a request for a later version waits.
 const WATCH: Duration = Duration::from_secs(30);
@@ -297,7 +297,7 @@ impl AgentApi {
 
     fn describe(&self) -> Response {
         let (who, order) = (self.who, self.orders.borrow());
-        let about = json!({
+        let mut about = json!({
             "agent": order.spec.name,
             "id": who.replica.agent,
             "replica": who.replica.ordinal,
@@ -306,8 +306,12 @@ impl AgentApi {
             "container": who.container,
             "epoch": self.epoch(),
             "generation": order.generation,
+            "max_connections": CONNECTIONS,
             "ack_seconds": order.spec.mailbox.as_deref().copied().unwrap_or_default().ack_seconds,
         });
+        if let Some(retry) = &order.spec.retry {
+            about["retry"] = json!(retry);
+        }
         Json(about).into_response()
     }
 

@@ -3,6 +3,7 @@
 pub(super) mod activity;
 pub(super) mod context;
 pub(super) mod dirs;
+mod draining;
 pub(super) mod health;
 pub(super) mod inputs;
 mod launch;

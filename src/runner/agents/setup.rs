@@ -89,7 +89,7 @@ impl Setup {
                 .iter()
                 .map(|(key, value)| (key.to_string(), value.version))
                 .collect(),
-            healthy: spec.health.is_none() && !spec.takes_gateway_calls(),
+            healthy: spec.health.is_none() && !spec.must_listen(),
             oom_kills: 0,
         };
         let (mut setup, listener) = Self::of(context, who, order, record)?;
@@ -158,6 +158,9 @@ impl Setup {
         } else {
             // A `$PORT` of the container may belong to another server, which the gateway must not expose.
             record.chosen_port = None;
+        }
+        if spec.exposes_keys() {
+            launch.env.extend([("QUORATE_EXPOSE".into(), "keys".into())]);
         }
         facilities.bundles.configure(spec, &mut launch);
         if let Some(account) = files.owner {

@@ -19,7 +19,6 @@ use std::{
     io,
     net::IpAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use tokio::runtime::Builder;
@@ -33,7 +32,7 @@ use self::{
 use crate::{
     http::{
         self, IntoResponse, Limits, Listener, Request, Response, Serve, StatusCode, UnixSocket, json_text,
-        quota::Quota,
+        proxy::GATEWAY_IDLE, quota::Quota,
     },
     model::{Role, TokenId},
 };
@@ -44,7 +43,6 @@ pub const SUBCOMMAND: &str = "runner-mcp-bridge";
 /// The size limit of a message in either direction.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const SESSION: &str = "mcp-session-id";
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -76,8 +74,13 @@ async fn serve(program: Program) -> io::Result<u8> {
         bodies: Quota::new(4 * MAX_MESSAGE_BYTES as u64),
     });
     let listener = Listener::Unix(UnixSocket::bind(socket)?);
+    // Every caller is a proxy, which enforces its own timeout and then closes the connection.
+    let limits = Limits {
+        idle: GATEWAY_IDLE,
+        ..Limits::default()
+    };
     tokio::select! {
-        () = http::serve(listener, Limits::default(), bridge.clone(), CancellationToken::new()) => Ok(0),
+        () = http::serve(listener, limits, bridge.clone(), CancellationToken::new()) => Ok(0),
         never = bridge.sessions.expire() => match never {},
     }
 }
@@ -133,7 +136,7 @@ impl Bridge {
         }
         let mut share = self.bodies.share(TokenId(0), Role::Admin);
         let body =
-            match http::body::read(&head.headers, body, MAX_MESSAGE_BYTES, BODY_TIMEOUT, &mut share).await {
+            match http::body::read(&head.headers, body, MAX_MESSAGE_BYTES, GATEWAY_IDLE, &mut share).await {
                 Ok(body) => body,
                 Err(problem) => return Ok(problem.into_response()),
             };

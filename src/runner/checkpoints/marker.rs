@@ -1,6 +1,7 @@
 //! The file next to a state directory that records which checkpoint the directory is based on.
 //!
-//! Without it, the directory is incomplete and is never saved. Nothing is synced, so a restart of the machine can tear both.
+//! Without it, the directory is incomplete and is never saved. The directory is not synced, so a restart of the machine can
+//! tear it. The marker is, or such a restart could make unsaved files look disposable.
 
 use std::{fs, io, path::Path};
 
@@ -60,7 +61,9 @@ impl Marker {
     pub(super) fn write(&self, parent: &Path) -> io::Result<()> {
         let new = parent.join(FILE).with_extension("new");
         fs::write(&new, serde_json::to_vec(self)?)?;
-        fs::rename(new, parent.join(FILE))
+        fs::File::open(&new)?.sync_all()?;
+        fs::rename(new, parent.join(FILE))?;
+        fs::File::open(parent)?.sync_all()
     }
 
     /// Whether the machine has not restarted since the marker was written.

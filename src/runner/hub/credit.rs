@@ -47,7 +47,7 @@ impl Settlement {
                 commit.ack.iter().copied().chain(commit.replied()).collect(),
                 Disposition::Ack,
             ),
-            HubCall::Request(..) | HubCall::Subscribe { .. } | HubCall::ReadState(_) => {
+            HubCall::Request(..) | HubCall::Subscribe { .. } | HubCall::ReadState(_) | HubCall::Output(_) => {
                 (Vec::new(), Disposition::Ack)
             }
         };

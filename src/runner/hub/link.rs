@@ -17,7 +17,7 @@ use crate::{
     model::{
         RunnerCall,
         hub::{HubCall, HubError, HubErrorKind, HubFrame, HubResponse, MAX_HUB_FRAME_BYTES, ProcessIdentity},
-        session::COMMITS_VERSION,
+        session::{COMMITS_VERSION, DETACHED_VERSION},
     },
     runner::streams::uplink::Uplink,
     task::spawn_boxed,
@@ -80,6 +80,10 @@ impl HubLink {
         // An older manager would close the stream, which all agents of this runner share.
         if call.needs_v2() && uplink.protocol() < COMMITS_VERSION {
             return Err(HubError::not_finalized());
+        }
+        if matches!(call, HubCall::Output(_)) && uplink.protocol() < DETACHED_VERSION {
+            // Such a cluster has no callers that could receive the output.
+            return Ok(HubResponse::Sent(Default::default()));
         }
         let ended =
             || HubErrorKind::Unavailable.because("the connection to the manager was closed; try again");

@@ -159,6 +159,7 @@ impl AgentHub {
             ("POST", "ack") => HubVerb::Ack,
             ("POST", "nack") => HubVerb::Nack,
             ("POST", "extend") => HubVerb::Extend,
+            ("POST", "output") => HubVerb::Output,
             ("POST", "subscribe") => HubVerb::Subscribe,
             ("POST", "unsubscribe") => HubVerb::Unsubscribe,
             ("GET", "subscriptions") => {
@@ -208,6 +209,7 @@ impl AgentHub {
     }
 
     async fn receive(&self, mut fetch: Fetch, wait: Duration) -> Result<FetchResult, HubError> {
+        self.activity.note_receiver();
         let (deadline, mut unknown) = (Instant::now() + wait, Vec::new());
         if self.cursor.try_lock().is_err() && !fetch.ack.is_empty() {
             // The call that waits already may wait for just these to be settled.

@@ -49,8 +49,8 @@ const LIMITS: Limits = Limits {
 /// The least time without a session before a connection for calls is opened, and between two attempts.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// How long calls may continue after a new session has opened. It is the longest drain of a manager.
-const FINISH: Duration = Duration::from_secs(600);
+/// How long calls may continue after a new session has opened. It covers the longest response timeout.
+const FINISH: Duration = crate::http::proxy::GATEWAY_IDLE;
 
 /// The time between two checks of whether a closing connection is still in use.
 const CHECK: Duration = Duration::from_millis(100);

@@ -79,7 +79,7 @@ pub(in crate::session) fn standing(
 pub(in crate::session) fn removed(id: ContainerId) -> Refusal {
     Refusal::for_good(format!(
         "{id} is no longer known to the cluster: it was removed, or another runner replaced it; \
-         remove the runner's data directory to join again"
+         move the runner's data directory aside to join again; it may contain unsaved state directories"
     ))
 }
 

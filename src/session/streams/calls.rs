@@ -83,6 +83,16 @@ pub(in crate::session) async fn answer(
                 CallResponse::Directory(state.directory_status(replica, epoch, base))
             }))
         }
+        RunnerCall::Drain(id) => {
+            let state = core.consensus.objects();
+            let placement = state
+                .placement(id)
+                .filter(|one| one.container == author.container);
+            Err(CallResponse::Drain {
+                seconds: placement.map_or(0, |one| state.drain_seconds(one)),
+                holds_messages: placement.is_some_and(|one| state.holds_messages(one)),
+            })
+        }
         RunnerCall::Hub => return crate::session::hub::serve(core, author, stream).await,
         RunnerCall::Proxy => return super::proxy::serve(core, author, stream).await,
     };

@@ -21,8 +21,8 @@ use crate::{
 /// The time between two checks of whether a connection may stay open.
 const CHECK: Duration = Duration::from_millis(250);
 
-/// How long calls may continue after the container has a new session. It is the longest drain of a manager.
-const FINISH: Duration = Duration::from_secs(600);
+/// How long calls may continue after the container has a new session. It covers the longest response timeout.
+const FINISH: Duration = crate::http::proxy::GATEWAY_IDLE;
 
 /// The detached connections that take new streams.
 #[derive(Debug, Default)]

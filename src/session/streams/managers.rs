@@ -13,7 +13,7 @@ use tokio::{
     task::JoinSet,
 };
 
-use super::{ANSWER_BYTES, OpenError, Streams, answer, open_on};
+use super::{ANSWER_BYTES, OpenError, Streams, answer, open_on, set_idle_limit};
 use crate::{
     model::{ManagerId, StreamHeader, StreamResponse},
     peers::{BoxedStream, ConnectionKind, Peers},
@@ -165,8 +165,13 @@ impl Streams {
         let carried = match self.here(header).await {
             Ok(mut inner) => {
                 let _call = header.service.is_call().then(|| self.begin_call());
-                let carried = copy_bidirectional_with_sizes(&mut stream, &mut inner, BUFFER, BUFFER).await;
-                carried.map(|_| ()).map_err(WireError::from)
+                set_idle_limit(&stream, header);
+                let abandoned = stream.abandoned();
+                let carried = copy_bidirectional_with_sizes(&mut stream, &mut inner, BUFFER, BUFFER);
+                tokio::select! {
+                    carried = carried => carried.map(|_| ()).map_err(WireError::from),
+                    () = abandoned => Ok(()),
+                }
             }
             Err(error) => refuse(stream, &error).await,
         };

@@ -133,8 +133,15 @@ async fn open_on(mux: &Mux, header: StreamHeader, (spare, proxied): (u32, u32)) 
         _ => 0,
     };
     match timeout(ANSWER, mux.open_leaving(&header, spare)).await {
-        Ok(opened) => Ok(opened?),
+        Ok(opened) => Ok(opened.inspect(|stream| set_idle_limit(stream, header))?),
         Err(_) => Err(OpenError::Late("the stream connection did not respond")),
+    }
+}
+
+/// Lets a stream of the gateway stay silent for as long as an agent may take to respond.
+fn set_idle_limit(stream: &Stream, header: StreamHeader) {
+    if matches!(header.service, StreamService::Gateway(_)) {
+        stream.set_idle_limit(crate::http::proxy::GATEWAY_IDLE);
     }
 }
 

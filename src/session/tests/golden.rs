@@ -292,6 +292,12 @@ fn frames_of_the_hub_stay_as_they_were_written() {
         call(HubCall::ReadState(commit().key)),
         HubFrame::Cancel(300),
         HubFrame::ForeignToken(stamp),
+        call(HubCall::Output(crate::model::hub::PartialOutput {
+            request: 300,
+            attempt: 2,
+            index: 7,
+            chunks: vec!["1".into()],
+        })),
     ];
     let name = |frame: &HubFrame| match frame {
         HubFrame::Call(_, _, HubCall::Send(_)) => "send",
@@ -301,6 +307,7 @@ fn frames_of_the_hub_stay_as_they_were_written() {
         HubFrame::Call(_, _, HubCall::Subscribe { .. }) => "subscribe",
         HubFrame::Call(_, _, HubCall::Commit(_)) => "commit",
         HubFrame::Call(_, _, HubCall::ReadState(_)) => "read-state",
+        HubFrame::Call(_, _, HubCall::Output(_)) => "output",
         HubFrame::Cancel(_) => "cancel",
         HubFrame::ForeignToken(_) => "foreign-token",
     };
@@ -308,7 +315,13 @@ fn frames_of_the_hub_stay_as_they_were_written() {
         "session/tests/golden/hub_frames.txt",
         frames.map(|frame| (name(&frame), frame)),
     );
-    stays("session/tests/golden/calls.txt", [("hub", RunnerCall::Hub)]);
+    stays(
+        "session/tests/golden/calls.txt",
+        [
+            ("hub", RunnerCall::Hub),
+            ("drain", RunnerCall::Drain(PlacementId(3))),
+        ],
+    );
 }
 
 fn commit() -> crate::model::hub::Commit {

@@ -29,7 +29,10 @@ impl State {
                 self.set_desired(&known, *desired)
             }
             AgentCommand::Place(bindings) => {
-                let made = bindings.iter().filter(|binding| self.bind(binding)).count();
+                let made = bindings
+                    .iter()
+                    .filter(|binding| !self.must_defer_restore(binding.replica) && self.bind(binding))
+                    .count();
                 // A plan has at most some thousands of bindings, far below u32::MAX.
                 Ok(Outcome::Placed {
                     made: made as u32,
@@ -92,6 +95,7 @@ impl State {
         self.check_bundles(spec)?;
         self.check_image(spec)?;
         self.check_expose(spec)?;
+        self.mark_deployed(spec);
         self.put_agent(Agent {
             id,
             spec: Arc::clone(spec),

@@ -107,8 +107,8 @@ pub enum FilterFailure<'a> {
     },
     /// The container's runner is too old for a feature that the agent uses.
     OldRunner,
-    /// The spec has a health check without a port, which the container's runner does not support.
-    RunnerNeedsCheckPort,
+    /// The spec has a health check without a port or exposes keys, which the container's runner does not support.
+    RunnerBefore03,
     /// The replica's state directory could not be saved, and is in another container.
     UnsavedElsewhere,
 }
@@ -166,8 +166,8 @@ impl<'a> FeasibilityChecker<'a> {
         if self.spec.needs_new_runner() && capabilities.has_old_runner() {
             return Err(FilterFailure::OldRunner);
         }
-        if self.spec.checks_gateway_endpoint() && capabilities.needs_check_port() {
-            return Err(FilterFailure::RunnerNeedsCheckPort);
+        if self.spec.needs_runner_0_3() && !capabilities.is_0_3_or_later() {
+            return Err(FilterFailure::RunnerBefore03);
         }
         self.anti_affinity(offer.container)?;
         self.ports(offer.container)
@@ -314,8 +314,8 @@ impl fmt::Display for FilterFailure<'_> {
             Self::PortTaken { port } => write!(f, "another agent listens on port {port}"),
             Self::UnsavedElsewhere => f.write_str("does not have the replica's unsaved state directory"),
             Self::OldRunner => f.write_str("has a runner older than 0.2, which cannot run this spec"),
-            Self::RunnerNeedsCheckPort => {
-                f.write_str("has a runner older than 0.3, which needs `health.port`")
+            Self::RunnerBefore03 => {
+                f.write_str("has a runner older than 0.3, which needs `health.port` and cannot expose keys")
             }
         }
     }
@@ -355,7 +355,7 @@ impl FilterFailure<'_> {
             }
             Self::PortTaken { .. } => "add a container, run fewer replicas, or change the agent's `ports`",
             Self::UnsavedElsewhere => "`quorate cluster health` names the container that has it",
-            Self::OldRunner | Self::RunnerNeedsCheckPort => "upgrade the runner in one of them",
+            Self::OldRunner | Self::RunnerBefore03 => "upgrade the runner in one of them",
         }
     }
 
@@ -386,8 +386,8 @@ impl FilterFailure<'_> {
             Self::PortTaken { port } => format!("{n} {has} port {port} in use"),
             Self::UnsavedElsewhere => format!("{n} {does} not have its unsaved state directory"),
             Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
-            Self::RunnerNeedsCheckPort => {
-                format!("{n} {has} a runner older than 0.3, which needs `health.port`")
+            Self::RunnerBefore03 => {
+                format!("{n} {has} a runner older than 0.3, which needs `health.port` and cannot expose keys")
             }
         }
     }

@@ -3,6 +3,7 @@
 
 mod agent;
 mod crashes;
+mod draining;
 pub(super) mod emergency;
 pub mod fit;
 pub(super) mod placement;

@@ -68,10 +68,6 @@ fn deadline(agent: &Agent, rollout: &Rollout) -> u64 {
     u64::from(agent.spec.update.unwrap_or_default().deadline_seconds).saturating_add(grace)
 }
 
-fn is_late(agent: &Agent, rollout: &Rollout, now: Timestamp) -> bool {
-    now.since(rollout.stepped_at).as_secs() >= deadline(agent, rollout)
-}
-
 /// Why a roll-out has missed its deadline.
 fn why_late(deadline: u64, unhealthy: Option<&ReplicaStatus>, obstacle: Option<String>) -> Option<String> {
     Some(match unhealthy {
@@ -304,6 +300,10 @@ impl State {
             .into_iter()
             .take(agent.spec.replicas as usize)
         {
+            // It may drain for much longer than the rollout's deadline, and will wake with the new spec.
+            if agent.is_asleep(status.id.ordinal) && self.is_draining(status.id) {
+                continue;
+            }
             let staying = status
                 .active
                 .as_ref()
@@ -354,19 +354,27 @@ impl State {
         let turns = at_once.saturating_sub(replaced.count() + old.len());
         let obstacle = self.keep_replaceable(agent, &mut old, now);
         old.extend(paced(useless, turns, rollout));
-        let (moved, stopped): (Vec<_>, Vec<_>) = old
-            .into_iter()
-            .partition(|one| self.hands_over(one) && !self.index.moving.contains_key(&one.replica));
+        let (moved, stopped): (Vec<_>, Vec<_>) = old.into_iter().partition(|one| {
+            self.is_updated_by_migration(agent, one) && !self.index.moving.contains_key(&one.replica)
+        });
         if !stopped.is_empty() {
             return Some(Step::Replace(stopped));
-        } else if obstacle != rollout.obstacle && (obstacle.is_none() || !is_late(agent, rollout, now)) {
+        } else if obstacle != rollout.obstacle && (obstacle.is_none() || !self.is_late(agent, rollout, now)) {
             return Some(Step::NoteObstacle(obstacle));
         } else if !moved.is_empty() {
             return Some(Step::HandOver(moved));
-        } else if !is_late(agent, rollout, now) {
+        } else if !self.is_late(agent, rollout, now) {
             return None;
         }
         why_late(deadline(agent, rollout), unhealthy.first(), obstacle.or(fetching)).map(Step::Fail)
+    }
+
+    fn is_late(&self, agent: &Agent, rollout: &Rollout, now: Timestamp) -> bool {
+        let over = now
+            .since(rollout.stepped_at)
+            .as_secs()
+            .checked_sub(deadline(agent, rollout));
+        over.is_some_and(|over| over >= self.drain_allowance(agent, rollout))
     }
 
     /// Starts the prefetches that are needed, or fails the rollout if one has failed.

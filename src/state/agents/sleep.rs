@@ -131,10 +131,8 @@ impl State {
     /// The replica that must be woken for a call to `ordinal`, or to any replica. There is none if a suitable replica is awake.
     pub fn replica_to_wake(&self, agent: AgentId, ordinal: Option<u32>) -> Option<ReplicaId> {
         let suits = |id: &ReplicaId| ordinal.is_none_or(|ordinal| id.ordinal == ordinal);
-        let is_served = self.awake_replicas(agent).any(|id| suits(&id));
-        of_agent(&self.index.sleep.asleep, agent)
-            .find(suits)
-            .filter(|_| !is_served)
+        let is_served = self.serving_replicas(agent).any(|id| suits(&id));
+        self.sleepers(agent).find(suits).filter(|_| !is_served)
     }
 
     /// Wakes the replicas that the current entry has made necessary. Their events may be messages that wake others.
@@ -159,8 +157,8 @@ impl State {
             _ => None,
         });
         let addressed: Vec<_> = addressed.collect();
-        let others = of_agent(asleep, agent).filter(|id| !addressed.contains(id));
-        let awake = self.awake_replicas(agent).count() + addressed.len();
+        let others = self.sleepers(agent).filter(|id| !addressed.contains(id));
+        let awake = self.serving_replicas(agent).count() + addressed.len();
         let missing = (self.needed_replicas(agent) as usize).saturating_sub(awake);
         let reason = match awake {
             0 => "woken by a message",
@@ -204,7 +202,7 @@ impl State {
         let ranked = |id: ReplicaId| Some((self.occupation(agent, id, now)?, Reverse(id)));
         let mut candidates: Vec<_> = self.awake_replicas(id).filter_map(ranked).collect();
         candidates.sort_unstable();
-        let awake = self.awake_replicas(id).count();
+        let awake = self.serving_replicas(id).count();
         let surplus = at_most.map_or(0, |at_most| awake.saturating_sub(at_most.max(1) as usize));
         let is_unused = |(occupation, _): &&(Occupation, _)| *occupation <= Occupation::Idle;
         let has_idle = candidates
@@ -240,6 +238,26 @@ impl State {
     /// The wanted replicas of an agent that may sleep.
     pub fn awake_replicas(&self, agent: AgentId) -> impl Iterator<Item = ReplicaId> {
         of_agent(&self.index.sleep.awake, agent)
+    }
+
+    /// The awake replicas, except those that are draining.
+    fn serving_replicas(&self, agent: AgentId) -> impl Iterator<Item = ReplicaId> {
+        self.awake_replicas(agent).filter(|id| !self.is_draining(*id))
+    }
+
+    /// The sleeping replicas, in the order in which they are woken. One that is still draining could not start yet.
+    fn sleepers(&self, agent: AgentId) -> impl Iterator<Item = ReplicaId> {
+        [false, true].into_iter().flat_map(move |draining| {
+            of_agent(&self.index.sleep.asleep, agent).filter(move |id| self.is_draining(*id) == draining)
+        })
+    }
+
+    /// Checks the load of all agents that are awake, after the rules for waking have changed.
+    pub(in crate::state) fn recheck_sleepers(&mut self) {
+        let agents: Vec<_> = self.awake_agents().map(|agent| agent.id).collect();
+        agents
+            .into_iter()
+            .for_each(|agent| self.index.sleep.recheck(agent));
     }
 
     /// The agents that may sleep and have a replica that is awake.

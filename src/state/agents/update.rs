@@ -34,10 +34,9 @@ impl State {
                 self.admit_spec(known, &spec)?;
                 self.set_spec(known, spec);
             }
-            AgentEdit::Rollback(to) => {
-                let past = rollback::target(known, *to)?;
-                let reason = format!("rolled back to generation {}", past.generation);
-                self.update(known, restored(&past.spec, &known.spec), &reason)?;
+            AgentEdit::Rollback(to) => self.roll_back(known, rollback::target(known, *to)?)?,
+            AgentEdit::RollbackWithData(to) => {
+                self.roll_back_with_data(known, rollback::target(known, *to)?)?
             }
             AgentEdit::Restart if self.run_by_hand(known) => {}
             AgentEdit::Restart if runs => {
@@ -52,6 +51,31 @@ impl State {
             AgentEdit::Restart | AgentEdit::Resume => return self.set_desired(known, Desired::Running),
         }
         Ok(Outcome::Done)
+    }
+
+    fn roll_back(&mut self, known: &Agent, past: &PastSpec) -> Result<(), Rejection> {
+        let reason = format!("rolled back to generation {}", past.generation);
+        self.update(known, restored(&past.spec, &known.spec), &reason)
+    }
+
+    /// Replaces the replicas together, and not in a rollout, whose failure would give the restored data to the newer code.
+    fn roll_back_with_data(&mut self, known: &Agent, past: &PastSpec) -> Result<(), Rejection> {
+        let plan = self.plan_restore(known, past)?;
+        self.roll_back(known, past)?;
+        self.set_restores(known.id, plan);
+        self.change_agent(known.id, |agent| agent.rollout = None);
+        self.revive(known.id, |state| state.is_terminal() || state.is_unplaced());
+        let replaced = self.placements_of(known.id).filter(|one| {
+            let is_outdated = self
+                .agents
+                .get(&known.id)
+                .is_some_and(|agent| agent.is_outdated(one));
+            self.shall_run(one) && (is_outdated || self.pending_restore(one.replica).is_some())
+        });
+        for placement in replaced.cloned().collect::<Vec<_>>() {
+            self.replace_outdated(&placement);
+        }
+        Ok(())
     }
 
     fn update(&mut self, known: &Agent, spec: Arc<AgentSpec>, reason: &str) -> Result<(), Rejection> {
@@ -113,6 +137,14 @@ impl State {
         let placements: Vec<_> = self.placements_of(known.id).cloned().collect();
         let generation = known.generation + 1;
         let history = self.history_with(known, &placements);
+        if self.is_v3() && !spec.runs_as(&known.spec) {
+            let is_settled = known
+                .rollout
+                .as_ref()
+                .is_none_or(|rollout| rollout.state.is_complete());
+            self.add_restore_point(known, &spec, is_settled && !self.is_unproven(known));
+        }
+        self.mark_deployed(&spec);
         let mut replicas = Vec::from_iter(known.replicas.iter().cloned());
         let added = (1..=spec.replicas).skip(replicas.len());
         replicas.extend(added.map(|ordinal| self.new_replica(&spec, ordinal)));

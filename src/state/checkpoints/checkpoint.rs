@@ -61,7 +61,13 @@ impl State {
             ));
         }
         self.room_for_checkpoint(replica, blob, quota)?;
-        Ok(self.add_checkpoint(replica, writer.map_or(0, |writer| writer.epoch), blob, None))
+        if writer.is_none() {
+            // The operator's later choice wins.
+            self.take_restore(replica);
+        }
+        let saved = self.add_checkpoint(replica, writer.map_or(0, |writer| writer.epoch), blob, None);
+        self.evict_bundles_over(quota);
+        Ok(saved)
     }
 
     /// Checks the writer and the precondition of a save. Returns the checkpoint if the same save has already taken effect.
@@ -97,12 +103,7 @@ impl State {
             epoch,
             at: self.now,
         };
-        let kept = self
-            .outliving_next(replica)
-            .iter()
-            .copied()
-            .chain([saved])
-            .collect();
+        let kept = self.outliving_next(replica).into_iter().chain([saved]).collect();
         self.change_blobs_of(replica, |state| {
             if let Some(chunks) = chunks {
                 state.chunks.insert((replica, saved.version), chunks.into());
@@ -159,9 +160,9 @@ impl State {
     /// `Quota`.
     pub fn room_for_checkpoint(&self, replica: ReplicaId, blob: Blob, quota: u64) -> Result<(), Rejection> {
         let weight = |all: &[Checkpoint]| self.unchunked(replica, all).map(Blob::weight).sum::<u64>();
-        let freed = weight(self.checkpoints(replica)) - weight(self.outliving_next(replica));
+        let freed = weight(self.checkpoints(replica)) - weight(&self.outliving_next(replica));
         let total = self.index.blob_bytes - freed + blob.weight();
-        if total <= quota || blob.weight() <= freed {
+        if blob.weight() <= freed || self.fits_quota(total, quota) {
             return Ok(());
         }
         Err(over_quota(total, quota))
@@ -173,14 +174,14 @@ impl State {
     /// `Quota`.
     pub fn room_for_blobs(&self, bytes: u64, quota: u64) -> Result<(), Rejection> {
         let total = self.index.blob_bytes.saturating_add(bytes);
-        if total <= quota || bytes == 0 {
+        if bytes == 0 || self.fits_quota(total, quota) {
             return Ok(());
         }
         Err(over_quota(total, quota))
     }
 
     /// The checkpoints of a replica that stay when the next one comes.
-    fn outliving_next(&self, replica: ReplicaId) -> &[Checkpoint] {
+    fn outliving_next(&self, replica: ReplicaId) -> Vec<Checkpoint> {
         let agent = self.agents.get(&replica.agent);
         let policy = agent.and_then(|agent| agent.spec.checkpoint).unwrap_or_default();
         let (all, age) = (
@@ -189,7 +190,11 @@ impl State {
         );
         let too_old = all.partition_point(|one| !age.is_zero() && self.now.since(one.at) > age);
         let too_many = (all.len() + 1).saturating_sub(policy.keep.max(1) as usize);
-        &all[too_old.max(too_many)..]
+        let kept = all.iter().enumerate().filter(|(at, one)| {
+            let is_wanted = *at >= too_many || self.kept_for(replica, one.version).is_some();
+            (is_wanted && *at >= too_old) || self.pending_restore(replica) == Some(one.version)
+        });
+        kept.map(|(_, one)| *one).collect()
     }
 
     fn remove_checkpoint(&mut self, replica: ReplicaId, version: Revision) -> Decision {
@@ -203,6 +208,9 @@ impl State {
             self.has_no_process(agent, replica)?;
         }
         let kept = all.iter().copied().filter(|one| one.version != version).collect();
+        if self.pending_restore(replica) == Some(version) {
+            self.take_restore(replica);
+        }
         self.change_blobs_of(replica, |state| state.set_checkpoints(replica, kept));
         Ok(Outcome::Done)
     }
@@ -238,6 +246,8 @@ impl State {
     /// Forgets the checkpoints of an agent that is gone.
     pub(in crate::state) fn drop_checkpoints(&mut self, agent: AgentId) {
         self.drop_unsaved(agent);
+        self.restore_points.remove(&agent);
+        self.set_restores(agent, Vec::new());
         let key = |ordinal| (ReplicaId { agent, ordinal }, 0);
         let staging = self
             .chunks

@@ -38,6 +38,9 @@ impl State {
         self.change_blobs_of(replica, |state| {
             state.chunks.insert((replica, STAGED), staged);
         });
+        chunks
+            .iter()
+            .for_each(|stored| self.evict_bundles_over(stored.quota));
         Ok(Outcome::Done)
     }
 

@@ -4,4 +4,5 @@
 mod checkpoint;
 mod chunks;
 mod lost_blobs;
+pub(super) mod restore_points;
 mod unsaved;

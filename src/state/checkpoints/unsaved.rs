@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use crate::{
     model::{
-        AgentId, Container, ContainerId, DirectoryStatus, EventType, POOL_LABEL, Placement, ReplicaId,
-        Revision, Subject, Timestamp, text::NOT_SAVED,
+        AgentId, Container, ContainerId, DirectoryStatus, EventType, Placement, ReplicaId, Revision, Subject,
+        Timestamp, text::NOT_SAVED,
     },
     state::{Index, State, cluster::quota::bounded},
 };
@@ -33,6 +33,7 @@ impl State {
 
     /// Records that a replica becomes active in a container. Anywhere but with its unsaved directory, it loses those writes.
     pub(in crate::state) fn note_start(&mut self, replica: ReplicaId, container: ContainerId) {
+        self.restore_checkpoint(replica);
         if let Some(kept) = self
             .unsaved
             .get(&replica)
@@ -79,7 +80,7 @@ impl State {
 
     /// Whether an operator has forced a container's drain. Pools force their drains unasked, so those discard nothing.
     pub(in crate::state) fn discards_unsaved(&self, container: &Container, now: Timestamp) -> bool {
-        self.is_forced(container, now) && container.labels.engine.get(POOL_LABEL).is_none()
+        self.is_forced(container, now) && container.drain.as_ref().is_some_and(|drain| drain.discards)
     }
 
     /// Whether a placement's newest files are known to exist only in its container.
@@ -92,6 +93,40 @@ impl State {
         self.unsaved
             .iter()
             .any(|(id, kept)| *kept == container && self.tie(*id).is_some())
+    }
+
+    /// Whether a container is known to have files that exist nowhere else, and that no operator has given up.
+    pub(in crate::state) fn has_only_copy(&self, container: &Container) -> bool {
+        let id = container.id;
+        self.is_v3()
+            && !self.discards_unsaved(container, self.now)
+            && (self.has_tied_replica(id)
+                || self.keeps_set_aside(id)
+                || self.placements_in(id).any(|one| one.save_failure().is_some()))
+    }
+
+    /// Whether a container's pool must keep it for the directories that were set aside in it.
+    pub(crate) fn keeps_set_aside(&self, id: ContainerId) -> bool {
+        let is_in_deleted_pool = || {
+            self.pools().filter(|pool| pool.deleted).any(|pool| {
+                let mut members = pool
+                    .members
+                    .keys()
+                    .filter_map(|number| self.pool_container(pool, *number));
+                members.any(|one| one.id == id)
+            })
+        };
+        self.containers.get(&id).is_some_and(|container| {
+            let has_some = container
+                .assessment
+                .as_ref()
+                .is_some_and(|host| host.set_aside.is_some());
+            self.is_v3()
+                && has_some
+                && !container.fenced
+                && !self.discards_unsaved(container, self.now)
+                && !is_in_deleted_pool()
+        })
     }
 
     /// The replicas whose newest files exist only in one container, each with the cause and that container.

@@ -88,6 +88,7 @@ impl State {
                 if self.is_v3() && !was_v3 {
                     self.v3_since = self.revision;
                     self.retry_abandoned_services();
+                    self.recheck_sleepers();
                 }
                 Ok(Outcome::Done)
             }

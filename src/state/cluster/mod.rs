@@ -2,5 +2,7 @@
 
 mod commands;
 pub(super) mod events;
+#[cfg(feature = "program")]
+pub(super) mod limits;
 pub(super) mod quota;
 mod recovery;

@@ -360,6 +360,9 @@ impl State {
         old: &Arc<Container>,
         new: Container,
     ) -> Arc<Container> {
+        if new.fenced && !old.fenced && self.has_only_copy(old) {
+            self.keep_pool_container(old);
+        }
         self.index.forget_container(old);
         self.drop_adoption_token(old, new.adoption.as_ref());
         // The placements of a fenced container are about to end.

@@ -8,9 +8,9 @@ use std::{sync::Arc, time::Duration};
 use crate::{
     command::{Outcome, PoolCommand, PoolStep, Precondition, Rejection},
     model::{
-        Container, ContainerId, ContainerState, Engine, EngineId, EngineRef, EngineState, HostInfo, Labels,
-        Name, ObjectKind, ObservedContainer, OnDeadline, POOL_LABEL, Placement, PlacementRole, Pool, PoolId,
-        PoolMember, PoolSpec, Resources,
+        Container, ContainerId, ContainerState, Engine, EngineId, EngineRef, EngineState, EventType,
+        HostInfo, Labels, Name, ObjectKind, ObservedContainer, OnDeadline, POOL_LABEL, Placement,
+        PlacementRole, Pool, PoolId, PoolMember, PoolSpec, Resources, Subject,
     },
     state::{
         Decision, State,
@@ -165,6 +165,22 @@ impl State {
         }
     }
 
+    /// Marks a pool's container that is being fenced, so that the pool leaves it on its engine.
+    pub(in crate::state) fn keep_pool_container(&mut self, container: &Container) -> Option<()> {
+        let id = container.labels.engine.get(POOL_LABEL)?.parse::<PoolId>().ok()?;
+        let mut pool = (**self.pools.get(&id)?).clone();
+        let number = pool.number_of(container.name.as_str())?;
+        pool.members.get_mut(&number)?.has_unsaved = true;
+        self.put_pool(pool);
+        let reason = format!(
+            "it has unsaved state directories, so its pool keeps it as `{}-unsaved`: copy them with `docker cp`, then remove it",
+            container.name
+        );
+        let (subject, name) = (Subject::Container(container.id), Some(container.name.clone()));
+        self.tell_of(subject, name, (EventType::DataLost, bounded(&reason)));
+        Some(())
+    }
+
     /// Whether a pool should add a container to replace an outdated one. It waits until the previous one has been drained.
     pub fn needs_successor(&self, pool: &Pool) -> bool {
         let is_draining = |(number, member): (&u64, &PoolMember)| {
@@ -270,6 +286,7 @@ impl State {
     /// Whether nothing runs in a container, or is about to. A replica that waits to be moved after crashes still needs it.
     pub fn is_idle(&self, id: ContainerId) -> bool {
         !self.has_tied_replica(id)
+            && !self.keeps_set_aside(id)
             && self
                 .placements_in(id)
                 .all(|one| self.is_v2() && one.is_terminal() && !self.index.crashed.contains(&one.replica))
@@ -382,6 +399,7 @@ fn add_member(pool: &mut Pool, engine: EngineId) {
         engine,
         leaving: false,
         outdated: false,
+        has_unsaved: false,
     };
     pool.members.insert(pool.next, member);
     pool.next += 1;

@@ -69,6 +69,8 @@ pub struct ResolvedCaller {
     pub mailboxes: Vec<MailboxId>,
     /// Whether the caller gets new messages. A replica that is being stopped or moved only settles those that it holds.
     pub receives: bool,
+    /// Whether the caller has a successor. It may then only send.
+    pub(super) is_outgoing: bool,
     pub(super) holder: Holder,
     /// The key on whose behalf the caller sends, within a commit.
     pub(super) key: Option<Key>,
@@ -94,6 +96,12 @@ impl ResolvedCaller {
     }
 }
 
+pub(super) fn stale(epoch: Revision) -> HubError {
+    HubErrorKind::Fenced.because(format!(
+        "epoch {epoch} is stale: this process is no longer the active replica"
+    ))
+}
+
 fn absent(what: &str, name: &Name) -> HubError {
     HubErrorKind::NotFound.because(format!("there is no {what} `{name}`"))
 }
@@ -110,8 +118,8 @@ pub(super) fn listens(agent: &Agent) -> bool {
 }
 
 impl State {
-    /// Resolves a caller to its policy and mailboxes. A process must be the active one of its replica, and the call must come
-    /// from the current runner process of its container.
+    /// Resolves a caller to its policy and mailboxes. A process must be the active one of its replica or still serve beside it,
+    /// and the call must come from the current runner process of its container.
     ///
     /// # Errors
     /// `Fenced`; for an operator `Forbidden` and `NotFound`.
@@ -126,16 +134,13 @@ impl State {
                     let is_current = self
                         .container(*container)
                         .is_some_and(|runner| runner.holds(*boot));
-                    let acts = one.role == PlacementRole::Active && one.epoch == stamp.epoch;
+                    let acts = (one.role == PlacementRole::Active || self.serves_beside_successor(one))
+                        && one.epoch == stamp.epoch;
                     acts && is_current && one.container == *container || planted!(ForgedSenderAccepted)
                 });
                 let known = placement.and_then(|one| Some((one, self.agent(one.replica.agent)?)));
-                let (placement, agent) = known.ok_or_else(|| {
-                    let epoch = stamp.epoch;
-                    HubErrorKind::Fenced.because(format!(
-                        "epoch {epoch} is stale: this process is no longer the active replica"
-                    ))
-                })?;
+                let (placement, agent) = known.ok_or_else(|| stale(stamp.epoch))?;
+                let is_outgoing = self.serves_beside_successor(placement);
                 let (replica, sender) = (placement.replica, Sender::Replica(placement.replica));
                 Ok(ResolvedCaller {
                     sender,
@@ -144,7 +149,9 @@ impl State {
                     mailboxes: vec![MailboxId::Replica(replica), MailboxId::Agent(agent.id)],
                     // A process from before the agent became keyed would not understand messages to keys.
                     receives: self.shall_run(placement)
+                        && !is_outgoing
                         && (!agent.spec.keyed || self.spec_of(placement).is_some_and(|spec| spec.keyed)),
+                    is_outgoing,
                     key: None,
                     holder: Holder {
                         who: sender,
@@ -169,6 +176,7 @@ impl State {
                         .map(|name| self.inbox(name))
                         .collect::<Result<_, _>>()?,
                     receives: true,
+                    is_outgoing: false,
                     key: None,
                     holder: Holder::without_process(sender),
                 })
@@ -179,16 +187,19 @@ impl State {
 
     fn resolve_webhook(&self, id: AgentId) -> Result<ResolvedCaller, HubError> {
         let protocol = self.agent(id).and_then(|agent| agent.spec.exposed_as());
-        if protocol != Some(ExposeProtocol::Webhook) {
-            return Err(HubErrorKind::NotFound.because("the agent no longer takes webhooks"));
-        }
+        let from = match protocol {
+            Some(ExposeProtocol::Webhook) => "webhook",
+            Some(ExposeProtocol::Keys) => "gateway",
+            _ => return Err(HubErrorKind::NotFound.because("the agent no longer takes webhooks")),
+        };
         let sender = Sender::Webhook(id);
         Ok(ResolvedCaller {
             sender,
-            from: "webhook".into(),
+            from: from.into(),
             spec: None,
             mailboxes: Vec::new(),
             receives: false,
+            is_outgoing: false,
             key: None,
             holder: Holder::without_process(sender),
         })

@@ -7,7 +7,7 @@ use std::ops::{Add, Sub};
 
 use super::MAX_HUB_BYTES;
 use crate::{
-    model::hub::{HubError, HubErrorKind, MailboxId, Message},
+    model::hub::{HubError, HubErrorKind, MailboxId, MailboxPolicy, Message, Sender},
     state::State,
 };
 
@@ -64,6 +64,16 @@ impl FanOut {
 }
 
 impl State {
+    /// The policy of a mailbox, which need not exist yet.
+    pub(super) fn policy_of(&self, id: &MailboxId) -> MailboxPolicy {
+        if matches!(id, MailboxId::Replies(Sender::Webhook(_))) {
+            return super::replies::gateway_policy();
+        }
+        let of_spec = || self.owner(id)?.spec.mailbox.as_deref().copied();
+        let known = self.mailbox(id).map(|mailbox| mailbox.policy);
+        known.or_else(of_spec).unwrap_or_default()
+    }
+
     /// Whether the hub has only its reserve for nearly empty mailboxes left, within the size of one such mailbox.
     pub fn is_hub_full(&self) -> bool {
         self.hub_totals().bytes + SMALL_MAILBOX_BYTES + KEPT_FOR_SMALL > MAX_HUB_BYTES

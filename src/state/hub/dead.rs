@@ -2,20 +2,29 @@
 
 use std::{ops::Bound, sync::Arc, time::Duration};
 
+use smol_str::SmolStr;
+
 use super::{
     HubIndex, Usage, Work,
     mailbox::{EntryEvent, MailboxEntry},
+    replies::is_from_gateway,
 };
 use crate::{
     command::{Outcome, Rejection},
     model::{
         EventType, ObjectKind, Subject, Timestamp,
-        hub::{Address, DeadLetter, DeadReason, MailboxId},
+        hub::{Address, DeadLetter, DeadReason, MailboxId, OrderingKey},
     },
     state::{Decision, State},
 };
 
 const KEEP_FOR: Duration = Duration::from_secs(14 * 24 * 3600);
+
+/// The entry of a dead timer firing in `HubIndex::dead_firings`.
+fn as_firing(dead: &DeadLetter) -> Option<(MailboxId, OrderingKey, SmolStr, u64)> {
+    let name = dead.message.timer.as_ref()?.name.clone();
+    Some((dead.mailbox.clone(), dead.message.series, name, dead.number))
+}
 
 impl HubIndex {
     pub(super) fn note_dead(&mut self, dead: &DeadLetter) {
@@ -25,6 +34,7 @@ impl HubIndex {
         );
         *of_mailbox = *of_mailbox + usage;
         self.dead = self.dead + usage;
+        self.dead_firings.extend(as_firing(dead));
         if dead.message.post.to.key().is_some() {
             let keys = self.dead_of_keys.entry(dead.mailbox.clone()).or_default();
             keys.add(dead.number, &dead.message);
@@ -41,6 +51,7 @@ impl HubIndex {
             self.dead_of.insert(dead.mailbox.clone(), before - usage);
         }
         self.dead = self.dead - usage;
+        as_firing(dead).and_then(|firing| self.dead_firings.remove(&firing));
         if let Some(keys) = self.dead_of_keys.get_mut(&dead.mailbox) {
             keys.remove(dead.number, &dead.message);
             if keys.is_empty() {
@@ -60,7 +71,13 @@ impl State {
         reason: DeadReason,
     ) {
         self.send_receipt(address, &letter.message, "failed", reason);
-        let dead = DeadLetter {
+        self.fail_request(&letter, Some(reason));
+        if reason == DeadReason::Rejected && is_from_gateway(&letter.message) {
+            // The caller has the reason. Keeping its bad input would let any caller fill the mailbox.
+            self.forget_payload(&letter.message);
+            return self.count_purged(id);
+        }
+        let mut dead = DeadLetter {
             number: self.next_number(),
             mailbox: id.clone(),
             address: address.unwrap_or(&letter.message.post.to).clone(),
@@ -72,6 +89,7 @@ impl State {
             message: letter.message,
         };
         let (is_first, address) = (!self.index.hub.dead_of.contains_key(id), dead.address.clone());
+        self.merge_dead_firing(&mut dead);
         self.index.hub.note_dead(&dead);
         self.dead_letters.insert(dead.number, Arc::new(dead));
         self.touch(ObjectKind::Mailbox);
@@ -84,6 +102,29 @@ impl State {
                 (EventType::DeadLetters, words),
             );
         }
+    }
+
+    /// Replaces the last dead firing of the same timer, so that a failing timer cannot fill its mailbox.
+    fn merge_dead_firing(&mut self, dead: &mut DeadLetter) -> Option<()> {
+        let new = as_firing(dead).filter(|_| self.is_v3())?;
+        let old = self.index.hub.dead_firings.get_prev(&new)?;
+        let earlier = self.dead_letter(old.3)?.clone();
+        let (before, now) = (&earlier.message.post, &dead.message.post);
+        if (&old.0, &old.2, &before.to, &before.payload) != (&new.0, &new.2, &now.to, &now.payload) {
+            return None;
+        }
+        let merged = earlier.message.timer.as_ref()?.missed.saturating_add(1);
+        let firing = Arc::make_mut(&mut dead.message).timer.as_mut()?;
+        firing.missed = firing.missed.saturating_add(merged);
+        self.purge(&[earlier.number]);
+        Some(())
+    }
+
+    fn count_purged(&mut self, id: &MailboxId) {
+        if self.mailbox(id).is_some() {
+            self.change_mailbox(id, |mailbox, _| mailbox.counts.purged += 1);
+        }
+        self.hub.counts.purged += 1;
     }
 
     fn take_dead(&mut self, number: u64) -> Option<Arc<DeadLetter>> {
@@ -139,10 +180,7 @@ impl State {
             let Some(dead) = self.take_dead(*number) else {
                 continue;
             };
-            if self.mailbox(&dead.mailbox).is_some() {
-                self.change_mailbox(&dead.mailbox, |mailbox, _| mailbox.counts.purged += 1);
-            }
-            self.hub.counts.purged += 1;
+            self.count_purged(&dead.mailbox);
             purged += 1;
         }
         Outcome::DeadLetters(purged)

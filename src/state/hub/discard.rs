@@ -188,6 +188,7 @@ impl State {
                 }
                 Cause::Purged => {
                     self.send_receipt(address, &letter.message, "failed", "purged");
+                    self.fail_request(&letter, None);
                     self.forget_payload(&letter.message);
                 }
             }

@@ -12,6 +12,12 @@ impl Mailbox {
         load.max(u64::from(!self.positions.is_empty()))
     }
 
+    /// Whether the replica holds messages of JetStream that it has not settled.
+    pub(in crate::state) fn has_position_held_by(&self, replica: ReplicaId) -> bool {
+        let mut holders = self.positions.values().filter_map(|position| position.holder());
+        holders.any(|(holder, _)| holder.who == Sender::Replica(replica))
+    }
+
     /// Whether the replica holds messages that it has not settled.
     pub(in crate::state) fn is_held_by(&self, replica: ReplicaId) -> bool {
         self.held_by(Sender::Replica(replica), 0).next().is_some()

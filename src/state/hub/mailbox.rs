@@ -6,7 +6,13 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smol_str::SmolStr;
 
-use super::{Position, Usage, caller::Holder, keys::KeyBacklogs};
+pub(super) use super::entry::{EntryEvent, EntryEvents, MailboxEntry, Stage, WITHDRAWN};
+use super::{
+    Position, Usage,
+    caller::Holder,
+    keys::{KeyBacklogs, firings::Firings},
+    retries::{Failure, Retries},
+};
 use crate::{
     model::{
         Revision, Timestamp,
@@ -17,64 +23,6 @@ use crate::{
 
 /// No further series is handed out while receivers hold so many letters of a mailbox. One entry may have to give all of them back.
 const MAX_TAKEN: u64 = 10_000;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Stage {
-    /// It is due then, and in nobody's way before.
-    Delayed(Timestamp),
-    Queued,
-    Taken,
-}
-
-/// A message and its delivery state in one mailbox.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct MailboxEntry {
-    pub message: Arc<Message>,
-    pub stage: Stage,
-    pub expires: Timestamp,
-    pub deliveries: u32,
-    pub attempts: u32,
-    /// The ordinal of the replica that last received the message; zero in an inbox.
-    pub taker: u32,
-    /// The reason why the last attempt failed.
-    pub failure: SmolStr,
-}
-
-impl MailboxEntry {
-    fn timer(&self) -> Option<Timestamp> {
-        match self.stage {
-            Stage::Delayed(due) => Some(due),
-            Stage::Queued => Some(self.expires),
-            Stage::Taken => None,
-        }
-    }
-}
-
-/// A change to a mailbox entry, which the mailbox's counters record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum EntryEvent {
-    Accepted,
-    Refused,
-    Resent,
-    Delivered,
-    Acknowledged,
-    Dead(DeadReason),
-}
-
-impl EntryEvent {
-    pub(super) fn count(self, letter: &MailboxEntry, counts: &mut LetterCounts) {
-        match self {
-            Self::Accepted => counts.accepted += 1,
-            Self::Refused => counts.refused += 1,
-            Self::Resent => counts.resent += 1,
-            Self::Delivered => counts.redelivered += u64::from(letter.deliveries > 1),
-            Self::Acknowledged => counts.acknowledged += 1,
-            Self::Dead(_) => counts.dead_lettered += 1,
-        }
-    }
-}
-
-pub(super) type EntryEvents = Vec<(EntryEvent, MailboxEntry)>;
 
 /// Why no letter of a series is handed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,12 +49,24 @@ pub(super) type Head = (u8, u64, OrderingKey);
 struct Index {
     /// The letters that are not delayed.
     queues: OrdSet<(OrderingKey, u64)>,
+    /// The deliverable series, except those in `firings`.
     ready: OrdSet<Head>,
+    firings: Firings,
     held: OrdSet<(Sender, u64, OrderingKey)>,
     timers: OrdSet<(Timestamp, Timer)>,
     usage: Usage,
     taken: u64,
     keys: KeyBacklogs,
+}
+
+impl Index {
+    fn ready_mut(&mut self, of_firings: bool) -> &mut OrdSet<Head> {
+        if of_firings {
+            &mut self.firings.ready
+        } else {
+            &mut self.ready
+        }
+    }
 }
 
 /// The letters that wait for one receiver, or for the replicas of one agent.
@@ -191,7 +151,10 @@ impl Mailbox {
 
     /// The numbers of messages that are not delayed, and of their series.
     pub(super) fn backlog(&self) -> (usize, usize) {
-        (self.index.queues.len(), self.index.ready.len() + self.holds.len())
+        (
+            self.index.queues.len(),
+            self.index.ready.len() + self.index.firings.ready.len() + self.holds.len(),
+        )
     }
 
     /// The messages in it, the oldest first.
@@ -223,17 +186,53 @@ impl Mailbox {
         self.letters.get_min().map(|(number, _)| *number)
     }
 
+    /// The message whose time to live ends first, in a mailbox that has no holds or delays.
+    pub(super) fn first_to_expire(&self) -> Option<u64> {
+        match self.index.timers.get_min()? {
+            (_, Timer::Letter(number)) => Some(*number),
+            (_, Timer::Hold(_)) => None,
+        }
+    }
+
+    /// The messages that an earlier version of this mailbox did not have in this form.
+    #[cfg(feature = "program")]
+    pub(crate) fn messages_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Arc<Message>> {
+        use imbl::ordmap::DiffItem;
+        earlier.letters.diff(&self.letters).filter_map(|item| match item {
+            DiffItem::Add(_, letter) | DiffItem::Update { new: (_, letter), .. } => Some(&letter.message),
+            DiffItem::Remove(..) => None,
+        })
+    }
+
     pub(super) fn hold(&self, series: OrderingKey) -> Option<Hold> {
         self.holds.get(&series).copied()
     }
 
-    /// What is handed out next.
+    /// The series whose first message is the most urgent and oldest.
     pub(super) fn next(&self) -> Option<Head> {
-        self.index
-            .ready
-            .get_min()
+        let heads = [&self.index.ready, &self.index.firings.ready].map(OrdSet::get_min);
+        heads
+            .into_iter()
+            .flatten()
+            .min()
             .copied()
             .filter(|_| self.taken() < MAX_TAKEN)
+    }
+
+    /// The same, but other messages overtake a burst of timer firings.
+    pub(super) fn next_fair(&self) -> Option<Head> {
+        let (next, counts) = (self.next()?, &self.counts);
+        let delivery = counts.acknowledged + counts.dead_lettered + counts.redelivered + self.taken();
+        let other = self.index.ready.get_min().filter(|other| other.0 == next.0);
+        Some(
+            *other
+                .filter(|_| self.index.firings.give_way(delivery))
+                .unwrap_or(&next),
+        )
+    }
+
+    pub(super) fn firings(&self) -> &Firings {
+        &self.index.firings
     }
 
     /// The letters of a series in their order, without the delayed ones.
@@ -267,12 +266,18 @@ impl Mailbox {
         taken.map(|(number, _)| number).take(at_most as usize).collect()
     }
 
-    fn head(&self, series: OrderingKey) -> Option<Head> {
+    /// The head of a deliverable series, and whether the series begins and ends with a timer firing.
+    fn head(&self, series: OrderingKey) -> Option<(Head, bool)> {
         if self.holds.contains_key(&series) {
             return None;
         }
         let (of, number) = *self.index.queues.get_next(&(series, 0))?;
-        (of == series).then_some((series.rank(), number, series))
+        let Index { queues, firings, .. } = &self.index;
+        let of_firings = firings.contains(&(series, number))
+            && queues
+                .get_prev(&(series, u64::MAX))
+                .is_some_and(|last| firings.contains(last));
+        (of == series).then_some(((series.rank(), number, series), of_firings))
     }
 
     /// Changes a series, and keeps in step whether it is ready.
@@ -281,8 +286,8 @@ impl Mailbox {
         change(self);
         let after = self.head(series);
         if before != after {
-            before.and_then(|head| self.index.ready.remove(&head));
-            self.index.ready.extend(after);
+            before.and_then(|(head, of_firings)| self.index.ready_mut(of_firings).remove(&head));
+            after.and_then(|(head, of_firings)| self.index.ready_mut(of_firings).insert(head));
         }
     }
 
@@ -291,6 +296,7 @@ impl Mailbox {
         let series = letter.message.series;
         self.index.usage = self.index.usage + Usage::of(&letter.message);
         self.index.keys.add(number, &letter.message);
+        self.index.firings.add(number, &letter.message);
         self.index.taken += u64::from(letter.stage == Stage::Taken);
         self.index
             .timers
@@ -315,6 +321,7 @@ impl Mailbox {
         self.reorder(series, |mailbox| {
             mailbox.index.queues.remove(&(series, number));
         });
+        self.index.firings.remove(number, &letter.message);
         Some(letter)
     }
 
@@ -360,7 +367,8 @@ impl Mailbox {
         let series = letter.message.series;
         let frees = self.holds.get_mut(&series).is_some_and(|hold| {
             hold.out = hold.out.saturating_sub(u32::from(letter.stage == Stage::Taken));
-            hold.out == 0 && (hold.by.is_some() || letter.attempts > 0)
+            hold.out == 0
+                && (hold.by.is_some() || letter.attempts > 0 && !matches!(letter.stage, Stage::Delayed(_)))
         });
         if frees {
             self.set_hold(series, None);
@@ -370,24 +378,12 @@ impl Mailbox {
         }
     }
 
-    /// Counts a failed attempt. The letter is dead if that was its last.
-    pub(super) fn fail(&mut self, number: u64, why: &SmolStr, fates: &mut EntryEvents) {
-        let most = self.policy.max_attempts;
-        let failed = self.change(number, |letter| {
-            letter.attempts += 1;
-            letter.failure = why.clone();
-        });
-        if failed.is_some_and(|letter| letter.attempts >= most) {
-            self.end(number, EntryEvent::Dead(DeadReason::Attempts), fates);
-        }
-    }
-
     /// Frees a series, and gives how many letters were taken. A failure counts against the first of them only: a receiver that
     /// keeps the order has not begun the others.
     pub(super) fn give_back(
         &mut self,
         series: OrderingKey,
-        failure: Option<&SmolStr>,
+        failure: Option<&Failure>,
         fates: &mut EntryEvents,
     ) -> usize {
         let taken = self.taken_of(series, self.hold(series).map_or(0, |hold| hold.out));
@@ -395,21 +391,25 @@ impl Mailbox {
             self.change(*number, |letter| letter.stage = Stage::Queued);
         }
         self.set_hold(series, None);
-        if let Some((first, why)) = taken.first().zip(failure) {
-            self.fail(*first, why, fates);
+        if let Some((first, failure)) = taken.first().zip(failure) {
+            self.fail(*first, failure, fates);
         }
         taken.len()
     }
 
     /// Does the first thing that is due, and gives how many letters that has touched.
-    pub(super) fn step(&mut self, now: Timestamp, fates: &mut EntryEvents) -> Option<usize> {
+    pub(super) fn step(&mut self, retries: Retries, fates: &mut EntryEvents) -> Option<usize> {
+        let now = retries.now;
         let Some(&(_, timer)) = self.index.timers.get_min().filter(|(due, _)| *due <= now) else {
             return self.step_positions(now);
         };
         match timer {
             Timer::Hold(series) => {
                 let why = format!("it was not acknowledged within {} s", self.policy.ack_seconds);
-                return Some(self.give_back(series, Some(&why.into()), fates));
+                return Some(self.give_back(series, Some(&retries.failure(why, 0)), fates));
+            }
+            Timer::Letter(number) if self.letter(number)?.expires == WITHDRAWN => {
+                self.end(number, EntryEvent::Acknowledged, fates);
             }
             Timer::Letter(number) if self.letter(number)?.stage == Stage::Queued => {
                 self.end(number, EntryEvent::Dead(DeadReason::Expired), fates);

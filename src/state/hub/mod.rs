@@ -26,12 +26,15 @@ mod capacity;
 mod dead;
 mod deduplication;
 mod discard;
+mod entry;
 mod keys;
 mod load;
 mod mailbox;
 mod position;
 mod receive;
 mod recovery;
+mod replies;
+mod retries;
 mod send;
 mod subscriptions;
 mod timers;
@@ -58,8 +61,7 @@ use crate::{
     model::{
         ObjectKind, ReplicaId, Tables, Timestamp,
         hub::{
-            Address, HubCaller, HubError, HubResponse, LetterCounts, MailboxId, MailboxPolicy, Message,
-            Sender,
+            Address, HubCaller, HubError, HubResponse, LetterCounts, MailboxId, Message, OrderingKey, Sender,
         },
         named::named,
     },
@@ -123,6 +125,8 @@ pub(super) struct HubIndex {
     dead: Usage,
     dead_of: OrdMap<MailboxId, Usage>,
     dead_of_keys: OrdMap<MailboxId, keys::KeyBacklogs>,
+    /// The dead letters that are timer firings, by mailbox, series and timer.
+    dead_firings: OrdSet<(MailboxId, OrderingKey, SmolStr, u64)>,
     keys: keys::KeyIndex,
 }
 
@@ -193,6 +197,9 @@ impl State {
             return None;
         }
         let who = match self.resolve_caller(caller) {
+            Ok(who) if who.is_outgoing && !matches!(op, HubOp::Send { .. }) => {
+                return Some(Err(caller::stale(who.holder.epoch)));
+            }
             Ok(who) => who,
             Err(error) => return Some(Err(error)),
         };
@@ -226,6 +233,11 @@ impl State {
             HubOp::Commit { commit, stored } => self
                 .commit(&who, commit, stored, work)
                 .map(HubResponse::Committed),
+            HubOp::Cancel(id) => {
+                work.spend(1);
+                self.cancel_request(who.sender, id)
+                    .map(|()| HubResponse::Sent(Default::default()))
+            }
             HubOp::Subscribe { add, remove } => {
                 work.spend(add.len() + remove.len());
                 // All of them are indexed anew.
@@ -284,13 +296,18 @@ impl State {
 
     fn follow(&mut self, id: &MailboxId, fate: EntryEvent, letter: MailboxEntry) {
         match fate {
-            EntryEvent::Accepted | EntryEvent::Resent => self.name_payload(&letter.message),
+            EntryEvent::Accepted => self.name_payload(&letter.message),
+            EntryEvent::Resent => {
+                self.name_payload(&letter.message);
+                self.reopen_request(&letter.message);
+            }
             EntryEvent::Refused => {}
             EntryEvent::Delivered if letter.deliveries > 1 => {}
             EntryEvent::Delivered => self.confirm(id, &letter.message, "delivered"),
             EntryEvent::Acknowledged => {
                 self.forget_payload(&letter.message);
                 self.confirm(id, &letter.message, "acknowledged");
+                self.close_request(&letter.message);
             }
             EntryEvent::Dead(_) if matches!(id, MailboxId::Replies(_)) => {
                 self.forget_payload(&letter.message)
@@ -316,13 +333,6 @@ impl State {
     /// Wakes those who wait for such objects. Commands of the hub are too frequent to compare the state with what it was.
     fn touch(&mut self, kind: ObjectKind) {
         self.tables.note(Tables::of(&[kind]), self.revision);
-    }
-
-    /// How a mailbox behaves, also one that is not made yet.
-    fn policy_of(&self, id: &MailboxId) -> MailboxPolicy {
-        let of_spec = || self.owner(id)?.spec.mailbox.as_deref().copied();
-        let known = self.mailbox(id).map(|mailbox| mailbox.policy);
-        known.or_else(of_spec).unwrap_or_default()
     }
 
     /// The address that stands for this mailbox alone.

@@ -1,11 +1,10 @@
 //! Handing letters out, and what their receivers say of them.
 
-use smol_str::SmolStr;
-
 use super::{
     Mailbox, ResolvedCaller, Work,
     caller::Holder,
     mailbox::{EntryEvent, EntryEvents, Hold, MailboxEntry, Stage},
+    retries::Failure,
     send::seconds,
 };
 use crate::{
@@ -109,37 +108,26 @@ impl Mailbox {
         (self.hold(series)?.by?.who == who).then_some(series)
     }
 
-    fn nack(
-        &mut self,
-        held: &[(u64, OrderingKey)],
-        (until, dead, reason): (Option<Timestamp>, bool, &SmolStr),
-        fates: &mut EntryEvents,
-    ) {
+    fn nack(&mut self, held: &[(u64, OrderingKey)], failure: &Failure, dead: bool, fates: &mut EntryEvents) {
         for (_, series) in held {
             self.give_back(*series, None, fates);
         }
         for (number, _) in held {
             if dead {
                 self.change(*number, |letter| {
-                    (letter.attempts, letter.failure) = (letter.attempts + 1, reason.clone())
+                    (letter.attempts, letter.failure) = (letter.attempts + 1, failure.why.clone())
                 });
                 self.end(*number, EntryEvent::Dead(DeadReason::Rejected), fates);
             } else {
-                self.fail(*number, reason, fates);
+                self.fail(*number, failure, fates);
             }
         }
         for (number, series) in held {
-            if let Some(until) = until.filter(|_| self.letter(*number).is_some()) {
-                let (by, cursor, out) = (None, 0, 0);
-                self.set_hold(
-                    *series,
-                    Some(Hold {
-                        by,
-                        cursor,
-                        out,
-                        until,
-                    }),
-                );
+            let is_queued = self
+                .letter(*number)
+                .is_some_and(|letter| letter.stage == Stage::Queued);
+            if let Some(until) = failure.retry_at.filter(|_| is_queued) {
+                self.rest(*series, until);
             }
         }
     }
@@ -193,11 +181,16 @@ impl State {
             bytes: 0,
             deliveries: Vec::new(),
         };
+        let next = if self.is_v3() {
+            Mailbox::next_fair
+        } else {
+            Mailbox::next
+        };
         while taking.room > 0
             && let Some(((_, _, series), id)) = who
                 .mailboxes
                 .iter()
-                .filter_map(|id| Some((self.mailbox(id)?.next()?, id)))
+                .filter_map(|id| Some((next(self.mailbox(id)?)?, id)))
                 .min()
         {
             let before = taking.deliveries.len();
@@ -223,7 +216,7 @@ impl State {
         if all.is_empty() {
             return 0;
         }
-        let crashed = SmolStr::new_static(self.reasons().receiver_exited());
+        let crashed = self.retries(id).failure(self.reasons().receiver_exited(), 0);
         self.change_mailbox(id, |mailbox, fates| {
             let each = all
                 .into_iter()
@@ -260,6 +253,18 @@ impl State {
         who.mailboxes.iter().find_map(|id| {
             let letter = self.mailbox(id)?.letter(number)?;
             (letter.deliveries > 0 && letter.taker == who.holder.ordinal()).then_some((id, letter))
+        })
+    }
+
+    /// A message that this very process holds now.
+    pub(super) fn held_letter(&self, who: &ResolvedCaller, number: u64) -> Option<&MailboxEntry> {
+        who.mailboxes.iter().find_map(|id| {
+            let mailbox = self.mailbox(id)?;
+            let letter = mailbox
+                .letter(number)
+                .filter(|letter| letter.stage == Stage::Taken)?;
+            let holder = mailbox.hold(letter.message.series)?.by?;
+            (holder.who == who.sender && holder.is(who.holder)).then_some(letter)
         })
     }
 
@@ -306,7 +311,7 @@ impl State {
     }
 
     fn settle_in(&mut self, id: &MailboxId, held: &[(u64, OrderingKey)], verdict: &Disposition) {
-        let now = self.now;
+        let (now, retries) = (self.now, self.retries(id));
         self.change_mailbox(id, |mailbox, fates| match verdict {
             Disposition::Ack => held
                 .iter()
@@ -316,8 +321,12 @@ impl State {
                 dead,
                 reason,
             } => {
-                let until = (*delay_seconds > 0).then(|| now.after(seconds(*delay_seconds)));
-                mailbox.nack(held, (until, *dead, reason), fates);
+                mailbox.nack(
+                    held,
+                    &retries.failure(reason.clone(), *delay_seconds),
+                    *dead,
+                    fates,
+                );
             }
             Disposition::Extend => {
                 let until = now.after(seconds(mailbox.policy.ack_seconds));

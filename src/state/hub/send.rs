@@ -8,7 +8,6 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::{
     ResolvedCaller, Work,
-    capacity::FanOut,
     mailbox::{EntryEvent, MailboxEntry, Stage},
 };
 use crate::{
@@ -21,9 +20,6 @@ use crate::{
     },
     state::State,
 };
-
-/// For a requester whose manager is lost to come back for its reply.
-const REPLY_KEPT: Duration = Duration::from_secs(30);
 
 pub(super) fn seconds(count: u32) -> Duration {
     Duration::from_secs(count.into())
@@ -187,69 +183,6 @@ impl State {
             Some(first) if taken == 0 => Err(self.full(first, message, fan_out)),
             _ => Ok((taken, refused)),
         }
-    }
-
-    /// A request that waits for this receiver's reply, with its mailbox.
-    fn request_for<'a>(
-        &self,
-        who: &'a ResolvedCaller,
-        number: u64,
-    ) -> Result<(&'a MailboxId, Arc<Message>), HubError> {
-        let request = self
-            .delivered_to(who, number)
-            .filter(|(_, letter)| letter.message.post.kind == MessageKind::Request);
-        request.map(|(id, letter)| (id, letter.message.clone())).ok_or_else(|| {
-            HubErrorKind::NotFound.because(format!(
-                "request {number} is not waiting for a reply from this receiver: it was replied to, acknowledged or has expired"
-            ))
-        })
-    }
-
-    /// Keeps the first reply to a request for its sender, and acknowledges the request.
-    fn accept_reply(
-        &mut self,
-        who: &ResolvedCaller,
-        number: u64,
-        mut reply: Message,
-    ) -> Result<(), HubError> {
-        let (id, request) = self.request_for(who, number)?;
-        let replies = MailboxId::Replies(request.sender);
-        if self.reply_to(request.sender, number).is_none() {
-            if !self.fits_cluster(&replies, &reply, FanOut::ONE) {
-                return Err(self.full(&replies, &reply, FanOut::ONE));
-            }
-            // The oldest ones were fetched long ago, if they ever will be.
-            while !self.fits_mailbox(&replies, &reply)
-                && let Some(oldest) = self.mailbox(&replies).and_then(|mailbox| mailbox.oldest())
-            {
-                self.change_mailbox(&replies, |mailbox, fates| {
-                    mailbox.end(oldest, EntryEvent::Dead(DeadReason::Expired), fates)
-                });
-            }
-            reply.post.traceparent = reply
-                .post
-                .traceparent
-                .or_else(|| request.post.traceparent.clone());
-            let letter = MailboxEntry {
-                // Those of one second go by one entry.
-                expires: Timestamp(self.now.after(REPLY_KEPT).0 / 1000 * 1000),
-                ..MailboxEntry::new(Arc::new(reply), self.now, 0)
-            };
-            self.change_mailbox(&replies, |mailbox, fates| {
-                mailbox.put(number, letter.clone());
-                fates.push((EntryEvent::Accepted, letter));
-            });
-        }
-        self.change_mailbox(id, |mailbox, fates| {
-            mailbox.end(number, EntryEvent::Acknowledged, fates)
-        });
-        Ok(())
-    }
-
-    /// The reply to a sender's request, while it is kept.
-    pub fn reply_to(&self, sender: Sender, request: u64) -> Option<&Arc<Message>> {
-        let letter = self.mailbox(&MailboxId::Replies(sender))?.letter(request)?;
-        Some(&letter.message)
     }
 
     /// Sends the receipt for a delivery or an acknowledgement.

@@ -37,10 +37,10 @@ impl State {
             if self.is_v2() {
                 self.release_interrupted(id, work);
             }
-            let offered = self.letters_offered();
+            let (offered, retries) = (self.letters_offered(), self.retries(id));
             self.change_mailbox(id, |mailbox, fates| {
                 while !work.is_done()
-                    && let Some(touched) = mailbox.step(now, fates)
+                    && let Some(touched) = mailbox.step(retries, fates)
                 {
                     work.spend(touched.max(1));
                 }

@@ -20,7 +20,11 @@ impl State {
     ) -> Decision {
         let selected = self.select(which)?;
         for known in &selected {
-            self.set_drain(known, Some(self.new_drain(within, on_deadline)));
+            let drain = Drain {
+                discards: self.is_v3() && on_deadline == OnDeadline::Force,
+                ..self.new_drain(within, on_deadline)
+            };
+            self.set_drain(known, Some(drain));
         }
         Ok(Outcome::Selected(selected.iter().map(|one| one.id).collect()))
     }
@@ -80,6 +84,7 @@ impl State {
             deadline: within.map(|within| self.now.after(within)),
             on_deadline,
             by_runner: false,
+            discards: false,
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Most placements are simply stopped, because a cold migration would be no faster. A running replica of an agent that supports
 //! standby keeps running. The leader then starts a migration for it, or stops it if no container has capacity for its replacement.
+//! An update treats the only replica of a stateless web service in the same way.
 
 use std::sync::Arc;
 
@@ -22,6 +23,15 @@ impl State {
             && self.is_healthy(placement)
     }
 
+    /// Whether a rollout leaves an outdated placement running for a migration.
+    pub(in crate::state) fn is_updated_by_migration(&self, agent: &Agent, placement: &Placement) -> bool {
+        let may_overlap = self
+            .spec_of(placement)
+            .is_some_and(|spec| spec.serves_beside_successor());
+        self.hands_over(placement)
+            || may_overlap && self.starts_successor_first(agent) && self.is_healthy(placement)
+    }
+
     /// Whether [`Self::giving_way`] may have something, now or when time has passed.
     pub fn awaits_handovers(&self) -> bool {
         !self.index.displaced.is_empty() || self.rolling_by_handover().next().is_some()
@@ -29,7 +39,7 @@ impl State {
 
     fn rolling_by_handover(&self) -> impl Iterator<Item = &Arc<Agent>> {
         let rolling = self.index.rolling.iter().filter_map(|id| self.agents.get(id));
-        rolling.filter(|agent| agent.spec.handover == Handover::Standby)
+        rolling.filter(|agent| agent.spec.handover == Handover::Standby || self.starts_successor_first(agent))
     }
 
     /// The placements for which the leader is to begin a migration now, and why.

@@ -76,7 +76,7 @@ impl State {
         } else if host.is_none_or(|host| host.state != ContainerState::Ready) {
             "the replica's container is unresponsive"
         } else if is_optional && self.is_unsaved(source) {
-            "its state directory is not saved, so a move would lose files; `quorate cluster health` shows the cause"
+            "its state directory is not saved, so a move would lose files; `quorate cluster health` shows the cause, and how to force the move"
         } else {
             return Ok(source);
         })

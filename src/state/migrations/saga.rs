@@ -11,7 +11,7 @@
 //! step can't be late, repeated or of an old leader, and a new leader has nothing to resume. No other command needs to know of
 //! migrations either: whatever stops, replaces or loses a placement, the next look sees it.
 //!
-//! Each step has the agent's `update.deadline_seconds`, beside the grace of a stop.
+//! Each step has the agent's `update.deadline_seconds`, beside the drain time and the grace of a stop.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ pub(in crate::state) const SAGA: [Row; 5] = [
             MigrationStep::Undone
         },
     },
-    // The source has its stop signal. It still has the epoch, so its last checkpoint counts. It is killed after its grace.
+    // The source drains, and gets its stop signal. It still has the epoch, so its last checkpoint counts. It is killed after its grace.
     // Race: the source falls silent. Only its report or its container's fence ends the placement, as for any exclusive agent.
     // Race: a checkpoint is still on its way when the process has ended. Before the cutover it counts, and after it it is refused.
     // Undo: the target's placement ends. A signal can't be taken back, so the source goes on stopping.
@@ -163,6 +163,11 @@ impl State {
         // A more important replica waits for this room. A slow start elsewhere must not cost it more than a slow stop would.
         let holds_up = (migration.cause, row.step) == (MigrationCause::Preemption, MigrationStep::Prepare);
         let deadline = if holds_up { 0 } else { deadline }.saturating_add(spec.longest_stop_seconds());
+        let draining = self
+            .placements
+            .get(&migration.source)
+            .filter(|source| source.leaving);
+        let deadline = deadline + draining.map_or(0, |source| self.drain_seconds(source));
         let done = (row.look)(self, migration, now)?;
         if done || now.since(migration.stepped_at).as_secs() < deadline {
             return Ok(done);
@@ -261,7 +266,7 @@ fn frozen(state: &State, migration: &Migration, now: Timestamp) -> Result<bool, 
         .is_some_and(|tie| tie.id != migration.to);
     if is_tied && source_is_gone(state, migration, now)? {
         return Err(
-            "its state directory could not be saved; `quorate cluster health` shows the cause".into(),
+            "its state directory could not be saved; `quorate cluster health` shows the cause, and how to force the move".into(),
         );
     }
     Ok(migration.overlaps || source_is_gone(state, migration, now)?)
@@ -292,6 +297,10 @@ fn released(state: &State, migration: &Migration, now: Timestamp) -> Result<bool
 }
 
 fn freeze(state: &mut State, migration: &mut Migration) -> MigrationStep {
+    // The cutover would deliver the source's messages again, so a source that may drain finishes them first.
+    let source = state.placements.get(&migration.source);
+    migration.overlaps &=
+        !source.is_some_and(|one| state.holds_messages(one) && state.drain_seconds(one) > 0);
     if !migration.overlaps {
         migration.frozen_at = Some(state.now);
         release_source(state, migration);

@@ -9,7 +9,7 @@ use super::{
     *,
 };
 use crate::{
-    command::{AgentEdit, BundleCommand, CheckpointCommand},
+    command::{AgentEdit, BundleCommand, CheckpointCommand, Stored},
     model::{BlobId, BundleId, Desired, RolloutState, UNUSED_BUNDLE_RETENTION},
 };
 
@@ -99,6 +99,39 @@ fn only_bundles_that_no_generation_uses_are_collected() {
     bench.runners_report();
     assert!(collect(&mut bench, 0).is_empty());
     assert_eq!(bench.state.blob_bytes(), 0);
+}
+
+#[test]
+fn unused_bundles_give_way_at_the_quota_unless_a_deploy_may_be_waiting() {
+    let upload = |bench: &mut StateFixture, n| {
+        let stored = Stored {
+            quota: 2 * 4096,
+            ..stored(n)
+        };
+        let append = BundleCommand::Append {
+            id: id(n),
+            bytes: 1,
+            offset: 0,
+            seen: None,
+            stored,
+        };
+        bench.apply(Command::Bundle(append)).is_ok()
+    };
+    for (version, evicts) in [(2, false), (3, true)] {
+        let mut bench = StateFixture::with_room(1).at_version(version);
+        assert!(upload(&mut bench, 1) && upload(&mut bench, 2));
+        bench.deploy_with(1, 0, json!({"bundles": {"code": id(1)}}));
+        assert!(!upload(&mut bench, 3));
+        bench.desire(1, Desired::Removed).unwrap();
+        assert_eq!(upload(&mut bench, 3), evicts);
+        assert!(bench.state.blob_bytes() == 2 * 4096 && bench.state.bundle(id(2)).is_some());
+
+        bench.deploy_with(2, 0, json!({"bundles": {"code": id(2)}}));
+        bench.pass(601);
+        bench.apply(Command::Bundle(BundleCommand::Evict)).unwrap();
+        assert_eq!(bench.state.blob_bytes() == 4096, evicts);
+        assert!(bench.state.bundle(id(2)).is_some());
+    }
 }
 
 #[test]

@@ -188,6 +188,67 @@ fn a_drain_waits_for_an_unsaved_directory_until_it_is_forced() {
 }
 
 #[test]
+fn a_container_with_a_directory_set_aside_is_not_idle() {
+    let mut bench = StateFixture::with_room(1).at_version(3);
+    assert!(bench.state.is_idle(ContainerId(1)));
+    let host = HostInfo {
+        number: 9,
+        set_aside: Some("/data".into()),
+        ..HostInfo::default()
+    };
+    bench.assess(1, bench.container(1).boot, host).unwrap();
+    assert!(!bench.state.is_idle(ContainerId(1)));
+}
+
+#[test]
+fn only_an_operators_forced_drain_discards_a_directory_in_a_pool() {
+    let mut bench = unsaved("0.3.0");
+    let (known, within) = (
+        bench.state.container(ContainerId(1)).unwrap().clone(),
+        Some(std::time::Duration::ZERO),
+    );
+    let mut container = (*known).clone();
+    container.labels.engine = serde_json::from_value(json!({crate::model::POOL_LABEL: "p"})).unwrap();
+    container.drain = Some(bench.state.new_drain(within, OnDeadline::Force).into());
+    bench.state.replace_container(&known, container);
+    assert!(!bench.place(1, 2));
+    let containers = crate::command::Selection::One(ContainerId(1), Precondition::Any);
+    let drain = crate::command::MigrationCommand::Drain {
+        containers,
+        within,
+        on_deadline: OnDeadline::Force,
+    };
+    bench.apply(Command::Migration(drain)).unwrap();
+    assert!(bench.place(1, 2));
+}
+
+#[test]
+fn a_directory_is_near_its_limit_from_80_percent() {
+    let mut bench = running();
+    for (mebibytes, expected) in [(819_u64, 0), (820, 1)] {
+        let (writer, mut chunk) = (process(&bench, 1), stored(1));
+        chunk.blob.bytes = 1 << 20;
+        bench.apply(staging(1, writer, vec![chunk])).unwrap();
+        let put = CheckpointCommand::PutDirectory {
+            replica: replica(1),
+            writer,
+            blob: Blob {
+                bytes: mebibytes << 20,
+                ..chunk.blob
+            },
+            chunks: vec![chunk.blob; mebibytes as usize],
+            condition: Precondition::Any,
+        };
+        bench.apply(Command::Checkpoint(put)).unwrap();
+        let near = bench.state.limit_usage(u64::MAX).filter(|usage| usage.is_near());
+        assert_eq!(
+            Vec::from_iter(near.map(|usage| usage.limit.label())),
+            vec!["state_directory"; expected]
+        );
+    }
+}
+
+#[test]
 fn a_tied_replica_leaves_a_lost_container_and_the_loss_is_reported() {
     let mut bench = unsaved("0.3.0");
     bench.judge(1, ContainerState::Lost, true).unwrap();

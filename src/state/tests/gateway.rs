@@ -107,6 +107,7 @@ fn the_commands_keep_their_encoding_and_need_version_2() {
         scope: Some(Box::new(CallerScope {
             agents: vec!["web-*".parse().unwrap()],
             rate: 100,
+            keys: Vec::new(),
         })),
     };
     let signature = json!({"secret": "key", "scheme": "stripe", "header": "X-Signature"});

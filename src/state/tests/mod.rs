@@ -15,6 +15,7 @@ mod liveness;
 mod migration_fixture;
 mod migrations;
 mod property;
+mod restore_points;
 mod store;
 
 use super::{

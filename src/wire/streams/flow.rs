@@ -1,6 +1,6 @@
 //! One stream as its connection holds it: what has arrived and was not read, what is to be sent.
 
-use std::{collections::VecDeque, io, task::Waker};
+use std::{collections::VecDeque, io, task::Waker, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
@@ -46,6 +46,8 @@ pub(super) struct Flow {
     /// Whether it waits for its turn to send.
     pub queued: bool,
     pub active: Instant,
+    /// Replaces the connection's `stream_idle`.
+    pub idle_limit: Option<Duration>,
     /// Whether [`Mux::reset_expendable`](super::Mux::reset_expendable) resets it.
     pub expendable: bool,
 }
@@ -68,6 +70,7 @@ impl Flow {
             writer: None,
             queued: false,
             active: now,
+            idle_limit: None,
             expendable: false,
         }
     }

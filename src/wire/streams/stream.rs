@@ -5,15 +5,22 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    time::Instant,
+    time::{Instant, sleep},
 };
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::{Shared, flow::Flow, frame::ResetReason};
+
+/// The time between two checks of whether a stream is still open.
+const CHECK: Duration = Duration::from_secs(10);
+
+/// How long the user of a closed stream may take to pass on what it has received.
+const LINGER: Duration = Duration::from_secs(120);
 
 /// A two-way stream of bytes with credit.
 ///
@@ -50,6 +57,29 @@ impl Stream {
         };
         self.shared
             .with(|table| table.with(self.id, Instant::now(), mark));
+    }
+
+    /// Replaces [`Limits::stream_idle`](super::Limits::stream_idle) for this end of the stream.
+    #[cfg_attr(not(feature = "program"), allow(dead_code))]
+    pub(crate) fn set_idle_limit(&self, limit: Duration) {
+        let set = |flow: &mut Flow| {
+            flow.idle_limit = Some(limit);
+            None::<()>
+        };
+        self.shared.with(|table| table.with(self.id, Instant::now(), set));
+    }
+
+    /// Ends about two minutes after both directions have closed. A relay that is blocked on its other side neither reads nor writes
+    /// this stream, so it would not notice that its caller has left.
+    #[cfg_attr(not(feature = "program"), allow(dead_code))]
+    pub(crate) fn abandoned(&self) -> impl Future<Output = ()> + use<> {
+        let (shared, id) = (self.shared.clone(), self.id);
+        async move {
+            while shared.with(|table| table.is_open(id)) {
+                sleep(CHECK).await;
+            }
+            sleep(LINGER).await;
+        }
     }
 
     /// Gives it up, and tells the other end why.

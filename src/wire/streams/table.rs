@@ -288,7 +288,8 @@ impl Table {
     /// Resets idle streams, and closes the connection if it has had no streams for too long.
     pub fn tick(&mut self, now: Instant, woken: &mut Vec<Waker>) {
         let limit = self.limits.stream_idle;
-        self.reset(|flow| now - flow.active >= limit, ResetReason::Idle, woken);
+        let is_idle = |flow: &Flow| now - flow.active >= flow.idle_limit.unwrap_or(limit);
+        self.reset(is_idle, ResetReason::Idle, woken);
         if self.flows.is_empty() && now - self.empty >= self.limits.idle {
             self.close("the connection was idle", true, woken);
         }
@@ -314,6 +315,12 @@ impl Table {
     /// Whether there is something to send.
     pub fn has_news(&self) -> bool {
         !self.cuts.is_empty() || !self.ready.is_empty()
+    }
+
+    /// Whether a stream can still send or receive.
+    pub fn is_open(&self, id: u32) -> bool {
+        let flow = self.flows.get(&id);
+        self.end.is_none() && flow.is_some_and(|flow| flow.is_read() || flow.is_written())
     }
 
     pub fn has_streams(&self) -> bool {

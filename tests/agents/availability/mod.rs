@@ -1,5 +1,6 @@
 //! What callers of the gateway see while managers stop, the quorum is lost, and programs fail.
 
+mod draining;
 mod machines;
 mod managers;
 mod replicas;

@@ -1,6 +1,7 @@
 //! Checkpoints, backups and recovery.
 
 mod blobs;
+mod limits;
 mod recovery;
 pub mod restores;
 mod saving;

@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, ClassVar, Protocol
 
 import objects
 from cluster import MANAGERS, RUNNERS, Cluster
@@ -150,7 +150,14 @@ class Version2:
 
 
 class Version3:
-    """Machines, the circuit breaker's hold, and health checks without a port."""
+    """Machines, the circuit breaker's hold, health checks without a port, draining, retries and keys over HTTP."""
+
+    SLOW_WORK: ClassVar[dict[str, dict[str, object]]] = {
+        "drained": {"drain_seconds": 30},
+        "retried": {"retry": {"first_delay_seconds": 2, "max_delay_seconds": 9, "timer_seconds": 60, "message_seconds": 5}},
+        "patient": {"expose": {"timeout_seconds": 600}},
+        "chatting": {"keyed": True, "expose": {"protocol": "keys"}},
+    }
 
     def __init__(self, cluster: Cluster, binary: Path) -> None:
         self._cluster = cluster
@@ -161,6 +168,16 @@ class Version3:
         spec.write_text(json.dumps({"name": "checked", **IDLE, "expose": {"protocol": "http"}, "health": {"kind": "tcp"}}))
         self._cli("agent", "deploy", "-f", spec)
 
+    def _slow_work(self) -> dict[str, Callable[[], object]]:
+        def deploy(name: str) -> None:
+            spec = self._cluster.directory / f"{name}.json"
+            spec.write_text(json.dumps({"name": name, **IDLE, **self.SLOW_WORK[name]}))
+            self._cli("agent", "deploy", "-f", spec)
+            self._cli("agent", "stop", name)
+
+        specs = {f"the spec of `{name}`": partial(deploy, name) for name in self.SLOW_WORK}
+        return {**specs, "a token for keys": partial(self._cli, "token", "create", "europe", "--agent", "chatting@eu/*")}
+
     def _hold(self) -> None:
         self._cli("cluster", "liveness", "set", "--breaker-hold", "true")
 
@@ -169,12 +186,15 @@ class Version3:
 
     def require_rejected(self) -> None:
         require_finalize_advice({"a health check without a port": self._deploy, "the breaker's hold": self._hold})
+        require_finalize_advice(self._slow_work())
         require(self._machines() == {None}, "a container has a machine before the cluster was finalized")
 
     def use(self) -> None:
         self._deploy()
         self._cli("agent", "stop", "checked")
         self._hold()
+        for step in self._slow_work().values():
+            step()
         until("a runner has reported its machine", lambda: any(self._machines()))
         progress("  machines, the breaker's hold and health checks without a port work")
 
@@ -186,6 +206,9 @@ class Version3:
             require(
                 self._cluster.get("agents/checked", manager)["spec"]["health"]["kind"] == "tcp", f"manager {manager} lost a check"
             )
+            for name, fields in self.SLOW_WORK.items():
+                spec = self._cluster.get(f"agents/{name}", manager)["spec"]
+                require(all(spec.get(key) == value for key, value in fields.items()), f"manager {manager} has {spec}")
 
 
 # By cluster version. A new version needs an entry.

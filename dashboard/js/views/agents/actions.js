@@ -143,7 +143,11 @@ export function scale({ name, desired }, current) {
  */
 export function rollBack({ name, desired, spec, generation: current }, generation) {
   const preview = previewer();
-  const request = () => ({ method: "POST", path: path`/agents/${name}/rollback`, body: { generation } });
+  const request = (/** @type {Values} */ { data }) => ({
+    method: "POST",
+    path: path`/agents/${name}/rollback`,
+    body: { generation, restore_data: data || undefined },
+  });
   const target = generation ? `generation ${generation}` : "the last generation that worked";
   return (
     desired !== "removed" &&
@@ -153,8 +157,10 @@ export function rollBack({ name, desired, spec, generation: current }, generatio
       wide: true,
       title: `Roll back ${name}`,
       description: `The spec of ${target} becomes a new generation. The number of replicas does not change.`,
-      extra: () => dryRunView(preview(asDryRun(request())), ({ agent }) => agent && diffView(pretty(spec), pretty(agent.spec))),
-      command: () => ["agent", "rollback", name, option("--to", generation)],
+      fields: [{ name: "data", type: "checkbox", label: "Also restore its saved data, and restart all replicas together" }],
+      extra: (values) =>
+        dryRunView(preview(asDryRun(request(values))), ({ agent }) => agent && diffView(pretty(spec), pretty(agent.spec))),
+      command: ({ data }) => ["agent", "rollback", name, option("--to", generation), data && "--restore-data"],
       request,
       done: () => `Rolling back ${name}`,
     }

@@ -10,7 +10,7 @@ import { cursorTable } from "../content/cursor-table.js";
 import { saveFile } from "../content/files.js";
 
 /** @typedef {import("../../ui/action.js").Action} Action */
-/** @typedef {{replica: number, version: number, bytes: number, sha256: string, epoch: number | null, saved_at: number}} Checkpoint */
+/** @typedef {{replica: number, version: number, bytes: number, sha256: string, epoch: number | null, saved_at: number, generation?: number, restoring?: boolean}} Checkpoint */
 
 /**
  * @param {import("./types.js").Agent} agent
@@ -69,7 +69,12 @@ export function checkpointsTab(page, name) {
       { title: "Version", cell: (row) => row.version },
       { title: "Replica", numeric: true, cell: (row) => row.replica },
       { title: "Size", numeric: true, cell: (row) => bytes(row.bytes) },
-      { title: "Saved", cell: (row) => [age(row.saved_at), row.epoch === null && [" ", h("span.tag", "uploaded")]] },
+      { title: "Saved", cell: (row) => [age(row.saved_at), row.epoch === null && [" ", h("span.tag", "by an operator")]] },
+      {
+        title: "Rollback",
+        optional: true,
+        cell: (row) => (row.restoring ? "At next start" : row.generation && `Generation ${row.generation}`),
+      },
       { title: "SHA-256", wide: true, optional: true, cell: (row) => h("code", row.sha256) },
       {
         title: "",

@@ -5,7 +5,7 @@ import { micros } from "../../core/format.js";
 import { copyButton, NONE } from "../../ui/text.js";
 
 /** @type {Record<string, string>} */
-const PROTOCOLS = { http: "HTTP", mcp: "MCP", "mcp-stdio": "MCP (stdio)", a2a: "A2A", webhook: "Webhook" };
+const PROTOCOLS = { http: "HTTP", mcp: "MCP", "mcp-stdio": "MCP (stdio)", a2a: "A2A", webhook: "Webhook", keys: "Keys" };
 
 /** @param {import("./types.js").ExposedAgent} agent */
 export const protocolText = ({ protocol }) => PROTOCOLS[protocol] ?? protocol;
@@ -24,6 +24,7 @@ export const latencyText = (value) => (value === null ? NONE : micros(value));
 export function urlText({ protocol }, url) {
   if (url === null) return NONE;
   const text = h("code", url);
-  const shown = protocol === "http" ? h("a", { href: url, target: "_blank", rel: "noopener noreferrer" }, text) : text;
+  const hasPage = protocol === "http" || protocol === "keys";
+  const shown = hasPage ? h("a", { href: url, target: "_blank", rel: "noopener noreferrer" }, text) : text;
   return [shown, " ", copyButton(url, "Copy URL")];
 }

@@ -33,7 +33,7 @@ const OWN_VIEW = ["agent", "container", "engine", "pool"];
 const FOLDED_ROWS = 6;
 
 /** Health checks that the summary and the managers' status already cover. */
-const COVERED_CHECKS = new Set(["quorum", "managers", "engines", "containers", "breaker"]);
+const COVERED_CHECKS = new Set(["quorum", "managers", "engines", "containers", "breaker", "saves"]);
 
 /** @type {Record<string, string>} The list of all objects with a problem. */
 const LISTS = {
@@ -48,6 +48,8 @@ const LISTS = {
   emergency_stop: "/stops",
   hub_full: "/messages",
   mailbox_full: "/messages?state=full",
+  mailbox_near_limit: "/messages",
+  cluster_near_limit: "/agents",
 };
 
 /** @type {import("../../ui/action.js").Action} */
@@ -73,13 +75,14 @@ function listOf({ problem, kind }) {
 /**
  * @param {Problem} item
  * @param {number} unlisted The number of further objects with this problem.
+ * @param {number} nth Tells apart the rows of one object, which can be near several limits.
  */
-function row(item, unlisted) {
+function row(item, unlisted, nth) {
   const { severity, problem, kind, name, reason, since } = item;
   const url = name && OWN_VIEW.includes(kind) ? objectHref(kind, name) : listOf(item);
   return h(
     "li",
-    { key: `${problem} ${name ?? reason}` },
+    { key: `${problem} ${name} ${nth}` },
     badge(problem, { tone: TONES[severity] ?? "idle", title: words(severity) }),
     h("a.name", { href: url }, name ?? words(kind)),
     h("p", { title: reason }, reasonText(reason)),
@@ -125,7 +128,8 @@ export function attention(page) {
     const shown = isExpanded ? all : all.slice(0, FOLDED_ROWS);
     const rows = shown.map((item) => {
       const same = shown.filter((other) => other.problem === item.problem);
-      return row(item, same.at(-1) === item ? (problems[item.problem] ?? 0) - same.length : 0);
+      const nth = same.filter((other) => other.name === item.name).indexOf(item);
+      return row(item, same.at(-1) === item ? (problems[item.problem] ?? 0) - same.length : 0, nth);
     });
     const onclick = () => page.setQuery({ problems: isExpanded ? null : "all" });
     const toggle = h("button.button.small.quiet", { type: "button", onclick }, isExpanded ? "Show fewer" : "Show more");

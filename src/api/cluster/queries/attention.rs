@@ -22,14 +22,20 @@ use crate::{
         AgentState, Container, ContainerState, Desired, DrainState, EngineState, HealthStatus, ObjectKind,
         POOL_LABEL, RolloutState, Timestamp, hub::MailboxId,
     },
-    state::State,
+    state::{Limit, LimitUsage, State},
 };
 
 /// How long an agent is listed after a restart.
 const RECENT: Duration = Duration::from_secs(3600);
 
-/// Lists up to `per_problem` problems of each type.
-pub(super) fn attention(state: &State, digests: &Digests, output: Output, per_problem: usize) -> Attention {
+/// Lists up to `per_problem` problems of each type. `quota` is `blobs.quota`.
+pub(super) fn attention(
+    state: &State,
+    digests: &Digests,
+    output: Output,
+    per_problem: usize,
+    quota: u64,
+) -> Attention {
     let mut found = Findings {
         per_problem,
         by_type: BTreeMap::new(),
@@ -43,6 +49,7 @@ pub(super) fn attention(state: &State, digests: &Digests, output: Output, per_pr
     found.check_rollouts(digests, output);
     found.check_engines_and_pools(state);
     found.check_mailboxes(state);
+    found.check_limits(state, quota);
     found.finish()
 }
 
@@ -57,14 +64,16 @@ fn classify(problem: Type) -> (Severity, ObjectKind) {
             (Critical, Agent)
         }
         Type::MailboxFull => (Critical, Mailbox),
-        Type::EmergencyStop => (Warning, Cluster),
+        Type::EmergencyStop | Type::ClusterNearLimit => (Warning, Cluster),
         Type::EngineUnreachable => (Warning, Engine),
         Type::PoolFailing => (Warning, Pool),
-        Type::AgentUnschedulable | Type::AgentRestarted | Type::RolloutStalled => (Warning, Agent),
+        Type::AgentUnschedulable | Type::AgentRestarted | Type::RolloutStalled | Type::AgentNearLimit => {
+            (Warning, Agent)
+        }
         Type::ContainerSuspect | Type::ContainerUnhealthy | Type::DrainStuck | Type::StateSetAside => {
             (Warning, Container)
         }
-        Type::DeadLetters => (Warning, Mailbox),
+        Type::DeadLetters | Type::MailboxNearLimit => (Warning, Mailbox),
         Type::RolloutReverted => (Info, Agent),
         Type::AwaitingApproval | Type::AwaitingRunner => (Info, Container),
     }
@@ -277,6 +286,27 @@ impl Findings {
             if let Some(trouble) = &pool.trouble {
                 self.add(Type::PoolFailing, || Detail::of(&pool.spec.name, trouble));
             }
+        }
+    }
+
+    fn check_limits(&mut self, state: &State, quota: u64) {
+        for usage in state.limit_usage(quota).filter(LimitUsage::is_near) {
+            let problem = match usage.limit {
+                // These are already listed as full.
+                Limit::Hub if state.is_hub_full() => continue,
+                Limit::MailboxMessages | Limit::MailboxBytes if usage.ratio() >= 0.9 => continue,
+                Limit::MailboxMessages | Limit::MailboxBytes => Type::MailboxNearLimit,
+                Limit::BlobQuota | Limit::Bundles | Limit::Hub | Limit::KeyMemory => Type::ClusterNearLimit,
+                Limit::StateDirectory
+                | Limit::Checkpoint
+                | Limit::Keys
+                | Limit::StateBytes
+                | Limit::Timers => Type::AgentNearLimit,
+            };
+            self.add(problem, || Detail {
+                name: usage.name(state),
+                ..Detail::unnamed(usage.describe(state))
+            });
         }
     }
 

@@ -40,8 +40,13 @@ pub(super) async fn summary(State(app): State<App>, request: Request) -> Result<
     let per_problem = number(&params, "per_problem", 0..=100, 5)?;
     let output = Output::for_caller(&call);
     let view = app.view(&params).await?;
+    let quota = app.blobs().quota();
     let response = app.scanner().respond(view, move |state, digests| {
-        summarize(state, digests, attention(state, digests, output, per_problem))
+        summarize(
+            state,
+            digests,
+            attention(state, digests, output, per_problem, quota),
+        )
     });
     response.await
 }

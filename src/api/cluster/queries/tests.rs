@@ -72,7 +72,13 @@ fn many_problems_of_one_type_hide_no_other_type() {
     }
     fixture.engine(1).unwrap();
     fixture.observe(1, "found", ObservedState::Running).unwrap();
-    let found = attention(&fixture.state, &digests_of(&fixture.state), Output::Hidden, 2);
+    let found = attention(
+        &fixture.state,
+        &digests_of(&fixture.state),
+        Output::Hidden,
+        2,
+        u64::MAX,
+    );
     let listed: Vec<_> = found
         .items
         .iter()
@@ -100,7 +106,13 @@ fn pass(fixture: &mut StateFixture, time: Duration) {
 }
 
 fn assert_only_problem(fixture: &StateFixture, problem: AttentionType, name: &str, words: &str) {
-    let found = attention(&fixture.state, &digests_of(&fixture.state), Output::Visible, 2);
+    let found = attention(
+        &fixture.state,
+        &digests_of(&fixture.state),
+        Output::Visible,
+        2,
+        u64::MAX,
+    );
     let [item] = &found.items[..] else {
         panic!("{found:?}");
     };
@@ -122,7 +134,13 @@ fn a_crash_loop_is_a_problem_until_the_agent_is_stopped() {
     }
     assert_only_problem(&fixture, AttentionType::AgentCrashLoop, "a1", "seen");
     fixture.desire(1, Desired::Stopped).unwrap();
-    let found = attention(&fixture.state, &digests_of(&fixture.state), Output::Visible, 2);
+    let found = attention(
+        &fixture.state,
+        &digests_of(&fixture.state),
+        Output::Visible,
+        2,
+        u64::MAX,
+    );
     assert_eq!(found.total, 0);
 }
 
@@ -185,6 +203,6 @@ fn a_pool_that_cannot_grow_is_a_problem() {
 #[test]
 fn a_full_hub_is_a_problem() {
     let state = StateFixture::with_full_hub().state;
-    let found = attention(&state, &digests_of(&state), Output::Hidden, 2);
+    let found = attention(&state, &digests_of(&state), Output::Hidden, 2, u64::MAX);
     assert_eq!(found.problems.get("hub_full"), Some(&1), "{found:?}");
 }

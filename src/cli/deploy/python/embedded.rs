@@ -36,11 +36,13 @@ pub(super) static FILES: &[(&str, &[u8])] = files![
     "_keyed.py",
     "_local.py",
     "_message.py",
+    "_output.py",
     "_state.py",
     "_stream.py",
     "_threads.py",
     "_typed.py",
     "_wait.py",
+    "_web.py",
     "_worker.py",
     "py.typed",
 ];

@@ -11,9 +11,12 @@ use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Timestamp, hub::shortened};
+use crate::model::{Timestamp, hub::shortened, text::sanitize};
 
 const MAX_CRON_BYTES: usize = 200;
+
+/// Room for any explanation of the parser, which may quote the expression.
+const MAX_EXPLANATION: usize = 3 * MAX_CRON_BYTES;
 
 /// Missed cron occurrences are counted up to this number.
 const MAX_COUNTED: u32 = 100;
@@ -59,6 +62,15 @@ pub struct Occurrence {
     pub next: Option<Timestamp>,
 }
 
+/// With `open_steps`, it accepts a step without a full range, such as `0/15` or `/15`.
+fn parser(open_steps: bool) -> CronParser {
+    CronParser::builder()
+        .year(Year::Disallowed)
+        .fixed_time_rule(FixedTimeRule::NoWildcard)
+        .sloppy_ranges(open_steps)
+        .build()
+}
+
 struct Calendar(Cron, TimeZone);
 
 impl Calendar {
@@ -67,16 +79,13 @@ impl Calendar {
             format!(
                 "`{}` is not a valid cron expression ({}): use five fields such as `30 9 * * MON-FRI`, or six with the seconds first",
                 shortened(expression),
-                shortened(why)
+                sanitize(why.trim_end_matches('.'), MAX_EXPLANATION)
             )
         };
         if expression.len() > MAX_CRON_BYTES {
             return Err(invalid("it has more than 200 bytes"));
         }
-        let parser = CronParser::builder()
-            .year(Year::Disallowed)
-            .fixed_time_rule(FixedTimeRule::NoWildcard);
-        let cron = parser.build().parse(expression);
+        let cron = parser(true).parse(expression);
         let cron = cron.map_err(|why| invalid(&why.to_string()))?;
         let zone = TimeZone::get(timezone).ok().filter(|zone| !zone.is_unknown());
         let zone = zone.ok_or_else(|| {
@@ -115,6 +124,15 @@ impl Recurrence {
                 first.map(drop).ok_or_else(never)
             }
         }
+    }
+
+    /// Whether managers before cluster version 3 cannot parse it. As leaders they would end the schedule without an error.
+    pub(crate) fn needs_v3(&self) -> bool {
+        let Self::Cron { expression, .. } = self else {
+            return false;
+        };
+        let parses = |open_steps| parser(open_steps).parse(expression).is_ok();
+        expression.contains('/') && !parses(false) && parses(true)
     }
 
     /// The first occurrence after `time`.
@@ -223,6 +241,9 @@ mod tests {
     fn invalid_rules_are_named() {
         for (rule, words) in [
             (cron("61 * * * *", "UTC"), "not a valid cron expression"),
+            (cron("@reboot", "UTC"), "at application startup instead)"),
+            (cron("60/15 * * * *", "UTC"), "not a valid cron expression"),
+            (cron("0/0 * * * *", "UTC"), "not a valid cron expression"),
             (cron("", "UTC"), "not a valid cron expression"),
             (cron("0 0 30 2 *", "UTC"), "matches no date"),
             (cron("* * * * *", "Mars/Olympus"), "not a known time zone"),
@@ -233,5 +254,27 @@ mod tests {
             assert!(error.contains(words), "{error}");
         }
         cron("*/5 * * * * *", "America/New_York").check().unwrap();
+    }
+
+    #[test]
+    fn a_step_without_a_full_range_works_from_cluster_version_3() {
+        for (minutes, next, since) in [
+            ("0/15", 30, 3),
+            ("5/15", 35, 3),
+            ("1,/15", 30, 3),
+            ("*/15", 30, 2),
+            ("5-59/15", 35, 2),
+        ] {
+            let expression = format!("{minutes} * * * *");
+            let rule = cron(&expression, "UTC");
+            rule.check().unwrap();
+            assert_eq!(
+                rule.next_after(Timestamp(20 * 60_000)),
+                Some(Timestamp(next * 60_000))
+            );
+            let job = serde_json::json!({"name": "a", "command": "x", "kind": "job", "schedule": {"cron": expression}});
+            let job: crate::model::AgentSpec = serde_json::from_str(&job.to_string()).unwrap();
+            assert_eq!(job.since(), since, "{minutes}");
+        }
     }
 }

@@ -33,7 +33,7 @@ use crate::{
     http::{
         Body, Problem, Request, Response,
         path::name_in,
-        proxy::{Outbound, vouched},
+        proxy::{GATEWAY_IDLE, Outbound, splice_for_gateway, vouched},
     },
     model::{
         GATEWAY_CONNECTIONS, MAX_PROXY_FRAME_BYTES, PROXIED_IN, PROXIED_OUT, PlacementId, ProxyCall,
@@ -273,10 +273,19 @@ impl Proxy {
                 None => pending().await,
             }
         };
+        let abandoned = stream.abandoned();
+        let carried = async {
+            if via != Via::Gateway {
+                return crate::http::splice(stream, target).await;
+            }
+            stream.set_idle_limit(GATEWAY_IDLE);
+            splice_for_gateway(stream, target).await
+        };
         tokio::select! {
             biased;
             () = fenced => Ok(()),
-            carried = crate::http::splice(stream, target) => Ok(carried?),
+            carried = carried => Ok(carried?),
+            () = abandoned, if via == Via::Gateway => Ok(()),
         }
     }
 

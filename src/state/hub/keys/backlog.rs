@@ -136,6 +136,12 @@ impl State {
         )
     }
 
+    /// The number of messages that may wait for one key.
+    pub(super) fn backlog_limit(&self, agent: &Agent) -> u64 {
+        let share = u64::from(self.policy_of(&MailboxId::Agent(agent.id)).max_messages) / MAILBOX_SHARES;
+        share.clamp(1, agent.spec.key_policy().max_backlog.max(1).into())
+    }
+
     pub(super) fn room_in_backlog(
         &self,
         agent: &Agent,
@@ -144,8 +150,7 @@ impl State {
     ) -> Result<(), HubError> {
         let (waiting, dead) = self.key_backlog(agent.id, key);
         let (used, mailbox) = (waiting + dead, self.policy_of(&MailboxId::Agent(agent.id)));
-        let limit = (u64::from(mailbox.max_messages) / MAILBOX_SHARES)
-            .clamp(1, agent.spec.key_policy().max_backlog.max(1).into());
+        let limit = self.backlog_limit(agent);
         let share = u64::from(mailbox.max_bytes) / MAILBOX_SHARES;
         if used.messages == 0 || used.messages < limit && used.bytes + message.post.weight() <= share {
             return Ok(());

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use smol_str::{SmolStr, ToSmolStr, format_smolstr};
 
 use super::{
-    super::{ResolvedCaller, Work, caller::MAX_RECIPIENTS, mailbox::Stage},
+    super::{ResolvedCaller, Work, caller::MAX_RECIPIENTS},
     KeyUsage,
 };
 use crate::{
@@ -161,15 +161,7 @@ impl State {
 
     /// Unlike a plain acknowledgement, a commit is not accepted late: another handler may be working on the message by then.
     fn check_held(&self, who: &ResolvedCaller, number: u64, key: Option<&Key>) -> Result<(), HubError> {
-        let held = who.mailboxes.iter().find_map(|id| {
-            let mailbox = self.mailbox(id)?;
-            let letter = mailbox
-                .letter(number)
-                .filter(|letter| letter.stage == Stage::Taken)?;
-            let holder = mailbox.hold(letter.message.series)?.by?;
-            (holder.who == who.sender && holder.is(who.holder)).then_some(&letter.message)
-        });
-        match held.map(|message| message.post.to.key()) {
+        match self.held_letter(who, number).map(|letter| letter.message.post.to.key()) {
             Some(Some(receiver)) if key != Some(receiver) => Err(HubErrorKind::Invalid.because(format!(
                 "message {number} was sent to a key: set `key` in the commit to the message's `key`"
             ))),

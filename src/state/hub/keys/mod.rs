@@ -11,6 +11,7 @@
 
 mod backlog;
 mod commit;
+pub(super) mod firings;
 mod manage;
 mod store;
 mod timers;

@@ -9,7 +9,7 @@ use super::{
         Work,
         caller::listens,
         capacity::FanOut,
-        mailbox::{EntryEvent, Stage},
+        mailbox::{EntryEvent, Stage, WITHDRAWN},
     },
     commit::TimerUpdates,
 };
@@ -110,7 +110,8 @@ impl State {
         updates.into_iter().collect()
     }
 
-    /// Applies updates that are sorted by name, and withdraws the firings of these timers that no handler holds. Returns the work done.
+    /// Applies updates that are sorted by name, and withdraws the firings of these timers. A handler that holds one may still
+    /// commit it, but it is not retried. Returns the work done.
     pub(super) fn update_timers(
         &mut self,
         agent: AgentId,
@@ -124,17 +125,17 @@ impl State {
         let mut series: Vec<_> = updates.iter().map(|(name, _)| series_of(owner, name)).collect();
         series.dedup();
         let is_updated = |name: &SmolStr| updates.binary_search_by(|(other, _)| other.cmp(name)).is_ok();
-        let waiting = series
-            .into_iter()
-            .flat_map(|series| self.waiting_firings(&id, series));
-        let outdated = waiting
-            .filter(|(_, name)| is_updated(name))
-            .map(|(number, _)| number);
-        let outdated: Vec<_> = outdated.collect();
+        let firings = series.into_iter().flat_map(|series| self.firings_in(&id, series));
+        let outdated = firings.filter(|(_, name, is_held)| is_updated(name) && (!is_held || self.is_v3()));
+        let outdated: Vec<_> = outdated.map(|(number, _, is_held)| (number, is_held)).collect();
         if !outdated.is_empty() {
             self.change_mailbox(&id, |mailbox, fates| {
-                for number in &outdated {
-                    mailbox.end(*number, EntryEvent::Acknowledged, fates);
+                for &(number, is_held) in &outdated {
+                    if is_held {
+                        mailbox.change(number, |letter| letter.expires = WITHDRAWN);
+                    } else {
+                        mailbox.end(number, EntryEvent::Acknowledged, fates);
+                    }
                 }
             });
         }
@@ -153,14 +154,33 @@ impl State {
         id: &MailboxId,
         series: OrderingKey,
     ) -> impl Iterator<Item = (u64, &'a SmolStr)> + use<'a> {
-        let queue = self
-            .mailbox(id)
-            .into_iter()
-            .flat_map(move |mailbox| mailbox.queue(series));
-        let queued = queue
-            .take(MAX_SEARCHED)
-            .filter(|(_, letter)| letter.stage == Stage::Queued);
-        queued.filter_map(|(number, letter)| Some((number, &letter.message.timer.as_ref()?.name)))
+        let all = self.firings_in(id, series);
+        all.filter_map(|(number, name, is_held)| (!is_held).then_some((number, name)))
+    }
+
+    /// The numbers and timer names of the firings in a series, and whether a handler holds each.
+    fn firings_in<'a>(
+        &'a self,
+        id: &MailboxId,
+        series: OrderingKey,
+    ) -> impl Iterator<Item = (u64, &'a SmolStr, bool)> + use<'a> {
+        let is_v3 = self.is_v3();
+        let letters = self.mailbox(id).into_iter().flat_map(move |mailbox| {
+            // Before cluster version 3, other messages counted towards the limit of the search.
+            let end = (!is_v3)
+                .then(|| mailbox.queue(series).nth(MAX_SEARCHED))
+                .flatten();
+            let numbers = mailbox.firings().of(series).take(MAX_SEARCHED);
+            let numbers = numbers.take_while(move |number| end.is_none_or(|(end, _)| *number < end));
+            numbers.filter_map(move |number| Some((number, mailbox.letter(number)?)))
+        });
+        letters.filter_map(|(number, letter)| {
+            Some((
+                number,
+                &letter.message.timer.as_ref()?.name,
+                letter.stage == Stage::Taken,
+            ))
+        })
     }
 
     /// The log time at which the leader next has to act on a timer.
@@ -280,7 +300,16 @@ impl State {
 
     /// Returns whether there was room. A full shared mailbox also pauses the agent's other timers, which limits the cost of retries.
     fn send_firing(&mut self, agent: &Agent, id: &MailboxId, message: Message) -> bool {
-        if !self.has_room(id, &message, FanOut::ONE) {
+        // Firings leave half of the mailbox, and half of a key's backlog, to other messages.
+        let mailbox = self.mailbox(id).filter(|_| self.is_v3());
+        let has_share = mailbox.is_some_and(|one| one.firings().have_their_share(one.policy));
+        let of_key = mailbox.filter(|_| message.post.to.key().is_some());
+        if of_key.is_some_and(|one| {
+            2 * one.firings().of(message.series).count() as u64 >= self.backlog_limit(agent)
+        }) {
+            return false;
+        }
+        if has_share || !self.has_room(id, &message, FanOut::ONE) {
             let until = self.now.after(FIRST_RETRY);
             if matches!(id, MailboxId::Agent(_)) {
                 self.change_store(agent.id, |store| store.resting_until = until);

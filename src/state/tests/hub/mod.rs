@@ -1,6 +1,7 @@
 //! Tests of the hub. This file covers delivery: ordering, attempts, and receivers that move or crash.
 
 mod discard;
+mod draining;
 mod endings;
 pub(super) mod fixture;
 mod keys;

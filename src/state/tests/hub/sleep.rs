@@ -321,3 +321,15 @@ fn scaling_down_keeps_the_replica_that_has_a_call() {
     bench.reduce(Some(1));
     assert_eq!(bench.awake(), [2]);
 }
+
+#[test]
+fn another_replica_is_woken_while_one_drains() {
+    for (version, expected) in [(3, &[1, 2][..]), (2, &[1])] {
+        let mut bench = asleep(2, json!({})).at_version(version);
+        bench.backlog(0..1);
+        bench.start_awake_replicas();
+        bench.take(&bench.process(2, 1), 1);
+        bench.update_command(2);
+        assert_eq!(bench.awake(), expected);
+    }
+}

@@ -44,7 +44,7 @@ fn spec(agent: AgentId, variant: usize) -> Arc<AgentSpec> {
     let mut spec: Value = match (agent, variant) {
         (KEYED, 0) => json!({"keyed": true, "keys": limits}),
         (KEYED, 1) => json!({"keyed": true, "keys": limits, "replicas": 2, "sleep_after_seconds": 1}),
-        (KEYED, _) => json!({"keyed": true, "replicas": 3, "autoscale": autoscale(0)}),
+        (KEYED, _) => json!({"keyed": true, "replicas": 3, "autoscale": autoscale(0), "retry": {}}),
         (SCHEDULED, 0) => json!({"kind": "job", "schedule": schedule("merge", "replace")}),
         (SCHEDULED, 1) => json!({"kind": "job", "schedule": schedule("skip", "skip"), "replicas": 2}),
         (SCHEDULED, _) => json!({"kind": "job", "schedule": schedule("all", "queue")}),
@@ -93,7 +93,7 @@ pub(super) fn world() -> Vec<Command> {
         ..Commit::default()
     };
     vec![
-        Command::Cluster(ClusterCommand::Finalize { version: 2 }),
+        Command::Cluster(ClusterCommand::Finalize { version: 3 }),
         deploy(KEYED),
         deploy(SCHEDULED),
         deploy(SLEEPER),

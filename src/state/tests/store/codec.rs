@@ -134,8 +134,8 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
             HubOp::OpenPositions { .. } => 87,
             HubOp::TakeFromNats(_) => 88,
             HubOp::Withdraw { .. } => 90,
-            // Not generated: its encoding is tested in `hub/keys`.
-            HubOp::Commit { .. } => COMMANDS,
+            // Not generated: their encoding is tested in `hub/keys`.
+            HubOp::Commit { .. } | HubOp::Cancel(_) => COMMANDS,
         },
         Command::Hub(HubCommand::Tick) => 81,
         Command::Hub(HubCommand::PutInbox { .. }) => 82,

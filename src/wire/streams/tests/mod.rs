@@ -214,3 +214,25 @@ async fn idle_streams_and_connections_end() {
     assert!(reason.contains("the connection was idle"), "{reason}");
     timeout(Duration::from_secs(1), far.closed()).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_can_have_its_own_idle_limit() {
+    let (near, far) = pair(1000, Limits::default());
+    let (mut one, other) = stream(&near, &far).await;
+    let limit = 2 * Limits::default().stream_idle;
+    one.set_idle_limit(limit);
+    other.set_idle_limit(limit);
+    assert!(timeout(limit - PATIENCE / 2, one.read_u8()).await.is_err());
+    assert!(within(one.read_u8()).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_is_abandoned_when_its_other_end_is_dropped_but_not_when_it_is_half_closed() {
+    let (near, far) = pair(1000, Limits::default());
+    let (mut one, other) = stream(&near, &far).await;
+    let wait = Duration::from_secs(140);
+    one.shutdown().await.unwrap();
+    assert!(timeout(wait, other.abandoned()).await.is_err());
+    drop(one);
+    timeout(wait, other.abandoned()).await.unwrap();
+}

@@ -1,6 +1,8 @@
 //! Tests of commits and keys.
 
 mod packs;
+mod requests;
+mod retries;
 mod timers;
 
 use serde_json::{Value, json};
@@ -20,6 +22,11 @@ fn keyed(mut fields: Value) -> (StateFixture, HubCaller, HubCaller) {
     let bench = StateFixture::with_hub(&[2, 3], fields);
     let (one, other) = (bench.process(2, 1), bench.process(2, 2));
     (bench, one, other)
+}
+
+fn keyed_at_version_3(fields: Value) -> (StateFixture, HubCaller, HubCaller) {
+    let (bench, one, other) = keyed(fields);
+    (bench.at_version(3), one, other)
 }
 
 fn key(text: &str) -> StateOwner {

@@ -5,7 +5,7 @@ use crate::model::hub::MessageKind;
 
 impl StateFixture {
     /// Lets time pass, and then acts as the leader's loop does.
-    fn fire_after(&mut self, seconds: u64) {
+    pub(super) fn fire_after(&mut self, seconds: u64) {
         self.tick_after(seconds);
         while self.state.timers_due().is_some_and(|due| due <= self.state.now()) {
             self.keys_command(KeyCommand::Fire(self.state.due_firings()))
@@ -13,7 +13,7 @@ impl StateFixture {
         }
     }
 
-    fn set_timer(&mut self, caller: &HubCaller, timer: Value) {
+    pub(super) fn set_timer(&mut self, caller: &HubCaller, timer: Value) {
         self.commit_as(caller, json!({"key": "k", "timers": {"set": [timer]}}))
             .unwrap();
     }

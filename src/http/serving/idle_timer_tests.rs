@@ -1,0 +1,70 @@
+//! Tests of slow handlers, on an in-memory connection with paused time.
+
+use futures::stream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+use super::*;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Starts its response after an hour, and then sends two parts, each after this pause.
+struct Slow(Duration);
+
+impl Serve for Slow {
+    type Guard = ();
+    const HTTP2: bool = false;
+
+    fn let_in(&self, _: Option<IpAddr>) -> Option<()> {
+        Some(())
+    }
+
+    async fn answer(&self, request: Request) -> Response {
+        let parts = stream::iter([self.0; 2]).then(|pause| async move {
+            sleep(pause).await;
+            io::Result::Ok(vec![b'x'; 1 << 17])
+        });
+        let response = (axum::Extension(Lasting), Body::from_stream(parts)).into_response();
+        let handler = async {
+            sleep(HOUR).await;
+            io::Result::Ok(response)
+        };
+        let timer = IdleTimer::of(&request);
+        timer.suspend(HOUR, handler).await.unwrap()
+    }
+}
+
+/// Whether a client that starts to read after `delay` gets the whole response.
+async fn is_complete(service: Slow, delay: Duration) -> bool {
+    let front = Arc::new(Front {
+        service,
+        limits: Limits::default(),
+        acceptor: None,
+        hosts: None,
+        places: Arc::new(Semaphore::new(1)),
+        shutdown: CancellationToken::new(),
+        cut: CancellationToken::new(),
+    });
+    let ((mut near, far), mut response) = (duplex(4096), String::new());
+    let client = async {
+        near.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+            .await
+            .unwrap();
+        sleep(delay).await;
+        near.read_to_string(&mut response).await.unwrap();
+    };
+    tokio::join!(client, drive(far, None, false, &(), &front));
+    assert!(response.starts_with("HTTP/1.1 200"));
+    response.ends_with("\r\n0\r\n\r\n")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_response_outlasts_the_idle_limit_but_not_its_own() {
+    let second = Duration::from_secs(1);
+    assert!(is_complete(Slow(HOUR - second), Duration::ZERO).await);
+    assert!(!is_complete(Slow(HOUR + second), Duration::ZERO).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_does_not_read_a_slow_response_is_cut_off() {
+    assert!(!is_complete(Slow(Duration::ZERO), HOUR + 3 * Limits::default().idle).await);
+}

@@ -1,0 +1,107 @@
+//! Delays a process's stop signal until it has finished its messages and calls, for as long as the managers allow.
+
+use std::{pin::pin, time::Duration};
+
+use futures::FutureExt;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::{
+    activity::{ActivityMeter, submit},
+    health::seconds,
+    lifecycle::{AgentNotices, Lifecycle, ProcessEnd},
+    local_api::CheckpointReason,
+    placement::{Actor, TargetState},
+};
+use crate::{
+    backoff::Backoff,
+    model::{AgentSpec, CallResponse, RunnerCall, session::DETACHED_VERSION},
+    runner::streams::proxy::Endpoint,
+};
+
+/// The time between two requests for the drain time. The longest one is also the delay of a pause during a drain.
+const POLL: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
+
+/// The time limit for one such request.
+const REQUEST: Duration = Duration::from_secs(3);
+
+/// The drain time until a manager has responded.
+const UNCONFIRMED: Duration = Duration::from_secs(10);
+
+impl Lifecycle<'_> {
+    /// Drains the process, and stops it. `asked` is the time of the last request for a checkpoint.
+    pub(super) async fn retire(
+        &mut self,
+        spec: &AgentSpec,
+        (cues, endpoint): (&AgentNotices, &Endpoint),
+        mut asked: Instant,
+        mut fenced: impl Future<Output = ()> + Unpin,
+    ) -> ProcessEnd {
+        let (actor, every) = (self.actor, spec.checkpoint.unwrap_or_default().every_seconds);
+        let mut drained = pin!(actor.drain(endpoint, spec, self.stop_policy().grace));
+        let exited = loop {
+            tokio::select! {
+                biased;
+                () = &mut fenced => return self.end_fenced().await,
+                () = actor.context.hurry.cancelled() => break None,
+                () = &mut drained => break None,
+                status = self.process.wait() => break Some(self.ended(status.ok()).await),
+                () = sleep_until(asked + seconds(every)), if self.setup.record.epoch != 0 && every > 0 => {
+                    asked = Instant::now();
+                    self.request_checkpoint(cues, spec);
+                }
+            }
+        };
+        cues.wanted.send_replace(Some(CheckpointReason::Last));
+        let end = match exited {
+            None => self.stop("stopping as requested", fenced).await,
+            exited => exited,
+        };
+        match end {
+            Some(end @ ProcessEnd::Itself { code, .. }) if !spec.restarts_after(code == 0) => end,
+            _ => ProcessEnd::Ordered,
+        }
+    }
+}
+
+impl Actor {
+    /// Refuses new calls, and waits until the process has no work or its drain time is over.
+    async fn drain(&self, endpoint: &Endpoint, spec: &AgentSpec, grace: Duration) {
+        // Calls get the grace in every stop, even without a manager.
+        let within_grace = async {
+            if spec.sleeps() || spec.takes_gateway_calls() {
+                endpoint.drain(grace, &self.context.exiting).await;
+            }
+        };
+        let mut orders = self.orders.clone();
+        let within_drain_time = async {
+            tokio::select! {
+                biased;
+                // The placement is gone, or the runner is exiting.
+                () = orders.wait_for(|order| order.want != TargetState::Stop).map(drop) => {}
+                () = self.wait_for_work(&endpoint.activity) => {}
+            }
+        };
+        tokio::join!(within_grace, within_drain_time);
+    }
+
+    async fn wait_for_work(&self, activity: &ActivityMeter) {
+        let (uplink, began, mut poll) = (&self.context.facilities.uplink, Instant::now(), POLL);
+        let (mut limit, mut has_messages) = (UNCONFIRMED, activity.is_receiver());
+        let goes_on = |has_messages, limit| (has_messages || activity.has_calls()) && began.elapsed() < limit;
+        activity.refuse_calls();
+        while uplink.protocol() >= DETACHED_VERSION && goes_on(has_messages, limit) {
+            let response = timeout(REQUEST, submit(uplink, &RunnerCall::Drain(self.id))).await;
+            if let Ok(Some(CallResponse::Drain {
+                seconds,
+                holds_messages,
+            })) = response
+            {
+                (limit, has_messages) = (Duration::from_secs(seconds), holds_messages);
+            }
+            if goes_on(has_messages, limit) {
+                sleep(poll.next_max_delay()).await;
+            }
+        }
+        tracing::debug!(replica = %self.replica, took = ?began.elapsed(), has_messages, has_calls = activity.has_calls(), "the drain has ended");
+    }
+}
