@@ -1,56 +1,68 @@
-"""An assistant with one conversation for each user. It sets reminders, and forgets a user on request."""
+"""A chat with one key for each conversation. It streams its answers, sets reminders, and forgets a user on request."""
 
 import asyncio
-import random
 import re
 from dataclasses import dataclass, field
-from typing import Literal
+from datetime import datetime, timedelta
+from pathlib import Path
 
-from quorate import AsyncAgent, Entity, Message, on_timer
+from model import Turn, answer
 
-KEPT_TURNS = 100
+from quorate import AsyncAgent, Entity, Message, Read, Reject, on_timer
+
+HERE = Path(__file__).parent
+KEPT_TURNS, PROMPT_TURNS = 100, 21
+MAX_CHARACTERS = 2000
+MAX_REMINDERS = 10
 UNIT_SECONDS = {"second": 1, "minute": 60, "hour": 3600, "day": 86400}
 REMINDER = re.compile(r"remind me in (?P<count>\d{1,4}) (?P<unit>second|minute|hour|day)s? to (?P<task>.{1,500})", re.IGNORECASE)
 
 agent = AsyncAgent()
-
-
-@dataclass
-class Turn:
-    role: Literal["user", "assistant"]
-    text: str
+agent.serve_page((HERE / "page.html").read_text("utf-8").replace("/* page.js */", (HERE / "page.js").read_text("utf-8")))
 
 
 @dataclass
 class History:
     turns: list[Turn] = field(default_factory=list)
-
-
-async def model(turns: list[Turn]) -> str:
-    """Stands in for a language model: it takes a while, and the same question may get another answer."""
-    await asyncio.sleep(random.uniform(0, 0.05))
-    opening = random.choice(["Interesting.", "I see.", "Good point.", "Tell me more."])
-    return f"{opening} You said: {random.choice([turn.text for turn in turns if turn.role == 'user'])}"
+    reminders: dict[str, datetime] = field(default_factory=dict)
+    """The time of each reminder, by the name of its timer."""
 
 
 @agent.keyed(concurrency=100)
 class Conversation(Entity[History]):
-    """The history, the reply and the timers are committed together, so the history has exactly the answers that were sent."""
+    """The history, the reply and the timers are committed together, so a stopped or failed answer leaves no trace."""
+
+    # An update waits 120 seconds for running answers.
+    handler_timeout = 110
+
+    def on_read(self, request: Read) -> dict[str, object]:
+        due = min(self.state.reminders.values(), default=None)
+        return {"turns": self.state.turns, "next_reminder_seconds": (due - self.now()).total_seconds() if due else None}
 
     async def on_request(self, message: Message) -> str:
-        text = str(message.payload).strip()[:2000]
+        text = "" if message.payload is None else str(message.payload).strip()
+        if not 1 <= len(text) <= MAX_CHARACTERS:
+            raise Reject(f"Write between 1 and {MAX_CHARACTERS} characters.")
         if text.lower() == "forget me":
             self.delete()
             return "I have deleted our conversation and your reminders."
         self.state.turns.append(Turn("user", text))
         if asked := REMINDER.fullmatch(text):
-            seconds = int(asked["count"]) * UNIT_SECONDS[asked["unit"].lower()]
-            self.set_timer(f"reminder-{message.number}", asked["task"], after=seconds)
+            delay = timedelta(seconds=int(asked["count"]) * UNIT_SECONDS[asked["unit"].lower()])
+            self.set_reminder(f"reminder-{message.number}", asked["task"], delay)
             return self.say(f"I will remind you to {asked['task']}.")
-        return self.say(await model(self.state.turns))
+        return self.say(await answer(self.state.turns[-PROMPT_TURNS:], self.emit))
+
+    def set_reminder(self, name: str, task: str, delay: timedelta) -> None:
+        if len(self.state.reminders) >= MAX_REMINDERS:
+            raise Reject(f"You already have {MAX_REMINDERS} reminders.")
+        self.state.reminders[name] = self.now() + delay
+        self.set_timer(name, task, after=delay)
 
     @on_timer("reminder-*")
     def remind(self, message: Message) -> None:
+        assert message.timer
+        self.state.reminders.pop(message.timer.name, None)
         self.send("topic:chat.reminders", {"user": self.key, "text": self.say(f"It is time to {message.payload}.")})
 
     def say(self, text: str) -> str:
