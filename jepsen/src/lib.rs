@@ -19,6 +19,7 @@
 //! | `stateful` | an agent that reports its code, and keeps a counter in its state directory |
 //! | `service` | the web application of the `availability` workload |
 //! | `teller` | a keyed agent whose keys are bank accounts |
+//! | `local_api` | the calls that keyed agents make |
 //! | `canary` | a secret's value that must be found nowhere, and the search for it |
 //! | `workload` | what clients do, and what they were told |
 //! | `history` | operations and faults in order of time |
@@ -36,6 +37,7 @@ pub mod cluster;
 pub mod disk;
 pub mod history;
 pub mod judge;
+mod local_api;
 pub mod machine;
 pub mod matrix;
 pub mod nemesis;

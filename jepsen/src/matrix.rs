@@ -120,7 +120,7 @@ const BLOB_SETS: [(&str, &[&str], bool); 2] = [
 const RESTORE_SETS: [(&str, &[&str], bool); 1] = [("restore", &[RESTORE], true)];
 
 /// The fault sets of `availability`. Each fault strikes at least once, however long that takes.
-const SERVICE_SETS: [(&str, &[&str], bool); 6] = [
+const SERVICE_SETS: [(&str, &[&str], bool); 8] = [
     (
         "availability, a machine and the quorum",
         &["outage-machine", "outage-quorum"],
@@ -151,6 +151,16 @@ const SERVICE_SETS: [(&str, &[&str], bool); 6] = [
             "planned-drain",
             "planned-update",
         ],
+        false,
+    ),
+    (
+        "availability, slow work, agents change",
+        &["slow-update", "slow-scale"],
+        false,
+    ),
+    (
+        "availability, slow work, maintenance",
+        &["slow-drain", "slow-restart"],
         false,
     ),
 ];

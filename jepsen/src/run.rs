@@ -150,6 +150,7 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         binary,
         alarm: CancellationToken::new(),
         seed,
+        slow_work: plan.tools.slow_work,
         options,
         network: machine.network(),
         left_out: plan.left_out.iter().map(LeftOut::to_string).collect(),
@@ -247,6 +248,7 @@ struct Test<'a> {
     binary: PathBuf,
     alarm: CancellationToken,
     seed: u64,
+    slow_work: bool,
     options: &'a RunOptions,
     network: String,
     left_out: Vec<String>,
@@ -314,6 +316,7 @@ impl Test<'_> {
             places: self.cluster.places(),
             gateways: self.cluster.gateways(),
             streaks: Arc::clone(&self.cluster.streaks),
+            slow_work: self.slow_work,
         }
     }
 

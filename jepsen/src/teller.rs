@@ -5,14 +5,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use futures::future::join_all;
-use quorate::model::hub::{MAX_INLINE_BYTES, MAX_LOGGED_STATE_BYTES, MessageView, ReceivedMessages};
+use quorate::model::hub::{MAX_INLINE_BYTES, MAX_LOGGED_STATE_BYTES, MessageView};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::beat;
+use crate::local_api::LocalApi;
 
 /// The agent's name.
 pub const AGENT: &str = "bank";
@@ -143,37 +144,16 @@ fn handle(message: &MessageView) -> Result<Value> {
     }))
 }
 
-struct LocalApi {
-    http: reqwest::Client,
-    url: String,
-    token: String,
-}
-
-impl LocalApi {
-    async fn post(&self, path: &str, body: &Value) -> Result<reqwest::Response> {
-        let request = self.http.post(format!("{}/v1/{path}", self.url));
-        let response = request.bearer_auth(&self.token).json(body).send().await?;
-        if !response.status().is_success() {
-            bail!("{path}: {}", response.text().await?);
-        }
-        Ok(response)
-    }
-
-    /// A commit that fails, or whose outcome is unknown, is not repeated: its message returns unless it took effect.
-    async fn serve_batch(&self) -> Result<()> {
-        let received = self
-            .post("hub/receive", &json!({"max": 16, "wait_seconds": 5}))
-            .await?;
-        let received: ReceivedMessages = received.json().await?;
-        let commits = received
-            .messages
-            .iter()
-            .map(|message| async { self.post("commit", &handle(message)?).await });
-        join_all(commits)
-            .await
-            .into_iter()
-            .try_for_each(|done| done.map(drop))
-    }
+/// A commit that fails, or whose outcome is unknown, is not repeated: its message returns unless it took effect.
+async fn serve_batch(api: &LocalApi) -> Result<()> {
+    let messages = api.receive(16).await?;
+    let commits = messages
+        .iter()
+        .map(|message| async { api.post("commit", &handle(message)?).await });
+    join_all(commits)
+        .await
+        .into_iter()
+        .try_for_each(|done| done.map(drop))
 }
 
 /// Runs the agent until it is killed.
@@ -181,18 +161,9 @@ impl LocalApi {
 /// # Errors
 /// The process is not an agent with a loopback API.
 pub fn act() -> Result<()> {
-    quorate::security::install_crypto();
-    let api = LocalApi {
-        http: reqwest::Client::builder().no_proxy().build()?,
-        url: beat::own("QUORATE_API_URL")?,
-        token: beat::own("QUORATE_API_TOKEN")?,
-    };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    runtime.block_on(async {
+    LocalApi::run(async |api| {
         loop {
-            if let Err(error) = api.serve_batch().await {
+            if let Err(error) = serve_batch(api).await {
                 eprintln!("{error:#}");
                 sleep(Duration::from_millis(100)).await;
             }

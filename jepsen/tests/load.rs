@@ -38,6 +38,7 @@ fn context(
         places: Vec::new(),
         gateways: Vec::new(),
         streaks: Arc::default(),
+        slow_work: false,
     }
 }
 

@@ -2,10 +2,10 @@
 
 use super::{Findings, Verdict};
 use crate::history::{Call, History, Window, calls, windows};
-use crate::nemesis::{PLANNED, must_serve_during};
+use crate::nemesis::{is_planned, must_serve_during};
 use crate::service::{AGENTS, BROKEN, COUNTER};
 
-const SECOND: u64 = 1_000_000_000;
+pub(super) const SECOND: u64 = 1_000_000_000;
 
 /// Service has returned by some time if all calls that ended in this period before it succeeded.
 const LAST: u64 = 4 * SECOND;
@@ -13,7 +13,7 @@ const LAST: u64 = 4 * SECOND;
 /// An agent is down at some time if no call to it was answered within this period before or after.
 const AROUND: u64 = 6 * SECOND;
 
-fn ended(call: &Call<'_>) -> u64 {
+pub(super) fn ended(call: &Call<'_>) -> u64 {
     call.end.map_or(u64::MAX, |end| end.time)
 }
 
@@ -25,6 +25,7 @@ fn succeeded(call: &Call<'_>) -> bool {
 pub fn check(history: &History, workload: &str) -> Vec<Verdict> {
     let (reads, calls): (Vec<_>, Vec<_>) = calls(history, workload)
         .into_iter()
+        .filter(|call| AGENTS.contains(&call.key()))
         .partition(|call| call.f() == "status");
     let end = calls
         .iter()
@@ -43,7 +44,7 @@ pub fn check(history: &History, workload: &str) -> Vec<Verdict> {
         status(workload, &calls, &reads, end),
         counts(workload, &calls),
     ];
-    if faults.iter().any(|(fault, _)| fault.fault.starts_with(PLANNED)) {
+    if faults.iter().any(|(fault, _)| is_planned(&fault.fault)) {
         verdicts.push(planned(workload, &calls, &faults));
     }
     verdicts
@@ -82,10 +83,7 @@ fn returns(workload: &str, calls: &[Call<'_>], faults: &[(&Window, u64)], end: u
 
 fn planned(workload: &str, calls: &[Call<'_>], faults: &[(&Window, u64)]) -> Verdict {
     let mut found = Findings::new(workload, "planned changes fail no call");
-    for (window, until) in faults
-        .iter()
-        .filter(|(window, _)| window.fault.starts_with(PLANNED))
-    {
+    for (window, until) in faults.iter().filter(|(window, _)| is_planned(&window.fault)) {
         for call in calls
             .iter()
             .filter(|call| (window.from..*until).contains(&ended(call)))

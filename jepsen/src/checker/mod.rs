@@ -25,6 +25,7 @@ pub mod once;
 pub mod request;
 pub mod rollouts;
 pub mod set;
+pub mod slow;
 pub mod versions;
 
 use serde::{Deserialize, Serialize};

@@ -18,7 +18,7 @@ use super::ledger::{Ledger, Made, Started, stat_field};
 /// How long the kernel may take to stop or end a process.
 const SIGNAL_TAKES: Duration = Duration::from_secs(10);
 /// How long a manager may take to end in order.
-const ORDERLY_END: Duration = Duration::from_secs(30);
+const ORDERLY_END: Duration = Duration::from_secs(60);
 
 /// A running manager.
 #[derive(Debug)]

@@ -24,6 +24,7 @@ mod planned;
 mod power;
 mod restore;
 mod runner;
+mod slow;
 mod target;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -40,8 +41,10 @@ pub use self::drive::{Lane, RECOVERS_WITHIN, Strike, drive};
 pub use self::outage::must_serve_during;
 pub use self::plan::{FAMILIES, LeftOut, Plan, families};
 pub use self::planned::PLANNED;
+pub(crate) use self::planned::is_planned;
 pub use self::restore::RESTORE;
 pub use self::runner::RESPAWN;
+pub(crate) use self::slow::{CHANGE_BEGINS, SLOW, Slow};
 use crate::cluster::{Cluster, Engine};
 
 /// What a fault needs of the cluster it strikes.
@@ -60,6 +63,8 @@ pub struct Tools {
     pub adoption: bool,
     /// The application of the `availability` workload.
     pub service: bool,
+    /// Its agents with slow handlers and state directories.
+    pub slow_work: bool,
 }
 
 impl Tools {
@@ -74,6 +79,7 @@ impl Tools {
             engines: self.engines || other.engines,
             adoption: self.adoption || other.adoption,
             service: self.service || other.service,
+            slow_work: self.slow_work || other.slow_work,
         }
     }
 }

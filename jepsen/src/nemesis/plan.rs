@@ -24,12 +24,13 @@ use super::planned::Planned;
 use super::power::Power;
 use super::restore::Restore;
 use super::runner::{RunnerFailure, RunnerFault};
+use super::slow::Slow;
 use super::target::Target;
-use super::{Fault, Tools};
+use super::{Fault, Tools, is_planned};
 use crate::cluster::Guise;
 
 /// The families, each with what it is.
-pub const FAMILIES: [(&str, &str); 22] = [
+pub const FAMILIES: [(&str, &str); 23] = [
     ("kill", "managers that are killed"),
     ("pause", "managers that stand still"),
     ("partition", "links that are cut"),
@@ -66,6 +67,7 @@ pub const FAMILIES: [(&str, &str); 22] = [
         "accidents that the application of `availability` must survive",
     ),
     ("planned", "changes that must fail no call of `availability`"),
+    ("slow", "such changes during slow handlers and failing saves"),
     (
         "everything",
         "kills, pauses, partitions, bad links, clocks and slow disks at once",
@@ -142,6 +144,10 @@ impl Plan {
         lanes.retain(|lane| !lane.is_empty());
         let tools = lanes.iter().flatten().map(|fault| fault.tools());
         let tools = tools.fold(Tools::default(), Tools::and);
+        ensure!(
+            !tools.slow_work || lanes.iter().flatten().all(|fault| is_planned(fault.name())),
+            "`slow` faults can be combined only with `planned` ones, because an accident may repeat a handler"
+        );
         Ok(Self {
             lanes,
             tools,
@@ -269,6 +275,7 @@ fn all() -> Vec<Arc<dyn Fault>> {
         boxed([Restore]),
         boxed(Outage::ALL),
         boxed(Planned::ALL),
+        boxed(Slow::ALL),
         boxed([Transfer]),
         boxed([Rolling]),
         boxed([Crash]),
@@ -360,6 +367,8 @@ mod tests {
         assert_eq!(names(&lies)[0].len(), 6);
         assert!(lies.tools.engines && lies.tools.adoption);
         assert!(!plan("engine,container").unwrap().tools.adoption);
+        assert!(plan("slow,planned").unwrap().tools.slow_work);
+        assert!(plan("slow,outage").is_err());
         assert!(plan("kil").is_err());
     }
 }

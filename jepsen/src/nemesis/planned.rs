@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::outage::{deploy, effect, machine_of_counter};
-use super::{Effect, Fault, NemesisContext, Tools};
+use super::{Effect, Fault, NemesisContext, SLOW, Tools};
 use crate::cluster::Node;
 use crate::service::{AGENTS, COUNTER};
 
@@ -40,6 +40,11 @@ impl Planned {
         Self::Drain,
         Self::Update,
     ];
+}
+
+/// Whether a fault is a change that must fail no call.
+pub(crate) fn is_planned(fault: &str) -> bool {
+    fault.starts_with(PLANNED) || fault.starts_with(SLOW)
 }
 
 async fn stop(node: &Node) -> Result<()> {
@@ -85,6 +90,20 @@ async fn change_manager(ctx: &NemesisContext, change: Planned, node: &Arc<Node>)
     settle(ctx).await
 }
 
+/// Waits until the containers are empty, and puts them back into service.
+pub(super) async fn finish_drains(ctx: &NemesisContext, containers: &[String]) -> Result<()> {
+    let client = &ctx.cluster.client;
+    for container in containers {
+        while client.container(container).await?.agents > 0 {
+            sleep(PAUSE).await;
+        }
+    }
+    for container in containers {
+        client.undrain_container(container).await?;
+    }
+    Ok(())
+}
+
 async fn drain(ctx: &NemesisContext) -> Result<Effect> {
     let (client, machine) = (&ctx.cluster.client, machine_of_counter(ctx).await?);
     let runners = ctx
@@ -92,28 +111,22 @@ async fn drain(ctx: &NemesisContext) -> Result<Effect> {
         .runners
         .iter()
         .filter(|runner| runner.machine == machine);
-    for runner in runners.clone() {
-        client.drain_container(&runner.name, Default::default()).await?;
+    let containers: Vec<_> = runners.map(|runner| runner.name.clone()).collect();
+    for container in &containers {
+        client.drain_container(container, Default::default()).await?;
     }
-    for runner in runners.clone() {
-        while client.container(&runner.name).await?.agents > 0 {
-            sleep(PAUSE).await;
-        }
-    }
-    for runner in runners {
-        client.undrain_container(&runner.name).await?;
-    }
+    finish_drains(ctx, &containers).await?;
     let now = machine_of_counter(ctx).await?;
     Ok(effect(now != machine, json!({COUNTER: [machine, now]})))
 }
 
-async fn update(ctx: &NemesisContext) -> Result<Effect> {
+pub(super) async fn update(ctx: &NemesisContext, agents: [&'static str; 3]) -> Result<Effect> {
     let version = ctx.chance(rand::Rng::random::<u32>).to_string();
     let mut states = Vec::new();
-    for agent in AGENTS {
+    for agent in agents {
         deploy(ctx, agent, &version).await?;
     }
-    for agent in AGENTS {
+    for agent in agents {
         let state = async || {
             anyhow::Ok(
                 ctx.cluster
@@ -172,7 +185,7 @@ impl Fault for Planned {
     async fn strike(&self, ctx: &NemesisContext) -> Result<Effect> {
         match self {
             Self::Drain => drain(ctx).await,
-            Self::Update => update(ctx).await,
+            Self::Update => update(ctx, AGENTS).await,
             change => {
                 let nodes = ctx.running().await?;
                 for node in &nodes {

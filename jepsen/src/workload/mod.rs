@@ -106,6 +106,8 @@ pub struct WorkloadContext {
     pub gateways: Vec<String>,
     /// Where callers of the gateways record whether they are being served.
     pub streaks: Arc<Streaks>,
+    /// Whether the faults need agents with slow handlers and state directories.
+    pub slow_work: bool,
 }
 
 /// Something clients do, and how to judge it.

@@ -13,4 +13,5 @@ mod registry;
 mod rollouts;
 mod script;
 mod simulated;
+mod slow;
 mod times;

@@ -1,8 +1,9 @@
 //! Clients call a website, a streaming service and a stateful agent through a load balancer, while others read the agents' status.
 //!
-//! It deploys the agents once, and never helps the cluster afterwards.
+//! It deploys the agents once, and never helps the cluster afterwards. The `slow` faults add the clients of [`slow`].
 
 mod balancer;
+mod slow;
 mod streaks;
 
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use anyhow::{Context, Result};
 use async_trait::async_trait;
 use futures::future::join_all;
 use quorate::model::AgentState;
+use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -22,7 +24,7 @@ use super::client::{Ask, WorkloadClient, managers};
 use super::{Workload, WorkloadContext};
 use crate::checker::{self, Verdict};
 use crate::history::{History, Notes, OpKind};
-use crate::service::{self, AGENTS, BROKEN, COUNTER, SITE, STREAM};
+use crate::service::{self, AGENTS, BROKEN, COUNTER, SITE, SLOW_AGENTS, STREAM};
 
 pub const NAME: &str = "availability";
 
@@ -45,18 +47,47 @@ struct Callers {
 }
 
 impl Callers {
+    /// Calls `agent` as its client `number`, until the run stops.
+    async fn keep_calling(
+        &self,
+        ctx: &WorkloadContext,
+        mut client: WorkloadClient,
+        (agent, number): (&'static str, usize),
+        pause: Duration,
+    ) {
+        ctx.streaks.note(agent, number, false);
+        while ctx.stop.run_until_cancelled(sleep(pause)).await.is_some() {
+            let outcome = client
+                .call(Ask::new(agent, agent, Value::Null), self.call(agent))
+                .await;
+            let succeeded = outcome.kind == OpKind::Ok && outcome.value.is_some_and(|body| body != BROKEN);
+            ctx.streaks.note(agent, number, succeeded);
+        }
+    }
+
     async fn call(&self, agent: &str) -> Outcome {
+        let (method, failure) = match agent {
+            SITE => (Method::GET, OpKind::Fail),
+            STREAM => (Method::POST, OpKind::Fail),
+            // The agent may have changed its state.
+            _ => (Method::POST, OpKind::Info),
+        };
+        let build = |gateway: &str| {
+            self.http
+                .request(method, format!("{gateway}/{agent}/"))
+                .timeout(PATIENCE)
+        };
+        self.send(failure, build).await
+    }
+
+    /// Sends the request that `build` makes for a gateway's URL. An error is recorded as `failure`.
+    async fn send(&self, failure: OpKind, build: impl FnOnce(&str) -> RequestBuilder) -> Outcome {
         let Some(gateway) = self.balancer.choose() else {
             return Outcome::not_yet("no gateway is healthy".into());
         };
-        let url = format!("{gateway}/{agent}/");
-        let request = if agent == SITE {
-            self.http.get(url)
-        } else {
-            self.http.post(url)
-        };
+        let request = build(gateway);
         let answer = async {
-            let response = request.bearer_auth(&self.token).timeout(PATIENCE).send().await?;
+            let response = request.bearer_auth(&self.token).send().await?;
             anyhow::Ok((response.status(), response.text().await?))
         };
         let error = match answer.await {
@@ -66,14 +97,8 @@ impl Callers {
             Ok((status, text)) => format!("{gateway}: {status}: {text:.300}"),
             Err(error) => format!("{gateway}: {error:#}"),
         };
-        // The counter may have counted.
-        let kind = if agent == COUNTER {
-            OpKind::Info
-        } else {
-            OpKind::Fail
-        };
         Outcome {
-            kind,
+            kind: failure,
             ..Outcome::not_yet(error)
         }
     }
@@ -96,28 +121,31 @@ async fn serve(ctx: &WorkloadContext) -> Result<()> {
     quorate::security::install_crypto();
     let managers = Arc::new(managers(&ctx.endpoints)?);
     let api = &managers.first().context("there is no manager")?.api;
-    let request = serde_json::from_value(json!({"name": "users", "agents": AGENTS}))?;
+    let mut agents = AGENTS.to_vec();
+    if ctx.slow_work {
+        service::chat::create_log(&ctx.agent_files.lives)?;
+        agents.extend(SLOW_AGENTS);
+    }
+    let request = serde_json::from_value(json!({"name": "users", "agents": agents}))?;
     let callers = Callers {
         token: api.create_caller_token(&request).await?.token.to_string(),
         http: reqwest::Client::builder().no_proxy().build()?,
         balancer: Balancer::new(&ctx.gateways),
     };
-    for agent in AGENTS {
+    for agent in agents {
         api.deploy_agent(&service::spec(&ctx.agent_files, agent, "1")?)
             .await?;
     }
     let (callers, managers) = (&callers, &managers);
-    let calls = CLIENTS.into_iter().enumerate().map(|(number, agent)| async move {
-        let mut client = WorkloadClient::new(ctx, NAME, managers, number);
-        ctx.streaks.note(agent, number, false);
-        while ctx.stop.run_until_cancelled(sleep(BETWEEN_CALLS)).await.is_some() {
-            let outcome = client
-                .call(Ask::new(agent, agent, Value::Null), callers.call(agent))
-                .await;
-            let succeeded = outcome.kind == OpKind::Ok && outcome.value.is_some_and(|body| body != BROKEN);
-            ctx.streaks.note(agent, number, succeeded);
-        }
+    let calls = CLIENTS.into_iter().enumerate().map(|(number, agent)| {
+        let client = WorkloadClient::new(ctx, NAME, managers, number);
+        callers.keep_calling(ctx, client, (agent, number), BETWEEN_CALLS)
     });
+    let slow = async {
+        if ctx.slow_work {
+            slow::call(ctx, callers, managers).await;
+        }
+    };
     let reads = AGENTS.map(|agent| async move {
         let mut client = WorkloadClient::new(ctx, NAME, managers, 0);
         while ctx.stop.run_until_cancelled(sleep(BETWEEN_READS)).await.is_some() {
@@ -126,7 +154,7 @@ async fn serve(ctx: &WorkloadContext) -> Result<()> {
     });
     tokio::select! {
         () = callers.balancer.watch(&callers.http) => {}
-        _ = futures::future::join(join_all(calls), join_all(reads)) => {}
+        _ = futures::future::join3(join_all(calls), join_all(reads), slow) => {}
     }
     Ok(())
 }
@@ -148,6 +176,7 @@ impl Workload for Availability {
 
     fn check(&self, history: &History) -> Vec<Verdict> {
         let mut verdicts = checker::availability::check(history, NAME);
+        verdicts.extend(checker::slow::check(history, NAME));
         verdicts.push(checker::enough::check(
             history,
             NAME,

@@ -1,5 +1,8 @@
 //! The application of the `availability` workload: its agents' specs, and the HTTP server that they run.
 
+pub mod chat;
+pub(crate) mod files;
+
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -23,6 +26,18 @@ pub const STREAM: &str = "stream";
 pub const COUNTER: &str = "counter";
 pub const AGENTS: [&str; 3] = [SITE, STREAM, COUNTER];
 
+/// A keyed agent with slow handlers.
+pub(crate) const CHAT: &str = "chat";
+/// An agent with a state directory. The cluster knows before a change that its saves fail.
+pub(crate) const NOTES: &str = "notes";
+/// The same, but the first save that fails is the one after its process has exited.
+pub(crate) const DRAFTS: &str = "drafts";
+pub(crate) const FILE_AGENTS: [&str; 2] = [NOTES, DRAFTS];
+
+/// The agents that are deployed only for the `slow` faults, and the replicas of each.
+pub(crate) const SLOW_AGENTS: [&str; 3] = [CHAT, NOTES, DRAFTS];
+pub(crate) const SLOW_REPLICAS: u32 = 2;
+
 /// The version that crashes a few seconds after its start.
 pub const BROKEN: &str = "broken";
 const CRASHES_AFTER: Duration = Duration::from_secs(6);
@@ -43,12 +58,19 @@ pub fn spec(files: &AgentFiles, name: &str, version: &str) -> Result<AgentSpec, 
     let (replicas, policy) = match name {
         SITE => (3, "at_least_once"),
         STREAM => (2, "at_least_once"),
+        CHAT | NOTES | DRAFTS => (SLOW_REPLICAS, "exclusive"),
         _ => (1, "exclusive"),
     };
-    serde_json::from_value(json!({
+    let mut spec = json!({
         "name": name, "command": files.program, "args": ["serve", files.lives, version], "replicas": replicas,
         "on_disconnect": policy, "expose": {"protocol": "http"}, "local_api": "loopback",
-    }))
+    });
+    match name {
+        CHAT => (spec["keyed"], spec["expose"]) = (json!(true), json!({"protocol": "keys"})),
+        NOTES | DRAFTS => spec["checkpoint"] = json!({"directory": true, "every_seconds": 3}),
+        _ => {}
+    }
+    serde_json::from_value(spec)
 }
 
 /// Serves until the process is stopped or crashes.
@@ -57,6 +79,11 @@ pub fn spec(files: &AgentFiles, name: &str, version: &str) -> Result<AgentSpec, 
 /// The process is not an agent, or cannot listen.
 pub fn act(lives: &Path, version: &str) -> Result<()> {
     let (name, began) = (beat::own("QUORATE_AGENT")?, Instant::now());
+    match name.as_str() {
+        CHAT => return chat::act(lives),
+        NOTES | DRAFTS => return files::act(lives, &name),
+        _ => {}
+    }
     let must_crash = || {
         name == SITE && database_outage(lives).exists()
             || version == BROKEN && began.elapsed() > CRASHES_AFTER
@@ -83,9 +110,22 @@ pub fn act(lives: &Path, version: &str) -> Result<()> {
     Ok(())
 }
 
+/// Reads the head of a request, and returns its first line.
+fn read_request(stream: &UnixStream) -> Option<String> {
+    let mut head = BufReader::new(stream).lines().map_while(Result::ok);
+    let first = head.next()?;
+    head.any(|line| line.is_empty()).then_some(first)
+}
+
+fn write_head(stream: &mut UnixStream, status: u16, length: usize) -> io::Result<()> {
+    write!(
+        stream,
+        "HTTP/1.1 {status} -\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n"
+    )
+}
+
 fn respond(mut stream: UnixStream, name: &str, version: &str, count: &Mutex<u64>) -> io::Result<()> {
-    let mut head = BufReader::new(&stream).lines().map_while(Result::ok);
-    if !head.any(|line| line.is_empty()) {
+    if read_request(&stream).is_none() {
         return Ok(());
     }
     let (status, body) = match name {
@@ -97,11 +137,7 @@ fn respond(mut stream: UnixStream, name: &str, version: &str, count: &Mutex<u64>
         STREAM => (200, ".".repeat(PARTS as usize)),
         _ => (200, version.to_owned()),
     };
-    let length = body.len();
-    write!(
-        stream,
-        "HTTP/1.1 {status} -\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n"
-    )?;
+    write_head(&mut stream, status, body.len())?;
     if name != STREAM {
         return stream.write_all(body.as_bytes());
     }
