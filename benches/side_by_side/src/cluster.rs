@@ -198,10 +198,7 @@ impl<T: Target> Cluster<T> {
 
     /// Stops member `member` with SIGTERM, and waits until it has exited.
     pub async fn stop(&mut self, member: usize) {
-        self.processes[member].terminate(Duration::ZERO);
-        while self.processes[member].ended().is_none() {
-            sleep(LOOK).await;
-        }
+        self.processes[member].stop().await;
     }
 
     /// Starts member `member` again, on the data it left, and waits until all are settled.

@@ -19,6 +19,7 @@
 //! | `cluster`, `process`, `family` | three members as processes of ours: start, kill, restart, wait until settled |
 //! | `etcd`, `grpc`; `quorate`, `bundle` | how each system is set up, started and spoken to |
 //! | `connect`, `certificate` | TCP, TLS, and etcd's throw-away certificates |
+//! | `caller` | requests to the gateways |
 //! | `load`, `failover` | the closed loop; leader killed → first write acknowledged by another |
 //! | `machine` | what the machine is, its disk's `fdatasync`, processor time used |
 //! | `report`, `spread` | medians over rounds, the table, the JSON file |
@@ -29,10 +30,11 @@
 //! | `keys` | another measurement: keys, commits, timers and sleep |
 //! | `gateway` | another measurement: calls through the gateway, beside nginx |
 //! | `nomad` | another measurement: deploys, the memory of tasks and failover, beside Nomad |
-//! | `outages` | another measurement: what callers see when a machine dies, managers restart or the quorum is lost |
+//! | `outages` | another measurement: what callers see when a machine dies, during planned changes, and without a quorum |
 #![forbid(unsafe_code)]
 
 mod bundle;
+mod caller;
 mod certificate;
 mod cluster;
 mod connect;

@@ -73,6 +73,13 @@ impl Process {
         self.linger(patience);
     }
 
+    /// Sends SIGTERM, and waits until it has exited.
+    pub async fn stop(&mut self) {
+        self.terminate(Duration::ZERO);
+        // An error means that there is no child left to wait for.
+        let _ = self.child.wait().await;
+    }
+
     fn linger(&mut self, patience: Duration) {
         let deadline = Instant::now() + patience;
         while let Ok(None) = self.child.try_wait() {

@@ -35,6 +35,9 @@ pub struct Quorate {
     managers: Vec<Arc<Manager>>,
     addresses: [Addresses; MEMBERS],
     sharing: Sharing,
+    gateway_addresses: [SocketAddr; MEMBERS],
+    /// The transport and the further settings of the gateways, if they are enabled.
+    gateways: Option<(Transport, &'static [&'static str])>,
 }
 
 /// Where a manager's API is, and what every request to it carries.
@@ -56,7 +59,7 @@ impl Quorate {
     /// # Errors
     /// No ports are free, or `quorate cluster init` fails.
     pub async fn prepare(binary: &Path, dir: &Path, transport: Transport, sharing: Sharing) -> Result<Self> {
-        let ports: [u16; 3 * MEMBERS] = free_ports()?;
+        let ports: [u16; 4 * MEMBERS] = free_ports()?;
         let address = |port: usize| SocketAddr::from((Ipv4Addr::LOCALHOST, ports[port]));
         let addresses: [Addresses; MEMBERS] = std::array::from_fn(|manager| Addresses {
             api: address(3 * manager),
@@ -86,7 +89,24 @@ impl Quorate {
             managers,
             addresses,
             sharing,
+            gateway_addresses: std::array::from_fn(|manager| address(3 * MEMBERS + manager)),
+            gateways: None,
         })
+    }
+
+    /// Enables the gateways. Each of the `settings` is a `key=value` of the table `gateway`.
+    pub fn with_gateways(mut self, transport: Transport, settings: &'static [&'static str]) -> Self {
+        self.gateways = Some((transport, settings));
+        self
+    }
+
+    /// A manager's gateway, for HTTP/1.1.
+    pub fn gateway(&self, member: usize) -> Result<Endpoint> {
+        let address = self.gateway_addresses[member];
+        match self.gateways.context("the managers have no gateways")?.0 {
+            Transport::Plain => Ok(Endpoint::plain(address)),
+            Transport::Tls => Endpoint::tls(address, &self.bundled_path("ca.pem"), "http/1.1"),
+        }
     }
 
     /// Where each manager listens.
@@ -104,6 +124,15 @@ impl Quorate {
             .token(self.bundled("admin.token")?.trim())
             .ca_pem(self.bundled("ca.pem")?);
         builder.retry_for(Duration::ZERO).build().context("no client")
+    }
+
+    /// The library's client for all managers, with its default retries.
+    pub fn retrying_api(&self) -> Result<quorate::client::Client> {
+        let builder = quorate::client::Client::builder()
+            .endpoints(self.addresses.map(|at| format!("https://{}", at.api)))
+            .token(self.bundled("admin.token")?.trim())
+            .ca_pem(self.bundled("ca.pem")?);
+        builder.build().context("no client")
     }
 
     /// Where manager `member` keeps its snapshots.
@@ -171,6 +200,12 @@ impl Target for Quorate {
         command
             .args(["manager", "--config"])
             .arg(configuration_path(&self.dir, member));
+        if let Some((transport, settings)) = self.gateways {
+            command
+                .arg(format!("--set=gateway.listen={}", self.gateway_addresses[member]))
+                .arg(format!("--set=gateway.plain={}", transport == Transport::Plain))
+                .args(settings.iter().map(|setting| format!("--set=gateway.{setting}")));
+        }
         command
     }
 

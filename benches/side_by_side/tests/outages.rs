@@ -24,7 +24,7 @@ fn every_outage_is_measured() {
 
     let report: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
     let figures = report["figures"].as_array().unwrap();
-    assert_eq!(figures.len(), 8, "{report}");
+    assert_eq!(figures.len(), 18, "{report}");
     assert!(
         figures.iter().all(|figure| figure["values"][0].is_number()),
         "{report}"

@@ -8,12 +8,12 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use quorate::client::Client;
 use serde_json::{from_value, json};
 use tokio::{net::TcpStream, process::Command, time::sleep};
 
 use crate::{
-    cluster::{Cluster, MEMBERS, RunDir},
+    caller::Gateways,
+    cluster::{Cluster, RunDir},
     hub::Runner,
     options::{Sharing, Transport},
     process::Process,
@@ -36,23 +36,11 @@ impl Stage {
     pub async fn start(binary: &Path, nginx: &Path, dir: RunDir) -> Result<Self> {
         let (path, nginx) = (path::absolute(dir.path())?, path::absolute(nginx)?);
         let target = Quorate::prepare(binary, &path, Transport::Tls, Sharing::Shared(1)).await?;
-        let mut cluster = Cluster::start(target, dir).await?;
-        for member in 0..MEMBERS {
-            cluster.kill(member).await?;
-            cluster.start_again(
-                member,
-                &["--set=gateway.listen=127.0.0.1:0", "--set=gateway.plain=true"],
-            )?;
-            cluster.settled().await?;
-        }
+        let cluster = Cluster::start(target.with_gateways(Transport::Plain, &[]), dir).await?;
         let target = &cluster.target;
         let runner =
             Runner::start_via(binary, &path, target, "box", 0, target.addresses()[0].session).await?;
-        let api = Client::builder()
-            .endpoint(format!("https://{}", target.addresses()[0].api))
-            .ca_pem(target.bundled("ca.pem")?)
-            .token(target.bundled("admin.token")?.trim())
-            .build()?;
+        let api = target.retrying_api()?;
 
         let [agent_port, proxy_port] = free_ports()?;
         let answer = format!(
@@ -74,18 +62,12 @@ impl Stage {
         listens(agent_port).await?;
         listens(proxy_port).await?;
 
-        let caller = json!({"name": "bench", "agents": ["bench"], "rate": 1_000_000});
-        let token = api.create_caller_token(&from_value(caller)?).await?.token;
-        let listeners = api.gateway().await?.listeners;
-        ensure!(
-            listeners.len() == MEMBERS,
-            "a manager has no gateway: {listeners:?}"
-        );
+        let Gateways { endpoints, token } = Gateways::of(target).await?;
         let [direct, proxied] = [agent_port, proxy_port].map(|port| format!("http://127.0.0.1:{port}/"));
-        let [near, far] = [0, 1].map(|member| format!("{}/bench/", listeners[member].url));
+        let [near, far] = [0, 1].map(|member| format!("http://{}/bench/", endpoints[member].address));
         Ok(Self {
             urls: [direct, proxied, near, far],
-            token,
+            token: token.to_string(),
             proxy,
             runner,
             cluster,

@@ -102,6 +102,11 @@ impl Runner {
         Ok(runner)
     }
 
+    /// Sends SIGTERM, and waits until it has exited.
+    pub async fn stop(&mut self) {
+        self.0.stop().await;
+    }
+
     pub fn process(&self) -> &Process {
         &self.0
     }
@@ -117,9 +122,18 @@ impl Drop for Runner {
 impl Containers {
     /// Starts the managers and the runners on fresh data.
     pub async fn start(binary: &Path, dir: RunDir) -> Result<Self> {
+        Self::start_with(binary, dir, |target| target).await
+    }
+
+    /// The same, with managers that `configure` has changed.
+    pub async fn start_with(
+        binary: &Path,
+        dir: RunDir,
+        configure: impl FnOnce(Quorate) -> Quorate,
+    ) -> Result<Self> {
         let path = dir.path().to_owned();
         let target = Quorate::prepare(binary, &path, Transport::Tls, Sharing::Shared(1)).await?;
-        let cluster = Cluster::start(target, dir).await?;
+        let cluster = Cluster::start(configure(target), dir).await?;
         // Neither end is at the leader, so no figure depends on who happens to lead.
         let (target, leader) = (&cluster.target, cluster.leader().await?);
         let runners = [

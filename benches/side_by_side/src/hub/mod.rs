@@ -186,7 +186,16 @@ impl Run<'_> {
 ///
 /// # Errors
 /// Why it failed the last time, after [`PATIENCE`].
-pub async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+pub async fn until<T>(what: &str, attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    until_within(PATIENCE, what, attempt).await
+}
+
+/// As [`until`], with another time limit.
+pub async fn until_within<T>(
+    limit: Duration,
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> Result<T>,
+) -> Result<T> {
     let mut last = anyhow::anyhow!("there was no answer");
     let attempts = async {
         loop {
@@ -197,6 +206,6 @@ pub async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -
             sleep(LOOK).await;
         }
     };
-    let found = tokio::time::timeout(PATIENCE, attempts).await;
-    found.map_err(|_| last.context(format!("{what} took longer than {PATIENCE:?}")))
+    let found = tokio::time::timeout(limit, attempts).await;
+    found.map_err(|_| last.context(format!("{what} took longer than {limit:?}")))
 }

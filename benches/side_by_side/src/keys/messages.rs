@@ -32,7 +32,7 @@ const GOAL_P99_MS: f64 = 20.0;
 /// The most messages that are sent and not yet committed.
 const WINDOW: usize = 2048;
 
-/// The most concurrent sends. A runner accepts 64 connections from one process.
+/// The most concurrent sends. Older runners accept only 64 connections from one process.
 const SENDERS: usize = 60;
 
 /// The warm-up, as a share of the measured time.

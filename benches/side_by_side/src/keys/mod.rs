@@ -5,10 +5,11 @@
 //! | `options` | flags |
 //! | `stage` | the keyed agent, its states, and the checks of both |
 //! | `handlers` | the replicas' loop: receive, handle, commit |
-//! | `memory`, `messages`, `wake`, `timers` | the measurements |
+//! | `memory`, `messages`, `wake`, `timers`, `http` | the measurements |
 //! | `report` | figures, processor times and progress |
 
 mod handlers;
+mod http;
 mod memory;
 mod messages;
 mod options;
@@ -23,7 +24,9 @@ use anyhow::{Context, Result};
 
 pub use self::options::Options;
 use self::{options::Row, report::Report};
-use crate::{cluster::RunDir, hub::Containers, machine::Machine, round};
+use crate::{
+    cluster::RunDir, hub::Containers, machine::Machine, options::Transport, quorate::Quorate, round,
+};
 
 /// Runs the chosen measurements and prints their tables. After a failure, the tables have the earlier figures.
 ///
@@ -45,7 +48,13 @@ async fn measure_all(options: &Options, binary: &Path, dir: &Path, report: &mut 
     for &row in &options.only {
         let name = format!("{row:?}").to_lowercase();
         report.progress.doing(format!("{name}: starting the cluster"));
-        let containers = Containers::start(binary, RunDir::create(dir.join(&name), options.keep)?).await?;
+        let configure = |target: Quorate| match row {
+            // One token and one address stand for all callers.
+            Row::Output | Row::Streams => target.with_gateways(Transport::Tls, &["max_per_client=4096"]),
+            _ => target,
+        };
+        let containers =
+            Containers::start_with(binary, RunDir::create(dir.join(&name), options.keep)?, configure).await?;
         let measured = match row {
             Row::Small => memory::run(&containers, options, options.small_keys, 100, report).await,
             Row::Large => memory::run(&containers, options, options.large_keys, 16 << 10, report).await,
@@ -53,6 +62,8 @@ async fn measure_all(options: &Options, binary: &Path, dir: &Path, report: &mut 
             Row::Latency => messages::latency(&containers, options, report).await,
             Row::Wake => wake::run(&containers, options, report).await,
             Row::Timers => timers::run(&containers, options, report).await,
+            Row::Output => http::first_output(&containers, options, report).await,
+            Row::Streams => http::streams(&containers, options, report).await,
         };
         measured.with_context(|| format!("the row `{name}` failed"))?;
         containers.end().await?;

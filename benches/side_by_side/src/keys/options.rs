@@ -41,7 +41,7 @@ pub struct Options {
     /// Messages of one call, in the row `throughput`
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = count(1000))]
     pub batch: usize,
-    /// The duration of the rows `throughput`, `latency` and `timers`
+    /// The duration of the rows `throughput`, `latency`, `timers` and `streams`
     #[arg(long, default_value_t = 10.0, value_parser = positive_seconds)]
     pub seconds: f64,
     /// Replicas of the keyed agent; each runs up to 60 handlers at a time
@@ -62,6 +62,9 @@ pub struct Options {
     /// Timers that are due each second
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = count(100_000))]
     pub rate: usize,
+    /// HTTP requests, one at a time in the row `output`, and all open at once in the row `streams`
+    #[arg(long, value_name = "N", default_value_t = 2000, value_parser = count(4000))]
+    pub requests: usize,
     /// The quorate binary (default: next to this program)
     #[arg(long, value_name = "BIN")]
     pub quorate: Option<PathBuf>,
@@ -91,6 +94,10 @@ pub enum Row {
     Wake,
     /// The lateness of timers at their handlers
     Timers,
+    /// The time from a POST to an idle key until its first partial output
+    Output,
+    /// The managers' added memory with many open streams to keys
+    Streams,
 }
 
 impl Options {

@@ -18,7 +18,7 @@ use crate::{
     spread::grouped,
 };
 
-/// Connections of each replica for commits. A runner accepts 64 from one process.
+/// Connections of each replica for commits. Older runners accept only 64 from one process.
 const CONNECTIONS: usize = 60;
 
 /// The most keys that are read back. They are evenly spaced.
@@ -78,15 +78,18 @@ pub struct Keyed<'a> {
 
 impl<'a> Keyed<'a> {
     pub async fn deploy(containers: &'a Containers, options: &Options) -> Result<Self> {
-        let fields = json!({
-            "keyed": true,
-            "replicas": options.replicas,
-            "keys": {"max_keys": MOST, "max_timers": MOST, "max_bytes": 1_u64 << 40},
-            // A slow machine must not cause redeliveries.
-            "mailbox": {"ack_seconds": 600},
-        });
+        Self::deploy_with(containers, options.replicas, json!({})).await
+    }
+
+    /// `fields` is an object with any further fields of its spec.
+    pub async fn deploy_with(containers: &'a Containers, replicas: usize, mut fields: Value) -> Result<Self> {
+        fields["keyed"] = json!(true);
+        fields["replicas"] = json!(replicas);
+        fields["keys"] = json!({"max_keys": MOST, "max_timers": MOST, "max_bytes": 1_u64 << 40});
+        // A slow machine must not cause redeliveries.
+        fields["mailbox"] = json!({"ack_seconds": 600});
         containers.submit(RECEIVER, RECEIVING, fields).await?;
-        let replicas = containers.running(RECEIVER, options.replicas).await?;
+        let replicas = containers.running(RECEIVER, replicas).await?;
         Ok(Self { containers, replicas })
     }
 

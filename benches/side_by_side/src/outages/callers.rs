@@ -1,37 +1,20 @@
 //! Calls to the gateways, as a load balancer that follows `/_healthz` makes them.
 
-use std::{
-    net::{Ipv4Addr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
-use http_body_util::Full;
-use hyper::{
-    Request,
-    header::{AUTHORIZATION, HOST},
-};
+use anyhow::{Error, Result, bail, ensure};
+use http_body_util::BodyExt;
+use hyper::{Request, header::ACCEPT};
 use tokio::{
     task::JoinSet,
     time::{Instant, interval, timeout},
 };
 
-use crate::{
-    cluster::MEMBERS,
-    connect::{Endpoint, Http1},
-    quorate::{excerpt, read},
-};
+use super::stage::CHAT;
+use crate::{caller::Gateways, cluster::MEMBERS, connect::Http1};
 
 /// A call that takes this much longer than its response should has failed.
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The gateways of all managers, and a caller token.
-#[derive(Clone)]
-pub struct Gateways {
-    pub ports: [u16; MEMBERS],
-    pub token: Arc<str>,
-}
 
 /// The results of the calls that were made during some work.
 pub struct Calls {
@@ -39,26 +22,24 @@ pub struct Calls {
     ended: Instant,
     /// When each successful call started, and when it ended.
     successes: Vec<(Instant, Instant)>,
-    pub failed: usize,
+    pub errors: Vec<Error>,
 }
 
 impl Gateways {
     /// Makes a call whose response takes `seconds`, through the first healthy gateway from `first` on. It is never repeated.
     pub async fn call(&self, agent: &str, seconds: u32, first: usize) -> Result<()> {
         for turn in first..first + MEMBERS {
-            let endpoint = Endpoint::plain(SocketAddr::from((
-                Ipv4Addr::LOCALHOST,
-                self.ports[turn % MEMBERS],
-            )));
+            let endpoint = &self.endpoints[turn % MEMBERS];
             let connect = async {
-                self.get(endpoint.open_http1().await?, "/_healthz").await?;
+                let mut probe = endpoint.open_http1().await?;
+                let body = self.send(&mut probe, Request::get("/_healthz"), "").await?;
+                body.collect().await?;
                 endpoint.open_http1().await
             };
             if let Ok(connection) = connect.await {
-                let path = format!("/{agent}/{seconds}");
                 return timeout(
                     TIMEOUT + Duration::from_secs(seconds.into()),
-                    self.get(connection, &path),
+                    self.exchange(connection, agent, seconds),
                 )
                 .await?;
             }
@@ -66,23 +47,39 @@ impl Gateways {
         bail!("no gateway is healthy")
     }
 
-    async fn get(&self, mut connection: Http1, path: &str) -> Result<()> {
-        let request = Request::get(path)
-            .header(HOST, "localhost")
-            .header(AUTHORIZATION, format!("Bearer {}", self.token));
-        let (status, body) = read(connection.send_request(request.body(Full::default())?).await).await?;
+    async fn exchange(&self, mut connection: Http1, agent: &str, seconds: u32) -> Result<()> {
+        let call = format!("{seconds}/{:016x}", rand::random::<u64>());
+        let (request, payload) = if agent == CHAT {
+            let accept = if rand::random() {
+                "text/event-stream"
+            } else {
+                "*/*"
+            };
+            let path = format!("/{agent}/{}", rand::random::<u64>());
+            (Request::post(path).header(ACCEPT, accept), call.as_str())
+        } else {
+            (Request::get(format!("/{agent}/{call}")), "")
+        };
+        let body = self
+            .send(&mut connection, request, payload)
+            .await?
+            .collect()
+            .await?
+            .to_bytes();
+        // A stream has status 200 even if it ends with an error.
+        let text = String::from_utf8_lossy(&body);
         ensure!(
-            status.is_success(),
-            "{path} returned {status}: {}",
-            excerpt(&body)
+            text.contains(&call),
+            "an answer of {agent} ends with {:?}",
+            text.trim_end().lines().last().unwrap_or_default()
         );
         Ok(())
     }
 
-    /// Starts a call every `period` until `work` has finished, and waits for all of them.
+    /// Starts a call every `period`, to the agents in turn, until `work` has finished. Then it waits for all of them.
     pub async fn call_during(
         &self,
-        (agent, seconds): (&'static str, u32),
+        (agents, seconds): (&[&'static str], u32),
         period: Duration,
         work: impl Future<Output = Result<()>>,
     ) -> Result<Calls> {
@@ -93,25 +90,24 @@ impl Gateways {
                 done = &mut work => break done?,
                 _ = ticks.tick() => {
                     let (gateways, first, started) = (self.clone(), calls.len(), Instant::now());
+                    let agent = agents[first % agents.len()];
                     calls.spawn(async move { gateways.call(agent, seconds, first).await.map(|()| (started, Instant::now())) });
                 }
             }
         }
         let (ended, results) = (Instant::now(), calls.join_all().await);
-        let count = results.len();
-        let successes: Vec<_> = results.into_iter().flatten().collect();
         Ok(Calls {
             began,
             ended,
-            failed: count - successes.len(),
-            successes,
+            successes: results.iter().flatten().copied().collect(),
+            errors: results.into_iter().filter_map(Result::err).collect(),
         })
     }
 }
 
 impl Calls {
     pub fn count(&self) -> usize {
-        self.successes.len() + self.failed
+        self.successes.len() + self.errors.len()
     }
 
     /// The duration of the slowest successful call.

@@ -1,21 +1,27 @@
-//! Measures what callers of the gateway see when a machine dies, when the managers restart, and when the quorum is lost.
+//! Measures what callers of the gateway see when a machine dies, during planned changes, and when the quorum is lost.
 
 mod callers;
+mod changes;
 mod stage;
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::Result;
-use clap::{Args, value_parser};
+use clap::{Args, ValueEnum, value_parser};
+use futures::future::try_join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use self::{
     callers::Calls,
-    stage::{EXCLUSIVE, SITE, Stage},
+    changes::Change,
+    stage::{CHAT, EXCLUSIVE, SITE, Stage},
 };
 use crate::{
-    cluster::{MEMBERS, RunDir},
+    cluster::RunDir,
     family,
     figure::{self, Figure},
     hub::until,
@@ -23,16 +29,19 @@ use crate::{
     nomad, round,
 };
 
-/// What callers see when a machine dies (beside Nomad), when the managers restart, and when the quorum is lost
+/// What callers see when a machine dies (beside Nomad), during planned changes, and when the quorum is lost
 ///
 /// Three managers and two runners have their default settings. Each call goes to the next gateway whose `/_healthz` succeeds, and is
 /// never repeated. A machine dies when its runner or Nomad client and all their processes get SIGSTOP, so no connection is closed.
 #[derive(Debug, Clone, Args)]
 pub struct Options {
+    /// Rows, separated by commas
+    #[arg(long, value_name = "ROW", value_enum, value_delimiter = ',', default_values_t = Row::value_variants().to_vec())]
+    only: Vec<Row>,
     /// Times that a machine dies, each in a new cluster
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// The duration of each response while the managers restart
+    /// The duration of each response during the planned changes
     #[arg(long, default_value_t = 60, value_parser = value_parser!(u32).range(1..=100))]
     response_seconds: u32,
     /// The time without a quorum
@@ -58,6 +67,17 @@ pub struct Options {
     json: Option<PathBuf>,
 }
 
+/// The available measurements.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Row {
+    /// A machine dies
+    Machine,
+    /// Rolling restarts of the managers and of the workers, an update and a scale-down, during long responses
+    Changes,
+    /// The quorum is lost
+    Quorum,
+}
+
 /// The time between two short calls.
 const PERIOD: Duration = Duration::from_millis(100);
 
@@ -71,30 +91,69 @@ async fn lose_machine(stage: Stage) -> Result<(Duration, Calls)> {
         took = began.elapsed();
         Ok(())
     });
-    let calls = stage.gateways.call_during((SITE, 0), PERIOD, failover).await?;
+    let calls = stage.gateways.call_during((&[SITE], 0), PERIOD, failover).await?;
     drop(frozen);
     stage.end().await?;
     Ok((took, calls))
 }
 
-async fn restart_managers(stage: &mut Stage, seconds: u32) -> Result<[Figure; 2]> {
-    let gateways = stage.gateways.clone();
-    let work = async {
-        for member in 0..MEMBERS {
-            // Lets calls reach every manager, including the one that has just started.
-            sleep(Duration::from_secs(4)).await;
-            stage.restart(member).await?;
+async fn lose_machines(
+    binary: &Path,
+    nomad: Option<&Path>,
+    rounds: u32,
+    dir_of: impl Fn(&str) -> Result<RunDir>,
+) -> Result<Vec<Figure>> {
+    let mut ours = Figure::new(
+        "a machine dies: its exclusive agent responds elsewhere",
+        "s",
+        Some(12.0),
+    );
+    let mut theirs = Figure::new("a machine dies: Nomad starts its task elsewhere", "s", None);
+    let mut failed = Figure::new("a machine dies, two replicas: failed calls", "", Some(0.0));
+    let mut slowest = Figure::new("a machine dies, two replicas: slowest call", "s", None);
+    for round in 1..=rounds {
+        let (took, calls) =
+            lose_machine(Stage::start(binary, dir_of(&format!("quorate-{round}"))?).await?).await?;
+        ours.values.push(took.as_secs_f64());
+        failed.values.push(calls.errors.len() as f64);
+        slowest.values.push(calls.slowest().as_secs_f64());
+        if let Some(nomad) = nomad {
+            let took = nomad::lose_machine(nomad, dir_of(&format!("nomad-{round}"))?).await?;
+            theirs.values.push(took.as_secs_f64());
         }
-        Ok(())
-    };
-    let calls = gateways
-        .call_during((SITE, seconds), Duration::from_secs(1), work)
-        .await?;
-    let what = format!("managers restart in turn, responses of {seconds} s");
-    Ok([
-        Figure::new(format!("{what}: calls"), "", None).with(calls.count() as f64),
-        Figure::new(format!("{what}: failed calls"), "", Some(0.0)).with(calls.failed as f64),
-    ])
+    }
+    let ratio =
+        Figure::at_least("ratio, in Quorate's favour", "x", 2.0).with(theirs.median() / ours.median());
+    let mut figures = vec![ours];
+    if nomad.is_some() {
+        figures.extend([theirs, ratio]);
+    }
+    figures.extend([failed, slowest]);
+    Ok(figures)
+}
+
+/// Each change has a cluster of its own. They run at the same time, because they mostly wait and no time is measured.
+async fn make_changes(
+    binary: &Path,
+    seconds: u32,
+    dir_of: impl Fn(&str) -> Result<RunDir>,
+) -> Result<Vec<Figure>> {
+    let mut stages = Vec::new();
+    for change in Change::ALL {
+        let stage = Stage::start(binary, dir_of(&format!("{change:?}").to_lowercase())?).await?;
+        stage.deploy(CHAT).await?;
+        stages.push((change, stage));
+    }
+    let figures = try_join_all(
+        stages
+            .iter_mut()
+            .map(|(change, stage)| change.measure(stage, seconds)),
+    )
+    .await?;
+    for (_, stage) in stages {
+        stage.end().await?;
+    }
+    Ok(figures.into_iter().flatten().collect())
 }
 
 /// Kills the two managers at which the runners started.
@@ -105,11 +164,11 @@ async fn lose_quorum(stage: &mut Stage, seconds: u32) -> Result<[Figure; 3]> {
         sleep(Duration::from_secs(seconds.into())).await;
         Ok(())
     };
-    let calls = stage.gateways.call_during((SITE, 0), PERIOD, work).await?;
+    let calls = stage.gateways.call_during((&[SITE], 0), PERIOD, work).await?;
     let what = format!("no quorum for {seconds} s");
     Ok([
         Figure::new(format!("{what}: calls"), "", None).with(calls.count() as f64),
-        Figure::new(format!("{what}: failed calls"), "", None).with(calls.failed as f64),
+        Figure::new(format!("{what}: failed calls"), "", None).with(calls.errors.len() as f64),
         Figure::new(format!("{what}: longest time without a response"), "s", Some(5.0))
             .with(calls.longest_gap().as_secs_f64()),
     ])
@@ -122,10 +181,12 @@ async fn lose_quorum(stage: &mut Stage, seconds: u32) -> Result<[Figure; 3]> {
 pub async fn run(options: &Options) -> Result<()> {
     quorate::security::install_crypto();
     let (binary, mut version) = round::locate(options.quorate.as_deref()).await?;
-    let peer = if options.without_nomad {
+    let peer = if options.without_nomad || !options.only.contains(&Row::Machine) {
         None
     } else {
-        Some(nomad::locate(&options.nomad).await?)
+        let (nomad, nomad_version) = nomad::locate(&options.nomad).await?;
+        version = format!("{version} and {nomad_version}");
+        Some(nomad)
     };
     let dir = RunDir::of_this_run(&options.dir, "outages", options.keep)?;
     let machine = Machine::look(dir.path())?;
@@ -133,40 +194,20 @@ pub async fn run(options: &Options) -> Result<()> {
         eprintln!("{name}");
         RunDir::create(dir.path().join(name), options.keep)
     };
-    let mut ours = Figure::new(
-        "a machine dies: its exclusive agent responds elsewhere",
-        "s",
-        Some(12.0),
-    );
-    let mut theirs = Figure::new("a machine dies: Nomad starts its task elsewhere", "s", None);
-    let mut failed = Figure::new("a machine dies, two replicas: failed calls", "", Some(0.0));
-    let mut slowest = Figure::new("a machine dies, two replicas: slowest call", "s", None);
-    for round in 1..=options.rounds {
-        let (took, calls) =
-            lose_machine(Stage::start(&binary, dir_of(&format!("quorate-{round}"))?).await?).await?;
-        ours.values.push(took.as_secs_f64());
-        failed.values.push(calls.failed as f64);
-        slowest.values.push(calls.slowest().as_secs_f64());
-        if let Some((nomad, _)) = &peer {
-            let took = nomad::lose_machine(nomad, dir_of(&format!("nomad-{round}"))?).await?;
-            theirs.values.push(took.as_secs_f64());
+    let mut figures = Vec::new();
+    for row in &options.only {
+        match row {
+            Row::Machine => {
+                figures.extend(lose_machines(&binary, peer.as_deref(), options.rounds, dir_of).await?)
+            }
+            Row::Changes => figures.extend(make_changes(&binary, options.response_seconds, dir_of).await?),
+            Row::Quorum => {
+                let mut stage = Stage::start(&binary, dir_of("quorum")?).await?;
+                figures.extend(lose_quorum(&mut stage, options.outage_seconds).await?);
+                stage.end().await?;
+            }
         }
     }
-    let ratio =
-        Figure::at_least("ratio, in Quorate's favour", "x", 2.0).with(theirs.median() / ours.median());
-    let mut figures = vec![ours];
-    if let Some((_, nomad_version)) = &peer {
-        version = format!("{version} and {nomad_version}");
-        figures.extend([theirs, ratio]);
-    }
-    figures.extend([failed, slowest]);
-
-    let mut stage = Stage::start(&binary, dir_of("restarts")?).await?;
-    figures.extend(restart_managers(&mut stage, options.response_seconds).await?);
-    stage.end().await?;
-    let mut stage = Stage::start(&binary, dir_of("quorum")?).await?;
-    figures.extend(lose_quorum(&mut stage, options.outage_seconds).await?);
-    stage.end().await?;
 
     println!(
         "{}",

@@ -1,15 +1,20 @@
 //! Three managers with gateways, and two machines with one runner each.
 
-use std::path::Path;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context, Result, ensure};
-use quorate::{client::Client, model::AgentState};
+use quorate::{
+    client::Client,
+    model::{AgentSpec, AgentState},
+};
 use serde_json::{from_value, json};
 
-use super::callers::Gateways;
 use crate::{
+    caller::Gateways,
     cluster::{Cluster, MEMBERS, RunDir},
-    connect::free_ports,
     hub::{Runner, until},
     options::{Sharing, Transport},
     quorate::Quorate,
@@ -21,84 +26,108 @@ pub const EXCLUSIVE: &str = "exclusive";
 /// An `at_least_once` agent with a replica on each machine.
 pub const SITE: &str = "site";
 
+/// A keyed agent with a replica on each machine. [`Stage::start`] does not deploy it.
+pub const CHAT: &str = "chat";
+
+/// The names of the machines, and of their containers.
+pub const MACHINES: [&str; 2] = ["first", "second"];
+
+/// The file in which handlers record their starts.
+const STARTS: &str = "starts";
+
 /// Dropping it stops all processes and removes all data.
 pub struct Stage {
     pub gateways: Gateways,
+    pub api: Client,
     /// Their sessions are at the first and the second manager.
-    pub runners: [Runner; 2],
+    pub runners: Vec<Runner>,
     pub cluster: Cluster<Quorate>,
+    binary: PathBuf,
+    dir: PathBuf,
 }
 
 impl Stage {
     pub async fn start(binary: &Path, dir: RunDir) -> Result<Self> {
         let path = dir.path().to_owned();
         let target = Quorate::prepare(binary, &path, Transport::Tls, Sharing::Shared(1)).await?;
-        let mut cluster = Cluster::start(target, dir).await?;
-        let ports: [u16; MEMBERS] = free_ports()?;
-        for (member, port) in ports.into_iter().enumerate() {
-            cluster.kill(member).await?;
-            start_with_gateway(&mut cluster, member, port).await?;
-        }
-        let target = &cluster.target;
-        let api = Client::builder()
-            .endpoint(format!("https://{}", target.addresses()[0].api))
-            .ca_pem(target.bundled("ca.pem")?)
-            .token(target.bundled("admin.token")?.trim())
-            .build()?;
-        let first = Runner::start(binary, &path, target, "first", 0).await?;
-        deploy(&api, EXCLUSIVE, 1).await?;
-        let second = Runner::start(binary, &path, target, "second", 1).await?;
-        deploy(&api, SITE, 2).await?;
-        let caller = json!({"name": "bench", "agents": ["*"], "rate": 1_000_000});
-        let token = api.create_caller_token(&from_value(caller)?).await?.token.into();
-        let gateways = Gateways { ports, token };
-        for member in 0..MEMBERS {
-            for agent in [EXCLUSIVE, SITE, SITE] {
-                until("the first call", async || gateways.call(agent, 0, member).await).await?;
-            }
-        }
-        Ok(Self {
-            gateways,
-            runners: [first, second],
+        let cluster = Cluster::start(target.with_gateways(Transport::Plain, &[]), dir).await?;
+        let mut stage = Self {
+            gateways: Gateways::of(&cluster.target).await?,
+            api: cluster.target.retrying_api()?,
+            runners: Vec::new(),
             cluster,
-        })
+            binary: binary.to_owned(),
+            dir: path,
+        };
+        for (machine, agent) in [EXCLUSIVE, SITE].into_iter().enumerate() {
+            let runner = stage.start_runner(machine).await?;
+            stage.runners.push(runner);
+            stage.deploy(agent).await?;
+        }
+        Ok(stage)
     }
 
-    /// Stops a manager with SIGTERM, and starts it again.
-    pub async fn restart(&mut self, member: usize) -> Result<()> {
-        self.cluster.stop(member).await;
-        start_with_gateway(&mut self.cluster, member, self.gateways.ports[member]).await
+    async fn start_runner(&self, machine: usize) -> Result<Runner> {
+        Runner::start(
+            &self.binary,
+            &self.dir,
+            &self.cluster.target,
+            MACHINES[machine],
+            machine,
+        )
+        .await
+    }
+
+    /// Stops a runner with SIGTERM, and starts it again.
+    pub async fn restart_runner(&mut self, machine: usize) -> Result<()> {
+        self.runners[machine].stop().await;
+        self.runners[machine] = self.start_runner(machine).await?;
+        Ok(())
+    }
+
+    pub fn spec(&self, name: &str, version: u32) -> Result<AgentSpec> {
+        let mut spec = json!({
+            "name": name, "command": "python3", "args": ["-c", include_str!("server.py"), self.dir.join(STARTS)],
+            "env": {"PATH": "/usr/local/bin:/usr/bin:/bin", "VERSION": version.to_string()}, "expose": {},
+        });
+        if name != EXCLUSIVE {
+            (spec["replicas"], spec["spread"]) = (json!(2), json!("container"));
+        }
+        if name == SITE {
+            spec["on_disconnect"] = json!("at_least_once");
+        } else if name == CHAT {
+            (spec["keyed"], spec["local_api"]) = (json!(true), json!("loopback"));
+            spec["expose"]["protocol"] = json!("keys");
+        }
+        Ok(from_value(spec)?)
+    }
+
+    /// Deploys an agent, and waits until it responds at every gateway.
+    pub async fn deploy(&self, name: &str) -> Result<()> {
+        self.api.deploy_agent(&self.spec(name, 1)?).await?;
+        let running = until("the start of an agent", async || {
+            let agent = self.api.agent(name).await?;
+            let all = agent
+                .replicas
+                .iter()
+                .all(|replica| replica.state == AgentState::Running);
+            ensure!(all, "{}", agent.reason);
+            Ok(())
+        });
+        running.await.context("the benchmark's agents need python3")?;
+        for turn in 0..2 * MEMBERS {
+            until("the first call", async || self.gateways.call(name, 0, turn).await).await?;
+        }
+        Ok(())
+    }
+
+    /// A line `AGENT/REPLICA CALL` for each start of a handler that takes time.
+    pub fn starts(&self) -> Result<String> {
+        fs::read_to_string(self.dir.join(STARTS)).context("no handler has started")
     }
 
     pub async fn end(self) -> Result<()> {
         drop(self.runners);
         self.cluster.end().await
     }
-}
-
-async fn start_with_gateway(cluster: &mut Cluster<Quorate>, member: usize, port: u16) -> Result<()> {
-    let listen = format!("--set=gateway.listen=127.0.0.1:{port}");
-    cluster.start_again(member, &[&listen, "--set=gateway.plain=true"])?;
-    cluster.settled().await
-}
-
-async fn deploy(api: &Client, name: &str, replicas: usize) -> Result<()> {
-    let mut spec = json!({
-        "name": name, "command": "python3", "args": ["-c", include_str!("server.py")],
-        "env": {"PATH": "/usr/local/bin:/usr/bin:/bin"}, "replicas": replicas, "expose": {},
-    });
-    if replicas > 1 {
-        (spec["on_disconnect"], spec["spread"]) = (json!("at_least_once"), json!("container"));
-    }
-    api.deploy_agent(&from_value(spec)?).await?;
-    let running = until("the start of an agent", async || {
-        let agent = api.agent(name).await?;
-        let all = agent
-            .replicas
-            .iter()
-            .all(|replica| replica.state == AgentState::Running);
-        ensure!(all, "{}", agent.reason);
-        Ok(())
-    });
-    running.await.context("the benchmark's agents need python3")
 }

@@ -23,15 +23,15 @@ pub fn make_room(sessions: usize) -> Result<()> {
         // Root may; anybody else is told.
         if let Err(error) = setrlimit(Resource::RLIMIT_NOFILE, needed, needed) {
             bail!(
-                "{sessions} sessions need {needed} open files in one process, the limit is {hard} and can't be raised \
-                 ({error}): `ulimit -Hn {needed}` as root in this shell, or --sessions {} at most",
+                "{sessions} connections need {needed} open files in one process, the limit is {hard} and can't be raised \
+                 ({error}): `ulimit -Hn {needed}` as root in this shell, or ask for {} at most",
                 hard.saturating_sub(OTHERS)
             );
         }
     } else if soft < hard {
         // Managers do the same: when two of them are dead the third holds every session.
         setrlimit(Resource::RLIMIT_NOFILE, hard, hard).with_context(|| {
-            format!("the limit of open files stays at {soft}, {sessions} sessions need {needed}")
+            format!("the limit of open files stays at {soft}, {sessions} connections need {needed}")
         })?;
     }
     let Some(ports) = fs::read_to_string(PORTS).ok().and_then(|text| ports_in(&text)) else {
@@ -39,8 +39,8 @@ pub fn make_room(sessions: usize) -> Result<()> {
     };
     if ports < needed {
         bail!(
-            "{sessions} sessions with one manager need as many ports, and {PORTS} allows {ports}: \
-             `sysctl net.ipv4.ip_local_port_range='15000 60999'` as root, or fewer --sessions"
+            "{sessions} connections with one manager need as many ports, and {PORTS} allows {ports}: \
+             `sysctl net.ipv4.ip_local_port_range='15000 60999'` as root, or ask for fewer"
         );
     }
     Ok(())

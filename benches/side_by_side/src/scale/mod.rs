@@ -46,7 +46,9 @@ use self::{
     report::Report,
     stage::Stage,
 };
-pub use self::{options::Options, stage::own_processor_time, times::Times, watch::figure as metric};
+pub use self::{
+    limits::make_room, options::Options, stage::own_processor_time, times::Times, watch::figure as metric,
+};
 use crate::progress::Progress;
 
 /// Measures everything that was chosen and prints the tables; where something fails, of what came before.
@@ -60,7 +62,7 @@ pub async fn run(options: &Options) -> Result<()> {
         dashboard::check_tools()?;
     }
     if options.needs_runners() {
-        limits::make_room(options.sessions)?;
+        make_room(options.sessions)?;
     }
     // A join and an attachment where there are runners; two steps for each kill.
     let kills = [Measure::Follower, Measure::Leader];

@@ -234,6 +234,7 @@ impl Runner {
             } if container == self.container => {
                 self.start.after = start;
                 self.tour.learn(managers);
+                self.tour.opened();
             }
             other => return Err(Failure::Unexpected(format!("{other:?} in place of a welcome"))),
         }
