@@ -179,7 +179,7 @@ pub(super) fn message_id(call: &Call, to: &Address, delivery: Option<Vec<u8>>) -
     let scope = match scheme {
         // The path is not signed, so a recorded request could otherwise be replayed to another key.
         Some(SignatureScheme::Standard | SignatureScheme::Stripe) => "signed/".to_owned(),
-        Some(SignatureScheme::Body) | None => format!("{token}/{}/{key}", key.len()),
+        _ => format!("{token}/{}/{key}", key.len()),
     };
     HEXLOWER
         .encode(

@@ -85,6 +85,7 @@ fn claim<'a>(expected: &WebhookSignature, headers: &'a HeaderMap, now: SystemTim
                 signatures: entries.filter_map(|entry| entry.strip_prefix("v1=")).collect(),
             }
         }
+        _ => return None,
     })
 }
 
@@ -100,6 +101,7 @@ mod tests {
             secret: "key".parse().unwrap(),
             scheme,
             header: None,
+            verify_token: None,
         };
         let headers = headers
             .iter()

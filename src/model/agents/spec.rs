@@ -323,11 +323,8 @@ impl AgentSpec {
         if self.schedule.iter().any(|one| one.recurrence().needs_v3()) {
             return 3;
         }
-        let has_timeout = self
-            .expose
-            .as_ref()
-            .is_some_and(|one| one.timeout_seconds.is_some());
-        if self.needs_runner_0_3() || has_timeout || self.drain_seconds.is_some() || self.retry.is_some() {
+        let is_new_expose = self.expose.as_ref().is_some_and(|one| one.needs_v3());
+        if self.needs_runner_0_3() || is_new_expose || self.drain_seconds.is_some() || self.retry.is_some() {
             3
         } else if self.needs_new_runner() || self.schedule.is_some() {
             2

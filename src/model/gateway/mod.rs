@@ -1,10 +1,13 @@
 //! How agents are exposed through the gateway, and who may call them. `docs/gateway.md` describes the behaviour.
 
+mod signature;
+
 use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use self::signature::{SignatureScheme, WebhookSignature};
 use crate::model::{
     AgentKind, AgentSpec, ChangePolicy, Name, NamePattern, Revision, SpecError, encoding::named::named,
     hub::AddressPattern,
@@ -61,36 +64,13 @@ pub enum ExposeAuth {
     None,
 }
 
-/// The format of a webhook's HMAC-SHA256 signature.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+/// How a client stays with one replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum SignatureScheme {
-    /// A signature of the body, in hex or base64 and with an optional `sha256=` prefix. GitHub sends this format.
-    #[default]
-    Body,
-    /// The Standard Webhooks format, which also signs the delivery id and a timestamp.
-    Standard,
-    /// Stripe's format, which also signs a timestamp.
-    Stripe,
+pub enum Affinity {
+    /// The gateway sets a cookie that names the replica.
+    Cookie,
 }
-
-/// How the gateway verifies a webhook's signature.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self", deny_unknown_fields)]
-pub struct WebhookSignature {
-    /// The secret that holds the signing key.
-    pub secret: Name,
-    /// The format of the signature.
-    #[serde(default)]
-    pub scheme: SignatureScheme,
-    /// The header with the signature. Defaults to `X-Hub-Signature-256`, `Webhook-Signature` or `Stripe-Signature`, depending on
-    /// the scheme.
-    #[serde(default)]
-    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9-]+$")]
-    pub header: Option<String>,
-}
-
-named!(WebhookSignature, omit & ["scheme", "header"]);
 
 /// Publishes an agent on the gateway.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -105,14 +85,24 @@ pub struct Expose {
     pub origins: Vec<String>,
     /// For `webhook`: the signature that each request must have.
     pub signature: Option<WebhookSignature>,
-    /// For `webhook`: the header with the delivery id. Defaults to the first of `Idempotency-Key`, `Webhook-Id` and
-    /// `X-GitHub-Delivery` that is present.
+    /// For `webhook`: the header with the delivery id. Defaults to the first of `Idempotency-Key`, `Webhook-Id`,
+    /// `Svix-Id` and `X-GitHub-Delivery` that is present.
     #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9-]+$")]
     pub id_header: Option<String>,
     /// The time within which a response must start, in seconds. It does not run while an upload progresses. Defaults to 120.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 3600)]
     pub timeout_seconds: Option<u32>,
+    /// For `http`: `cookie` keeps each browser with one replica.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affinity: Option<Affinity>,
+    /// Whether the agent itself adds `/NAME` to its redirects and cookie paths. If this is not set and a redirect begins with
+    /// `/NAME`, the gateway asks the agent which of the two possible paths exists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub adds_prefix: Option<bool>,
+    /// For `webhook` and `keys`: deliver each body as the bytes that were sent, so that the agent can verify a signature itself.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub raw_body: bool,
 }
 
 named!(
@@ -123,7 +113,10 @@ named!(
         "origins",
         "signature",
         "id_header",
-        "timeout_seconds"
+        "timeout_seconds",
+        "affinity",
+        "adds_prefix",
+        "raw_body"
     ]
 );
 
@@ -131,6 +124,15 @@ impl Expose {
     /// The time within which a response must start.
     pub fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS).into())
+    }
+
+    /// Whether it uses a field or a value that cluster version 3 introduced.
+    pub(in crate::model) fn needs_v3(&self) -> bool {
+        self.timeout_seconds.is_some()
+            || self.affinity.is_some()
+            || self.adds_prefix.is_some()
+            || self.raw_body
+            || self.signature.as_ref().is_some_and(WebhookSignature::needs_v3)
     }
 
     /// The size that it adds to [`AgentSpec::bytes`].
@@ -222,6 +224,21 @@ impl AgentSpec {
             (
                 is_webhook || expose.signature.is_none() && expose.id_header.is_none(),
                 "`expose.signature` and `expose.id_header` require `expose.protocol` to be `webhook`",
+            ),
+            (
+                expose
+                    .signature
+                    .iter()
+                    .all(WebhookSignature::has_fitting_verify_token),
+                "the scheme `meta`, and no other, needs `expose.signature.verify_token`: the name of a secret with the verify token",
+            ),
+            (
+                expose.affinity.is_none() || expose.protocol == ExposeProtocol::Http,
+                "`expose.affinity` requires `expose.protocol` to be `http`",
+            ),
+            (
+                !expose.raw_body || is_webhook || self.exposes_keys(),
+                "`expose.raw_body` requires `expose.protocol` to be `webhook` or `keys`; other protocols always pass the body on",
             ),
             (
                 expose.headers().all(|name| is_header_name(name)),
@@ -364,6 +381,15 @@ mod tests {
             (json!({"expose": {"origins": ["null"]}}), "expose.origins"),
             (json!({"expose": {"signature": signed}}), "expose.signature"),
             (
+                json!({"expose": {"protocol": "mcp", "affinity": "cookie"}}),
+                "expose.affinity",
+            ),
+            (json!({"expose": {"raw_body": true}}), "expose.raw_body"),
+            (
+                json!({"expose": {"protocol": "webhook", "signature": {"secret": "key", "scheme": "meta"}}}),
+                "verify_token",
+            ),
+            (
                 json!({"expose": {"protocol": "webhook", "id_header": "a b"}}),
                 "header name",
             ),
@@ -379,6 +405,24 @@ mod tests {
             let error = spec(&invalid).check().unwrap_err().to_string();
             assert!(error.contains(named), "{invalid}: {error}");
         }
+    }
+
+    #[test]
+    fn new_fields_and_schemes_need_cluster_version_3() {
+        let signed =
+            |scheme| json!({"protocol": "webhook", "signature": {"secret": "key", "scheme": scheme}});
+        let fields = [
+            json!({"affinity": "cookie"}),
+            json!({"adds_prefix": false}),
+            json!({"protocol": "webhook", "raw_body": true}),
+        ];
+        for expose in fields
+            .into_iter()
+            .chain(["slack", "twilio", "telegram", "meta"].map(signed))
+        {
+            assert_eq!(spec(&json!({"expose": expose})).since(), 3, "{expose}");
+        }
+        assert_eq!(spec(&json!({"expose": signed("stripe")})).since(), 2);
     }
 
     #[test]
