@@ -67,7 +67,7 @@ pub enum ExposeAuth {
 /// How a client stays with one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Affinity {
+pub enum ExposeAffinity {
     /// The gateway sets a cookie that names the replica.
     Cookie,
 }
@@ -95,7 +95,7 @@ pub struct Expose {
     pub timeout_seconds: Option<u32>,
     /// For `http`: `cookie` keeps each browser with one replica.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub affinity: Option<Affinity>,
+    pub affinity: Option<ExposeAffinity>,
     /// Whether the agent itself adds `/NAME` to its redirects and cookie paths. If this is not set and a redirect begins with
     /// `/NAME`, the gateway asks the agent which of the two possible paths exists.
     #[serde(skip_serializing_if = "Option::is_none")]
