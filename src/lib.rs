@@ -90,7 +90,7 @@
 //! | `control` | the control loops that run on the leader | `task` `backoff` `rate_limit` `model` `command` `state` `plan` `peers` `consensus` `engine` `probe` `telemetry` |
 //! | `session` | the manager's side of runner connections | `task` `backoff` `rate_limit` `model` `wire` `command` `state` `peers` `consensus` `blobs` `hub` `control` `security` `telemetry` `admission` `http` |
 //! | `http` | generic HTTP serving: listeners, limits, request parsing, error responses and the reverse proxy | `model` |
-//! | `gateway` | the listener through which outside callers reach exposed agents | `backoff` `rate_limit` `model` `state` `consensus` `hub` `session` `security` `telemetry` `admission` `http` |
+//! | `gateway` | the listener through which outside callers reach exposed agents | `backoff` `rate_limit` `model` `state` `peers` `consensus` `hub` `session` `security` `telemetry` `admission` `http` |
 //! | `api_types` | the JSON request and response types, shared by `api` and `client` | `model` |
 //! | `api` | the handlers of the HTTP API; with `http` and `gateway`, the only user of axum | `task` `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` `gateway` `api_types` |
 //! | `node` | assembles and runs a manager process | `task` `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `legacy` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `gateway` `api` |

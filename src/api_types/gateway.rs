@@ -24,6 +24,9 @@ pub struct GatewayView {
     /// The revision of the policy's last change, or 0 if it was never set.
     #[schema(value_type = u64)]
     pub version: Revision,
+    /// The webhook requests to all agents that were refused for their signature in the last 15 minutes.
+    #[serde(default)]
+    pub refused_signatures: u64,
 }
 
 /// The gateway of one manager.
@@ -68,6 +71,9 @@ pub struct GatewayCalls {
     pub count: u64,
     /// The number of them that got a status of 500 or above.
     pub errors: u64,
+    /// The number of them that a webhook refused, because their signature was missing, wrong or too old.
+    #[serde(default)]
+    pub refused_signatures: u64,
     /// The median time until the response started, in microseconds; null without calls.
     pub p50_micros: Option<u64>,
     /// The 99th percentile of that time.

@@ -60,7 +60,7 @@ impl Row for GatewayListener {
 impl Row for ExposedAgent {
     fn head(_: bool) -> Vec<&'static str> {
         vec![
-            "NAME", "PROTOCOL", "AUTH", "CALLS", "ERRORS", "P50", "P99", "URL", "PROBLEM",
+            "NAME", "PROTOCOL", "AUTH", "CALLS", "ERRORS", "REFUSED", "P50", "P99", "URL", "PROBLEM",
         ]
     }
 
@@ -73,6 +73,7 @@ impl Row for ExposedAgent {
             word(&self.auth),
             self.calls.count.to_string(),
             self.calls.errors.to_string(),
+            self.calls.refused_signatures.to_string(),
             latency(self.calls.p50_micros),
             latency(self.calls.p99_micros),
             or_dash(self.url.as_ref()),
@@ -119,6 +120,12 @@ async fn status(Context { client, output }: &Context) -> Result<(), CliError> {
     }
     if output.is_table() && output.has_headers() {
         print_lines(&format!("\n{}\n", describe(&gateway.policy)))?;
+        if gateway.refused_signatures > 0 {
+            print_lines(&format!(
+                "webhook signatures refused in the last 15 minutes: {}; `quorate gateway ls` shows the agents\n",
+                gateway.refused_signatures
+            ))?;
+        }
     }
     Ok(())
 }

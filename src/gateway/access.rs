@@ -126,16 +126,30 @@ impl Refusal {
             let detail = "this token may call no exposed agent of this name: request `/` to list those that it may call";
             return Problem::new(Code::NotFound, detail);
         }
-        let detail = "the request has no valid token or signature: send `Authorization: Bearer TOKEN`, with a token from \
-            `quorate token create NAME --agent AGENT`";
-        let problem = Problem::new(Code::Unauthenticated, detail);
-        let accepted = request.get(header::ACCEPT).and_then(|types| types.to_str().ok());
-        if accepted.is_some_and(|types| types.contains("text/html")) {
-            let prompt = HeaderValue::from_static("Basic realm=\"Quorate: enter a token as the password\"");
-            return problem.header(header::WWW_AUTHENTICATE, prompt);
+        let detail = "the request has no valid token: send `Authorization: Bearer TOKEN`, or the token as a Basic password, with a \
+            token from `quorate token create NAME --agent AGENT`";
+        let (problem, name) = (
+            Problem::new(Code::Unauthenticated, detail),
+            header::WWW_AUTHENTICATE,
+        );
+        let bearer = HeaderValue::from_static("Bearer");
+        let basic = HeaderValue::from_static("Basic realm=\"Quorate: enter a token as the password\"");
+        let is_scripted = request.get("sec-fetch-dest").is_some_and(|kind| kind == "empty");
+        if wants_page(request) {
+            problem.header(name.clone(), basic).append_header(name, bearer)
+        } else if is_scripted {
+            // A browser would open its password dialog, and keep the 401 from the page's script.
+            problem.header(name, bearer)
+        } else {
+            problem.header(name.clone(), bearer).append_header(name, basic)
         }
-        problem
     }
+}
+
+/// Whether a request asks for HTML, as a browser does when it opens a page.
+pub(super) fn wants_page(request: &HeaderMap) -> bool {
+    let accepted = request.get(header::ACCEPT).and_then(|types| types.to_str().ok());
+    accepted.is_some_and(|types| types.contains("text/html"))
 }
 
 /// Returns the caller and the agent that it may call. A request for the gateway itself has no agent, and needs a token.

@@ -25,6 +25,8 @@ pub(super) enum Pin {
     Any,
     /// This replica if it is running, and otherwise any.
     Prefer(u32),
+    /// The placement of this replica that has this epoch, even if it is stopping. Otherwise as [`Self::Prefer`].
+    Follow(u32, Revision),
     /// Only this replica. The call waits for it.
     Replica(u32),
     /// Only the placement of this replica that has this epoch. The call fails when that is gone.
@@ -37,7 +39,7 @@ impl Pin {
     /// The only replica that may take the call.
     pub fn ordinal(self) -> Option<u32> {
         match self {
-            Self::Any | Self::Prefer(_) => None,
+            Self::Any | Self::Prefer(_) | Self::Follow(..) => None,
             Self::Replica(ordinal) | Self::Process(ordinal, _) | Self::Finishing(ordinal, _) => Some(ordinal),
         }
     }
@@ -104,9 +106,11 @@ impl Balancer {
         is_eligible: impl Fn(&Placement) -> bool,
     ) -> Option<Arc<Placement>> {
         let failed = lock(&self.failed);
-        let stopping = matches!(pin, Pin::Finishing(..)).then(|| finishing(state, agent));
+        let is_followed = |one: &Placement| pin == Pin::Follow(one.replica.ordinal, one.epoch);
+        let stopping = matches!(pin, Pin::Finishing(..) | Pin::Follow(..)).then(|| finishing(state, agent));
+        let stopping = stopping.into_iter().flatten();
         let allowed = serving(state, agent)
-            .chain(stopping.into_iter().flatten())
+            .chain(stopping.filter(|one| matches!(pin, Pin::Finishing(..)) || is_followed(one)))
             .filter(|one| match pin {
                 Pin::Process(ordinal, epoch) | Pin::Finishing(ordinal, epoch) => {
                     (one.replica.ordinal, one.epoch) == (ordinal, epoch)
@@ -118,9 +122,10 @@ impl Balancer {
                 .container(one.container)
                 .is_some_and(|it| it.state == ContainerState::Ready);
             let has_failed = failed.get(&one.id).is_some_and(|until| Instant::now() < *until);
-            let is_preferred = pin == Pin::Prefer(one.replica.ordinal);
+            let is_preferred = matches!(pin, Pin::Prefer(ordinal) | Pin::Follow(ordinal, _) if ordinal == one.replica.ordinal);
             (
                 !is_ready || has_failed,
+                !is_followed(one),
                 !is_preferred,
                 self.in_flight.get(one.id),
                 rand::random::<u16>(),

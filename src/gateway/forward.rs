@@ -97,6 +97,7 @@ impl Call {
             scheme: self.site.scheme,
             host: &self.site.authority,
             has_prefix: self.site.has_prefix,
+            adds_prefix: self.expose.adds_prefix,
             token: self.caller.token.as_ref().map(|token| token.name.as_str()),
         };
         let (head, body) = request.into_parts();
@@ -114,6 +115,21 @@ impl Call {
     }
 
     pub(super) async fn forward_with(
+        &self,
+        request: PublicRequest,
+        pin: Pin,
+        on_stop: OnStop,
+    ) -> Result<Response, ForwardError> {
+        let mut response = self.exchange(request, pin, on_stop).await?;
+        let noted = response.extensions_mut();
+        if let (Some(redirect), Some(by)) = (noted.remove(), noted.get().copied()) {
+            Box::pin(self.settle_redirect(&mut response, redirect, by)).await;
+        }
+        Ok(response)
+    }
+
+    /// Sends a request, and returns the response as the proxy's rules leave it.
+    pub(super) async fn exchange(
         &self,
         mut request: PublicRequest,
         pin: Pin,

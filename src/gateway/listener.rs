@@ -27,7 +27,7 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 
 use super::{
-    Deps, Gateway, Settings,
+    Deps, Gateway, Settings, a2a,
     access::Caller,
     health::Health,
     limits::{Limits, Permit},
@@ -118,12 +118,13 @@ impl Front {
         };
         let gateway = Gateway {
             limits: Limits::new(&settings),
+            owners: a2a::shared_with(&deps.peers),
             settings,
             deps,
             is_secure,
             balancer: Default::default(),
             pool: Default::default(),
-            owners: Default::default(),
+            paths: Default::default(),
             confirm: Default::default(),
             health: Health::new(),
             manager: Handle::current(),

@@ -11,10 +11,11 @@
 //! - It has no route of the management API, and connects only to the first port or the socket of an exposed agent.
 //! - A refusal is the same whether the agent is missing, not exposed, or not allowed for the caller.
 //! - It runs on threads of its own, and limits connections, calls and request rates for each source and each token.
-//! - It keeps no routing state that another manager would need, so any manager can serve any request.
+//! - Any manager can serve any request. The only routing state that managers share is which replica has an A2A context.
 
 mod a2a;
 mod access;
+mod affinity;
 mod balancer;
 mod directory;
 mod forward;
@@ -24,6 +25,8 @@ mod limits;
 mod listener;
 mod mcp;
 mod pool;
+mod prefix;
+mod recent;
 mod rewrite;
 mod site;
 mod traffic;
@@ -56,7 +59,8 @@ use crate::{
     consensus::{Consensus, SharedRead},
     http::{Code, Problem, proxy::IdleTimer, semantics},
     hub::Hub,
-    model::{Agent, Cidr, Expose, ExposeProtocol, GatewayAddress},
+    model::{Agent, Cidr, Expose, ExposeAffinity, ExposeProtocol, GatewayAddress},
+    peers::Peers,
     security::Keyring,
     session::Streams,
 };
@@ -81,6 +85,7 @@ pub(crate) struct Deps {
     pub consensus: Consensus,
     pub streams: Arc<Streams>,
     pub hub: Arc<Hub>,
+    pub peers: Peers,
     pub keyring: Arc<Keyring>,
     pub traffic: Arc<Traffic>,
 }
@@ -94,7 +99,9 @@ struct Gateway {
     limits: Limits,
     balancer: balancer::Balancer,
     pool: pool::Pool,
-    owners: a2a::Owners,
+    owners: Arc<a2a::Owners>,
+    /// Whether a process has a path.
+    paths: recent::Recent<bool>,
     confirm: SharedRead,
     health: health::Health,
     /// The runtime of the rest of the manager.
@@ -165,11 +172,23 @@ impl Gateway {
         if let Some(preflight) = access::preflight(&self.deps.consensus.objects(), &site, &request) {
             return Ok(preflight);
         }
-        let mut verdict = access::authorize(&self.deps.consensus.objects(), &site, known);
+        let mut verdict = access::authorize(&self.deps.consensus.objects(), &site, known.clone());
         // The token or the agent may have been created through another manager a moment ago.
         if verdict.is_err() && self.catch_up().await {
             let state = self.deps.consensus.objects();
-            verdict = access::authorize(&state, &site, credential.and_then(|one| one.verify(&state)));
+            verdict = access::authorize(
+                &state,
+                &site,
+                credential.as_ref().and_then(|one| one.verify(&state)),
+            );
+        }
+        // A page's link to `/` means its own root. A request with an invalid token must get its 401.
+        let is_astray = verdict.is_err() || site.agent.is_none() && access::wants_page(request.headers());
+        if is_astray && credential.is_some() == known.is_some() {
+            let (state, caller) = (self.deps.consensus.objects(), known.unwrap_or_default());
+            if let Some(redirect) = prefix::back_to_page(&state, &site, &caller, &request) {
+                return Ok(redirect);
+            }
         }
         let (caller, agent) = verdict.map_err(|refusal| refusal.problem(request.headers()))?;
         visitor.identify(&self.limits, &caller)?;
@@ -240,14 +259,23 @@ impl Call {
             }
         }
         let request = self.validate(request)?;
-        let pin = self.keyed_replica(&request);
+        let keyed = self.keyed_replica(&request);
+        let uses_cookie = keyed.is_none() && self.expose.affinity == Some(ExposeAffinity::Cookie);
+        let cookie = uses_cookie
+            .then(|| affinity::Cookie::of(&request.headers))
+            .flatten();
+        let pin = keyed.or(cookie.map(|cookie| cookie.pin(&request.headers)));
         let on_stop = if request.is_upgrade() {
             OnStop::Yield
         } else {
             OnStop::Finish
         };
-        Ok(self
+        let mut response = self
             .forward_with(request, pin.unwrap_or_default(), on_stop)
-            .await?)
+            .await?;
+        if uses_cookie {
+            affinity::remember(&mut response, cookie, &self.site);
+        }
+        Ok(response)
     }
 }

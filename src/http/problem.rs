@@ -200,9 +200,16 @@ impl Problem {
         self
     }
 
-    /// Adds a header to the answer.
+    /// Sets a header of the response.
     #[must_use]
     pub fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
+        self.0.headers.retain(|(known, _)| *known != name);
+        self.append_header(name, value)
+    }
+
+    /// Adds a header to the response, after any others of that name.
+    #[must_use]
+    pub(crate) fn append_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.0.headers.push((name, value));
         self
     }
@@ -264,7 +271,7 @@ impl IntoResponse for Problem {
             HeaderValue::from_static("application/problem+json"),
         );
         for (name, value) in self.0.headers {
-            headers.insert(name, value);
+            headers.append(name, value);
         }
         response
     }

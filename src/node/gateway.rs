@@ -56,6 +56,7 @@ impl Base {
             consensus: self.consensus.clone(),
             streams: self.local.streams.clone(),
             hub: self.hub.clone(),
+            peers: self.peers.clone(),
             keyring: self.identity.keyring.clone(),
             traffic,
         };

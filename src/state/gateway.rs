@@ -41,10 +41,16 @@ impl State {
                 "agent `{name}` is not allowed to take calls without a token: ask an admin to run `quorate gateway allow {name}`"
             ));
         }
-        let secret = &expose.signature.as_ref()?.secret;
-        self.secret(secret).is_none().then(|| {
-            format!("the signing key of agent `{name}` does not exist: run `quorate secret put {secret}`")
-        })
+        let signature = expose.signature.as_ref()?;
+        let token = signature
+            .verify_token
+            .iter()
+            .map(|secret| ("verify token", secret));
+        let mut secrets = [("signing key", &signature.secret)].into_iter().chain(token);
+        let (what, secret) = secrets.find(|(_, secret)| self.secret(secret).is_none())?;
+        Some(format!(
+            "the {what} of agent `{name}` does not exist: run `quorate secret put {secret}`"
+        ))
     }
 
     /// Whether the gateway serves an agent to callers without a token.

@@ -1,6 +1,12 @@
-"""The A2A example with two replicas, and the official client."""
+"""A2A agents with two replicas: the example with the official client, and conversations and updates with the official server."""
 
-from gateway_case import MANAGERS, GatewayTest, deploy_example
+import json
+import re
+import time
+from uuid import uuid4
+
+from gateway_case import HERE, MANAGERS, GatewayTest, deploy_example
+from harness import until
 
 
 class A2a(GatewayTest):
@@ -37,3 +43,85 @@ class A2a(GatewayTest):
             self.assertEqual(card["securitySchemes"], {"quorateToken": {"httpAuthSecurityScheme": {"scheme": "Bearer"}}})
         card = self.call("/.well-known/agent-card.json", headers={"Host": "travel.localhost:99"}).json
         self.assertEqual(card["supportedInterfaces"][0]["url"], "http://travel.localhost:99/rpc")
+
+
+class Conversations(GatewayTest):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.deploy_chat("1")
+
+    @classmethod
+    def deploy_chat(cls, version, wait=True):
+        program = {"command": cls.python("mcp2"), "args": [str(HERE / "agents/a2a_chat.py")], "env": {"VERSION": version}}
+        spec = {"replicas": 2, "stop_grace_seconds": 1, "drain_seconds": 600, "update": {"settle_seconds": 0}}
+        cls.cluster.deploy("chat", wait=wait, expose={"protocol": "a2a"}, **program, **spec)
+
+    def request(self, method, text, **ids):
+        """The arguments of `call` for a message. The method's name selects the version and the binding."""
+        message = {"messageId": uuid4().hex, "role": "ROLE_USER", "parts": [{"text": text}], **ids}
+        if method.startswith("message:"):
+            return f"/chat/rest/{method}", "POST", {"message": message}, {"A2A-Version": "1.0"}
+        if method.startswith("message/"):
+            message |= {"kind": "message", "role": "user", "parts": [{"kind": "text", "text": text}]}
+        return self.rpc(method, message=message)
+
+    def rpc(self, method, **params):
+        version = {} if "/" in method else {"A2A-Version": "1.0"}
+        return "/chat/rpc", "POST", {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}, version
+
+    def start(self, method, text):
+        """Starts conversations through the first manager until each replica has some, and returns their contexts."""
+        contexts = {"chat/1": [], "chat/2": []}
+
+        def start_one():
+            reply = self.call(*self.request(method, text))
+            contexts[reply.replica].append(re.search(r'"contextId": ?"([^"]+)"', reply.body.decode())[1])
+            return all(len(started) >= 4 for started in contexts.values())
+
+        until("both replicas have conversations", start_one)
+        return [context for started in contexts.values() for context in started[:4]]
+
+    def assert_turn(self, turn, method, text, contexts, manager):
+        for context in contexts:
+            self.assertIn(
+                f"turn {turn},", self.call(*self.request(method, text, contextId=context), manager=manager).body.decode()
+            )
+
+    def test_a_conversation_stays_with_its_replica_through_every_manager(self):
+        for method in ("SendMessage", "SendStreamingMessage", "message:send", "message/send", "message/stream"):
+            for text in ("hello", "task"):
+                with self.subTest(method=method, text=text):
+                    contexts = self.start(method, text)
+                    for turn, manager in enumerate((2, 1), start=2):
+                        self.assert_turn(turn, method, text, contexts, manager)
+
+    def test_a_conversation_outlives_the_manager_that_began_it(self):
+        contexts = self.start("SendMessage", "hello")
+        self.configure(1)
+        until(
+            "it reaches both replicas",
+            lambda: len({self.call("/chat/").headers["Quorate-Target"] for _ in range(8)} - {None}) == 2,
+        )
+        self.assert_turn(2, "SendMessage", "hello", contexts, manager=1)
+
+    def test_a_call_in_flight_survives_an_update(self):
+        release = self.cluster.home / "release"
+        with self.stream(*self.request("SendStreamingMessage", str(release))) as stream:
+            events = (json.loads(line.removeprefix(b"data:"))["result"] for line in stream if line.startswith(b"data:"))
+            task = next(events)["task"]
+            self.deploy_chat("2", wait=False)
+            index = int(stream.headers["Quorate-Target"][-1]) - 1
+            until("its replica drains", lambda: self.cluster.client.agent("chat")["replicas"][index]["state"] == "stopping")
+            # Without the drain, the process would be killed after twice its stop grace.
+            time.sleep(3)
+            for manager in MANAGERS:
+                found = self.call(*self.rpc("GetTask", id=task["id"]), manager=manager).json
+                self.assertEqual(found["result"]["status"]["state"], "TASK_STATE_WORKING")
+            self.assertNotEqual(self.call(*self.request("SendMessage", "hello")).replica, stream.headers["Quorate-Target"])
+            release.touch()
+            *_, answer, end = events
+        self.assertEqual(answer["artifactUpdate"]["artifact"]["parts"], [{"text": "turn 1, version 1"}])
+        self.assertEqual(end["statusUpdate"]["status"]["state"], "TASK_STATE_COMPLETED")
+        self.deploy_chat("2")
+        self.assertIn(b"version 2", self.call(*self.request("SendMessage", "hello")).body)

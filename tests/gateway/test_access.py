@@ -6,6 +6,7 @@ from base64 import b64encode
 from contextlib import closing
 from socket import create_connection
 from urllib.parse import urlsplit
+from urllib.request import HTTPBasicAuthHandler, HTTPPasswordMgrWithDefaultRealm, ProxyHandler, build_opener
 
 from gateway_case import GatewayTest
 from harness import until
@@ -124,6 +125,15 @@ class Access(GatewayTest):
         basic = {"Authorization": f"Basic {b64encode(f'me:{self.token}'.encode()).decode()}"}
         self.assertNotIn("authorization", self.call("/bank/", headers=basic | {"Origin": self.urls[0]}).json["headers"])
         self.assertEqual(self.call("/bank/", "POST", headers=basic | {"Origin": "https://x.example"}).status, 403)
+
+    def test_a_program_that_waits_for_the_challenge_can_send_a_password(self):
+        passwords = HTTPPasswordMgrWithDefaultRealm()
+        passwords.add_password(None, self.urls[0], "me", self.token)
+        with build_opener(ProxyHandler({}), HTTPBasicAuthHandler(passwords)).open(f"{self.urls[0]}/bank/", b"x") as response:
+            self.assertEqual(response.status, 200)
+        for headers, schemes in (({}, ["Bearer", "Basic"]), ({"Sec-Fetch-Dest": "empty"}, ["Bearer"])):
+            offered = self.call("/bank/", token=None, headers=headers).headers.get_all("WWW-Authenticate")
+            self.assertEqual([challenge.split()[0] for challenge in offered], schemes)
 
     def test_only_listed_origins_can_read_responses(self):
         listed = self.call("/shop-web/", headers={"Origin": "https://app.example"})

@@ -48,6 +48,13 @@ class Browser(DashboardTest):
         expect(page.locator(".card", has_text="Gateway calls per minute")).to_contain_text("guestbook")
         self.assert_accessible(page)
 
+    def test_the_dashboard_shows_refused_signatures(self):
+        self.client.put_secret("key", "right")
+        self.cluster.deploy("hook", expose={"protocol": "webhook", "auth": "none", "signature": {"secret": "key"}})
+        self.assertEqual(self.new_page().request.post(f"{self.urls[1]}/hook").status, 401)
+        page = self.open("/agents/hook/gateway", role="viewer")
+        expect(page.locator(".stat", has_text="Refused signatures").locator(".stat-value")).to_have_text("1")
+
     def test_an_admin_creates_a_caller_token(self):
         page = self.open("/gateway")
         page.get_by_role("button", name="New caller token").click()

@@ -59,6 +59,64 @@ class Http(GatewayTest):
         bare = self.call("/web?a=1")
         self.assertEqual((bare.status, bare.headers["Location"]), (308, "/web/?a=1"))
 
+    def test_a_redirect_works_when_a_path_begins_with_the_agents_name(self):
+        def redirected(path, to):
+            return self.call(f"/admin{path}?" + urlencode({"status": 302, "Location": to})).headers["Location"]
+
+        spec = {"env": {"PATHS": "/ /admin/ /admin/login /cart /start"}}
+        self.deploy_echo("admin", **spec)
+        self.assertEqual(redirected("/start", "/admin/login?next=1"), "/admin/admin/login?next=1")
+        self.assertEqual(redirected("/admin/login", "/admin/"), "/admin/admin/")
+        # These come from an agent that heeds `X-Forwarded-Prefix`.
+        self.assertEqual(redirected("/start", "/admin/cart"), "/admin/cart")
+        self.assertEqual(redirected("/admin/", "/admin/cart"), "/admin/cart")
+        self.assertEqual(redirected("/admin/", "/admin/admin/login"), "/admin/admin/login")
+        for adds_prefix, expected in ((True, "/admin/"), (False, "/admin/admin/")):
+            self.deploy_echo("admin", expose={"adds_prefix": adds_prefix}, **spec)
+            self.assertEqual(redirected("/start", "/admin/"), expected)
+
+    def test_a_link_without_the_prefix_returns_to_the_agent_of_its_page(self):
+        def follow(path, page, accept="*/*", **options):
+            reply = self.call(path, headers={"Referer": page, "Accept": accept}, **options)
+            return reply.status, reply.headers["Location"]
+
+        self.deploy_echo("open", expose={"auth": "none"})
+        private, public = f"{self.urls[0]}/web/a/b", f"{self.urls[0]}/open/"
+        self.assertEqual(follow("/static/site.css?v=1", private), (307, "/web/static/site.css?v=1"))
+        self.assertEqual(follow("/", private, "text/html"), (307, "/web/"))
+        self.assertEqual(follow("/open/", private), (200, None))
+        self.assertEqual(follow("/static/site.css", "http://other.example/web/"), (404, None))
+        # Without a token, neither the page nor the path shows which agents exist.
+        self.assertEqual(follow("/static/site.css", private, token=None), (401, None))
+        for path in ("/web/", "/missing/"):
+            self.assertEqual(follow(path, public, token=None), (307, f"/open{path}"))
+        self.assertEqual(follow("/web/", public, token=self.token[:20] + self.caller("x", "x")[20:]), (401, None))
+
+    def test_a_cookie_keeps_a_page_with_its_websocket_through_an_update(self):
+        def cookie_of(response):
+            return {"Cookie": response.headers["Set-Cookie"].partition(";")[0]}
+
+        spec = {"replicas": 2, "expose": {"affinity": "cookie"}, "update": {"settle_seconds": 0}}
+        self.deploy_echo("sticky", env={"VERSION": "1"}, **spec)
+        self.assertIsNone(self.call("/web/").headers["Set-Cookie"])
+        self.assertRegex(self.call("/sticky/", headers={"Cookie": "quorate-replica=9"}).headers["Set-Cookie"], "^[a-z-]+=[12];")
+        page = self.call("/sticky/")
+        self.assertEqual(page.headers["Set-Cookie"], f"quorate-replica={page.replica[-1]}; Path=/sticky; HttpOnly; SameSite=Lax")
+        with self.stream("/sticky/", headers=cookie_of(page) | {"Connection": "upgrade", "Upgrade": "shout"}) as socket:
+            self.assertEqual(socket.headers["Quorate-Target"], page.replica)
+
+            def uploads():
+                replies = [self.call("/sticky/", "POST", b"x", cookie_of(socket), manager=one) for one in MANAGERS * 3]
+                return {(reply.replica, reply.json["version"], reply.headers["Set-Cookie"]) for reply in replies}
+
+            self.assertEqual(uploads(), {(page.replica, "1", None)})
+            self.deploy_echo("sticky", env={"VERSION": "2"}, wait=False, **spec)
+            until("it drains", lambda: self.call("/sticky/", headers=cookie_of(page)).replica != page.replica)
+            self.assertEqual(uploads(), {(page.replica, "1", None)})
+        self.deploy_echo("sticky", env={"VERSION": "2"}, **spec)
+        moved = self.call("/sticky/", headers=cookie_of(socket))
+        self.assertEqual((moved.json["version"], cookie_of(moved)), ("2", {"Cookie": f"quorate-replica={moved.replica[-1]}"}))
+
     def test_streams_and_upgrades_are_relayed(self):
         for manager in MANAGERS:
             with self.stream("/web/?ticks=1", manager=manager) as ticks:
@@ -132,10 +190,12 @@ class Http(GatewayTest):
                 until("the moved replica answers", lambda answered=answered: versions["2"] > answered + 9)
 
     def test_a_websocket_does_not_hold_up_the_only_replica(self):
-        self.deploy_echo("chat", stop_grace_seconds=3600)
+        # The successor of an exclusive replica cannot start beside it.
+        spec = {"stop_grace_seconds": 3600, "on_disconnect": "exclusive"}
+        self.deploy_echo("chat", **spec)
         with self.stream("/chat/", headers={"Connection": "upgrade", "Upgrade": "shout"}) as upgraded:
             self.assertEqual(upgraded.status, 101)
-            self.deploy_echo("chat", stop_grace_seconds=3600, env={"VERSION": "2"})
+            self.deploy_echo("chat", env={"VERSION": "2"}, **spec)
         self.assertEqual(self.call("/chat/").json["version"], "2")
 
     def test_a_pause_cuts_calls_off_and_refuses_new_ones(self):

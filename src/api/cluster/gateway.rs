@@ -9,6 +9,7 @@ use axum::{
     http::StatusCode,
     response::Response,
 };
+use futures::future::join;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -68,6 +69,17 @@ impl PeerRequest for StatusRequest {
     type Answer = StatusReport;
 }
 
+/// Requests a manager's refused signatures from the minute `first` on. Managers before version 0.3 reject it.
+#[derive(Debug, Serialize, Deserialize)]
+struct RefusalsRequest {
+    first: u64,
+}
+
+impl PeerRequest for RefusalsRequest {
+    const ID: QuestionId = QuestionId(65);
+    type Answer = Vec<((AgentId, u64), u64)>;
+}
+
 impl GatewayStatus {
     /// Starts responding to the other managers.
     pub(in crate::api) fn answer_peers(self, peers: &Peers) -> Arc<Self> {
@@ -76,6 +88,13 @@ impl GatewayStatus {
             ConnectionKind::FORWARD,
             &status,
             |status, _, request: StatusRequest| async move { Ok(status.report(&request)) },
+        );
+        peers.answer(
+            ConnectionKind::FORWARD,
+            &status,
+            |status, _, request: RefusalsRequest| async move {
+                Ok(status.traffic.refused_signatures(request.first))
+            },
         );
         status
     }
@@ -97,6 +116,8 @@ impl GatewayStatus {
 struct Survey {
     request: StatusRequest,
     reports: BTreeMap<ManagerId, StatusReport>,
+    /// By agent and minute.
+    refused_signatures: BTreeMap<(AgentId, u64), u64>,
     unanswered: Vec<ManagerId>,
 }
 
@@ -108,12 +129,22 @@ impl Survey {
             first,
             by_minute,
         };
-        let others = app.peers().ask_others(&request, PEER_TIMEOUT).await;
+        let (others, refusals) = join(
+            app.peers().ask_others(&request, PEER_TIMEOUT),
+            app.peers().ask_others(&RefusalsRequest { first }, PEER_TIMEOUT),
+        )
+        .await;
+        let mut refused_signatures = BTreeMap::new();
+        let own = app.gateway().traffic.refused_signatures(first);
+        for (key, count) in refusals.answered.into_values().flatten().chain(own) {
+            *refused_signatures.entry(key).or_default() += count;
+        }
         let mut reports = others.answered;
         reports.insert(app.consensus().id(), app.gateway().report(&request));
         Self {
             request,
             reports,
+            refused_signatures,
             unanswered: others.unanswered,
         }
     }
@@ -135,6 +166,7 @@ impl Survey {
             since: Timestamp(first * 60_000),
             count: sum.latencies.count(),
             errors: sum.errors,
+            refused_signatures: self.refused_signatures.range(range).map(|(_, count)| count).sum(),
             p50_micros: sum.latencies.percentile(50),
             p99_micros: sum.latencies.percentile(99),
         }
@@ -178,6 +210,7 @@ async fn get(State(app): State<App>, request: Request) -> Result<Response, Probl
     });
     let gateway = GatewayView {
         listeners: listeners.collect(),
+        refused_signatures: survey.refused_signatures.values().sum(),
         unanswered: survey.unanswered,
         policy: (*settings.policy).clone(),
         version: settings.version,

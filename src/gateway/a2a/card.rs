@@ -11,8 +11,8 @@ const MAX_CARD_BYTES: usize = 1 << 20;
 /// The name of the security scheme that the gateway adds.
 const SCHEME: &str = "quorateToken";
 
-/// The URL of an agent's root, and the agent's name.
-type Base<'a> = (&'a str, &'a str);
+/// The URL of an agent's root, the agent's name, and its `expose.adds_prefix`.
+type Base<'a> = (&'a str, &'a str, Option<bool>);
 
 /// Returns `message` with its card rewritten for the agent's root at `base`.
 pub(super) fn publish(message: &str, is_rpc: bool, base: Base<'_>, is_public: bool) -> Option<String> {
@@ -57,7 +57,7 @@ fn is_local(url: &Value) -> bool {
 }
 
 /// Moves a URL below `base`, unless it is there already.
-fn rebase(url: &mut Value, (base, name): Base<'_>) {
+fn rebase(url: &mut Value, (base, name, adds_prefix): Base<'_>) {
     let Some(text) = url.as_str() else { return };
     if text
         .strip_prefix(base)
@@ -78,7 +78,8 @@ fn rebase(url: &mut Value, (base, name): Base<'_>) {
     };
     // The card may name another address of the gateway, with the agent's prefix.
     let host = parsed.as_ref().and_then(Uri::host).filter(|_| !is_local(url));
-    let is_shared = host.is_some_and(|host| !host.starts_with(&format!("{name}.")));
+    let is_own = |host: &str| host.split('.').next() == Some(name);
+    let is_shared = adds_prefix.unwrap_or_else(|| host.is_some_and(|host| !is_own(host)));
     let below = path.strip_prefix(&format!("/{name}"));
     let below = below.filter(|rest| is_shared && (rest.is_empty() || rest.starts_with('/')));
     *url = format!("{base}{}", below.unwrap_or(path)).into();
@@ -135,7 +136,7 @@ mod tests {
         });
         let reply = json!({"id": 7, "result": card}).to_string();
         let reply: Value =
-            serde_json::from_str(&publish(&reply, true, (BASE, "bot"), true).unwrap()).unwrap();
+            serde_json::from_str(&publish(&reply, true, (BASE, "bot", None), true).unwrap()).unwrap();
         let expected = json!({
             "supportedInterfaces": [
                 {"url": "https://gw.example/bot/rpc", "protocolBinding": "JSONRPC"},
@@ -149,11 +150,25 @@ mod tests {
     }
 
     #[test]
+    fn a_path_that_begins_with_the_agents_name_is_kept_unless_it_is_the_prefix() {
+        for (given, adds_prefix, expected) in [
+            ("http://localhost/bot", None, "/bot"),
+            ("http://bot:8000/bot", None, "/bot"),
+            ("https://old.example/bot/rpc", Some(false), "/bot/rpc"),
+            ("http://localhost/bot/rpc", Some(true), "/rpc"),
+        ] {
+            let mut url = json!(given);
+            rebase(&mut url, (BASE, "bot", adds_prefix));
+            assert_eq!(url, format!("{BASE}{expected}"));
+        }
+    }
+
+    #[test]
     fn a_signed_card_that_is_correct_already_is_not_touched() {
         let card = json!({"supportedInterfaces": [{"url": BASE}], "signatures": [{}]}).to_string();
-        assert_eq!(publish(&card, false, (BASE, "bot"), true), None);
+        assert_eq!(publish(&card, false, (BASE, "bot", None), true), None);
         assert!(
-            publish(&card, false, (BASE, "bot"), false)
+            publish(&card, false, (BASE, "bot", None), false)
                 .unwrap()
                 .contains("httpAuthSecurityScheme")
         );

@@ -1,18 +1,14 @@
 //! Routes the Agent2Agent protocol (1.0, and 0.3 over JSON-RPC), and publishes agent cards.
 //!
 //! A task's id is not changed, because it also appears in push notifications, which do not pass through the gateway. To find the
-//! replica that has a task or a context, the gateway asks each one with the caller's own headers, and remembers the answer.
+//! replica that has a task or a context, the gateway asks each one with the caller's own headers, and remembers the answer. It also
+//! learns the owner of a context from the responses to messages.
 
 mod card;
+mod owners;
 mod subject;
 
-use std::{
-    collections::HashMap,
-    hash::{BuildHasher, RandomState},
-    mem,
-    sync::Mutex,
-    time::Duration,
-};
+use std::{cell::Cell, time::Duration};
 
 use axum::{
     body::Bytes,
@@ -23,12 +19,15 @@ use axum::{
 use futures::{StreamExt, future::join_all, stream};
 use tokio::time::timeout;
 
-use self::subject::{Operation, Probe, Subject};
+pub(super) use self::owners::{Owners, shared_with};
+use self::{
+    owners::Owner,
+    subject::{Operation, Probe, Subject},
+};
 use super::{
     Call,
     balancer::{Pin, finishing, serving},
-    forward::ForwardError,
-    limits::lock,
+    forward::{AnsweredBy, ForwardError},
     rewrite,
 };
 use crate::http::{Code, Problem, proxy::PublicRequest};
@@ -40,32 +39,6 @@ const AT_ONCE: usize = 8;
 /// The time limit for one replica's answer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The owners that are remembered: from this many to twice as many.
-const REMEMBERED: usize = 32_768;
-
-/// The processes at which tasks and contexts were found recently, by a keyed hash of the agent and the id.
-#[derive(Debug, Default)]
-pub(super) struct Owners {
-    hasher: RandomState,
-    generations: Mutex<[HashMap<u64, Pin>; 2]>,
-}
-
-impl Owners {
-    fn get(&self, key: u64) -> Option<Pin> {
-        lock(&self.generations)
-            .iter()
-            .find_map(|known| known.get(&key).copied())
-    }
-
-    fn put(&self, key: u64, process: Pin) {
-        let [young, old] = &mut *lock(&self.generations);
-        young.insert(key, process);
-        if young.len() >= REMEMBERED {
-            *old = mem::take(young);
-        }
-    }
-}
-
 pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Problem> {
     let mut request = call.validate(request)?;
     request.make_local();
@@ -76,7 +49,8 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         request.set_body(data.clone());
         (body, _buffered) = (data, Some(permit));
     }
-    let operation = Operation::of(&request.uri, str::from_utf8(&body).unwrap_or_default());
+    let text = str::from_utf8(&body).unwrap_or_default();
+    let operation = Operation::of(&request.uri, text);
     if let Operation::About(Subject::Task(_), probe) = &operation {
         let probes = finishing_processes(call).into_iter();
         let probes: Vec<_> = probes
@@ -101,15 +75,36 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         }
         (None, _) => Pin::Any,
     };
+    if subject::is_message(&request.uri, text) {
+        rewrite::prepare(&mut request.headers);
+        return Ok(learn_context(call, call.forward(request, pin).await?));
+    }
     let Operation::Card { is_rpc } = operation else {
         return Ok(call.forward(request, pin).await?);
     };
     rewrite::prepare(&mut request.headers);
     let is_public = call.gateway.deps.consensus.objects().is_public(&call.agent.spec);
     let (base, name) = (call.site.base_url(), call.agent.spec.name.clone());
-    let edit = move |message: &str| card::publish(message, is_rpc, (&base, &name), is_public);
+    let adds_prefix = call.expose.adds_prefix;
+    let edit = move |message: &str| card::publish(message, is_rpc, (&base, &name, adds_prefix), is_public);
     let response = call.forward(request, pin).await?;
     Ok(rewrite::messages(response, call.buffer_share(), Box::new(edit)))
+}
+
+/// Records which process has the context that a response names, before the client can see that context.
+fn learn_context(call: &Call, response: Response) -> Response {
+    let Some(&AnsweredBy(ordinal, epoch)) = response.extensions().get() else {
+        return response;
+    };
+    let (gateway, agent, is_known) = (call.gateway.clone(), call.agent.id, Cell::new(false));
+    let read = move |message: &str| -> Option<String> {
+        if !is_known.get() {
+            gateway.learn_owner(subject::context_of(message)?.fingerprint(agent), (ordinal, epoch));
+            is_known.set(true);
+        }
+        None
+    };
+    rewrite::messages(response, call.buffer_share(), Box::new(read))
 }
 
 /// Finds the replica that has a task or a context.
@@ -120,25 +115,38 @@ async fn locate(
     probe: &Probe,
 ) -> Result<Pin, Problem> {
     let (owners, replicas) = (&call.gateway.owners, call.agent.spec.replicas);
-    let key = owners.hasher.hash_one((call.agent.id, subject));
-    let candidates = candidates(call);
-    let known = owners.get(key).filter(|process| candidates.contains(process));
-    if let Some(ordinal) = known.and_then(Pin::ordinal) {
+    let (key, candidates) = (subject.fingerprint(call.agent.id), candidates(call));
+    let is_context = matches!(subject, Subject::Context(_));
+    // With a checkpoint, a conversation outlives its process.
+    let is_saved = is_context && call.agent.spec.checkpoint.is_some();
+    let is_current = |&(ordinal, epoch): &Owner| {
+        let mut pins = candidates.iter();
+        pins.any(|pin| *pin == Pin::Process(ordinal, epoch) || is_saved && pin.ordinal() == Some(ordinal))
+    };
+    if let Some((ordinal, _)) = owners.get(key).filter(is_current) {
         return Ok(Pin::Replica(ordinal));
     }
     let mut probes = Vec::new();
-    for pin in candidates {
-        probes.push(ask(call, question(request, probe), pin, probe));
+    for pin in &candidates {
+        probes.push(ask(call, question(request, probe), *pin, probe));
     }
     let (mut answers, mut is_certain) = (stream::iter(probes).buffer_unordered(AT_ONCE), true);
     while let Some((pin, has_it)) = answers.next().await {
         if let (Some(ordinal), Some(true)) = (pin.ordinal(), has_it) {
-            if let Pin::Process(..) = pin {
-                owners.put(key, pin);
+            if let Pin::Process(_, epoch) = pin {
+                owners.put(key, (ordinal, epoch));
             }
             return Ok(Pin::Replica(ordinal));
         }
         is_certain &= has_it.is_some();
+    }
+    // A replica that lists no task of a context may have it all the same, or may not have understood the request.
+    if is_context {
+        let known = call.gateway.owners_elsewhere(key).await;
+        if let Some(owner) = known.into_iter().find(is_current) {
+            owners.put(key, owner);
+            return Ok(Pin::Replica(owner.0));
+        }
     }
     if !is_certain {
         // Another replica would report that the task does not exist, or start the conversation anew.
@@ -157,6 +165,11 @@ async fn locate(
 fn question(request: &PublicRequest, probe: &Probe) -> PublicRequest {
     let mut asked = request.sibling(probe.method.clone(), probe.uri.clone(), probe.body.clone());
     rewrite::prepare(&mut asked.headers);
+    if let Some(version) = probe.version {
+        asked
+            .headers
+            .insert("a2a-version", HeaderValue::from_static(version));
+    }
     asked
         .headers
         .insert("accept", HeaderValue::from_static("application/json"));

@@ -7,7 +7,11 @@ use axum::{
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::json;
 
-use crate::http::json_text::{find, string};
+use crate::{
+    gateway::recent::{Fingerprint, fingerprint},
+    http::json_text::{find, string},
+    model::AgentId,
+};
 
 const CARD_PATHS: [&str; 3] = [
     "/.well-known/agent-card.json",
@@ -15,15 +19,30 @@ const CARD_PATHS: [&str; 3] = [
     "/extendedAgentCard",
 ];
 const CARD_METHODS: [&str; 2] = ["GetExtendedAgentCard", "agent/getAuthenticatedExtendedCard"];
+const MESSAGE_METHODS: [&str; 4] = [
+    "SendMessage",
+    "SendStreamingMessage",
+    "message/send",
+    "message/stream",
+];
 
 /// A longer id is not looked up.
 const MAX_ID_BYTES: usize = 1024;
 
 /// What ties a request to a replica.
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum Subject {
     Task(String),
     Context(String),
+}
+
+impl Subject {
+    pub fn fingerprint(&self, agent: AgentId) -> Fingerprint {
+        match self {
+            Self::Task(id) => fingerprint(agent, 0, id),
+            Self::Context(id) => fingerprint(agent, 1, id),
+        }
+    }
 }
 
 /// A request that reads a task, or the first task of a context.
@@ -32,6 +51,8 @@ pub(super) struct Probe {
     pub method: Method,
     pub uri: Uri,
     pub body: Bytes,
+    /// The protocol version that it needs, if that may differ from the caller's.
+    pub version: Option<&'static str>,
     /// The member of the response that is present and not empty if the replica has the subject.
     evidence: &'static [&'static str],
 }
@@ -71,6 +92,28 @@ impl Probe {
         let has_it = find(response, self.evidence).is_some_and(|value| !is_empty(value));
         (!has_failed).then_some(status.is_success() && has_it)
     }
+}
+
+/// Whether a request sends a message.
+pub(super) fn is_message(uri: &Uri, body: &str) -> bool {
+    uri.path().contains("/message:")
+        || string(body, &["method"]).is_some_and(|method| MESSAGE_METHODS.contains(&method.as_str()))
+}
+
+/// The context that the response to a message names, or an event of its stream.
+pub(super) fn context_of(response: &str) -> Option<Subject> {
+    let result = find(response, &["result"]).unwrap_or(response);
+    // Version 1.0 wraps the object in a member that names its type.
+    let wrappers = [
+        "task",
+        "message",
+        "statusUpdate",
+        "artifactUpdate",
+        "status_update",
+        "artifact_update",
+    ];
+    let object = wrappers.iter().find_map(|name| find(result, &[name]));
+    id_in(object.unwrap_or(result), &["contextId", "context_id"]).map(Subject::Context)
 }
 
 /// The first of these members that is an id. The JSON form of Protocol Buffers allows two spellings of each name.
@@ -124,6 +167,7 @@ fn of_rpc(uri: &Uri, method: &str, params: &str) -> Option<(Subject, Probe)> {
         method: Method::POST,
         uri: uri.clone(),
         body: body.to_string().into(),
+        version: (method == "ListTasks").then_some("1.0"),
         evidence,
     };
     Some((subject, probe))
@@ -164,6 +208,7 @@ fn of_rest(uri: &Uri, body: &str) -> Option<(Subject, Probe)> {
         method: Method::GET,
         uri: target.parse().ok()?,
         body: Bytes::new(),
+        version: None,
         evidence,
     };
     Some((subject, probe))
@@ -203,6 +248,23 @@ mod tests {
                 "{params}"
             );
         }
+    }
+
+    #[test]
+    fn the_context_is_read_from_the_responses_of_each_version_and_binding() {
+        for response in [
+            json!({"result": {"kind": "task", "contextId": "c", "status": {"message": {}}}}),
+            json!({"result": {"message": {"contextId": "c"}}}),
+            json!({"result": {"statusUpdate": {"context_id": "c"}}}),
+            json!({"task": {"contextId": "c"}}),
+        ] {
+            assert_eq!(
+                context_of(&response.to_string()),
+                Some(Subject::Context("c".into())),
+                "{response}"
+            );
+        }
+        assert_eq!(context_of(r#"{"error": {"contextId": "c"}}"#), None);
     }
 
     #[test]

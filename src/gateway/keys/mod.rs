@@ -114,7 +114,7 @@ async fn send(
     call.still_allowed(&call.gateway.deps.consensus.objects())?;
     let (agent, id) = (call.agent.id, message_id(call, &to, Some(id.into())));
     let follower = call.gateway.deps.hub.follow((agent, id.clone()), streams);
-    let mut post = message(id, to, &request, body);
+    let mut post = message(call, id, to, &request, body);
     post.kind = MessageKind::Request;
     let sent = change(call, |hub| {
         let send = HubCall::Send(vec![post.clone()]);

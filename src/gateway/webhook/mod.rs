@@ -1,34 +1,37 @@
 //! Turns a `POST` into a durable message to an agent, or to one of its keys.
 
+mod form;
+mod senders;
 mod signature;
+mod twilio;
 
 use std::{collections::BTreeMap, time::SystemTime};
 
 use axum::{
-    Json,
     body::Bytes,
     extract::Request,
-    http::{HeaderValue, Method, StatusCode, header},
+    http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
 use data_encoding::HEXLOWER;
+use metrics::counter;
 use percent_encoding::percent_decode_str;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use smol_str::SmolStr;
 
-use super::{Call, access::Refusal, stopping};
+use self::signature::Fault;
+use super::{Call, stopping};
 use crate::{
     http::{Code, Problem, json_text, proxy::PublicRequest},
     model::{
-        SignatureScheme, WebhookSignature,
+        Name, SignatureScheme,
         hub::{Address, HubCall, HubCaller, HubResponse, Key, OutgoingMessage, PayloadForm, is_traceparent},
         text::is_plain,
     },
+    telemetry::GATEWAY_REFUSED_SIGNATURES,
 };
-
-const ID_HEADERS: [&str; 3] = ["idempotency-key", "webhook-id", "x-github-delivery"];
 
 /// Request headers that the agent does not get. An end with `-` stands for all that begin so.
 const WITHHELD: [&str; 12] = [
@@ -50,20 +53,77 @@ const WITHHELD: [&str; 12] = [
 const MAX_HEADERS: usize = 32;
 const MAX_HEADER_BYTES: usize = 8 << 10;
 
+/// A request as its sender made it.
+struct Delivery<'a> {
+    /// The schemes and hosts at which the sender may see the gateway.
+    origins: &'a [(&'a str, &'a str)],
+    uri: &'a Uri,
+    headers: &'a HeaderMap,
+    body: &'a [u8],
+}
+
+impl Delivery<'_> {
+    fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+
+    fn query(&self) -> &[u8] {
+        self.uri.query().unwrap_or_default().as_bytes()
+    }
+
+    /// The body, or nothing if it is not UTF-8.
+    fn text(&self) -> &str {
+        str::from_utf8(self.body).unwrap_or_default()
+    }
+
+    /// The body, if it is a form or empty.
+    fn form(&self) -> Option<&[u8]> {
+        let kind = self.header("content-type").unwrap_or_default();
+        (kind.starts_with("application/x-www-form-urlencoded") || self.body.is_empty()).then_some(self.body)
+    }
+
+    /// How the names of the headers of Standard Webhooks begin. Svix sends the same format under its own name.
+    fn standard_family(&self) -> &'static str {
+        let has = |name| self.headers.contains_key(name);
+        if has("svix-id") && !has("webhook-id") {
+            "svix"
+        } else {
+            "webhook"
+        }
+    }
+}
+
 pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Problem> {
     if request.method() != Method::POST {
-        let problem = Problem::new(Code::MethodNotAllowed, "a webhook accepts only `POST`");
-        return Err(problem.header(header::ALLOW, HeaderValue::from_static("POST")));
+        return check_by_get(call, &request);
     }
+    let uri = request.uri().clone();
     let mut request = call.validate(request)?;
     let (to, body) = (address(call, request.uri.path())?, request.take_body());
     let (body, _buffered) = call.read_body(&request.headers, body).await?;
-    if let Some(signature) = &call.expose.signature {
-        verify(call, signature, &request, &body)?;
+    // A load balancer may have replaced `Host`.
+    let configured = &call.gateway.settings.address;
+    let delivery = Delivery {
+        origins: &[
+            (call.site.scheme, call.site.authority.as_str()),
+            (configured.scheme(), configured.authority.as_str()),
+        ],
+        uri: &uri,
+        headers: &request.headers,
+        body: &body,
+    };
+    if let Some(response) = authenticate(call, &delivery)? {
+        return Ok(response);
     }
     call.still_allowed(&call.gateway.deps.consensus.objects())?;
-    let id = message_id(call, &to, delivery_id(call, &request, &body));
-    let send = HubCall::Send(vec![message(id, to, &request, body)]);
+    let id = message_id(call, &to, senders::delivery_id(&call.expose, &delivery));
+    let scheme = scheme_of(call);
+    if let (Some(expected), SignatureScheme::Telegram) = (&call.expose.signature, scheme) {
+        // This header is the secret itself.
+        let name = signature::header_name(expected, &delivery);
+        request.headers.remove(name);
+    }
+    let send = HubCall::Send(vec![message(call, id, to, &request, body)]);
     let (hub, sender) = (call.gateway.deps.hub.clone(), HubCaller::Webhook(call.agent.id));
     let sent = call
         .gateway
@@ -80,7 +140,7 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
     let accepted =
         accepted.ok_or_else(|| Problem::new(Code::Internal, "the hub did not confirm the message"))?;
     let receipt = json!({"id": accepted.id, "number": accepted.number, "repeated": accepted.repeated});
-    Ok((StatusCode::ACCEPTED, Json(receipt)).into_response())
+    Ok(senders::accepted(scheme, receipt))
 }
 
 /// Many senders give up after a 4xx, so a condition that will pass is reported as 503.
@@ -127,43 +187,65 @@ fn parse_address(call: &Call, path: &str) -> Result<Address, Problem> {
     Ok(Address::Key(spec.name.clone(), key))
 }
 
-fn verify(
-    call: &Call,
-    expected: &WebhookSignature,
-    request: &PublicRequest,
-    body: &[u8],
-) -> Result<(), Problem> {
-    let (deps, name) = (&call.gateway.deps, &expected.secret);
-    let secret = deps.consensus.objects().secret(name).cloned();
-    let key = secret.and_then(|secret| deps.keyring.unseal(name, &secret.sealed).ok());
-    let key = key
-        .as_deref()
-        .map(<[u8]>::trim_ascii)
-        .filter(|key| !key.is_empty());
-    let key = key.ok_or_else(|| {
-        let detail = "the webhook's signing key is missing or empty; nothing was stored, so try again later";
-        Problem::new(Code::AgentUnavailable, detail)
-    })?;
-    signature::is_valid(expected, key, &request.headers, body, SystemTime::now())
-        .then_some(())
-        .ok_or_else(|| Refusal::Anonymous.problem(&request.headers))
+fn scheme_of(call: &Call) -> SignatureScheme {
+    call.expose
+        .signature
+        .as_ref()
+        .map(|one| one.scheme)
+        .unwrap_or_default()
 }
 
-/// The sender's id of the delivery. Where the scheme signs an id, only that one counts, so a replay cannot pose as a new delivery.
-fn delivery_id(call: &Call, request: &PublicRequest, body: &[u8]) -> Option<Vec<u8>> {
-    let of_header =
-        |name: &str| Some(request.headers.get(name)?.as_bytes().to_vec()).filter(|id| !id.is_empty());
-    match (
-        call.expose.signature.as_ref().map(|one| one.scheme),
-        &call.expose.id_header,
-    ) {
-        (Some(SignatureScheme::Standard), _) => of_header("webhook-id"),
-        (Some(SignatureScheme::Stripe), _) => {
-            json_text::string(str::from_utf8(body).ok()?, &["id"]).map(Vec::from)
+/// Answers Meta's check of the URL, which is the only request that is not a `POST`.
+fn check_by_get(call: &Call, request: &Request) -> Result<Response, Problem> {
+    let query = request.uri().query().unwrap_or_default().as_bytes();
+    match call
+        .expose
+        .signature
+        .as_ref()
+        .and_then(|one| one.verify_token.as_ref())
+    {
+        Some(name) if request.method() == Method::GET && senders::is_meta_check(query) => {
+            senders::meta_challenge(query, &secret(call, name)?).map_err(|fault| refuse(call, &fault))
         }
-        (_, Some(name)) => of_header(name),
-        (_, None) => ID_HEADERS.into_iter().find_map(of_header),
+        _ => {
+            let problem = Problem::new(Code::MethodNotAllowed, "a webhook accepts only `POST`");
+            Err(problem.header(header::ALLOW, HeaderValue::from_static("POST")))
+        }
     }
+}
+
+/// Verifies the signature, if the agent requires one. Returns a response if the request is only its sender's check of the URL.
+fn authenticate(call: &Call, delivery: &Delivery<'_>) -> Result<Option<Response>, Problem> {
+    let Some(expected) = &call.expose.signature else {
+        return Ok(None);
+    };
+    let is_slack = expected.scheme == SignatureScheme::Slack;
+    if is_slack && senders::is_slack_ssl_check(delivery) {
+        return Ok(Some(StatusCode::OK.into_response()));
+    }
+    let key = secret(call, &expected.secret)?;
+    signature::verify(expected, &key, delivery, SystemTime::now()).map_err(|fault| refuse(call, &fault))?;
+    Ok(is_slack.then(|| senders::slack_challenge(delivery)).flatten())
+}
+
+/// The value of a secret, without the white space around it.
+fn secret(call: &Call, name: &Name) -> Result<Bytes, Problem> {
+    let deps = &call.gateway.deps;
+    let secret = deps.consensus.objects().secret(name).cloned();
+    let value = secret.and_then(|secret| deps.keyring.unseal(name, &secret.sealed).ok());
+    let value = value.map(|value| value.slice_ref(value.trim_ascii()));
+    value.filter(|value| !value.is_empty()).ok_or_else(|| {
+        let detail = "the webhook's secret is missing or empty; nothing was stored, so try again later";
+        Problem::new(Code::AgentUnavailable, detail)
+    })
+}
+
+/// Counts a refused signature.
+fn refuse(call: &Call, fault: &Fault) -> Problem {
+    tracing::debug!(%fault, "refused a webhook");
+    counter!(GATEWAY_REFUSED_SIGNATURES, "reason" => fault.reason()).increment(1);
+    call.gateway.deps.traffic.record_refused_signature(call.agent.id);
+    Problem::new(Code::Unauthenticated, fault.to_string())
 }
 
 /// Delivery ids are scoped to a token and a key, so that one caller cannot suppress the deliveries of another.
@@ -175,11 +257,9 @@ pub(super) fn message_id(call: &Call, to: &Address, delivery: Option<Vec<u8>>) -
         call.caller.id().map_or(0, |id| id.0),
         to.key().map_or("", Key::as_str),
     );
-    let scheme = call.expose.signature.as_ref().map(|one| one.scheme);
-    let scope = match scheme {
-        // The path is not signed, so a recorded request could otherwise be replayed to another key.
-        Some(SignatureScheme::Standard | SignatureScheme::Stripe) => "signed/".to_owned(),
-        _ => format!("{token}/{}/{key}", key.len()),
+    let scope = match senders::is_id_shared_by_keys(scheme_of(call)) {
+        true => "signed/".to_owned(),
+        false => format!("{token}/{}/{key}", key.len()),
     };
     HEXLOWER
         .encode(
@@ -191,7 +271,13 @@ pub(super) fn message_id(call: &Call, to: &Address, delivery: Option<Vec<u8>>) -
         .into()
 }
 
-pub(super) fn message(id: SmolStr, to: Address, request: &PublicRequest, body: Bytes) -> OutgoingMessage {
+pub(super) fn message(
+    call: &Call,
+    id: SmolStr,
+    to: Address,
+    request: &PublicRequest,
+    body: Bytes,
+) -> OutgoingMessage {
     let mut message = OutgoingMessage::new(id.clone(), to, body.clone());
     message.headers = headers(request);
     message.traceparent = request
@@ -203,7 +289,7 @@ pub(super) fn message(id: SmolStr, to: Address, request: &PublicRequest, body: B
         let ordering = request.headers.get("quorate-key").map(Sha256::digest);
         message.key = Some(ordering.map_or(id, |hash| HEXLOWER.encode(&hash[..16]).into()));
     }
-    let Ok(text) = str::from_utf8(&body) else {
+    let Some(text) = str::from_utf8(&body).ok().filter(|_| !call.expose.raw_body) else {
         return message;
     };
     message.form = PayloadForm::Text;

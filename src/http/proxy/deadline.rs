@@ -102,6 +102,7 @@ mod tests {
             scheme: "http",
             host: "web",
             has_prefix: false,
+            adds_prefix: None,
             token: None,
         };
         let peer = ProxyPeer {

@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use self::rules::text;
 pub(crate) use self::{
     deadline::GATEWAY_IDLE,
-    public::{Forwarded, PublicRequest},
+    public::{AmbiguousRedirect, Forwarded, PublicRequest},
     splice::splice_for_gateway,
     upstream::{Release, Upstream},
 };

@@ -15,7 +15,7 @@ use hyper::{body::Body as _, upgrade::OnUpgrade};
 
 use super::{
     Relayed, Release, Upstream, deadline,
-    rules::{self, text},
+    rules::{self, Place, after_segments, text},
 };
 use crate::{http::Problem, model::ProxyPeer};
 
@@ -39,6 +39,8 @@ pub(crate) struct Forwarded<'a> {
     pub host: &'a str,
     /// Whether the first segment of the path names the agent.
     pub has_prefix: bool,
+    /// Whether the agent adds that segment to its own paths, if that is known.
+    pub adds_prefix: Option<bool>,
     /// The name of the caller's token.
     pub token: Option<&'a str>,
 }
@@ -52,9 +54,24 @@ pub(crate) struct PublicRequest {
     body: Body,
     upgrade: Option<OnUpgrade>,
     prefix: String,
+    adds_prefix: Option<bool>,
     host: String,
     /// Whether the agent gets `Host: localhost`, as servers that guard against DNS rebinding require.
     is_local: bool,
+}
+
+/// A redirect that begins with the prefix, which the agent may have added or may have in its own paths. It is an extension of the
+/// response, whose `Location` assumes that the agent has added it.
+#[derive(Debug, Clone)]
+pub(crate) struct AmbiguousRedirect {
+    /// The agent's path if it has not added the prefix.
+    pub whole: String,
+    /// The agent's path if it has.
+    pub rest: String,
+    /// The `Location` if it has not.
+    pub prefixed: HeaderValue,
+    /// Whether the request suggests that it has not.
+    pub is_likely_whole: bool,
 }
 
 /// Why a request got no response.
@@ -97,6 +114,7 @@ impl PublicRequest {
             body,
             upgrade,
             prefix,
+            adds_prefix: forwarded.adds_prefix,
             host: forwarded.host.to_owned(),
             is_local: false,
         })
@@ -146,6 +164,7 @@ impl PublicRequest {
             body: Body::empty(),
             upgrade: None,
             prefix: self.prefix.clone(),
+            adds_prefix: self.adds_prefix,
             host: self.host.clone(),
             is_local: self.is_local,
         }
@@ -188,69 +207,183 @@ impl PublicRequest {
                 });
             }
         };
-        self.publish(response.headers_mut(), port);
+        self.publish(&mut response, port);
         rules::name_target(response.headers_mut(), peer);
         response.extensions_mut().insert(Relayed);
         Ok(response)
     }
 
     /// Adapts the headers of a response to the URL at which the caller sees the agent.
-    fn publish(&self, headers: &mut HeaderMap, port: u16) {
-        rules::remove(headers, OF_THE_GATEWAY);
-        if let Some(location) = headers.get(header::LOCATION).and_then(|to| to.to_str().ok()) {
-            let (local, loopback) = (format!("localhost:{port}"), format!("127.0.0.1:{port}"));
-            let hosts = [self.host.as_str(), &local, &loopback];
-            if let Some(below) = rules::within(location, &self.prefix, self.uri.path(), &hosts) {
-                headers.insert(header::LOCATION, text(&below));
-            }
-        }
+    fn publish(&self, response: &mut Response, port: u16) {
+        rules::remove(response.headers_mut(), OF_THE_GATEWAY);
+        self.publish_location(response, port);
         if self.prefix.is_empty() {
             return;
         }
+        let headers = response.headers_mut();
         rules::remove(headers, OF_THE_ORIGIN);
-        if let header::Entry::Occupied(mut cookies) = headers.entry(header::SET_COOKIE) {
-            for cookie in cookies.iter_mut() {
-                *cookie = cookie_below(cookie, &self.prefix).unwrap_or_else(|| cookie.clone());
+        let cookies: Vec<_> = headers.get_all(header::SET_COOKIE).iter().cloned().collect();
+        headers.remove(header::SET_COOKIE);
+        for cookie in cookies {
+            for moved in
+                cookies_below(&cookie, &self.prefix, self.adds_prefix).unwrap_or_else(|| vec![cookie])
+            {
+                headers.append(header::SET_COOKIE, moved);
             }
+        }
+    }
+
+    fn publish_location(&self, response: &mut Response, port: u16) {
+        let Some(location) = response.headers().get(header::LOCATION) else {
+            return;
+        };
+        let (local, loopback) = (format!("localhost:{port}"), format!("127.0.0.1:{port}"));
+        let hosts = [self.host.as_str(), &local, &loopback];
+        let Some(place) = location
+            .to_str()
+            .ok()
+            .and_then(|to| Place::of(to, self.uri.path(), &hosts))
+        else {
+            return;
+        };
+        let prefixed = text(&format!("{}{}", self.prefix, place.path));
+        let may_have_added = !self.prefix.is_empty() && self.adds_prefix != Some(false);
+        let Some(rest) = place.after(&self.prefix).filter(|_| may_have_added) else {
+            response.headers_mut().insert(header::LOCATION, prefixed);
+            return;
+        };
+        response.headers_mut().insert(header::LOCATION, text(&place.path));
+        if self.adds_prefix.is_none() {
+            let path_of = |place: &str| {
+                let path = place.split(['?', '#']).next().unwrap_or_default();
+                if path.is_empty() { "/" } else { path }.to_owned()
+            };
+            // An agent that has such paths and adds the prefix would have written it twice.
+            let has_such_paths = after_segments(self.uri.path(), &self.prefix).is_some();
+            let is_twice = after_segments(rest, &self.prefix).is_some();
+            let would_loop = self.method.is_safe()
+                && self.uri.query().is_none()
+                && self.uri.path() == path_of(rest)
+                && !rest.contains('?');
+            response.extensions_mut().insert(AmbiguousRedirect {
+                whole: path_of(&place.path),
+                rest: path_of(rest),
+                prefixed,
+                is_likely_whole: has_such_paths && !is_twice || would_loop,
+            });
         }
     }
 }
 
 /// Moves a cookie's `Path` below `prefix`. A `__Host-` cookie stays as it is, because browsers accept it only with `Path=/`.
-fn cookie_below(cookie: &HeaderValue, prefix: &str) -> Option<HeaderValue> {
-    let (pair, attributes) = str::from_utf8(cookie.as_bytes()).ok()?.split_once(';')?;
-    if pair.starts_with("__Host-") {
+///
+/// If the path is below the prefix already and it is unknown who put it there, the cookie is set for both meanings.
+fn cookies_below(cookie: &HeaderValue, prefix: &str, adds_prefix: Option<bool>) -> Option<Vec<HeaderValue>> {
+    let parts: Vec<_> = str::from_utf8(cookie.as_bytes()).ok()?.split(';').collect();
+    // The last attribute of a name counts.
+    let (at, path) = parts
+        .iter()
+        .enumerate()
+        .skip(1)
+        .rev()
+        .find_map(|(at, attribute)| {
+            let (name, value) = attribute.split_once('=')?;
+            name.trim()
+                .eq_ignore_ascii_case("path")
+                .then(|| (at, value.trim()))
+        })?;
+    if parts[0].starts_with("__Host-") || !path.starts_with('/') {
         return None;
     }
-    let moved = attributes.split(';').map(|attribute| {
-        let (name, value) = attribute.split_once('=').unwrap_or_default();
-        let path = value.trim();
-        let is_below = path
-            .strip_prefix(prefix)
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-        if !name.trim().eq_ignore_ascii_case("path") || !path.starts_with('/') || is_below {
-            return format!(";{attribute}");
-        }
-        format!("; Path={prefix}{}", if path == "/" { "" } else { path })
-    });
-    HeaderValue::from_bytes((pair.to_owned() + &moved.collect::<String>()).as_bytes()).ok()
+    let attribute = format!(" Path={prefix}{}", if path == "/" { "" } else { path });
+    let moved = [&parts[..at], &[attribute.as_str()], &parts[at + 1..]]
+        .concat()
+        .join(";");
+    let moved = HeaderValue::from_bytes(moved.as_bytes()).ok()?;
+    match (after_segments(path, prefix), adds_prefix) {
+        (None, _) | (_, Some(false)) => Some(vec![moved]),
+        // The prefix itself covers both meanings.
+        (Some("" | "/"), None) | (_, Some(true)) => None,
+        (Some(_), None) => Some(vec![cookie.clone(), moved]),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// The response of the agent `web` to a `GET` of `path`, with one header.
+    fn published(path: &str, adds_prefix: Option<bool>, name: &str, value: &str) -> Response {
+        let forwarded = Forwarded {
+            client: [127, 0, 0, 1].into(),
+            scheme: "http",
+            host: "gw.example",
+            has_prefix: true,
+            adds_prefix,
+            token: None,
+        };
+        let (head, body) = Request::get(format!("/web{path}"))
+            .body(Body::empty())
+            .unwrap()
+            .into_parts();
+        let mut response = Response::builder()
+            .header(name, value)
+            .body(Body::empty())
+            .unwrap();
+        PublicRequest::new(head, body, &forwarded)
+            .unwrap()
+            .publish(&mut response, 80);
+        response
+    }
+
     #[test]
     fn cookies_move_below_the_prefix() {
-        for (sent, expected) in [
-            ("a=1; Path=/; HttpOnly", "a=1; Path=/web; HttpOnly"),
-            ("a=path=/;path = /admin", "a=path=/; Path=/web/admin"),
-            ("a=1; Path=/web/x", "a=1; Path=/web/x"),
-            ("a=1; Path=/website", "a=1; Path=/web/website"),
-            ("a=1; Secure", "a=1; Secure"),
-            ("__Host-a=1; Path=/; Secure", "__Host-a=1; Path=/; Secure"),
+        for (sent, adds_prefix, expected) in [
+            ("a=1; Path=/; HttpOnly", None, "a=1; Path=/web; HttpOnly"),
+            ("a=path=/;path = /admin", None, "a=path=/; Path=/web/admin"),
+            ("a=1; Path=/web", None, "a=1; Path=/web"),
+            ("a=1; Path=/web/x", None, "a=1; Path=/web/x|a=1; Path=/web/web/x"),
+            ("a=1; Path=/web/x", Some(true), "a=1; Path=/web/x"),
+            ("a=1; Path=/web/x", Some(false), "a=1; Path=/web/web/x"),
+            ("a=1; Path=/website", None, "a=1; Path=/web/website"),
+            ("a=1; Secure", None, "a=1; Secure"),
+            ("__Host-a=1; Path=/; Secure", None, "__Host-a=1; Path=/; Secure"),
         ] {
-            assert_eq!(cookie_below(&text(sent), "/web").unwrap_or(text(sent)), expected);
+            let response = published("/", adds_prefix, "set-cookie", sent);
+            let cookies = response.headers().get_all(header::SET_COOKIE).iter();
+            let cookies: Vec<_> = cookies.map(|cookie| cookie.to_str().unwrap()).collect();
+            assert_eq!(cookies.join("|"), expected);
+        }
+    }
+
+    #[test]
+    fn a_redirect_that_begins_with_the_prefix_is_not_taken_to_have_it() {
+        for (path, to, adds_prefix, location, is_likely_whole) in [
+            ("/", "/website", None, "/web/website", None),
+            ("/web/", "login", None, "/web/web/login", None),
+            ("/web/", "login", Some(true), "/web/web/login", None),
+            ("/", "/web/login", Some(false), "/web/web/login", None),
+            ("/", "/web/login", Some(true), "/web/login", None),
+            ("/", "/login", Some(true), "/web/login", None),
+            (
+                "/",
+                "http://gw.example/web/login?a",
+                None,
+                "/web/login?a",
+                Some(false),
+            ),
+            ("/web/", "/web/login", None, "/web/login", Some(true)),
+            ("/web/", "/web/web/login", None, "/web/web/login", Some(false)),
+            ("/", "/web/", None, "/web/", Some(true)),
+        ] {
+            let response = published(path, adds_prefix, "location", to);
+            let ambiguous = response.extensions().get::<AmbiguousRedirect>();
+            assert_eq!(response.headers()[header::LOCATION], location, "{path} {to}");
+            assert_eq!(
+                ambiguous.map(|one| one.is_likely_whole),
+                is_likely_whole,
+                "{path} {to}"
+            );
         }
     }
 }

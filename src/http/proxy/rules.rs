@@ -342,18 +342,42 @@ fn resolve(to: &str, path: &str) -> Option<String> {
     Some(format!("{directory}/{place}{query}"))
 }
 
-/// A place of the target, as the caller reaches it.
-pub(super) fn within(to: &str, prefix: &str, path: &str, hosts: &[&str]) -> Option<String> {
-    let to = own_path(to, hosts).or_else(|| resolve(to, path))?;
-    if to.starts_with("//") || climbs(to.split(['?', '#']).next()?) || !is_plain(&to) {
-        return None;
+/// A reference to the target, as a path from its root with any query and fragment.
+pub(super) struct Place {
+    pub path: String,
+    is_relative: bool,
+}
+
+impl Place {
+    /// Resolves a reference in the response to `path`. `None` if it leads elsewhere.
+    pub fn of(to: &str, path: &str, hosts: &[&str]) -> Option<Self> {
+        let own = own_path(to, hosts);
+        let is_relative = own.is_none() && !to.starts_with('/');
+        let to = own.or_else(|| resolve(to, path))?;
+        if to.starts_with("//") || climbs(to.split(['?', '#']).next()?) || !is_plain(&to) {
+            return None;
+        }
+        // A client would trim a space at the end, which makes `..` of a harmless segment.
+        let path = to.replace(' ', "%20");
+        Some(Self { path, is_relative })
     }
-    // The target may have heeded `X-Forwarded-Prefix`.
-    let below = to
-        .strip_prefix(prefix)
-        .filter(|rest| rest.is_empty() || rest.starts_with(['/', '?', '#']));
-    // A client would trim a space at the end, which makes `..` of a harmless segment.
-    Some(format!("{prefix}{}", below.unwrap_or(&to).replace(' ', "%20")))
+
+    /// What follows `prefix`, if the target may have added that because of `X-Forwarded-Prefix`.
+    pub fn after(&self, prefix: &str) -> Option<&str> {
+        after_segments(&self.path, prefix).filter(|_| !self.is_relative)
+    }
+}
+
+/// What follows `prefix` in a path that begins with these whole segments.
+pub(super) fn after_segments<'a>(path: &'a str, prefix: &str) -> Option<&'a str> {
+    path.strip_prefix(prefix)
+        .filter(|rest| rest.is_empty() || rest.starts_with(['/', '?', '#']))
+}
+
+/// A place of the target, as the caller reaches it. The prefix is a route of Quorate's own, which no path of a target begins with.
+fn within(to: &str, prefix: &str, path: &str, hosts: &[&str]) -> Option<String> {
+    let place = Place::of(to, path, hosts)?;
+    Some(format!("{prefix}{}", place.after(prefix).unwrap_or(&place.path)))
 }
 
 /// Says who has answered. No answer of the proxy's own has these headers.

@@ -39,7 +39,8 @@ class Handler(BaseHTTPRequestHandler):
             return self.tick()
         body = self.read_body()
         time.sleep(float(query.pop("sleep", 0)))
-        self.send_response(int(query.pop("status", 200)))
+        is_missing = "PATHS" in os.environ and urlsplit(self.path).path not in os.environ["PATHS"].split()
+        self.send_response(int(query.pop("status", 404 if is_missing else 200)))
         report = {
             "method": self.command,
             "path": self.path,

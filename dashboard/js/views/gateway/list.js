@@ -19,6 +19,7 @@ const COLUMNS = [
   { title: "URL", wide: true, optional: true, cell: (row) => (row.problem ? reasonText(row.problem) : urlText(row, row.url)) },
   { title: "Calls", numeric: true, cell: (row) => count(row.calls.count) },
   { title: "Errors", numeric: true, cell: (row) => count(row.calls.errors) },
+  { title: "Refused", numeric: true, optional: true, cell: (row) => count(row.calls.refused_signatures) },
   { title: "Median", numeric: true, optional: true, cell: (row) => latencyText(row.calls.p50_micros) },
   { title: "p99", numeric: true, optional: true, cell: (row) => latencyText(row.calls.p99_micros) },
 ];

@@ -48,6 +48,8 @@ function details(agent) {
       "div.stats",
       stat({ label: "Calls", value: count(calls.count), hint: "In the last 15 minutes" }),
       stat({ label: "Errors", value: count(calls.errors), hint: "Status 500 or above" }),
+      agent.protocol === "webhook" &&
+        stat({ label: "Refused signatures", value: count(calls.refused_signatures), hint: "Missing, wrong or too old" }),
       stat({ label: "Median", value: latencyText(calls.p50_micros), hint: "Time to first byte" }),
       stat({ label: "p99", value: latencyText(calls.p99_micros), hint: "Time to first byte" }),
     ),

@@ -1,6 +1,14 @@
 // The API's objects, with the fields that the gateway's views use.
 
-/** @typedef {{since: number, count: number, errors: number, p50_micros: number | null, p99_micros: number | null}} Calls */
+/**
+ * @typedef {object} Calls
+ * @property {number} since
+ * @property {number} count
+ * @property {number} errors
+ * @property {number} refused_signatures
+ * @property {number | null} p50_micros
+ * @property {number | null} p99_micros
+ */
 /**
  * @typedef {object} ExposedAgent
  * @property {string} name

@@ -1,0 +1,108 @@
+//! Keeps the clients of an agent below its path prefix, whether or not the agent knows of that prefix.
+//!
+//! Pages are never rewritten. A link that lacks the prefix is redirected when it is followed.
+
+use std::time::Duration;
+
+use axum::{
+    body::Body,
+    extract::Request,
+    http::{HeaderValue, Method, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use tokio::time::timeout;
+
+use super::{
+    Call,
+    access::Caller,
+    balancer::Pin,
+    forward::{AnsweredBy, OnStop},
+    recent::fingerprint,
+    site::Site,
+};
+use crate::{http::proxy::AmbiguousRedirect, model::ExposeProtocol, state::State};
+
+/// The time limit for finding out whether an agent has a path.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Redirects a request that no agent takes below the prefix of the page that made it, if the caller may call that page's agent.
+///
+/// The result does not depend on the agent that the request itself names, and so reveals nothing about it.
+pub(super) fn back_to_page(
+    state: &State,
+    site: &Site,
+    caller: &Caller,
+    request: &Request,
+) -> Option<Response> {
+    let page = request.headers().get(header::REFERER)?.to_str().ok()?;
+    let (name, _) = page
+        .strip_prefix(&site.origin())?
+        .strip_prefix('/')?
+        .split_once('/')?;
+    let spec = &state.exposed_agent(name).filter(|_| site.has_prefix)?.spec;
+    let expose = spec.expose.as_ref()?;
+    if expose.protocol != ExposeProtocol::Http
+        || expose.adds_prefix == Some(true)
+        || !caller.may_call(state, spec)
+    {
+        return None;
+    }
+    let to = HeaderValue::try_from(format!("/{name}{}", request.uri().path_and_query()?)).ok()?;
+    let headers = [
+        (header::LOCATION, to),
+        (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
+    ];
+    Some((StatusCode::TEMPORARY_REDIRECT, headers).into_response())
+}
+
+impl Call {
+    /// Adds the prefix to a redirect that begins like it, if that beginning is part of the agent's own path.
+    pub(super) async fn settle_redirect(
+        &self,
+        response: &mut Response,
+        redirect: AmbiguousRedirect,
+        by: AnsweredBy,
+    ) {
+        let has_whole = self.has_path(&redirect.whole, by).await;
+        if has_whole == Some(false) && !redirect.is_likely_whole {
+            return;
+        }
+        let is_whole = match (has_whole, self.has_path(&redirect.rest, by).await) {
+            (Some(has_whole), Some(has_rest)) if has_whole != has_rest => has_whole,
+            _ => redirect.is_likely_whole,
+        };
+        tracing::debug!(is_whole, "a redirect begins with the agent's prefix");
+        if is_whole {
+            response.headers_mut().insert(header::LOCATION, redirect.prefixed);
+        }
+    }
+
+    /// Whether a process answers a path with anything but 404. The request has none of the caller's headers.
+    async fn has_path(&self, path: &str, AnsweredBy(ordinal, epoch): AnsweredBy) -> Option<bool> {
+        let (known, key) = (&self.gateway.paths, fingerprint(self.agent.id, epoch, path));
+        if let Some(exists) = known.get(key) {
+            return Some(exists);
+        }
+        for method in [Method::HEAD, Method::GET] {
+            let target = format!("/{}{path}", self.agent.spec.name);
+            let request = Request::builder().method(method).uri(target).body(Body::empty());
+            let mut request = self.validate(request.ok()?).ok()?;
+            if matches!(
+                self.expose.protocol,
+                ExposeProtocol::Mcp | ExposeProtocol::McpStdio | ExposeProtocol::A2a
+            ) {
+                request.make_local();
+            }
+            let asked = self.exchange(request, Pin::Finishing(ordinal, epoch), OnStop::Finish);
+            match timeout(PROBE_TIMEOUT, asked).await.ok()?.ok()?.status() {
+                StatusCode::NOT_IMPLEMENTED => {}
+                status if status.is_server_error() => break,
+                status => {
+                    known.put(key, status != StatusCode::NOT_FOUND);
+                    return Some(status != StatusCode::NOT_FOUND);
+                }
+            }
+        }
+        None
+    }
+}
