@@ -6,7 +6,8 @@ use std::{
     cmp::Reverse,
     env,
     ffi::OsString,
-    fs::{self, File},
+    fs::{self, DirBuilder, File},
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
@@ -15,9 +16,13 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{
-    embedded, file_error, layout,
+    embedded, file_error,
+    folders::Folder,
+    indexes::UserSettings,
+    layout,
     project::{PythonProject, Source},
     target::Target,
+    version::Version,
 };
 use crate::{
     cli::{
@@ -45,6 +50,8 @@ struct Entry {
     /// The archive's size and modification time, which reveal a later change without reading it.
     stamp: Option<(u64, SystemTime)>,
     constraints: Vec<String>,
+    /// The directories that packages were built from. Only the installer knows them, so they are not in the key.
+    folders: Vec<Folder>,
 }
 
 /// A temporary directory in the cache. It is removed when this value is dropped.
@@ -58,6 +65,10 @@ impl Staging {
     /// The directory that becomes the archive.
     pub(super) fn bundle(&self) -> PathBuf {
         self.0.join("bundle")
+    }
+
+    pub(super) fn site(&self, python: Option<Version>) -> PathBuf {
+        self.bundle().join(layout::site_packages(python))
     }
 }
 
@@ -75,15 +86,19 @@ impl Cache {
         created.map(Self).map_err(file_error(&dir))
     }
 
-    /// The archive and its constraints. A damaged entry is removed.
+    /// The archive and its constraints. A damaged or outdated entry is removed.
     pub(super) fn get(&self, key: &str) -> Option<(Archive, Vec<String>)> {
+        self.get_if(key, |entry| entry.folders.iter().all(Folder::is_unchanged))
+    }
+
+    fn get_if(&self, key: &str, is_current: impl Fn(&Entry) -> bool) -> Option<(Archive, Vec<String>)> {
         let dir = self.0.join(key);
         let (opened, path) = (File::open(&dir).ok()?, dir.join(ARCHIVE));
         let entry = fs::read(dir.join(ENTRY)).ok();
         let entry = entry.and_then(|bytes| serde_json::from_slice::<Entry>(&bytes).ok());
         let Some(Entry {
             blob, constraints, ..
-        }) = entry.filter(|entry| entry.stamp == stamp(&path))
+        }) = entry.filter(|entry| entry.stamp == stamp(&path) && is_current(entry))
         else {
             let _ = fs::remove_dir_all(&dir);
             return None;
@@ -95,7 +110,11 @@ impl Cache {
 
     pub(super) fn stage(&self) -> Result<Staging, CliError> {
         let dir = self.0.join(format!("{STAGING}{:016x}", rand::random::<u64>()));
-        fs::create_dir(&dir).map_err(file_error(&self.0))?;
+        // The installer's input can hold the password of an index.
+        DirBuilder::new()
+            .mode(0o700)
+            .create(&dir)
+            .map_err(file_error(&self.0))?;
         Ok(Staging(dir))
     }
 
@@ -105,6 +124,7 @@ impl Cache {
         key: &str,
         staging: Staging,
         constraints: Vec<String>,
+        folders: Vec<Folder>,
     ) -> Result<(Archive, Vec<String>), CliError> {
         let (dir, failed) = (staging.path().join("entry"), file_error(&self.0));
         fs::create_dir(&dir).map_err(&failed)?;
@@ -115,12 +135,13 @@ impl Cache {
             blob: archive.blob,
             stamp: stamp(&archive.path),
             constraints,
+            folders,
         };
         let json = serde_json::to_vec(&entry).map_err(|error| failed(error.into()))?;
         fs::write(dir.join(ENTRY), json).map_err(&failed)?;
         // The rename fails if a concurrent deploy stored the same key first. Its entry is used then.
         let renamed = fs::rename(&dir, self.0.join(key));
-        let stored = self.get(key);
+        let stored = self.get_if(key, |_| true);
         self.evict();
         stored.ok_or_else(|| failed(renamed.err().unwrap_or(std::io::ErrorKind::NotFound.into())))
     }
@@ -148,7 +169,13 @@ fn stamp(path: &Path) -> Option<(u64, SystemTime)> {
 
 impl PythonProject {
     /// Hashes the inputs of the bundle. The project's code and its deploy settings are not among them.
-    pub(super) fn cache_key(&self, target: Option<&Target>, embeds: bool, by_pip: bool) -> String {
+    pub(super) fn cache_key(
+        &self,
+        target: Option<&Target>,
+        settings: &UserSettings,
+        embeds: bool,
+        by_pip: bool,
+    ) -> String {
         let mut hash = Sha256::new();
         let mut add = |bytes: &[u8]| {
             hash.update((bytes.len() as u64).to_le_bytes());
@@ -163,7 +190,8 @@ impl PythonProject {
             .package
             .as_ref()
             .map(|one| (&one.name, &one.version, &one.scripts));
-        let declared = format!("{:?} {:?}", self.requirements, self.uv);
+        let declared = format!("{:?} {:?} {}", self.requirements, self.uv, self.manifest);
+        add(format!("{settings:?} {:?} {}", self.indexes, self.requires_python).as_bytes());
         add(format!("{target:?} {embeds} {by_pip} {package:?} {declared}").as_bytes());
         add(format!("{:?}", variables(&declared)).as_bytes());
         let mut files = self.referenced.clone();
@@ -176,10 +204,17 @@ impl PythonProject {
                 .flatten()
                 .filter_map(|dir| Some(self.root.join(dir.as_str()?))),
         );
-        if let Source::Lock(lock) = &self.source {
-            add(lock.text.as_bytes());
-            add(lock.project.as_bytes());
+        match &self.source {
+            Source::Uv(lock) => {
+                add(lock.text.as_bytes());
+                add(lock.project.as_bytes());
+                files.extend((lock.dir != self.root).then(|| lock.dir.join("pyproject.toml")));
+            }
+            Source::Locked(lock) => add(format!("{lock:?}").as_bytes()),
+            _ => {}
         }
+        // Relative paths lead to other packages in another project.
+        add(self.root.as_os_str().as_encoded_bytes());
         for file in files {
             let inside = fs::read_dir(&file).into_iter().flatten().flatten();
             let mut stamps: Vec<_> = inside.map(|entry| stamp(&entry.path())).collect();

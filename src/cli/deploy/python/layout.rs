@@ -1,4 +1,7 @@
 //! Turns an installer's output into a bundle that works at any path and records nothing about the client.
+//!
+//! The layout is that of a virtual environment: `bin/` and `lib/python3.X/site-packages/`. Runners put `python/` on `PYTHONPATH`, so
+//! that is a link to the latter.
 
 use std::{
     fs::{self, Permissions},
@@ -15,10 +18,12 @@ use super::{
     project::{Package, PythonProject, entry_point},
     requirements::{name_of, normalized},
     tools,
+    version::Version,
+    wheels::{Wheel, headers},
 };
 use crate::cli::CliError;
 
-/// Runs at every start of Python, and makes `python/` behave like site-packages.
+/// Runs at every start of Python, and adds the bundle's site-packages to the path.
 pub(super) const SITECUSTOMIZE: &str = include_str!("sitecustomize.py");
 
 const SHEBANG: &str = "#!/usr/bin/env python3\n";
@@ -35,54 +40,53 @@ const INSTALLER_FILES: [&str; 5] = [
 /// The number of compiler processes. It is fixed because the bytes of a `.pyc` can depend on what its process compiled before.
 const COMPILERS: usize = 4;
 
-/// Completes the bundle in `bundle`, and returns the platform tags of each installed wheel.
+/// The path of site-packages in a bundle. A bundle without packages works with any version.
+pub(super) fn site_packages(python: Option<Version>) -> PathBuf {
+    let version = python.map_or_else(|| "3".to_owned(), |version| version.to_string());
+    format!("lib/python{version}/site-packages").into()
+}
+
+/// Completes the staged bundle, in which `wheels` are installed.
 pub(super) fn finish(
     project: &PythonProject,
-    bundle: &Path,
+    staging: &Staging,
+    python: Option<Version>,
+    wheels: &[Wheel],
     mut embeds: bool,
-) -> io::Result<Vec<Vec<String>>> {
-    let (site, bin) = (bundle.join("python"), bundle.join("bin"));
+) -> io::Result<()> {
+    let (bundle, site) = (staging.bundle(), staging.site(python));
+    let bin = bundle.join("bin");
     fs::create_dir_all(&site)?;
     if_present(fs::remove_file(site.join(".lock")))?;
     if_present(fs::rename(site.join("bin"), &bin))?;
     fs::create_dir_all(&bin)?;
     // Packages such as ruff look for their program where the installer put it.
-    symlink("../bin", site.join("bin"))?;
+    symlink("../../../bin", site.join("bin"))?;
+    symlink(site_packages(python), bundle.join("python"))?;
     for script in entries(&bin)?.iter().filter(|path| path.is_file()) {
         if let Some(content) = relocated(&fs::read(script)?) {
             fs::write(script, content)?;
         }
     }
-    let mut wheels = Vec::new();
-    for info in entries(&site)? {
-        if info.extension().is_some_and(|extension| extension == "dist-info") {
-            remove_installer_traces(&info)?;
-            let requirements = headers(&info.join("METADATA"), "Requires-Dist:")?;
-            embeds |= requirements
-                .iter()
-                .any(|one| name_of(one).as_deref() == Some(embedded::NAME));
-            let tags = headers(&info.join("WHEEL"), "Tag:")?;
-            let platforms = tags.iter().filter_map(|tag| tag.rsplit('-').next());
-            wheels.push(
-                platforms
-                    .flat_map(|set| set.split('.'))
-                    .map(str::to_owned)
-                    .collect(),
-            );
-        }
+    for wheel in wheels {
+        remove_installer_traces(&wheel.info)?;
+        let requirements = headers(&wheel.info.join("METADATA"), "Requires-Dist:")?;
+        embeds |= requirements
+            .iter()
+            .any(|one| name_of(one).as_deref() == Some(embedded::NAME));
     }
     if embeds {
         embedded::install(&site)?;
     }
-    if let Some(package) = &project.package {
+    let is_missing = |package: &&Package| wheels.iter().all(|wheel| wheel.name != normalized(&package.name));
+    if let Some(package) = project.package.as_ref().filter(is_missing) {
         install_project(package, &site, &bin)?;
     }
     if_present(fs::rename(
         site.join("sitecustomize.py"),
         site.join("_bundled_sitecustomize.py"),
     ))?;
-    fs::write(site.join("sitecustomize.py"), SITECUSTOMIZE)?;
-    Ok(wheels)
+    fs::write(site.join("sitecustomize.py"), SITECUSTOMIZE)
 }
 
 /// Writes the metadata that `importlib.metadata` needs to find a package, and returns its directory.
@@ -150,20 +154,12 @@ fn remove_installer_traces(info: &Path) -> io::Result<()> {
     fs::write(info.join("RECORD"), lines.join("\n") + "\n")
 }
 
-/// The values of a header in a metadata file.
-fn headers(path: &Path, name: &str) -> io::Result<Vec<String>> {
-    let bytes = fs::read(path)?;
-    let text = String::from_utf8_lossy(&bytes);
-    let values = text.lines().filter_map(|line| line.strip_prefix(name));
-    Ok(values.map(|value| value.trim().to_owned()).collect())
-}
-
 /// Precompiles the packages, because Python cannot write its cache into a read-only bundle.
 ///
 /// A bundle has no file times, so the bytecode is not validated against its source (PEP 552).
 pub(super) async fn compile(python: &Path, staging: &Staging) -> Result<(), CliError> {
     let (bundle, failed) = (staging.bundle(), file_error(staging.path()));
-    let walk = ignore::WalkBuilder::new(bundle.join("python"))
+    let walk = ignore::WalkBuilder::new(bundle.join("lib"))
         .standard_filters(false)
         .build();
     let paths: Vec<_> = walk.flatten().map(ignore::DirEntry::into_path).collect();

@@ -1,16 +1,19 @@
 //! Builds the dependency bundle of a Python project on the client.
 //!
 //! [`PythonProject::detect`] reads the declared dependencies, and [`PythonProject::build`] installs them for the containers that will
-//! run the agent. The bundle has the packages in `python/` and their console scripts in `bin/`.
+//! run the agent. The result is what the project's own tool would install on such a container, without development groups.
 //!
-//! Only wheels are installed, because a source distribution would be compiled for the client and not for the container. The package
-//! `quorate` comes from this binary and never from an index. The same wheels always give the same archive.
+//! A package without a wheel is built here, and accepted only if it can run there. The package `quorate` comes from this binary and
+//! never from an index. The same wheels always give the same archive.
 
 mod cache;
 mod embedded;
+mod files;
+mod folders;
+mod indexes;
 mod install;
 mod layout;
-mod lock;
+mod locks;
 mod project;
 mod requirements;
 mod target;
@@ -18,10 +21,20 @@ mod target;
 mod tests;
 mod tools;
 mod version;
+mod wheels;
 
 use std::{io, path::Path};
 
-use self::{cache::Cache, install::InstallError, target::Target, tools::Tools, version::Version};
+use self::{
+    cache::Cache,
+    folders::Folder,
+    indexes::UserSettings,
+    install::{Installation, Installer},
+    project::Source,
+    target::Target,
+    tools::Tools,
+    version::Version,
+};
 use super::pack::Archive;
 use crate::{
     cli::{CliError, Context},
@@ -56,12 +69,20 @@ impl PythonProject {
         wanted: &Wanted<'_>,
     ) -> Result<Dependencies, CliError> {
         let setting = wanted.python.map(Version::of_setting).transpose()?;
+        for file in &self.unread {
+            eprintln!("note: {file}");
+        }
         let (archive, constraints) = if self.has_packages() {
-            let target = target::choose(context, wanted, setting, &self.requires_python).await?;
+            let target = self.target(context, wanted, setting).await?;
             let (archive, constraints) = self.build_for(target).await?;
             (Some(archive), constraints)
         } else {
-            self.build_without_packages(setting, wanted.image.is_some())
+            let mut version = setting;
+            if let (None, Some((preferred, _))) = (setting, &self.preferred) {
+                let found = self.target(context, wanted, None).await.ok();
+                version = found.map(|target| target.python).filter(|one| one == preferred);
+            }
+            self.build_without_packages(version, wanted.image.is_some())
                 .await?
         };
         // Output goes to a pipe, which Python would buffer. Bundles are shared, so even root must not add files to them.
@@ -71,6 +92,25 @@ impl PythonProject {
             constraints,
             env: env.map(|name| (name.to_owned(), "1".to_owned())).into(),
         })
+    }
+
+    async fn target(
+        &self,
+        context: &Context,
+        wanted: &Wanted<'_>,
+        setting: Option<Version>,
+    ) -> Result<Target, CliError> {
+        let preferred = self.preferred.filter(|_| setting.is_none());
+        let version = preferred.map(|(version, _)| version);
+        let target = target::choose(context, wanted, setting, version, &self.requires_python).await?;
+        if let Some((version, file)) = preferred.filter(|(version, _)| *version != target.python) {
+            eprintln!(
+                "note: {file} asks for Python {version}, but no suitable container has it, so {} is used; \
+                 `--image python:{version}-slim` runs that version",
+                target.python
+            );
+        }
+        Ok(target)
     }
 
     /// Without third-party packages the bundle works with any Python, so no target is needed.
@@ -92,20 +132,23 @@ impl PythonProject {
         if !embeds && self.package.is_none() && !self.has_src {
             return Ok((None, constraints));
         }
-        let (cache, key) = (Cache::open()?, self.cache_key(None, embeds, false));
+        let (cache, key) = (
+            Cache::open()?,
+            self.cache_key(None, &UserSettings::default(), embeds, false),
+        );
         if let Some((archive, _)) = cache.get(&key) {
             return Ok((Some(archive), constraints));
         }
         let staging = cache.stage()?;
-        layout::finish(self, &staging.bundle(), embeds).map_err(file_error(staging.path()))?;
-        let (archive, _) = cache.put(&key, staging, Vec::new()).await?;
+        layout::finish(self, &staging, None, &[], embeds).map_err(file_error(staging.path()))?;
+        let (archive, _) = cache.put(&key, staging, Vec::new(), Vec::new()).await?;
         Ok((Some(archive), constraints))
     }
 
-    /// Prefers wheels for an old glibc, so that the bundle stays the same when the containers' distribution changes.
     async fn build_for(&self, exact: Target) -> Result<(Archive, Vec<String>), CliError> {
         let (cache, embeds, portable) = (Cache::open()?, self.uses_quorate(), exact.portable());
-        let key = |target: &Target, by_pip: bool| self.cache_key(Some(target), embeds, by_pip);
+        let settings = UserSettings::read(&self.root);
+        let key = |target: &Target, by_pip: bool| self.cache_key(Some(target), &settings, embeds, by_pip);
         let cached = |by_pip: bool| {
             cache
                 .get(&key(&portable, by_pip))
@@ -121,19 +164,26 @@ impl PythonProject {
             return Ok(found);
         }
         let tools = Tools::find(exact.python, uv).await?;
-        eprintln!(
-            "installing the dependencies of {} for {portable}",
-            self.source_name()
-        );
-        let (mut target, mut staging) = (&portable, cache.stage()?);
-        let mut installed = install::run(self, target, &tools, &staging).await;
-        if matches!(installed, Err(InstallError::NoWheel(_))) && exact != portable {
-            (target, staging) = (&exact, cache.stage()?);
-            installed = install::run(self, target, &tools, &staging).await;
+        match &self.source {
+            Source::Uv(lock) => lock.check(&tools).await?,
+            Source::Locked(lock) => lock.check(&self.root).await?,
+            _ => {}
         }
-        installed.map_err(|(InstallError::NoWheel(error) | InstallError::Other(error))| error)?;
-        let bundle = staging.bundle();
-        let tags = layout::finish(self, &bundle, embeds).map_err(file_error(&bundle))?;
+        let installer = Installer {
+            project: self,
+            tools: &tools,
+            settings: &settings,
+            cache: &cache,
+        };
+        let Installation {
+            staging,
+            target,
+            wheels,
+        } = installer.run(&exact).await?;
+        let folders = wheels.iter().filter_map(|wheel| wheel.folder.as_deref());
+        let folders = folders.map(Folder::of).collect();
+        layout::finish(self, &staging, Some(target.python), &wheels, embeds)
+            .map_err(file_error(staging.path()))?;
         match &tools.matching {
             Some(python) => layout::compile(python, &staging).await?,
             None => eprintln!(
@@ -142,8 +192,9 @@ impl PythonProject {
                 target.python
             ),
         }
+        let tags: Vec<_> = wheels.into_iter().map(|wheel| wheel.platforms).collect();
         cache
-            .put(&key(target, by_pip), staging, target.constraints(&tags))
+            .put(&key(&target, by_pip), staging, target.constraints(&tags), folders)
             .await
     }
 }

@@ -10,9 +10,11 @@ use serde::Deserialize;
 
 use super::{
     embedded,
-    lock::Lock,
-    requirements::{Requirements, name_of, normalized, parse_toml, read_text},
-    version::Range,
+    files::preferred_python,
+    indexes::OwnIndexes,
+    locks::{Locked, poetry, uv},
+    requirements::{name_of, normalized, parse_toml, read_text},
+    version::{Range, Version},
 };
 use crate::cli::CliError;
 
@@ -30,7 +32,16 @@ pub(in crate::cli::deploy) struct PythonProject {
     pub(super) requirements: Vec<String>,
     /// The local files and directories that those options refer to.
     pub(super) referenced: Vec<PathBuf>,
+    pub(super) indexes: OwnIndexes,
     pub(super) requires_python: Range,
+    /// The Python version that the project was developed with, and the file that says so.
+    pub(super) preferred: Option<(Version, &'static str)>,
+    /// The parts of `pyproject.toml` that can affect the dependencies.
+    pub(super) manifest: String,
+    /// A sentence for each file that declares dependencies and is not used.
+    pub(super) unread: Vec<String>,
+    /// The quoted words in `setup.py` and the lines of `setup.cfg`, among which are the requirements.
+    pub(super) mentioned: Vec<String>,
     /// The table `tool.uv`.
     pub(super) uv: toml::Table,
     /// The project itself, if `pyproject.toml` describes it as a package.
@@ -43,9 +54,11 @@ pub(in crate::cli::deploy) struct PythonProject {
 #[derive(Debug)]
 pub(super) enum Source {
     Nowhere,
-    Lock(Lock),
+    Uv(uv::Lock),
+    Locked(Locked),
     Pyproject,
-    Requirements,
+    /// The requirements were read, or converted, from the file with this name.
+    Listed(&'static str),
     /// The inline metadata (PEP 723) of this script.
     Script(PathBuf),
 }
@@ -57,24 +70,24 @@ pub(super) struct Package {
     pub name: String,
     pub version: Option<String>,
     pub scripts: BTreeMap<String, String>,
-    dependencies: Vec<String>,
-    requires_python: String,
-    dynamic: Vec<String>,
+    pub dependencies: Vec<String>,
+    pub requires_python: String,
+    pub dynamic: Vec<String>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
-struct Manifest {
-    project: Option<Package>,
-    build_system: Option<toml::Table>,
-    tool: Tool,
+pub(super) struct Manifest {
+    pub project: Option<Package>,
+    pub build_system: Option<toml::Table>,
+    pub tool: Tool,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Tool {
-    uv: toml::Table,
-    poetry: toml::Table,
+pub(super) struct Tool {
+    pub uv: toml::Table,
+    pub poetry: poetry::Settings,
 }
 
 impl PythonProject {
@@ -99,11 +112,17 @@ impl PythonProject {
             source: Source::Nowhere,
             requirements: Vec::new(),
             referenced: Vec::new(),
+            indexes: OwnIndexes::default(),
             requires_python: Range::default(),
+            preferred: None,
+            manifest: String::new(),
+            unread: Vec::new(),
+            mentioned: Vec::new(),
             uv: toml::Table::new(),
             package: None,
             has_src: false,
         };
+        project.preferred = preferred_python(&project.root);
         if let Some(script) = project.script.clone() {
             if project.read_inline(std::slice::from_ref(&script))? {
                 return Ok(Some(project));
@@ -128,49 +147,12 @@ impl PythonProject {
 
     /// Whether `package` is a direct dependency.
     pub(in crate::cli::deploy) fn requires(&self, package: &str) -> bool {
-        let mut names = self.requirements.iter().filter_map(|line| name_of(line));
+        let mut names = self
+            .requirements
+            .iter()
+            .chain(&self.mentioned)
+            .filter_map(|line| name_of(line));
         names.any(|name| name == normalized(package))
-    }
-
-    /// Reads `pyproject.toml`, `uv.lock` and `requirements.txt`. Returns whether they describe a project.
-    fn read_files(&mut self) -> Result<bool, CliError> {
-        let (path, listed) = (
-            self.root.join("pyproject.toml"),
-            self.root.join("requirements.txt"),
-        );
-        let mut manifest = Manifest::default();
-        if path.exists() {
-            manifest = parse_toml(&read_text(&path)?, &path)?;
-        }
-        let is_project = manifest.project.is_some();
-        let package = manifest.project.unwrap_or_default();
-        let is_dynamic = package.dynamic.iter().any(|field| field == "dependencies");
-        if is_project && !is_dynamic {
-            let lock = Lock::find(&self.root, &normalized(&package.name), &package.dependencies)?;
-            self.source = lock.map_or(Source::Pyproject, Source::Lock);
-            self.requirements.clone_from(&package.dependencies);
-        }
-        if self.requirements.is_empty() && listed.exists() {
-            let read = Requirements::read(&listed)?;
-            (self.source, self.requirements, self.referenced) =
-                (Source::Requirements, read.lines, read.referenced);
-        } else if is_dynamic
-            || self.requirements.is_empty() && manifest.tool.poetry.contains_key("dependencies")
-        {
-            return Err(CliError::usage(
-                format!(
-                    "{} does not list its dependencies in `project.dependencies`",
-                    path.display()
-                ),
-                "list them there, or export them to requirements.txt (with Poetry: `poetry export -o requirements.txt`)",
-            ));
-        }
-        package.check(&path)?;
-        self.requires_python = Range(package.requires_python.clone());
-        self.uv = manifest.tool.uv;
-        let is_package = manifest.build_system.is_some() || !package.scripts.is_empty();
-        self.package = (is_project && is_package).then_some(package);
-        Ok(!matches!(self.source, Source::Nowhere))
     }
 
     /// Reads the inline metadata if exactly one of `scripts` has any, and returns whether it did.
@@ -185,7 +167,7 @@ impl PythonProject {
         let (package, manifest): (Package, Manifest) = (parse_toml(block, path)?, parse_toml(block, path)?);
         self.source = Source::Script((*path).clone());
         (self.requirements, self.uv) = (package.dependencies, manifest.tool.uv);
-        self.requires_python = Range(package.requires_python);
+        self.requires_python = Range::parse(&package.requires_python).unwrap_or_default();
         Ok(true)
     }
 
@@ -202,8 +184,9 @@ impl PythonProject {
 
     pub(super) fn source_name(&self) -> String {
         match &self.source {
-            Source::Lock(_) => "uv.lock".into(),
-            Source::Requirements => "requirements.txt".into(),
+            Source::Uv(_) => uv::LOCK.into(),
+            Source::Locked(lock) => lock.file().into(),
+            Source::Listed(file) => (*file).into(),
             Source::Nowhere | Source::Pyproject => "pyproject.toml".into(),
             Source::Script(path) => path.file_name().unwrap_or_default().to_string_lossy().into(),
         }
@@ -233,7 +216,7 @@ impl PythonProject {
 
 impl Package {
     /// The name, the version and the scripts become file names and Python code.
-    fn check(&self, path: &Path) -> Result<(), CliError> {
+    pub(super) fn check(&self, path: &Path) -> Result<(), CliError> {
         let is_word = |text: &str| text.chars().all(|c| c.is_alphanumeric() || "._-+!".contains(c));
         let is_bad = |(name, entry): &(&String, &String)| {
             !is_word(name) || name.trim_matches('.').is_empty() || entry_point(entry).is_none()

@@ -1,11 +1,14 @@
 //! Reads requirements files and the names in requirement specifiers. Everything else in them is left to the installer.
 
 use std::{
+    collections::BTreeSet,
+    fmt::Display,
     fs::File,
     io::Read,
     path::{Path, PathBuf},
 };
 
+use super::indexes::{OwnIndexes, expand, is_pypi};
 use crate::cli::CliError;
 
 /// The largest file that declares dependencies, in bytes.
@@ -21,6 +24,7 @@ pub(super) struct Requirements {
     pub lines: Vec<String>,
     /// The local files and directories that options refer to.
     pub referenced: Vec<PathBuf>,
+    pub indexes: OwnIndexes,
     files: usize,
 }
 
@@ -51,12 +55,40 @@ impl Requirements {
                 self.refer("-c", file);
             } else if let Some(dir) = local("-f", "--find-links") {
                 self.refer("-f", dir);
-            } else if !matches!(option(line, "-e", "--editable").unwrap_or(line), "." | "./") {
-                // `-e .` is the project itself, which is in the code bundle.
-                self.lines.push(line.to_owned());
+            } else {
+                self.note_index(line);
+                // An editable installation would point to a directory of this machine.
+                self.lines
+                    .push(option(line, "-e", "--editable").unwrap_or(line).to_owned());
             }
         }
         Ok(())
+    }
+
+    fn note_index(&mut self, line: &str) {
+        if !line.starts_with('-') {
+            return;
+        }
+        // A line can have several options.
+        let mut words = line.split_whitespace();
+        while let Some(word) = words.next() {
+            let mut value = |short, long| {
+                let attached = option(word, short, long)?;
+                let value = if attached.is_empty() {
+                    words.next()?
+                } else {
+                    attached
+                };
+                Some(expand(value.trim_matches(['"', '\''])))
+            };
+            if let Some(url) = value("-i", "--index-url") {
+                self.indexes.default = Some(url).filter(|url| !is_pypi(url));
+            } else if let Some(url) = value("--extra-index-url", "--extra-index-url") {
+                self.indexes.extra.push(url);
+            } else if let Some(host) = value("--trusted-host", "--trusted-host") {
+                self.indexes.trusted.push(host);
+            }
+        }
     }
 
     /// The expanded file is written to another directory, so it needs absolute paths. A URL needs no quoting.
@@ -95,6 +127,25 @@ pub(super) fn name_of(requirement: &str) -> Option<String> {
     (name.starts_with(|c: char| c.is_ascii_alphanumeric()) && !is_path).then(|| normalized(name))
 }
 
+/// The normalised extras of a requirement.
+pub(super) fn extras_of(requirement: &str) -> BTreeSet<String> {
+    let before_marker = requirement.split([';', '@']).next().unwrap_or_default();
+    let listed = before_marker.split(['[', ']']).nth(1).unwrap_or_default();
+    let names = listed.split(',').map(|extra| normalized(extra.trim()));
+    names.filter(|name| !name.is_empty()).collect()
+}
+
+/// The version range of a requirement, if it has one.
+pub(super) fn range_of(requirement: &str) -> Option<&str> {
+    let requirement = requirement.split([';', '@']).next()?;
+    Some(&requirement[requirement.find(['<', '>', '=', '!', '~'])?..])
+}
+
+/// Whether a line is `.` or `.[EXTRAS]`.
+pub(super) fn is_project_itself(line: &str) -> bool {
+    matches!(line.split('[').next(), Some("." | "./"))
+}
+
 /// A package name in the form of PEP 503.
 pub(super) fn normalized(name: &str) -> String {
     let words: Vec<_> = name
@@ -104,13 +155,15 @@ pub(super) fn normalized(name: &str) -> String {
     words.join("-").to_ascii_lowercase()
 }
 
+/// Reads UTF-8, or UTF-16 with a byte order mark, which `pip freeze >` writes in Windows PowerShell.
 pub(super) fn read_text(path: &Path) -> Result<String, CliError> {
-    let mut text = String::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text));
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
     let problem = match read {
-        Ok(bytes) if bytes as u64 <= MAX_FILE_BYTES => {
-            return Ok(text.trim_start_matches('\u{feff}').to_owned());
-        }
+        Ok(length) if length as u64 <= MAX_FILE_BYTES => match decode(bytes) {
+            Some(text) => return Ok(text.trim_start_matches('\u{feff}').to_owned()),
+            None => "it is neither UTF-8 nor UTF-16".to_owned(),
+        },
         Ok(_) => format!("it is larger than {} MiB", MAX_FILE_BYTES >> 20),
         Err(error) => error.to_string(),
     };
@@ -120,11 +173,24 @@ pub(super) fn read_text(path: &Path) -> Result<String, CliError> {
     ))
 }
 
+fn decode(bytes: Vec<u8>) -> Option<String> {
+    let unit = match bytes[..] {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return String::from_utf8(bytes).ok(),
+    };
+    let (pairs, rest) = bytes.as_chunks::<2>();
+    let text = String::from_utf16(&Vec::from_iter(pairs.iter().copied().map(unit)));
+    text.ok().filter(|_| rest.is_empty())
+}
+
 pub(super) fn parse_toml<T: serde::de::DeserializeOwned>(text: &str, path: &Path) -> Result<T, CliError> {
-    toml::from_str(text).map_err(|error| {
-        CliError::usage(
-            format!("cannot read the dependencies in {}: {error}", path.display()),
-            "correct the file",
-        )
-    })
+    toml::from_str(text).map_err(|error| unparsable(path, &error))
+}
+
+pub(super) fn unparsable(path: &Path, error: &dyn Display) -> CliError {
+    CliError::usage(
+        format!("cannot read the dependencies in {}: {error}", path.display()),
+        "correct the file",
+    )
 }

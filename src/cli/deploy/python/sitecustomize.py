@@ -1,4 +1,4 @@
-"""Makes a Quorate dependency bundle behave like site-packages. Python imports this module at startup, from PYTHONPATH."""
+"""Adds the site-packages of a Quorate dependency bundle to the path. Python imports this module from PYTHONPATH."""
 
 import os
 import site
@@ -7,7 +7,7 @@ import sys
 
 def _add_paths(here: str) -> None:
     # PYTHONPATH comes before the standard library, where a backport such as `typing` would hide the real module.
-    paths = [path for path in sys.path if path != here]
+    paths = [path for path in sys.path if path not in (here, os.path.dirname(__file__))]
     sites = (at for at, path in enumerate(paths) if path.endswith(("site-packages", "dist-packages")))
     first_site = next(sites, len(paths))
     code = os.environ.get("QUORATE_CODE_DIR")
@@ -31,6 +31,8 @@ def _run_hidden_modules(here: str) -> None:
 
 # The guard prevents endless recursion if two bundles are on the path.
 if not hasattr(sys, "_quorate_bundle"):
-    vars(sys)["_quorate_bundle"] = os.path.dirname(__file__)
-    _add_paths(os.path.dirname(__file__))
-    _run_hidden_modules(os.path.dirname(__file__))
+    # PYTHONPATH has a link to the directory. Some packages look for `site-packages` in their own path.
+    _here = os.path.realpath(os.path.dirname(__file__))
+    vars(sys)["_quorate_bundle"] = _here
+    _add_paths(_here)
+    _run_hidden_modules(_here)

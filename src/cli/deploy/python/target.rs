@@ -37,7 +37,7 @@ pub(super) struct Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Libc {
     Musl,
-    /// With one of [`GLIBCS`].
+    /// With its minor version. A target has one of [`GLIBCS`].
     Glibc(u32),
 }
 
@@ -91,6 +91,17 @@ impl Target {
             libc: self.libc.min(Libc::Glibc(PORTABLE_GLIBC)),
             ..self.clone()
         }
+    }
+
+    /// Whether a wheel with these platform tags can be loaded.
+    pub(super) fn runs(&self, platforms: &[String]) -> bool {
+        let has_libc = |tag: &str| match self.libc {
+            Libc::Musl => tag.starts_with("musllinux"),
+            Libc::Glibc(minor) => glibc_of(tag).is_some_and(|needed| needed <= minor),
+        };
+        platforms
+            .iter()
+            .any(|tag| tag == "any" || tag.ends_with(&self.arch) && has_libc(tag))
     }
 
     /// The value of uv's `--python-platform`.
@@ -165,11 +176,12 @@ fn arch_of(container: &ContainerView) -> Option<&str> {
     HostInfo::is_capability(arch).then_some(arch)
 }
 
-/// Asks the cluster where the agent can run.
+/// Asks the cluster where the agent can run. The `preferred` version is chosen if a container or a pool has it.
 pub(super) async fn choose(
     context: &Context,
     wanted: &Wanted<'_>,
     setting: Option<Version>,
+    preferred: Option<Version>,
     range: &Range,
 ) -> Result<Target, CliError> {
     let (client, began) = (&context.client, tokio::time::Instant::now());
@@ -183,7 +195,8 @@ pub(super) async fn choose(
     let found: Vec<_> = usable.filter_map(Target::of_container).collect();
     let suits =
         |target: &Target| range.allows(target.python) && setting.is_none_or(|one| one == target.python);
-    if let Some(target) = most_common(found.iter().filter(|target| suits(target))) {
+    let is_ideal = |target: &&Target| suits(target) && preferred.is_none_or(|one| one == target.python);
+    if let Some(target) = most_common(found.iter().filter(is_ideal)) {
         return Ok(target);
     }
     let arch = containers
@@ -208,9 +221,10 @@ pub(super) async fn choose(
     // The setting cannot change the Python of an image whose version is known.
     let is_open = wanted.image.is_none() || others().next().is_none();
     let assumed = Target::of_image(wanted.image.unwrap_or_default(), setting, arch).filter(|_| is_open);
-    let chosen = named.iter().chain(&assumed).find(|target| suits(target));
+    let chosen = named.iter().find(is_ideal).cloned();
     chosen
-        .cloned()
+        .or_else(|| most_common(found.iter().filter(|target| suits(target))))
+        .or_else(|| named.iter().chain(&assumed).find(|target| suits(target)).cloned())
         .ok_or_else(|| no_target(wanted, setting, range, others().map(|one| one.python).collect()))
 }
 
@@ -268,10 +282,10 @@ fn no_target(
         .map(Version::to_string)
         .collect::<Vec<_>>()
         .join(", ");
-    let needed = setting.map_or_else(|| range.0.clone(), |version| version.to_string());
+    let needed = setting.map_or_else(|| range.to_string(), |version| version.to_string());
     let (what, next) = match (setting, wanted.image) {
         (Some(version), _) if !range.allows(version) => (
-            format!("the `python` setting is {version}, but the project requires Python {}", range.0),
+            format!("the `python` setting is {version}, but the project requires Python {range}"),
             "change the setting or `requires-python`",
         ),
         (_, Some(image)) if found.is_empty() => (

@@ -3,13 +3,16 @@ use std::{fs, path::Path};
 use tempfile::TempDir;
 
 use super::{
-    PythonProject, cache, embedded, install, layout,
-    project::Source,
+    PythonProject, cache, embedded,
+    folders::Folder,
+    indexes::{self, UserSettings},
+    install, layout,
     target::{Libc, Target, most_common},
     version::{Range, Version},
+    wheels::Wheel,
 };
 
-fn directory(files: &[(&str, &str)]) -> TempDir {
+pub(super) fn directory(files: &[(&str, &str)]) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     for (name, text) in files {
         let path = dir.path().join(name);
@@ -19,11 +22,11 @@ fn directory(files: &[(&str, &str)]) -> TempDir {
     dir
 }
 
-fn detect(dir: &Path) -> PythonProject {
+pub(super) fn detect(dir: &Path) -> PythonProject {
     PythonProject::detect(dir, None).unwrap().unwrap()
 }
 
-fn error(files: &[(&str, &str)]) -> String {
+pub(super) fn error(files: &[(&str, &str)]) -> String {
     format!(
         "{:?}",
         PythonProject::detect(directory(files).path(), None).unwrap_err()
@@ -83,7 +86,7 @@ fn invalid_projects_are_explained() {
     assert!(error(&[("requirements.txt", "-r requirements.txt")]).contains("cycle"));
     assert!(error(&[("requirements.txt", "-r gone.txt")]).contains("gone.txt"));
     assert!(error(&[("pyproject.toml", "[project]\ndependencies = 3")]).contains("pyproject.toml"));
-    assert!(error(&[("pyproject.toml", "[tool.poetry.dependencies]\nsix = '*'")]).contains("poetry export"));
+    assert!(error(&[("Pipfile", ""), ("Pipfile.lock", "<<<<<<< HEAD")]).contains("Pipfile.lock"));
     assert!(error(&[("pyproject.toml", "[project.scripts]\n'../x' = 'a:b'")]).contains("is not valid"));
     assert!(error(&[("a.py", "# /// script\n# dependencies = [\n# ///")]).contains("a.py"));
     let other = directory(&[("pyproject.toml", "[tool.quorate]"), ("index.js", "")]);
@@ -91,53 +94,159 @@ fn invalid_projects_are_explained() {
 }
 
 #[test]
-fn a_lock_file_must_match_its_project() {
-    let lock = r#"
-        [[package]]
-        name = "app"
-        source = { virtual = "app" }
-        metadata.requires-dist = [{ name = "six", specifier = ">=1,<2" }, { name = "x", marker = "extra == 'y'" }]
-        [[package]]
-        name = "six"
-        version = "1.16.0"
-        source = { registry = "https://pypi.org/simple" }"#;
-    let read = |name: &str, dependencies: &str| {
-        let manifest = format!("[project]\nname = '{name}'\ndependencies = [{dependencies}]");
-        let dir = directory(&[("uv.lock", lock), ("app/pyproject.toml", &manifest)]);
-        PythonProject::detect(&dir.path().join("app"), None).map(|project| project.unwrap().source)
-    };
-    let Ok(Source::Lock(found)) = read("App", "'six <2, >= 1', 'quorate'") else {
-        panic!("the lock file of the workspace was not accepted");
-    };
-    assert_eq!(found.pins().unwrap(), ["six==1.16.0"]);
-    for stale in ["'six>=1.17'", "'six>=1,<2', 'idna'", ""] {
-        assert!(
-            format!("{:?}", read("app", stale)).contains("out of date"),
-            "{stale}"
-        );
+fn requirements_in_utf16_are_read() {
+    let units = || "\u{feff}six==1.0\r\n".encode_utf16();
+    let (little, big) = (
+        units().flat_map(u16::to_le_bytes),
+        units().flat_map(u16::to_be_bytes),
+    );
+    for bytes in [little.collect::<Vec<_>>(), big.collect()] {
+        let dir = directory(&[]);
+        fs::write(dir.path().join("requirements.txt"), bytes).unwrap();
+        assert_eq!(detect(dir.path()).requirements, ["six==1.0"]);
     }
-    assert!(matches!(read("unrelated", "'idna'"), Ok(Source::Pyproject)));
 }
 
 #[test]
-fn other_extras_and_a_new_range_make_a_lock_file_stale() {
-    let lock = "[[package]]\nname = 'app'\nsource = { virtual = 'app' }\n\
-        metadata.requires-dist = [{ name = 'web', extras = ['a-b', 'c'] }]";
-    for (dependency, workspace, is_current) in [
-        ("web[c, A_b]", "", true),
-        ("web[c]", "", false),
-        ("web", "", false),
-        ("web[a-b,c]>=2", "", false),
-        ("web[a-b,c]>=2", "tool.uv.sources.Web.path = 'web'", true),
+fn files_that_are_not_read_are_named() {
+    let setup = (
+        "setup.py",
+        "import setuptools\nsetuptools.setup(install_requires=['Flask>=2'])",
+    );
+    let listed = ("requirements.txt", "six");
+    let cases: [(&[_], &str, &str); 7] = [
+        (
+            &[listed, ("Pipfile", ""), setup],
+            "requirements.txt",
+            "Pipfile setup.py",
+        ),
+        (&[("requirements.txt", "-e ."), setup], "requirements.txt", ""),
+        (&[setup], "setup.py", ""),
+        (&[("setup.py", "create_tables()")], "", ""),
+        (
+            &[
+                ("pyproject.toml", "project.dependencies = ['a']"),
+                listed,
+                ("pdm.lock", ""),
+            ],
+            "pyproject.toml",
+            "requirements.txt pdm.lock",
+        ),
+        (
+            &[("pyproject.toml", "project.dynamic = ['dependencies']")],
+            "pyproject.toml",
+            "",
+        ),
+        (
+            &[
+                ("a.py", ""),
+                ("environment.yml", ""),
+                ("requirements/prod.txt", ""),
+            ],
+            "",
+            "environment.yml requirements",
+        ),
+    ];
+    for (files, used, unread) in cases {
+        let project = detect(directory(files).path());
+        let source = project.has_packages().then(|| project.source_name());
+        let named: Vec<_> = project
+            .unread
+            .iter()
+            .filter_map(|note| note.split(' ').next())
+            .collect();
+        assert_eq!(source.unwrap_or_default(), used, "{files:?}");
+        assert_eq!(named.join(" "), unread, "{files:?}");
+    }
+    assert!(detect(directory(&[setup]).path()).requires("flask"));
+}
+
+#[test]
+fn the_preferred_python_is_read() {
+    for (file, text, expected) in [
+        ("app/.python-version", "# pinned\n3.12.4\n3.9", Some(12)),
+        (".python-version", "cpython@3.13", Some(13)),
+        ("app/runtime.txt", "python-3.10.2\r\n", Some(10)),
+        ("app/Pipfile", "requires.python_version = '3.9'", Some(9)),
+        ("app/.python-version", "my-venv", None),
     ] {
-        let manifest = format!("[project]\nname = 'app'\ndependencies = ['{dependency}']");
+        let dir = directory(&[(".git/HEAD", ""), ("app/main.py", ""), (file, text)]);
+        let found = detect(&dir.path().join("app")).preferred;
+        assert_eq!(found.map(|(version, _)| version.0), expected, "{text}");
+    }
+}
+
+#[test]
+fn the_indexes_of_pip_and_of_the_project_are_passed_to_uv() {
+    let files = [
+        "[install]\nindex_url: http://corp/simple\n[download]\nno-index = true",
+        "[global]\n# why\nindex-url = http://lower\nextra-index-url =\n  https://pypi.org/simple\n  http://b",
+    ];
+    let pip = indexes::pip_settings(&files.map(str::to_owned));
+    let settings = UserSettings { pip, uv: Vec::new() };
+    let passed = |requirements: &str| {
+        let mut command = tokio::process::Command::new("uv");
+        let project = detect(directory(&[("requirements.txt", requirements)]).path());
+        settings.configure_uv(&project.indexes, &mut command);
+        ["UV_INDEX", "UV_DEFAULT_INDEX"].map(|name| {
+            let found = command.as_std().get_envs().find(|(key, _)| *key == name);
+            found.unwrap().1.unwrap().to_str().unwrap().to_owned()
+        })
+    };
+    assert_eq!(
+        passed("a"),
+        ["http://b http://corp/simple", "https://pypi.org/simple"]
+    );
+    assert_eq!(
+        passed("-i http://own --extra-index-url=http://c\na"),
+        ["http://c", "http://own"]
+    );
+    let login = indexes::with_login("http://corp/simple", Some("a@b".into()), Some("5%/".into()));
+    assert_eq!(login, "http://a%40b:5%25%2F@corp/simple");
+}
+
+#[test]
+fn a_native_build_must_suit_the_target() {
+    let audit = |file: &str, symbols: &str, target: Target| {
         let dir = directory(&[
-            ("uv.lock", lock),
-            ("pyproject.toml", workspace),
-            ("app/pyproject.toml", &manifest),
+            ("x-1.dist-info/METADATA", "Name: x\nVersion: 1"),
+            ("x-1.dist-info/WHEEL", "Tag: cp312-cp312-linux_x86_64"),
+            ("x-1.dist-info/RECORD", &format!("{file},,\n../../bin/x,,")),
+            (file, &format!("\x7fELF\0{symbols}\0")),
         ]);
-        let found = PythonProject::detect(&dir.path().join("app"), None);
-        assert_eq!(found.is_ok(), is_current, "{dependency} {workspace}");
+        let mut wheel = Wheel::all(dir.path()).unwrap().remove(0);
+        wheel
+            .audit(dir.path(), &target)
+            .unwrap()
+            .map_or(Ok(wheel.platforms.concat()), Err)
+    };
+    let (file, symbols) = ("x.cpython-312-x86_64-linux-gnu.so", "GLIBC_2.34\0GLIBC_2.2.5");
+    let tag = "manylinux_2_34_x86_64".to_owned();
+    assert_eq!(audit(file, symbols, target(12, Libc::Glibc(36))), Ok(tag.clone()));
+    assert_eq!(
+        audit(file, symbols, target(12, Libc::Glibc(31))),
+        Err(tag.clone())
+    );
+    assert_eq!(audit(file, symbols, target(12, Libc::Musl)), Err(tag));
+    assert_eq!(
+        audit(file, "", target(11, Libc::Glibc(36))),
+        Err("Python 3.12".into())
+    );
+    assert!(audit("x.abi3.so", "libc.musl-x86_64.so.1", target(13, Libc::Musl)).is_ok());
+    let arm = Target {
+        arch: "aarch64".into(),
+        ..target(12, Libc::Glibc(36))
+    };
+    assert!(audit(file, "", arm).is_err());
+}
+
+#[test]
+fn a_folder_changes_with_its_sources_only() {
+    let dir = directory(&[("a.py", ""), ("env/pyvenv.cfg", ""), ("__pycache__/a.pyc", "")]);
+    let folder = Folder::of(dir.path());
+    for (file, is_unchanged) in [("env/b.py", true), ("__pycache__/a.pyc", true), ("a.py", false)] {
+        fs::write(dir.path().join(file), "changed").unwrap();
+        assert_eq!(folder.is_unchanged(), is_unchanged, "{file}");
     }
 }
 
@@ -163,12 +272,24 @@ fn the_cache_key_changes_with_dependencies_but_not_with_code() {
     let script =
         |wheel: &str, code: &str| format!("# /// script\n# dependencies = ['./{wheel}']\n# ///\n{code}");
     let dir = directory(&[("a.py", &script("a.whl", "")), ("a.whl", "1")]);
-    let key = |minor| detect(dir.path()).cache_key(Some(&target(minor, Libc::Musl)), false, false);
+    let key = |minor| {
+        detect(dir.path()).cache_key(
+            Some(&target(minor, Libc::Musl)),
+            &UserSettings::default(),
+            false,
+            false,
+        )
+    };
     let first = key(12);
     fs::write(dir.path().join("a.py"), script("a.whl", "print()")).unwrap();
     assert_eq!(key(12), first);
     assert_ne!(key(13), first);
-    let by_pip = detect(dir.path()).cache_key(Some(&target(12, Libc::Musl)), false, true);
+    let by_pip = detect(dir.path()).cache_key(
+        Some(&target(12, Libc::Musl)),
+        &UserSettings::default(),
+        false,
+        true,
+    );
     assert_ne!(by_pip, first);
     assert_eq!(
         cache::variables("a @ https://x/${PATH}/$HOME/${QUORATE_UNSET}/${}/${"),
@@ -186,15 +307,21 @@ fn ranges_are_evaluated_by_minor_version() {
         ("~=3.11.2", &[11]),
         ("==3.12.*", &[12]),
         (">3.10,!=3.12.*", &[10, 11, 13]),
+        (">=3.12.0rc1", &[12, 13]),
+        ("^3.11", &[11, 12, 13]),
+        ("~3.10 || >= 3.12 <3.13", &[10, 12]),
         ("", &[10, 11, 12, 13]),
     ] {
         let found: Vec<_> = (10..14)
-            .filter(|minor| Range(range.into()).allows(Version(*minor)))
+            .filter(|minor| Range::parse(range).unwrap().allows(Version(*minor)))
             .collect();
         assert_eq!(found, allowed, "{range}");
     }
     assert_eq!(
-        (Range("<4".into()).oldest(), Range(">=3.9".into()).oldest()),
+        (
+            Range::parse("<4").unwrap().oldest(),
+            Range::parse(">=3.9").unwrap().oldest()
+        ),
         (None, Some(Version(9)))
     );
 }

@@ -18,7 +18,9 @@ use crate::cli::CliError;
 const TIME_LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// How many of the last lines of a failed tool's output are shown.
-const SHOWN_LINES: usize = 20;
+const SHOWN_LINES: usize = 40;
+
+pub(super) const INSTALL_UV: &str = "install uv: https://docs.astral.sh/uv/getting-started/installation/";
 
 /// Prints the implementation, the release level, the version and the path of an interpreter.
 const DESCRIBE: &str =
@@ -54,7 +56,7 @@ impl Tools {
         if uv.is_none() && python.is_none() {
             return Err(CliError::local(
                 "the project has Python dependencies, but neither uv nor a `python3` with pip was found on PATH",
-                "install uv: https://docs.astral.sh/uv/getting-started/installation/",
+                INSTALL_UV,
             ));
         }
         Ok(Self { uv, matching, python })
@@ -91,7 +93,7 @@ async fn first_python(candidates: &[PathBuf], version: Option<Version>, needs_pi
     None
 }
 
-fn on_path(name: &str) -> Vec<PathBuf> {
+pub(super) fn on_path(name: &str) -> Vec<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let files = env::split_paths(&path).map(|dir| dir.join(name));
     files

@@ -1,5 +1,7 @@
 //! `quorate deploy` installs Python dependencies from PyPI on the client, for a container that has neither pip nor uv.
 
+mod shapes;
+
 use std::{
     env::consts::ARCH,
     fs,
@@ -195,8 +197,13 @@ async fn uv_installs_from_each_kind_of_input() {
     site.write(&[("single/bot.py", &script)]);
     site.runs("single/bot.py", uv, "1.15.0").await;
 
-    site.write(&[("listed/requirements.txt", "docopt==0.6.2")]);
-    site.fails("listed", uv, "no wheel of the package `docopt`").await;
+    // This package has no wheel.
+    let program = format!("import docopt\nprint('built', docopt.__version__)\n{IDLE}");
+    site.write(&[
+        ("listed/requirements.txt", "docopt==0.6.2"),
+        ("listed/main.py", &program),
+    ]);
+    site.runs("listed", &with_python, "built 0.6.2").await;
     site.write(&[(
         "single/bot.py",
         &script.replace("# dep", "# requires-python = '<3.2'\n# dep"),
@@ -220,6 +227,6 @@ async fn pip_installs_where_uv_is_missing() {
     ]);
     fs::set_permissions(pip.join("python3"), fs::Permissions::from_mode(0o755)).unwrap();
     site.runs("app", pip, "imported").await;
-    site.write(&[("app/requirements.txt", "docopt==0.6.2")]);
-    site.fails("app", pip, "no wheel of the package `docopt`").await;
+    site.write(&[("app/requirements.txt", "markupsafe==0")]);
+    site.fails("app", pip, "No matching distribution found").await;
 }
