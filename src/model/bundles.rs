@@ -65,7 +65,7 @@ impl<'de> Deserialize<'de> for BundleId {
     }
 }
 
-/// The bundles that an agent runs. They are unpacked read-only in its container.
+/// The bundles that an agent runs. They are unpacked once in its container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct Bundles {
@@ -80,9 +80,30 @@ pub struct Bundles {
     #[serde(default)]
     #[schema(pattern = "^[0-9a-f]{7,64}(-dirty)?$")]
     pub git_commit: Option<String>,
+    /// Whether each replica runs in a writable copy of the code. What it writes there is lost when it is updated or moved.
+    /// Otherwise, and on runners before version 0.3, the code is read-only.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub writable: bool,
+    /// Whether a release command has run for this code. Earlier code may not suit the data any more, so a failure during the
+    /// rollout's probation is reported and not reverted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub released: bool,
 }
 
-named!(Bundles, omit & ["dependencies", "git_commit"]);
+named!(
+    Bundles,
+    omit & ["dependencies", "git_commit", "writable", "released"]
+);
+
+impl crate::model::AgentSpec {
+    pub(crate) fn has_writable_code(&self) -> bool {
+        self.bundles.as_ref().is_some_and(|bundles| bundles.writable)
+    }
+
+    pub(crate) fn is_released(&self) -> bool {
+        self.bundles.as_ref().is_some_and(|bundles| bundles.released)
+    }
+}
 
 impl Bundles {
     /// The ids of the code and, if there are any, the dependencies.

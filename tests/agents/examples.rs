@@ -15,6 +15,12 @@ fn fastapi_is_rolled_back_and_langgraph_is_moved() {
 }
 
 #[test]
+#[ignore = "make test-system: needs uv, PyPI"]
+fn frameworks_work_at_both_of_their_urls() {
+    unittest(&mut from_source(), "test_frameworks", Path::new(QUORATE));
+}
+
+#[test]
 fn the_unit_tests_of_the_desk_pass() {
     passes(from_source().arg("discover").arg(at("examples/desk/tests")));
 }

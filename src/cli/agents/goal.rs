@@ -134,8 +134,8 @@ impl Goal {
             .filter(|rollout| rollout.began >= self.change)?;
         let seconds = rollout.probation_until?.since(rollout.stepped_at).as_secs();
         let outcome = match agent.spec.update.unwrap_or_default().on_failure {
-            FailurePolicy::Revert => "the previous spec is restored",
-            FailurePolicy::Pause => "the rollout is marked as failed",
+            FailurePolicy::Revert if !agent.spec.is_released() => "the previous spec is restored",
+            _ => "the rollout is marked as failed",
         };
         Some(format!(
             "generation {} is on probation: if a replica crashes repeatedly within {seconds} s, {outcome}",

@@ -105,7 +105,7 @@ async fn unless_interrupted(
 }
 
 /// Deploys the job, or has the one of its name run once more.
-async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), CliError> {
+pub(in crate::cli) async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), CliError> {
     let name = &spec.name;
     let Some(known) = find(client, name).await? else {
         return Ok(client.deploy_agent(spec).await.map(drop)?);

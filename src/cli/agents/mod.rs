@@ -9,7 +9,7 @@ mod file_tests;
 pub(super) mod forms;
 mod forward;
 pub(super) mod goal;
-mod job;
+pub(super) mod job;
 mod logs;
 mod rows;
 pub(super) mod spec;
@@ -329,7 +329,7 @@ impl Change {
 }
 
 /// The agent of this name, if there is one.
-async fn find(client: &Client, name: &str) -> Result<Option<AgentView>, ClientError> {
+pub(super) async fn find(client: &Client, name: &str) -> Result<Option<AgentView>, ClientError> {
     match client.agent(name).await {
         Err(error) if error.code() == Some("not_found") => Ok(None),
         found => found.map(Some),

@@ -1,6 +1,8 @@
 //! Agents as tables.
 
-use serde_json::json;
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
 
 use crate::{
     cli::{
@@ -130,6 +132,19 @@ impl Row for PlacementExplanation {
     }
 }
 
+/// The fields that differ between two specs. An unset field may be absent from either.
+fn changed_fields(old: &Value, new: &Value) -> String {
+    let fields = [old, new]
+        .into_iter()
+        .filter_map(Value::as_object)
+        .flat_map(|spec| spec.keys());
+    let changed: BTreeSet<_> = fields
+        .map(String::as_str)
+        .filter(|field| old[field] != new[field])
+        .collect();
+    Vec::from_iter(changed).join(", ")
+}
+
 /// A generation, and the one before it.
 impl Row for (&GenerationView, Option<&GenerationView>) {
     fn head(_: bool) -> Vec<&'static str> {
@@ -138,18 +153,7 @@ impl Row for (&GenerationView, Option<&GenerationView>) {
 
     fn cells(&self, _: bool) -> Vec<String> {
         let (one, before) = self;
-        let changed = before.map(|before| {
-            let (old, new) = (json!(before.spec), json!(one.spec));
-            let fields = new
-                .as_object()
-                .into_iter()
-                .flatten()
-                .filter(|(field, value)| old[field] != **value);
-            fields
-                .map(|(field, _)| field.as_str())
-                .collect::<Vec<_>>()
-                .join(", ")
-        });
+        let changed = before.map(|before| changed_fields(&json!(before.spec), &json!(one.spec)));
         let replaced = one.until.map(|until| format!("{} ago", age(until)));
         vec![
             one.generation.to_string(),
@@ -290,4 +294,16 @@ pub(super) fn dry_run(output: &Output, tried: &DryRun) -> Result<(), CliError> {
         output.rows(&tried.explanation, tried)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_history_names_removed_fields_too() {
+        let old = json!({"name": "web", "image": "app", "expose": {}});
+        let new = json!({"name": "web", "keyed": true});
+        assert_eq!(changed_fields(&old, &new), "expose, image, keyed");
+    }
 }

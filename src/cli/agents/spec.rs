@@ -208,10 +208,14 @@ impl SpecArgs {
         fields
             .patches
             .extend((!env.is_empty()).then(|| json!({"env": env})));
+        fields.patches.extend(self.flags()?);
+        Ok(fields)
+    }
+
+    /// The flags as patches, without those that name a file.
+    pub(in crate::cli) fn flags(&self) -> Result<Vec<Value>, CliError> {
         let given = self.options().into_iter().filter(|(_, value)| !value.is_null());
-        fields
-            .patches
-            .extend(given.map(|(field, value)| nested(field, value)));
+        let mut patches: Vec<_> = given.map(|(field, value)| nested(field, value)).collect();
         for (field, text) in &self.set {
             let invalid = |why: String| not_a_spec(&format!("`--set {field}`"), &why);
             let mut patch = nested(field, documents::parse_field(field, text).map_err(invalid)?);
@@ -219,9 +223,9 @@ impl SpecArgs {
             if !patch["command"].is_string() {
                 forms::normalize(&mut patch).map_err(invalid)?;
             }
-            fields.patches.push(patch);
+            patches.push(patch);
         }
-        Ok(fields)
+        Ok(patches)
     }
 
     /// Null for those that were left out.
@@ -321,10 +325,14 @@ impl Fields {
 
     /// The spec of these fields alone. It gets the name if they have none.
     pub fn named(&self, name: Option<Name>) -> Result<AgentSpec, CliError> {
+        self.warn();
+        self.spec(name.map_or_else(|| json!({}), |name| json!({"name": name})))
+    }
+
+    pub(in crate::cli) fn warn(&self) {
         for warning in &self.warnings {
             eprintln!("warning: {}", escaped(&format!("{}: {warning}", self.source)));
         }
-        self.spec(name.map_or_else(|| json!({}), |name| json!({"name": name})))
     }
 
     /// A spec with these fields changed. `sent` is the same spec as the manager sent it.
@@ -348,7 +356,8 @@ impl Fields {
             .map_err(|why| not_a_spec(&self.source, &why.to_string()))
     }
 
-    fn spec(&self, whole: Value) -> Result<AgentSpec, CliError> {
+    /// The spec that results from applying these fields to `whole`.
+    pub(in crate::cli) fn spec(&self, whole: Value) -> Result<AgentSpec, CliError> {
         let spec = self.unchecked(whole)?;
         spec.check()
             .map_err(|why| not_a_spec(&self.source, &why.to_string()))?;
@@ -379,7 +388,7 @@ fn nested(field: &str, value: Value) -> Value {
     }
 }
 
-fn merge(whole: &mut Value, patch: &Value) {
+pub(in crate::cli) fn merge(whole: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
         return patch.clone_into(whole);
     };

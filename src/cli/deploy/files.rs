@@ -17,8 +17,8 @@ use crate::{archive::link_stays_inside, cli::CliError, model::MAX_ARCHIVE_ENTRIE
 const IGNORE_FILES: [&str; 2] = [".gitignore", ".quorateignore"];
 
 /// Files that no agent needs. `quorate.toml` is here so that a change of `replicas` restarts nothing.
-const NEVER_NEEDED: &str = ".git .hg .svn .jj .gitignore .quorateignore /quorate.toml __pycache__/ .mypy_cache/ \
-    .pytest_cache/ .ruff_cache/ .tox/ .nox/ .DS_Store .*.sw[a-p] *~ .#*";
+const NEVER_NEEDED: &str = ".git .hg .svn .jj .gitignore .quorateignore /quorate.toml /.quorate/serve.py __pycache__/ \
+    .mypy_cache/ .pytest_cache/ .ruff_cache/ .tox/ .nox/ .DS_Store .*.sw[a-p] *~ .#*";
 
 /// A directory with one of these is a virtual environment, a cache, or the data of `quorate dev`.
 const MARKERS: [&[&str]; 4] = [
@@ -29,7 +29,7 @@ const MARKERS: [&[&str]; 4] = [
 ];
 
 const CREDENTIALS: &str = ".env .env.* *.env !.env.example !.env.sample !.env.template .envrc .netrc .npmrc .pypirc \
-    .git-credentials *.p12 *.pfx admin.token join.token";
+    .git-credentials *.p12 *.pfx admin.token join.token .pgpass **/.streamlit/secrets.toml **/.aws/credentials";
 
 /// The files that are searched for a private key, besides those without an extension.
 const KEY_EXTENSIONS: [&str; 6] = ["pem", "key", "p8", "json", "bak", "txt"];
@@ -245,6 +245,7 @@ impl<'a> Walk<'a> {
     fn read_outer_rules(&mut self) -> Result<(), CliError> {
         let dirs: Vec<_> = self.root.ancestors().collect();
         let top = dirs.iter().position(|dir| dir.join(".git").exists()).unwrap_or(0);
+        self.read_files(dirs[top], &[".git/info/exclude"])?;
         for pair in dirs[..=top].windows(2).rev() {
             self.read_rules(pair[1])?;
             if self.is_ignored(pair[0], true) {
@@ -261,6 +262,10 @@ impl<'a> Walk<'a> {
             Some(Scope::BuildOutput) => &IGNORE_FILES[1..],
             Some(Scope::Script(_)) | None => &[],
         };
+        self.read_files(dir, names)
+    }
+
+    fn read_files(&mut self, dir: &Path, names: &[&str]) -> Result<(), CliError> {
         for file in names
             .iter()
             .map(|name| dir.join(name))

@@ -1,4 +1,4 @@
-//! Finds the git commit that a project's files come from.
+//! Finds the repository and the git commit that a project's files come from.
 
 use std::{
     ffi::OsStr,
@@ -39,4 +39,44 @@ pub(super) fn commit(location: &Location, sources: &Listing) -> Option<String> {
             .any(|path| sources.has(OsStr::from_bytes(path)));
     let is_commit = id.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_commit.then(|| format!("{id}{}", if is_dirty { DIRTY } else { "" }))
+}
+
+/// The most bytes of a label's value.
+const MAX_SOURCE_BYTES: usize = 256;
+
+/// Names a project: by its repository's `origin` and its path there, or else by the last two parts of its directory. Blocks.
+pub(super) fn source(location: &Location) -> String {
+    let git = |args: &[&str]| {
+        let mut git = Command::new("git");
+        let output = git
+            .args(args)
+            .current_dir(&location.root)
+            .stdin(Stdio::null())
+            .output();
+        let output = output.ok().filter(|output| output.status.success())?;
+        Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
+    let remote = git(&["config", "--local", "--get", "remote.origin.url"]);
+    let source = match remote.and_then(|url| Some((url, git(&["rev-parse", "--show-prefix"])?))) {
+        Some((url, path)) => format!("{}/{path}", repository(&url)),
+        None => {
+            let parts: Vec<_> = location.root.iter().map(OsStr::to_string_lossy).collect();
+            parts[parts.len().saturating_sub(2)..].join("/")
+        }
+    };
+    let plain = source
+        .trim_matches('/')
+        .chars()
+        .map(|one| if one.is_ascii_graphic() { one } else { '_' });
+    plain.take(MAX_SOURCE_BYTES).collect()
+}
+
+/// A repository's host and path, which are the same over HTTPS and SSH. The URL's credentials are dropped.
+pub(super) fn repository(url: &str) -> String {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let rest = rest.rsplit_once('@').map_or(rest, |(_, rest)| rest);
+    let rest = rest.split(['?', '#']).next().unwrap_or_default();
+    rest.trim_end_matches('/')
+        .trim_end_matches(".git")
+        .replace(':', "/")
 }

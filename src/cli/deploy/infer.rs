@@ -1,4 +1,7 @@
-//! Infers an agent's name and command from a project's files, without running any of them.
+//! Infers an agent's name and main program from a project's files, without running any of them.
+//!
+//! [`super::commands`] looks for a `Procfile` and a framework first. The rules here are all that version 0.2 had, so they also tell
+//! whether an existing agent runs a command which that version inferred.
 //!
 //! Where there are several candidates, the error names them, and nothing is guessed.
 
@@ -20,6 +23,17 @@ const GENERIC_NAMES: [&str; 9] = [
 
 /// The modules that are searched for a web application, in the code's directory or up to two levels below it.
 const APP_MODULES: [&str; 5] = ["main.py", "app.py", "api.py", "server.py", "asgi.py"];
+
+const PYTHON_MANIFESTS: [&str; 8] = [
+    "pyproject.toml",
+    "requirements.txt",
+    "uv.lock",
+    "poetry.lock",
+    "Pipfile",
+    "Pipfile.lock",
+    "setup.py",
+    "setup.cfg",
+];
 
 const PYTHON_MAINS: [&str; 4] = ["main.py", "__main__.py", "app.py", "agent.py"];
 const NODE_MAINS: [&str; 6] = [
@@ -96,8 +110,12 @@ fn undecided(why: &str) -> CliError {
     )
 }
 
+pub(super) fn no_program() -> CliError {
+    undecided("there is no Procfile, known framework, main.py, package.json or single script")
+}
+
 /// The only candidate, if there is any.
-fn only<T>(mut found: Vec<(String, T)>, what: &str) -> Result<Option<T>, CliError> {
+pub(super) fn only<T>(mut found: Vec<(String, T)>, what: &str) -> Result<Option<T>, CliError> {
     if found.len() > 1 {
         let names: Vec<_> = found.iter().take(5).map(|(name, _)| name.as_str()).collect();
         return Err(undecided(&format!(
@@ -115,17 +133,16 @@ fn as_name(text: &str) -> Option<Name> {
     words.join("-").to_ascii_lowercase().parse().ok()
 }
 
-/// The variable that a module assigns a FastAPI, Starlette or MCP application to.
-fn asgi_variable(code: &str) -> Option<&str> {
+/// The top-level variable that is assigned the result of one of these calls.
+pub(super) fn variable<'a>(code: &'a str, calls: &[&str]) -> Option<&'a str> {
     let found = code.lines().filter_map(|line| {
         let (target, value) = line.split_once('=')?;
-        let variable = target.split(':').next()?.trim_end();
-        let class = value.trim_start().split_once('(')?.0.rsplit('.').next()?;
-        let is_variable =
-            !variable.is_empty() && variable.chars().all(|one| one.is_alphanumeric() || one == '_');
-        (is_variable && matches!(class, "FastAPI" | "Starlette" | "streamable_http_app")).then_some(variable)
+        let name = target.split(':').next()?.trim_end();
+        let call = value.trim_start().split_once('(')?.0.rsplit('.').next()?;
+        let is_name = !name.is_empty() && name.chars().all(|one| one.is_alphanumeric() || one == '_');
+        (is_name && calls.contains(&call)).then_some(name)
     });
-    found.min_by_key(|variable| *variable != "app")
+    found.min_by_key(|name| *name != "app")
 }
 
 impl Sources<'_> {
@@ -135,12 +152,12 @@ impl Sources<'_> {
         whole.map_or(Value::Null, |whole| json!(whole.get("project")))
     }
 
-    fn node_manifest(&self) -> Value {
+    pub fn node_manifest(&self) -> Value {
         serde_json::from_str(&self.manifest("package.json")).unwrap_or_default()
     }
 
     /// A script is independent of the project around it.
-    fn manifest(&self, name: &str) -> String {
+    pub fn manifest(&self, name: &str) -> String {
         match self.location.script {
             Some(_) => String::new(),
             None => read(&self.dir.join(name)),
@@ -173,29 +190,44 @@ impl Sources<'_> {
         !self.listing.has("src/__init__.py") && self.own_files().any(in_src)
     }
 
-    fn own_files(&self) -> impl Iterator<Item = &Path> {
+    pub fn own_files(&self) -> impl Iterator<Item = &Path> {
         self.listing
             .files()
             .filter(|path| !path.starts_with("node_modules"))
     }
 
-    /// Whether the project gets uvicorn indirectly, as `fastapi[standard]` does.
-    pub fn mentions_uvicorn(&self) -> bool {
-        let manifests = ["pyproject.toml", "requirements.txt", "uv.lock"].map(PathBuf::from);
-        manifests
-            .iter()
-            .chain(&self.location.script)
-            .map(|file| read(&self.dir.join(file)))
-            .any(|text| {
-                ["fastapi[standard", "fastapi[all", "name = \"uvicorn\""]
-                    .iter()
-                    .any(|hint| text.contains(hint))
-            })
+    /// The text of a bundled file.
+    pub fn text(&self, path: &str) -> Option<String> {
+        self.listing.has(path).then(|| read(&self.dir.join(path)))
     }
 
-    pub fn program(&self) -> Result<Program, CliError> {
-        self.find_program()?
-            .ok_or_else(|| undecided("there is no main.py, package.json or single script"))
+    /// Whether a file that declares Python dependencies has this lowercase text.
+    pub fn mentions(&self, text: &str) -> bool {
+        let manifests = PYTHON_MANIFESTS.map(PathBuf::from);
+        let mut files = manifests.iter().chain(&self.location.script);
+        files.any(|file| {
+            // Without its zero bytes, UTF-16 reads as ASCII.
+            let content = read(&self.dir.join(file)).replace('\0', "");
+            content.to_ascii_lowercase().contains(text)
+        })
+    }
+
+    pub fn python_main(&self) -> Option<&'static str> {
+        PYTHON_MAINS.into_iter().find(|main| self.listing.has(main))
+    }
+
+    /// The entry of `[project.scripts]`, if there is exactly one.
+    pub fn only_script(&self) -> Option<String> {
+        let manifest = self.python_manifest();
+        let scripts = manifest["scripts"].as_object().filter(|all| all.len() == 1)?;
+        scripts.keys().next().cloned()
+    }
+
+    /// The name with which a Python file is imported.
+    pub fn module(&self, path: &Path) -> Option<String> {
+        let inner = path.strip_prefix("src").ok().filter(|_| self.has_src_layout());
+        let file = inner.unwrap_or(path).to_str()?.strip_suffix(".py")?;
+        Some(file.strip_suffix("/__init__").unwrap_or(file).replace('/', "."))
     }
 
     /// `None` if there is no candidate at all.
@@ -212,7 +244,7 @@ impl Sources<'_> {
         if let Some(script) = only(scripts, "entries in [project.scripts]")? {
             return Ok(Some(Program::of(&[script])));
         }
-        if let Some(main) = PYTHON_MAINS.iter().find(|main| self.listing.has(main)) {
+        if let Some(main) = self.python_main() {
             return self.run_file(Path::new(main)).map(Some);
         }
         if let Some(program) = self.node_program()? {
@@ -243,21 +275,13 @@ impl Sources<'_> {
     }
 
     fn asgi(&self, path: &Path) -> Option<String> {
-        let inner = path.strip_prefix("src").ok().filter(|_| self.has_src_layout());
-        let module = inner
-            .unwrap_or(path)
-            .to_str()?
-            .strip_suffix(".py")?
-            .replace('/', ".");
-        Some(format!(
-            "{module}:{}",
-            asgi_variable(&read(&self.dir.join(path)))?
-        ))
+        let (module, code) = (self.module(path)?, read(&self.dir.join(path)));
+        let variable = variable(&code, &["FastAPI", "Starlette", "streamable_http_app"])?;
+        Some(format!("{module}:{variable}"))
     }
 
-    fn node_program(&self) -> Result<Option<Program>, CliError> {
-        let manifest = self.node_manifest();
-        let has_dependencies = manifest["dependencies"]
+    pub fn check_node_modules(&self) -> Result<(), CliError> {
+        let has_dependencies = self.node_manifest()["dependencies"]
             .as_object()
             .is_some_and(|all| !all.is_empty());
         if has_dependencies && !self.listing.has("node_modules") {
@@ -266,6 +290,12 @@ impl Sources<'_> {
                 "run `npm install`, or set `build = \"npm ci --omit=dev\"` in quorate.toml",
             ));
         }
+        Ok(())
+    }
+
+    fn node_program(&self) -> Result<Option<Program>, CliError> {
+        self.check_node_modules()?;
+        let manifest = self.node_manifest();
         if let Some(line) = manifest["scripts"]["start"].as_str() {
             let is_plain = line.starts_with("node ") && !line.contains(['&', '|', ';', '<', '>', '$']);
             let words = shlex::split(line).filter(|_| is_plain);

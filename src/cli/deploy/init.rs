@@ -11,13 +11,14 @@ use clap::Args;
 use serde_json::json;
 
 use super::{
-    infer::{Program, Sources},
+    commands::{self, Commands, Listens, Wishes},
+    infer::Sources,
     project::{Location, PROJECT_FILE, Project},
     specs::DEFAULT_PORT,
 };
 use crate::{
     cli::{CliError, output::Output},
-    model::Name,
+    model::{ExposeProtocol, Name},
 };
 
 const OPTIONAL_KEYS: &str = r#"
@@ -32,12 +33,15 @@ const OPTIONAL_KEYS: &str = r#"
 # A URL on the gateway: http, keys, webhook, mcp, mcp-stdio or a2a.
 # expose = "http"
 
-# The code is read-only. Files in $QUORATE_STATE_DIR are kept through restarts and moves. Use this
-# without `on_disconnect`, so that only one process writes them.
+# Files beside the code are lost in an update. Those in $QUORATE_STATE_DIR are kept through updates
+# and moves. Use this without `on_disconnect`, so that only one process writes them.
 # checkpoint = { directory = true }
 
 # A shell command that runs on this machine before each deployment, and the directory to bundle afterwards.
 # build = { command = "make", output = "dist" }
+
+# A shell command that runs in the cluster before each rollout. If it fails, nothing is changed.
+# release = "python3 manage.py migrate"
 
 # Files to bundle although .gitignore or .quorateignore excludes them.
 # include = ["data/*.json"]
@@ -75,7 +79,7 @@ pub(in crate::cli) fn run(asked: InitArgs, output: &Output) -> Result<(), CliErr
         listing,
     };
     let name = asked.name.map_or_else(|| sources.name(), Ok)?;
-    let program = sources.program().ok();
+    let program = commands::find(&sources, &Wishes::default()).ok().flatten();
     let next = if program.is_some() {
         ""
     } else {
@@ -97,22 +101,27 @@ pub(in crate::cli) fn run(asked: InitArgs, output: &Output) -> Result<(), CliErr
     output.print_result(&sentence, &json!({"name": name, "file": shown.to_string()}))
 }
 
-pub(super) fn template(name: &Name, program: Option<Program>) -> String {
-    let off = if matches!(program, Some(Program::Asgi(_))) {
-        ""
-    } else {
-        "# "
+pub(super) fn template(name: &Name, found: Option<Commands>) -> String {
+    let is_web = found
+        .as_ref()
+        .is_some_and(|all| all.main.speaks == Some(ExposeProtocol::Http));
+    let off = if is_web { "" } else { "# " };
+    // A command in this file would turn off the Procfile, and what is inferred for a server.
+    let is_plain = |all: &Commands| {
+        let has_more = all.release.is_some() || !all.others.is_empty();
+        !has_more && !all.main.uses_launcher() && all.main.listens == Listens::No
     };
-    let command = program.map_or_else(
-        || "# command = [\"python3\", \"main.py\"]".to_owned(),
-        |program| format!("command = {}", toml::Value::from(program.words(DEFAULT_PORT))),
-    );
+    let command = match found {
+        Some(all) if is_plain(&all) => format!("command = {}", toml::Value::from(all.main.words)),
+        Some(_) => "# The command comes from the project's Procfile or framework.".to_owned(),
+        None => "# command = [\"python3\", \"main.py\"]".to_owned(),
+    };
     format!(
         "# `quorate deploy` reads this file. It accepts every field of an agent's spec.\n\
          name = \"{name}\"\n{command}\n\n\
          # A deployment is complete when the health check passes.\n\
-         {off}ports = [{DEFAULT_PORT}]\n\
-         {off}health = {{ kind = \"tcp\", port = {DEFAULT_PORT} }}\n\n\
+         # ports = [{DEFAULT_PORT}]\n\
+         # health = {{ kind = \"tcp\", port = {DEFAULT_PORT} }}\n\n\
          # A stateless website keeps serving while no manager is reachable. Leave this out if a replica must never run twice.\n\
          {off}on_disconnect = \"at_least_once\"\n{OPTIONAL_KEYS}"
     )

@@ -1,16 +1,22 @@
 //! `quorate deploy` and `quorate init`: from a project's directory to a running agent.
 //!
-//! A deployment runs the project's build, packs its code, assembles and checks the specs, and builds the dependencies. Only
-//! then does it change the cluster: it uploads the bundles, and updates one agent after the other. Every step can be repeated,
-//! so the same command completes an interrupted deployment. Progress goes to standard error, and results to standard output.
+//! A deployment runs the project's build, packs its code, assembles and checks the specs, and builds the dependencies. It
+//! then shows what would change, and may ask. Only then does it change the cluster: it uploads the bundles, runs the release
+//! command, and updates one agent after the other. Every step can be repeated, so the same command completes an interrupted
+//! deployment. Progress goes to standard error, and results to standard output.
 
+mod changes;
+mod commands;
 mod files;
 mod git;
 mod infer;
 pub(super) mod init;
+mod notices;
 mod pack;
+mod plan;
 mod project;
 mod python;
+mod release;
 mod specs;
 mod startup;
 mod submit;
@@ -18,25 +24,34 @@ mod submit;
 mod tests;
 mod watch;
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, value_parser};
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
+pub(super) use self::changes::SOURCE_LABEL;
 use self::{
+    commands::LAUNCHER,
     infer::Sources,
     pack::{Archive, Code},
+    plan::Plan,
     project::{Location, Project},
     python::{PythonProject, Wanted},
     specs::{Draft, Overrides},
     submit::Deployed,
 };
-use super::{CliError, Context, access::token::lifetime, agents::spec::SpecArgs, gateway, output::bytes};
-use crate::model::{AgentSpec, BundleId, Bundles, DisconnectPolicy, ExposeProtocol, Name, text::escaped};
+use super::{
+    CliError, Context, access::token::lifetime, agents::spec::SpecArgs, args::confirm::ConfirmArgs, gateway,
+    output::bytes,
+};
+use crate::{
+    client::ClientError,
+    model::{BundleId, Bundles, Name},
+};
 
-/// The most credentials that the notice names.
-const NAMED_CREDENTIALS: usize = 5;
+/// How long a dry run waits for the cluster, which it can do without.
+const DRY_RUN_WAIT: Duration = Duration::from_secs(2);
 
 /// The arguments of `quorate deploy`.
 #[derive(Debug, Args)]
@@ -62,6 +77,14 @@ pub struct DeployArgs {
     /// Return as soon as the cluster has accepted the change
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
+    /// Save the flags of this deployment in quorate.toml, once it has succeeded
+    #[arg(long, conflicts_with_all = ["dry_run", "watch"])]
+    save: bool,
+    /// Switch an agent from the command that an earlier version inferred to the one that is inferred now
+    #[arg(long)]
+    infer_again: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
     #[command(flatten)]
     spec: SpecArgs,
 }
@@ -107,47 +130,66 @@ impl Deployment<'_> {
     }
 
     async fn deploy(&self, Built { project, began }: Built) -> Result<(), CliError> {
-        let (code, git_commit) = pack_project(project.clone()).await?;
-        report_credentials(&code.listing.credentials);
-        for (mut draft, dependencies) in self.prepare(&project, &code).await? {
-            draft.spec.bundles = Some(Box::new(Bundles {
-                code: BundleId(code.archive.blob.id),
-                dependencies: dependencies.as_ref().map(|archive| BundleId(archive.blob.id)),
-                git_commit: git_commit.clone(),
-            }));
-            if self.args.dry_run {
-                self.describe(&draft, &code)?;
-            } else {
-                self.roll_out(&draft, &code.archive, dependencies.as_ref(), began)
-                    .await?;
-            }
+        changes::save::check(self.args, &project)?;
+        let (dir, listing, source) = list_project(project.clone()).await?;
+        let sources = Sources {
+            location: &project.location,
+            dir: &dir,
+            listing: &listing,
+        };
+        notices::about_files(&sources);
+        let (plan, code) = self.prepare(&project, &sources, &source).await?;
+        if self.args.dry_run {
+            return plan
+                .agents
+                .iter()
+                .try_for_each(|(draft, _)| self.describe(draft, &code));
         }
-        Ok(())
+        let mut uploaded_bytes = 0;
+        if self.review(&plan).await?
+            && let Some((job, dependencies)) = &plan.release
+        {
+            uploaded_bytes = self.upload(&code.archive, dependencies.as_ref()).await?;
+            release::run(&self.context.client, job, self.args.wait).await?;
+        }
+        for (draft, dependencies) in &plan.agents {
+            uploaded_bytes += self.upload(&code.archive, dependencies.as_ref()).await?;
+            let hint = notices::exposure_hint(draft);
+            let rolled_out = self
+                .roll_out(draft, &sources, std::mem::take(&mut uploaded_bytes), began)
+                .await;
+            // Also after a failure: an MCP server exits at once without its bridge.
+            hint.iter().for_each(|hint| eprintln!("{hint}"));
+            rolled_out?;
+        }
+        changes::save::offer(self.args, &project)
     }
 
-    /// Returns each agent with the archive of its dependencies.
+    /// Packs the code, and assembles the agents with their dependencies.
     async fn prepare(
         &self,
         project: &Project,
-        code: &Code,
-    ) -> Result<Vec<(Draft, Option<Archive>)>, CliError> {
-        let (location, dir, listing) = (&project.location, &project.code_dir()?, &code.listing);
-        let sources = Sources {
-            location,
-            dir,
-            listing,
-        };
-        let python = PythonProject::detect(dir, location.script.as_deref())?;
+        sources: &Sources<'_>,
+        source: &str,
+    ) -> Result<(Plan, Code), CliError> {
+        let python = PythonProject::detect(sources.dir, sources.location.script.as_deref())?;
+        let status = self.lookup(self.context.client.cluster_status()).await?;
         let overrides = Overrides {
             name: self.args.name.as_ref(),
             port: self.args.port,
             flags: &self.args.spec,
+            is_v3: status.is_none_or(|status| status.version >= 3),
+            source: Some(source),
         };
+        let mut drafts = specs::drafts(project, sources, python.as_ref(), &overrides)?;
+        for draft in &mut drafts {
+            self.keep_earlier_command(draft).await?;
+            notices::about_inference(draft);
+        }
+        let uses_launcher = |draft: &Draft| draft.commands.iter().any(|all| all.main.uses_launcher());
+        let (code, git_commit) = pack_project(project.clone(), drafts.iter().any(uses_launcher)).await?;
         let mut prepared = Vec::new();
-        for mut draft in specs::drafts(project, &sources, python.as_ref(), &overrides)? {
-            for (field, value) in &draft.inferred {
-                eprintln!("inferred {field}: {}", escaped(value));
-            }
+        for mut draft in drafts {
             let mut archive = None;
             if let Some(python) = &python {
                 let wanted = Wanted {
@@ -159,30 +201,52 @@ impl Deployment<'_> {
                 draft.depend_on(&dependencies)?;
                 archive = dependencies.archive;
             }
+            draft.spec.bundles = Some(Box::new(Bundles {
+                code: BundleId(code.archive.blob.id),
+                dependencies: archive.as_ref().map(|archive| BundleId(archive.blob.id)),
+                git_commit: git_commit.clone(),
+                writable: overrides.is_v3 && project.settings.writable != Some(false),
+                released: false,
+            }));
             prepared.push((draft, archive));
         }
-        Ok(prepared)
+        Ok((Plan::of(prepared, &project.settings, overrides.is_v3)?, code))
+    }
+
+    /// Reads from the cluster. The result is `None` only in a dry run that gets no answer.
+    async fn lookup<T>(
+        &self,
+        read: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<Option<T>, CliError> {
+        match self.args.dry_run {
+            true => Ok(timeout(DRY_RUN_WAIT, read).await.ok().and_then(Result::ok)),
+            false => Ok(Some(read.await?)),
+        }
+    }
+
+    /// Returns the number of bytes sent.
+    async fn upload(&self, code: &Archive, dependencies: Option<&Archive>) -> Result<u64, CliError> {
+        let (client, mut bytes) = (&self.context.client, 0);
+        if let Some(dependencies) = dependencies {
+            bytes += submit::upload(client, "dependencies", dependencies).await?;
+        }
+        Ok(bytes + submit::upload(client, "code", code).await?)
     }
 
     async fn roll_out(
         &self,
         draft: &Draft,
-        code: &Archive,
-        dependencies: Option<&Archive>,
+        sources: &Sources<'_>,
+        uploaded_bytes: u64,
         began: Instant,
     ) -> Result<(), CliError> {
         let Context { client, output } = self.context;
-        let mut uploaded_bytes = 0;
-        if let Some(dependencies) = dependencies {
-            uploaded_bytes += submit::upload(client, "dependencies", dependencies).await?;
-        }
-        uploaded_bytes += submit::upload(client, "code", code).await?;
         let change = submit::submit(client, draft).await?;
         if !self.args.no_wait {
             startup::attend(client, &change, self.args.wait).await?;
         }
         if change.changed && change.generation == 1 {
-            mention_disconnect_policy(&change.spec);
+            notices::about_disconnect_policy(&change.spec);
         }
         let exposed = gateway::exposure(client, &change.spec).await;
         let deployed = Deployed {
@@ -193,6 +257,9 @@ impl Deployment<'_> {
             uploaded_bytes,
             changed: change.changed,
         };
+        if let Some(url) = deployed.url.as_ref().filter(|_| deployed.changed) {
+            notices::about_allowed_hosts(sources, url);
+        }
         let result = match (deployed.changed, self.args.no_wait) {
             (false, _) => "is unchanged".to_owned(),
             (true, true) => "is being deployed".to_owned(),
@@ -220,47 +287,24 @@ impl Deployment<'_> {
     }
 }
 
-/// Returns the code and its git commit.
-async fn pack_project(project: Project) -> Result<(Code, Option<String>), CliError> {
+/// Returns the directory that is bundled, its files, and the name of the project's source.
+async fn list_project(project: Project) -> Result<(PathBuf, files::Listing, String), CliError> {
     blocking(move || {
         let dir = project.code_dir()?;
-        let code = pack::pack_code(&dir, || project.code(&dir))?;
+        let listing = project.code(&dir)?;
+        Ok((dir, listing, git::source(&project.location)))
+    })
+    .await
+}
+
+/// Returns the code and its git commit.
+async fn pack_project(project: Project, with_launcher: bool) -> Result<(Code, Option<String>), CliError> {
+    blocking(move || {
+        let dir = project.code_dir()?;
+        let code = pack::pack_code(&dir, with_launcher.then_some(LAUNCHER), || project.code(&dir))?;
         let sources = project.build_output().map(|_| project.sources()).transpose()?;
         let commit = git::commit(&project.location, sources.as_ref().unwrap_or(&code.listing));
         Ok((code, commit))
     })
     .await
-}
-
-/// A website without state has no reason to stop when the managers are unreachable.
-fn mention_disconnect_policy(spec: &AgentSpec) {
-    let is_stateless = spec.checkpoint.is_none() && !spec.keyed;
-    if spec.exposed_as() == Some(ExposeProtocol::Http)
-        && is_stateless
-        && spec.on_disconnect == DisconnectPolicy::Exclusive
-    {
-        eprintln!(
-            "agent {} is exclusive, so it stops while the managers have no quorum; if it is stateless, deploy it with \
-             --at-least-once to keep it serving",
-            spec.name
-        );
-    }
-}
-
-fn report_credentials(paths: &[PathBuf]) {
-    if paths.is_empty() {
-        return;
-    }
-    let mut names: Vec<_> = paths
-        .iter()
-        .take(NAMED_CREDENTIALS)
-        .map(|path| path.to_string_lossy())
-        .collect();
-    if paths.len() > NAMED_CREDENTIALS {
-        names.push(format!("and {} more", paths.len() - NAMED_CREDENTIALS).into());
-    }
-    eprintln!(
-        "left out possible credentials: {}; pass them with --secret, or list them in `include`",
-        escaped(&names.join(", "))
-    );
 }

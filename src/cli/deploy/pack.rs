@@ -86,7 +86,7 @@ pub(super) fn pack_directory(dir: &Path, to: &Path) -> Result<Archive, CliError>
     let entries = files::everything(dir)?;
     let partial = to.with_extension(format!("{:016x}.partial", rand::random::<u64>()));
     let packed = create(&partial).and_then(|file| {
-        let blob = write(dir, &entries, &file)?;
+        let blob = write(dir, &entries, None, &file)?;
         let published = file.sync_all().and_then(|()| fs::rename(&partial, to));
         published.map_err(ArchiveError::io(to))?;
         Ok(blob)
@@ -101,15 +101,16 @@ pub(super) fn pack_directory(dir: &Path, to: &Path) -> Result<Archive, CliError>
     })
 }
 
-/// Packs the files of `dir` that `list` selects. It starts over if one of them changes meanwhile.
+/// Packs the files of `dir` that `list` selects, and an `extra` one with its text. It starts over if a file changes meanwhile.
 pub(super) fn pack_code(
     dir: &Path,
+    extra: Option<(&str, &str)>,
     list: impl Fn() -> Result<files::Listing, CliError>,
 ) -> Result<Code, CliError> {
     let mut retries = 1..ATTEMPTS;
     loop {
         let (listing, file) = (list()?, unnamed_file()?);
-        let blob = match write(dir, &listing.entries, &file) {
+        let blob = match write(dir, &listing.entries, extra, &file) {
             Err(PackError::Changed(_)) if retries.next().is_some() => continue,
             written => written?,
         };
@@ -133,7 +134,12 @@ fn unnamed_file() -> Result<File, PackError> {
     Ok(file)
 }
 
-fn write(dir: &Path, entries: &[Entry], mut file: &File) -> Result<Blob, PackError> {
+fn write(
+    dir: &Path,
+    entries: &[Entry],
+    extra: Option<(&str, &str)>,
+    mut file: &File,
+) -> Result<Blob, PackError> {
     let total = entries.iter().map(Entry::bytes).fold(0, u64::saturating_add);
     if total > MAX_BUNDLE_BYTES {
         return Err(ArchiveError::TooLarge(MAX_BUNDLE_BYTES).into());
@@ -156,6 +162,14 @@ fn write(dir: &Path, entries: &[Entry], mut file: &File) -> Result<Blob, PackErr
                 )));
             }
         }
+    }
+    if let Some((path, text)) = extra {
+        packer.file(
+            path.as_ref(),
+            Attributes::of_bundle(false),
+            text.len() as u64,
+            text.as_bytes(),
+        )?;
     }
     let finished = packer.finish().and_then(|out| out.finish()?.flush());
     finished.and_then(|()| file.rewind()).map_err(&unwritable)?;

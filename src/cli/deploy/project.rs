@@ -19,7 +19,15 @@ use crate::{
 pub(super) const PROJECT_FILE: &str = "quorate.toml";
 
 /// The keys of a project file that are not fields of a spec.
-const SETTINGS: [&str; 4] = ["agents", "build", "include", "python"];
+const SETTINGS: [&str; 7] = [
+    "agents",
+    "build",
+    "include",
+    "processes",
+    "python",
+    "release",
+    "writable",
+];
 
 /// Where a project is.
 #[derive(Debug, Clone)]
@@ -41,6 +49,12 @@ pub(super) struct Settings {
     pub include: Vec<String>,
     /// The Python version to install dependencies for.
     pub python: Option<String>,
+    /// The process types of the `Procfile` to start besides `web`.
+    pub processes: Option<Vec<String>>,
+    /// A shell command that runs in the cluster before each rollout, in place of that of the `Procfile`.
+    pub release: Option<String>,
+    /// Whether each replica gets a writable copy of the code, which is the default.
+    pub writable: Option<bool>,
 }
 
 #[derive(Debug, Clone, Deserialize)]

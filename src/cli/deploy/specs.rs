@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use super::{
-    infer::{Program, Sources},
+    changes::SOURCE_LABEL,
+    commands::{self, Command, Commands, Listens, Wishes},
+    infer::{Program, Sources, no_program},
     project::Project,
     python::{Dependencies, PythonProject},
 };
@@ -14,7 +16,7 @@ use crate::{
         CliError,
         agents::spec::{Fields, SpecArgs},
     },
-    model::{AgentSpec, Name},
+    model::{AgentSpec, ExposeProtocol, Name},
 };
 
 /// The port of a web application, unless the spec has one.
@@ -24,11 +26,19 @@ pub(super) const DEFAULT_PORT: u16 = 8000;
 const SETTLE_SECONDS: u32 = 2;
 const SETTLE_SECONDS_WITH_CHECK: u32 = 1;
 
-/// The command-line options that override the specs.
+/// The fields that the further processes of a `Procfile` do not inherit.
+const OF_THE_MAIN_PROCESS: &str = "replicas ports health expose autoscale sleep_after_seconds progress_seconds checkpoint \
+    handover kind schedule subscribe keyed keys mailbox retry affinity anti_affinity";
+
+/// The command-line options that override the specs, and the facts that the defaults depend on.
 pub(super) struct Overrides<'a> {
     pub name: Option<&'a Name>,
     pub port: Option<u16>,
     pub flags: &'a SpecArgs,
+    /// Whether the cluster has version 3.
+    pub is_v3: bool,
+    /// The repository or the directory of the project.
+    pub source: Option<&'a str>,
 }
 
 /// An agent to deploy.
@@ -39,6 +49,10 @@ pub(super) struct Draft {
     pub sets_replicas: bool,
     /// The fields that were inferred, and their values.
     pub inferred: Vec<(&'static str, String)>,
+    /// What the project runs, unless the user has set the command.
+    pub commands: Option<Commands>,
+    /// The same agent with the command that version 0.2 infers, if that is another one.
+    pub earlier: Option<Box<Draft>>,
 }
 
 /// The last value that the patches give for a field.
@@ -73,7 +87,13 @@ pub(super) fn drafts(
         fields
             .patches
             .extend(overrides.port.map(|port| json!({"ports": [port]})));
-        let draft = draft(fields, sources, python, overrides.port.is_some())?;
+        let assembly = Assembly {
+            fields,
+            sources,
+            python,
+            overrides,
+        };
+        let draft = assembly.draft(project.settings.processes.as_deref())?;
         if !names.insert(draft.spec.name.clone()) {
             let what = format!("agent {} is defined twice in {source}", draft.spec.name);
             return Err(CliError::usage(
@@ -135,112 +155,228 @@ fn select(
     Ok(agents)
 }
 
-fn draft(
-    mut fields: Fields,
-    sources: &Sources<'_>,
-    python: Option<&PythonProject>,
-    mut checks_port: bool,
-) -> Result<Draft, CliError> {
-    let patches = &fields.patches;
-    if given(patches, "bundles").is_some() {
-        let what = "the spec sets `bundles`, which `quorate deploy` fills in";
-        return Err(CliError::usage(what, "remove the field"));
-    }
-    let (mut defaults, mut inferred) = (json!({"env": {}}), Vec::new());
-    if given(patches, "name").is_none() {
-        let name = sources.name()?;
-        inferred.push(("name", name.to_string()));
-        defaults["name"] = json!(name);
-    }
-    let port = given(patches, "ports").and_then(|ports| u16::try_from(ports[0].as_u64()?).ok());
-    let (mut port, has_image) = (port, given(patches, "image").is_some());
-    let program = if given(patches, "command").is_some() {
-        None
-    } else if has_image {
-        let found = sources.find_program()?;
-        if found.is_none() {
-            inferred.push(("command", "none, so the image's entry point runs".to_owned()));
-        }
-        found
-    } else {
-        Some(sources.program()?)
-    };
-    let mut words = Vec::new();
-    if let Some(program) = program {
-        // The replicas of an exposed application need no port, and so can share a container or a machine.
-        let uses_socket = port.is_none() && !has_image && given(patches, "expose").is_some();
-        if matches!(program, Program::Asgi(_)) {
-            check_uvicorn(sources, python)?;
-            if !uses_socket {
-                let chosen = *port.get_or_insert(DEFAULT_PORT);
-                (checks_port, defaults["ports"]) = (true, json!([chosen]));
-            }
-        }
-        words = match uses_socket {
-            true => program.words_for_socket(),
-            false => program.words(port.unwrap_or(DEFAULT_PORT)),
-        };
-        let line = shlex::try_join(words.iter().map(String::as_str));
-        inferred.push(("command", line.unwrap_or_default()));
-        defaults["command"] = json!(words.first());
-    }
-    if let Some(port) = port {
-        defaults["env"]["PORT"] = port.to_string().into();
-        if checks_port && !patches.iter().any(|patch| patch.get("health").is_some()) {
-            inferred.push(("health check", format!("TCP port {port}")));
-            defaults["health"] = json!({"kind": "tcp", "port": port});
-        }
-    }
-    let has_check = defaults.get("health").or(given(patches, "health")).is_some();
-    let settle = if has_check {
-        SETTLE_SECONDS_WITH_CHECK
-    } else {
-        SETTLE_SECONDS
-    };
-    defaults["update"] = json!({"settle_seconds": settle});
-    if python.is_some() || sources.has_python() {
-        defaults["env"]["PYTHONUNBUFFERED"] = "1".into();
-        if sources.has_src_layout() {
-            defaults["env"]["PYTHONPATH"] = "src".into();
-        }
-    }
-    let sets_replicas = given(patches, "replicas").is_some();
-    fields.patches.insert(0, defaults);
-    let mut draft = Draft {
-        spec: fields.named(None)?,
-        sets_replicas,
-        inferred,
-    };
-    draft.complete_command(&words)?;
-    Ok(draft)
+/// All that one agent's spec is made of.
+struct Assembly<'a> {
+    fields: Fields,
+    sources: &'a Sources<'a>,
+    python: Option<&'a PythonProject>,
+    overrides: &'a Overrides<'a>,
 }
 
-fn check_uvicorn(sources: &Sources<'_>, python: Option<&PythonProject>) -> Result<(), CliError> {
-    if python.is_some_and(|python| !python.requires("uvicorn")) && !sources.mentions_uvicorn() {
-        return Err(CliError::usage(
-            "the project has a web application, but does not depend on uvicorn, which would serve it",
-            "add uvicorn to its dependencies, or give another command after `--`",
-        ));
+impl Assembly<'_> {
+    fn given(&self, field: &str) -> Option<&Value> {
+        given(&self.fields.patches, field)
     }
-    Ok(())
+
+    /// As [`Self::given`], for a field inside another one.
+    fn given_at(&self, pointer: &str) -> Option<&Value> {
+        self.fields
+            .patches
+            .iter()
+            .rev()
+            .find_map(|patch| patch.pointer(pointer))
+    }
+
+    fn port(&self) -> Option<u16> {
+        u16::try_from(self.given("ports")?[0].as_u64()?).ok()
+    }
+
+    fn protocol(&self) -> Option<ExposeProtocol> {
+        self.given("expose")?;
+        let named = self.given_at("/expose/protocol").cloned();
+        Some(
+            named
+                .and_then(|name| serde_json::from_value(name).ok())
+                .unwrap_or_default(),
+        )
+    }
+
+    /// The replicas of an exposed application need no port, and so can share a container or a machine.
+    fn needs_no_port(&self) -> bool {
+        let takes_calls = self.protocol().is_some_and(|one| one != ExposeProtocol::Webhook);
+        takes_calls && self.port().is_none() && self.given("image").is_none()
+    }
+
+    fn draft(&self, processes: Option<&[String]>) -> Result<Draft, CliError> {
+        if self.given("bundles").is_some() {
+            let what = "the spec sets `bundles`, which `quorate deploy` fills in";
+            return Err(CliError::usage(what, "remove the field"));
+        }
+        self.fields.warn();
+        if self.given("command").is_some() {
+            return self.assemble(None);
+        }
+        let earlier = self.sources.find_program();
+        let earlier = earlier.map(|found| found.map(|program| self.command_of(program)));
+        let has_image = self.given("image").is_some();
+        let wishes = Wishes {
+            protocol: self.protocol(),
+            is_job: self.given("kind") == Some(&json!("job")),
+            processes,
+        };
+        // The paths in a Procfile and that of the launcher are relative to the code's directory.
+        let (found, earlier) = match self.given("working_dir") {
+            Some(_) => (earlier?, None),
+            None => (commands::find(self.sources, &wishes)?, earlier.ok()),
+        };
+        if found.is_none() && !has_image {
+            return Err(no_program());
+        }
+        let mut draft = self.assemble(found)?;
+        let earlier = earlier.filter(|earlier| earlier.is_some() || has_image);
+        let earlier = earlier.and_then(|earlier| self.assemble(earlier).ok());
+        draft.earlier = earlier.filter(|earlier| !earlier.runs(&draft.spec)).map(Box::new);
+        Ok(draft)
+    }
+
+    fn command_of(&self, program: Program) -> Commands {
+        let port = self.port().unwrap_or(DEFAULT_PORT);
+        Commands::from(match program {
+            Program::Asgi(_) if !self.needs_no_port() => Command {
+                listens: Listens::On(port),
+                ..Command::of(program.words(port))
+            },
+            _ => Command::of(program.words_for_socket()),
+        })
+    }
+
+    /// The port in the spec, or else the one that a server needs.
+    fn port_for(&self, listens: Listens) -> Option<u16> {
+        let variable = self
+            .given_at("/env/PORT")
+            .and_then(|port| port.as_str()?.parse().ok());
+        self.port().or(match listens {
+            Listens::No => None,
+            Listens::On(port) => Some(port),
+            Listens::OnVariable | Listens::OnOption => {
+                variable.or((!self.needs_no_port()).then_some(DEFAULT_PORT))
+            }
+        })
+    }
+
+    fn assemble(&self, commands: Option<Commands>) -> Result<Draft, CliError> {
+        let main = commands.as_ref().map(|all| all.main.clone()).unwrap_or_default();
+        self.check_uvicorn(&main)?;
+        let (mut defaults, mut inferred) = (self.defaults(&main), Vec::new());
+        if self.given("name").is_none() {
+            let name = self.sources.name()?;
+            inferred.push(("name", name.to_string()));
+            defaults["name"] = json!(name);
+        }
+        let port = self.port_for(main.listens);
+        let words = main.words(port, self.given("args").is_some_and(|args| *args != json!([])));
+        if let Some(program) = words.first() {
+            inferred.push(("command", command_line(&words)));
+            defaults["command"] = json!(program);
+        } else if self.given("command").is_none() {
+            inferred.push(("command", "none, so the image's entry point runs".to_owned()));
+        }
+        if let Some(port) = port {
+            (defaults["ports"], defaults["env"]["PORT"]) = (json!([port]), port.to_string().into());
+            let checks_port = self.overrides.port.is_some() || main.listens != Listens::No;
+            if checks_port && self.given_at("/health").is_none() {
+                inferred.push(("health check", format!("TCP port {port}")));
+                defaults["health"] = json!({"kind": "tcp", "port": port});
+            }
+        }
+        let settle = match defaults.get("health").or(self.given("health")) {
+            Some(_) => SETTLE_SECONDS_WITH_CHECK,
+            None => SETTLE_SECONDS,
+        };
+        defaults["update"] = json!({"settle_seconds": settle});
+        let mut draft = Draft {
+            spec: self.fields.spec(defaults)?,
+            sets_replicas: self.given("replicas").is_some(),
+            inferred,
+            commands,
+            earlier: None,
+        };
+        draft.spec.args.splice(..0, words.into_iter().skip(1));
+        draft.require(main.interpreter)?;
+        Ok(draft)
+    }
+
+    fn defaults(&self, main: &Command) -> Value {
+        let mut defaults = json!({"env": {}, "labels": {}});
+        if let Some(source) = self.overrides.source {
+            defaults["labels"][SOURCE_LABEL] = source.into();
+        }
+        if self.python.is_some() || self.sources.has_python() {
+            defaults["env"]["PYTHONUNBUFFERED"] = "1".into();
+            if self.sources.has_src_layout() {
+                defaults["env"]["PYTHONPATH"] = "src".into();
+            }
+        }
+        if main.needs_affinity && self.overrides.is_v3 && self.protocol() == Some(ExposeProtocol::Http) {
+            defaults["expose"] = json!({"affinity": "cookie"});
+        }
+        defaults
+    }
+
+    fn check_uvicorn(&self, main: &Command) -> Result<(), CliError> {
+        let words = &main.words;
+        let needs_it = words.first().is_some_and(|program| program == "uvicorn")
+            || main.uses_launcher() && words.get(2).is_some_and(|kind| kind == "asgi");
+        // These bring uvicorn with them.
+        let hints = ["uvicorn", "fastapi[standard", "fastapi[all", "mcp", "gradio"];
+        let lacks_it = |python: &PythonProject| {
+            !python.requires("uvicorn") && !hints.iter().any(|hint| self.sources.mentions(hint))
+        };
+        if needs_it && self.python.is_some_and(lacks_it) {
+            return Err(CliError::usage(
+                "the project has a web application, but does not depend on uvicorn, which would serve it",
+                "add uvicorn to its dependencies, or give another command after `--`",
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn command_line(words: &[String]) -> String {
+    shlex::try_join(words.iter().map(String::as_str)).unwrap_or_default()
 }
 
 impl Draft {
-    /// Puts the arguments of an inferred command line before the spec's own `args`, and requires its interpreter.
-    fn complete_command(&mut self, inferred: &[String]) -> Result<(), CliError> {
-        let Some((command, args)) = inferred.split_first() else {
-            return Ok(());
-        };
-        self.spec.args.splice(..0, args.iter().cloned());
-        let interpreter = format!("interpreter/{command}");
-        let is_interpreted = matches!(command.as_str(), "python3" | "node");
-        if is_interpreted
-            && self.spec.image.is_none()
-            && !self.spec.constraints.as_str().contains(&interpreter)
-        {
-            self.constrain(&[interpreter])?;
+    /// Whether `spec` has the same command line.
+    pub fn runs(&self, spec: &AgentSpec) -> bool {
+        (&self.spec.command, &self.spec.args) == (&spec.command, &spec.args)
+    }
+
+    /// An agent `NAME-KIND` that runs another command with the same code and settings. It serves nothing and has no state.
+    pub fn companion(&self, kind: &str, command: &Command) -> Result<Self, CliError> {
+        let name = format!("{}-{}", self.spec.name, kind.to_ascii_lowercase());
+        let name = name.parse::<Name>().map_err(|why| {
+            CliError::usage(
+                format!("the process type `{kind}` gives no valid agent name: {why}"),
+                "rename the type, or pass a shorter --name",
+            )
+        })?;
+        let mut fields = json!(self.spec);
+        if let Some(fields) = fields.as_object_mut() {
+            fields.retain(|field, _| !OF_THE_MAIN_PROCESS.split_whitespace().any(|own| own == field));
         }
-        Ok(())
+        let (program, args) = (command.words.first(), command.words.get(1..));
+        let own = json!({"name": name, "command": program, "args": args});
+        let mut draft = Self {
+            spec: Fields::of(own, format!("the process type `{kind}`"))?.spec(fields)?,
+            sets_replicas: false,
+            inferred: vec![("process", format!("{name}: {}", command_line(&command.words)))],
+            commands: None,
+            earlier: None,
+        };
+        draft.spec.env.remove("PORT");
+        draft.require(command.interpreter)?;
+        Ok(draft)
+    }
+
+    /// Keeps the agent out of containers that lack an interpreter.
+    fn require(&mut self, interpreter: Option<&str>) -> Result<(), CliError> {
+        let term = interpreter.map(|name| format!("interpreter/{name}"));
+        match term.filter(|term| self.spec.image.is_none() && !self.spec.constraints.as_str().contains(term))
+        {
+            Some(term) => self.constrain(&[term]),
+            None => Ok(()),
+        }
     }
 
     fn constrain(&mut self, terms: &[String]) -> Result<(), CliError> {

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::json;
 
-use super::{git::DIRTY, pack::Archive, specs::Draft};
+use super::{SOURCE_LABEL, git::DIRTY, pack::Archive, specs::Draft};
 use crate::{
     cli::{
         CliError,
@@ -11,7 +11,7 @@ use crate::{
     },
     client::{AgentAction, Client, ClientError, Condition, UploadError, types::AgentView},
     model::{
-        AgentSpec, BundleId, Bundles, Generation, Name, Revision, error_chain,
+        AgentSpec, BundleId, Bundles, Generation, Labels, Name, Revision, error_chain,
         unknown::{StandIns, restore},
     },
 };
@@ -73,12 +73,6 @@ pub(super) async fn submit(client: &Client, draft: &Draft) -> Result<Submitted, 
             Err(error) if error.code() == Some("not_found") => return Ok(create(client, &draft.spec).await?),
             found => found?,
         };
-        if draft.has_inferred_name() && agent.spec.bundles.is_none() {
-            return Err(CliError::usage(
-                format!("agent {name} already exists, and was not deployed from a project"),
-                format!("pass `--name {name}` to replace it, or choose another name"),
-            ));
-        }
         let spec = successor(draft, &agent);
         let mut wanted = json!(spec);
         restore(&json!(agent.spec), &sent["spec"], &mut wanted, StandIns::Literal);
@@ -109,7 +103,7 @@ async fn create(client: &Client, spec: &AgentSpec) -> Result<Submitted, ClientEr
 }
 
 /// The draft's spec, with what it inherits from the running agent.
-fn successor(draft: &Draft, agent: &AgentView) -> AgentSpec {
+pub(super) fn successor(draft: &Draft, agent: &AgentView) -> AgentSpec {
     let mut spec = draft.spec.clone();
     // The maximum of an autoscaled agent is not a number of replicas to keep.
     if !draft.sets_replicas && spec.autoscale.is_some() == agent.spec.autoscale.is_some() {
@@ -118,12 +112,20 @@ fn successor(draft: &Draft, agent: &AgentView) -> AgentSpec {
             .replicas
             .max(spec.autoscale.map_or(0, |scale| scale.min));
     }
-    // Commits that do not touch the code would otherwise push working generations out of the history.
-    if let (Some(new), Some(old)) = (&mut spec.bundles, &agent.spec.bundles) {
+    // Commits and checkouts that do not touch the code would otherwise push working generations out of the history.
+    if let (Some(new), Some(old)) = (&mut spec.bundles, &agent.spec.bundles)
+        && new.ids().eq(old.ids())
+    {
         let is_clean = |bundles: &Bundles| bundles.git_commit.as_ref().is_some_and(|id| !id.ends_with(DIRTY));
-        if new.ids().eq(old.ids()) && (is_clean(old) || !is_clean(new)) {
-            new.clone_from(old);
+        if is_clean(old) || !is_clean(new) {
+            new.git_commit.clone_from(&old.git_commit);
         }
+        let others = spec.labels.iter().filter(|(key, _)| *key != SOURCE_LABEL);
+        let source = agent.spec.labels.iter().filter(|(key, _)| *key == SOURCE_LABEL);
+        let pairs = others
+            .chain(source)
+            .map(|(key, value)| (key.to_owned(), value.to_owned()));
+        spec.labels = Labels::lenient(pairs).0;
     }
     spec
 }

@@ -36,7 +36,7 @@ fn project(tree: &TempDir, path: &str) -> Result<Project, CliError> {
 fn packed(tree: &TempDir, path: &str) -> Result<Code, CliError> {
     let project = project(tree, path)?;
     let dir = project.code_dir()?;
-    pack::pack_code(&dir, || project.code(&dir))
+    pack::pack_code(&dir, None, || project.code(&dir))
 }
 
 fn bundled(tree: &TempDir, path: &str) -> String {
@@ -52,7 +52,12 @@ struct Line {
 }
 
 /// The specs for a command line such as `shop --port 80`.
-fn specs_of(files: &[(&str, &str)], line: &str) -> Result<Vec<AgentSpec>, CliError> {
+pub(super) fn specs_of(files: &[(&str, &str)], line: &str) -> Result<Vec<AgentSpec>, CliError> {
+    let agents = plan_of(files, line)?.agents.into_iter();
+    Ok(agents.map(|(draft, _)| draft.spec).collect())
+}
+
+pub(super) fn plan_of(files: &[(&str, &str)], line: &str) -> Result<Plan, CliError> {
     let args = Line::parse_from(["deploy"].into_iter().chain(line.split(' '))).args;
     let tree = tree(files);
     let project = project(&tree, args.path.to_str().unwrap())?;
@@ -62,6 +67,8 @@ fn specs_of(files: &[(&str, &str)], line: &str) -> Result<Vec<AgentSpec>, CliErr
         name: args.name.as_ref(),
         port: args.port,
         flags: &args.spec,
+        is_v3: true,
+        source: None,
     };
     let drafts = specs::drafts(
         &project,
@@ -73,11 +80,12 @@ fn specs_of(files: &[(&str, &str)], line: &str) -> Result<Vec<AgentSpec>, CliErr
         None,
         &overrides,
     )?;
-    Ok(drafts.into_iter().map(|draft| draft.spec).collect())
+    let drafts = drafts.into_iter().map(|draft| (draft, None));
+    Plan::of(drafts.collect(), &project.settings, true)
 }
 
 #[track_caller]
-fn assert_fails<T>(result: Result<T, CliError>, words: &str) {
+pub(super) fn assert_fails<T>(result: Result<T, CliError>, words: &str) {
     let error = format!("{:?}", result.err().expect(words));
     assert!(error.contains(words), "{error}");
 }
@@ -92,6 +100,9 @@ fn ignore_files_caches_and_credentials_are_left_out() {
             "quorate.toml",
             "include = ['data/*/*.json', 'config', 'config/.env']",
         ),
+        ("../.git/info/exclude", "notes.md\n"),
+        ("notes.md", ""),
+        (".streamlit/secrets.toml", ""),
         ("main.py", ""),
         ("generated.py", ""),
         ("debug.log", ""),
@@ -115,10 +126,46 @@ fn ignore_files_caches_and_credentials_are_left_out() {
     let credentials = packed(&tree, "shop").unwrap().listing.credentials;
     assert_eq!(
         json!(credentials),
-        json!([".env", "config/tls.key", "deploy_key"])
+        json!([".env", ".streamlit/secrets.toml", "config/tls.key", "deploy_key"])
     );
     assert_eq!(bundled(&tree, "shop/generated.py"), "generated.py");
     assert_eq!(bundled(&tree, "shop/data"), "a/model.json a/raw.csv");
+}
+
+#[test]
+fn bundled_files_that_docker_ignores_are_named() {
+    let tree = tree(&[
+        (
+            ".dockerignore",
+            "# private\n./data\n*.csv\n!keep.csv\nREADME.md\n",
+        ),
+        ("README.md", ""),
+        ("data/a", ""),
+        ("data/b", ""),
+        ("keep.csv", ""),
+        ("lib/nested.csv", ""),
+        ("users.csv", ""),
+    ]);
+    let project = project(&tree, "shop").unwrap();
+    let (location, dir) = (&project.location, &project.location.root);
+    let listing = &project.code(dir).unwrap();
+    let ignored = notices::ignored_by_docker(&Sources {
+        location,
+        dir,
+        listing,
+    });
+    assert_eq!(json!(ignored), json!(["data", "users.csv"]));
+}
+
+#[test]
+fn a_repository_has_one_name_without_credentials() {
+    for url in [
+        "https://me:secret@git.example/acme/shop.git",
+        "git@git.example:acme/shop",
+        "ssh://git@git.example/acme/shop/",
+    ] {
+        assert_eq!(git::repository(url), "git.example/acme/shop");
+    }
 }
 
 #[test]
@@ -191,7 +238,7 @@ fn a_file_that_changes_is_packed_again_and_then_reported() {
     let dir = &project.location.root;
     let pack_with = |changes: usize| {
         let left = Cell::new(changes);
-        pack::pack_code(dir, || {
+        pack::pack_code(dir, None, || {
             let listing = project.code(dir);
             if left.get() > 0 {
                 fs::write(
@@ -224,7 +271,7 @@ fn a_script_whose_name_is_not_utf8_needs_a_command() {
             dir,
             listing,
         }
-        .program(),
+        .find_program(),
         "not UTF-8",
     );
 }
@@ -256,7 +303,7 @@ fn the_name_and_the_command_are_inferred() {
     );
     check(&[("package.json", node)], "shop", "acme-web: node srv.js --fast");
     check(&[("pyproject.toml", scripts)], "shop", "my-tool: tool ");
-    let uvicorn = "shop: uvicorn web.main:api --host 0.0.0.0 --port 81";
+    let uvicorn = "shop: python3 .quorate/serve.py asgi web.main:api --port 81";
     check(&[("src/web/main.py", APP)], "shop --port 81", uvicorn);
 }
 
@@ -326,7 +373,7 @@ fn mistakes_in_a_project_are_named() {
 fn every_key_that_init_suggests_is_valid() {
     let text = init::template(
         &"shop".parse().unwrap(),
-        Some(infer::Program::Asgi("main:api".into())),
+        Some(commands::Command::of_line("uvicorn main:api").into()),
     );
     let uncommented = text.lines().map(|line| match line.contains(" = ") {
         true => line.trim_start_matches("# "),

@@ -24,11 +24,11 @@ type Snapshot = BTreeMap<PathBuf, Kind>;
 
 /// Runs until the process is interrupted. A failed deployment is reported, and the next change is deployed as usual.
 pub(super) async fn run(deployment: &Deployment<'_>, location: &Location) -> Result<(), CliError> {
-    let mut is_rebuild = false;
+    let (env_files, mut is_rebuild) = (&deployment.args.spec.env_file, false);
     loop {
-        let before = snapshot(location).await?;
+        let before = snapshot(location, env_files).await?;
         let built = deployment.build(location).await;
-        let after = snapshot(location).await?;
+        let after = snapshot(location, env_files).await?;
         // A change during the build is an edit or the build's own output. Building once more covers the former, and accepting
         // what that build changes keeps the latter from causing a loop.
         is_rebuild = !is_rebuild && before != after;
@@ -40,7 +40,7 @@ pub(super) async fn run(deployment: &Deployment<'_>, location: &Location) -> Res
             deployed.await.unwrap_or_else(|error| error.print());
             eprintln!("watching for changes; press Ctrl-C to stop");
         };
-        let mut changing = pin!(next_change(location, after));
+        let mut changing = pin!(next_change(location, env_files, after));
         // A fix does not wait for the broken generation to fail.
         let path = tokio::select! {
             path = &mut changing => path?,
@@ -51,12 +51,16 @@ pub(super) async fn run(deployment: &Deployment<'_>, location: &Location) -> Res
 }
 
 /// Waits until the files differ from `seen` and have stopped changing. Returns one of the changed paths.
-async fn next_change(location: &Location, seen: Snapshot) -> Result<PathBuf, CliError> {
+async fn next_change(
+    location: &Location,
+    env_files: &[PathBuf],
+    seen: Snapshot,
+) -> Result<PathBuf, CliError> {
     let mut pause = POLL;
     loop {
         sleep(pause).await;
         let began = Instant::now();
-        let mut now = snapshot(location).await?;
+        let mut now = snapshot(location, env_files).await?;
         pause = POLL.max(began.elapsed() * 4);
         let Some(path) = now
             .keys()
@@ -68,7 +72,7 @@ async fn next_change(location: &Location, seen: Snapshot) -> Result<PathBuf, Cli
         };
         for _ in 0..MAX_DEBOUNCE {
             sleep(POLL / 2).await;
-            if std::mem::replace(&mut now, snapshot(location).await?) == now {
+            if std::mem::replace(&mut now, snapshot(location, env_files).await?) == now {
                 break;
             }
         }
@@ -77,7 +81,8 @@ async fn next_change(location: &Location, seen: Snapshot) -> Result<PathBuf, Cli
 }
 
 /// Errors in the project are left for the deployment to report.
-async fn snapshot(location: &Location) -> Result<Snapshot, CliError> {
+async fn snapshot(location: &Location, env_files: &[PathBuf]) -> Result<Snapshot, CliError> {
+    let named: Vec<_> = location.file.iter().chain(env_files).cloned().collect();
     let location = location.clone();
     blocking(move || {
         let bare = Project::bare(location.clone());
@@ -91,7 +96,7 @@ async fn snapshot(location: &Location) -> Result<Snapshot, CliError> {
             .iter()
             .filter(|_| location.script.is_none())
             .map(|name| (PathBuf::from(name), location.root.join(name)));
-        for (name, path) in manifests.chain(location.file.clone().map(|file| (file.clone(), file))) {
+        for (name, path) in manifests.chain(named.into_iter().map(|file| (file.clone(), file))) {
             if let Ok(metadata) = fs::metadata(path) {
                 all.insert(name, Kind::File(Stamp::of(&metadata)));
             }

@@ -320,6 +320,9 @@ impl AgentSpec {
         if !self.motto.is_none() {
             return crate::model::cluster::next::SINCE;
         }
+        if self.has_writable_code() || self.is_released() {
+            return 3;
+        }
         if self.schedule.iter().any(|one| one.recurrence().needs_v3()) {
             return 3;
         }
@@ -391,6 +394,7 @@ impl AgentSpec {
         };
         *self == but_for_policies
             && self.bundle_ids().eq(other.bundle_ids())
+            && self.has_writable_code() == other.has_writable_code()
             && self.has_state_dir() == other.has_state_dir()
             && self.takes_gateway_calls() == other.takes_gateway_calls()
             // The replicas may be on runners that are too old for any `expose`.

@@ -1,7 +1,7 @@
 //! Where a runner keeps what belongs to its placements.
 //!
 //! ```text
-//! DATA/agents/PLACEMENT/    work/, checkpoint, run.json, ending        until the placement leaves
+//! DATA/agents/PLACEMENT/    work/, code/, checkpoint, run.json, ending until the placement leaves
 //! DATA/agents/replicas/     the state directories; see `checkpoints::store`
 //! DATA/agents/bundles/      the unpacked bundles, shared by all placements
 //! DATA/logs/PLACEMENT/      output.log, output.log.1                   for a while after that

@@ -162,7 +162,10 @@ impl Setup {
         if spec.exposes_keys() {
             launch.env.extend([("QUORATE_EXPOSE".into(), "keys".into())]);
         }
-        facilities.bundles.configure(spec, &mut launch);
+        let home = facilities.dirs.home(id);
+        facilities
+            .bundles
+            .configure(spec, &home, files.owner, &mut launch)?;
         if let Some(account) = files.owner {
             launch.options.groups = facilities.groups.of(account, !record.gpus.is_empty());
         }

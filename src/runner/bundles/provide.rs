@@ -6,6 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     cache::{BundleCache, Hold},
+    copy,
     download::FetchError,
 };
 use crate::{
@@ -19,6 +20,7 @@ use crate::{
             placement::{Actor, DesiredPlacement},
         },
         checkpoints::{checkpoint::PAUSES, transfer::hear},
+        isolation::account::Account,
         process::handle::Launch,
         streams::uplink::Uplink,
     },
@@ -112,9 +114,25 @@ impl BundleCache {
     }
 
     /// Sets the working directory and the variables of a process that runs from bundles. Blocks.
-    pub(in crate::runner) fn configure(&self, spec: &AgentSpec, launch: &mut Launch) {
-        let Some(bundles) = &spec.bundles else { return };
-        let code = self.path(bundles.code);
+    ///
+    /// # Errors
+    /// When the code cannot be copied into `home`, the placement's directory.
+    pub(in crate::runner) fn configure(
+        &self,
+        spec: &AgentSpec,
+        home: &Path,
+        owner: Option<Account>,
+        launch: &mut Launch,
+    ) -> Result<(), String> {
+        let Some(bundles) = &spec.bundles else {
+            return Ok(());
+        };
+        let mut code = self.path(bundles.code);
+        if bundles.writable {
+            code = copy::provide(&code, home, owner).map_err(|error| {
+                format!("cannot copy the code: {error}; free disk space, or set `writable = false` in quorate.toml")
+            })?;
+        }
         launch.dir = spec
             .working_dir
             .as_ref()
@@ -125,6 +143,7 @@ impl BundleCache {
             prepend(launch, "PYTHONPATH", &dependencies.join("python"));
             launch.env.push(("QUORATE_DEPS_DIR".into(), dependencies.into()));
         }
+        Ok(())
     }
 }
 

@@ -241,7 +241,12 @@ impl State {
         };
         let on_probation = |rollout: &&Rollout| rollout.probation_until.is_some_and(|until| self.now < until);
         if let Some(done) = agent.rollout.as_deref().filter(on_probation) {
-            let reopened = self.rollout(RolloutState::Rolling, &done.reason, done.from);
+            // Only a rollout that is rolling can revert. After a release command, the earlier code may not suit the data.
+            let state = match agent.spec.is_released() {
+                true => RolloutState::Done,
+                false => RolloutState::Rolling,
+            };
+            let reopened = self.rollout(state, &done.reason, done.from);
             let why = format!("replica {}, during probation: {why}", replica.ordinal);
             self.take_step(&agent, reopened, Step::Fail(why));
         }

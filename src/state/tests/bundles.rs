@@ -152,6 +152,35 @@ fn a_replica_runs_until_its_container_has_the_new_bundle() {
 }
 
 #[test]
+fn released_code_is_not_reverted_during_its_probation() {
+    for released in [false, true] {
+        let mut bench = running().at_version(3);
+        update(&mut bench, json!({"code": id(2), "released": released})).unwrap();
+        prefetched(&mut bench, 1, Ok(()));
+        bench.runners_report();
+        bench.apply(bench.placing()).unwrap();
+        bench.runners_report();
+        bench.pass(10);
+        let rollout = |bench: &StateFixture| bench.state.agent(AgentId(1)).unwrap().rollout.clone().unwrap();
+        assert!(rollout(&bench).probation_until.is_some());
+        let container = bench.state.active(replica(1)).unwrap().container.0;
+        let report = PlacementReport {
+            restarts: 2,
+            ..bench.seen(1, AgentState::Starting)
+        };
+        bench
+            .say(container, bench.container(container).boot, report)
+            .unwrap();
+        assert!(rollout(&bench).reason.contains("during probation"));
+        assert_eq!(
+            bench.state.agent(AgentId(1)).unwrap().spec.is_released(),
+            released
+        );
+        assert_eq!(rollout(&bench).state == RolloutState::Paused, released);
+    }
+}
+
+#[test]
 fn a_failed_or_missing_prefetch_reverts_without_a_restart() {
     let mut bench = running();
     let epoch = bench.state.active(replica(1)).unwrap().epoch;

@@ -1,5 +1,7 @@
 //! `quorate deploy` and `quorate init`, from a directory to a process in a container.
 
+mod platforms;
+
 use std::{
     ffi::OsStr,
     fs,
@@ -141,8 +143,9 @@ async fn watch_deploys_each_change_and_survives_a_broken_project() {
     let settings = "command = 'sh run.sh'\nbuild = 'date +%N > built'";
     project.write("quorate.toml", settings);
     project.says("one");
+    project.write(".env", "WORD=a");
     let log = stage.cluster.bundle().join("watch.log");
-    let mut command = stage.command("deploy live --watch");
+    let mut command = stage.command("deploy live --watch --env-file live/.env");
     let _watching = command.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
     let reports = async |words: &str| {
         let has_words = async || fs::read_to_string(&log).unwrap().contains(words);
@@ -152,9 +155,11 @@ async fn watch_deploys_each_change_and_survives_a_broken_project() {
     reports("watching for changes").await;
     project.write("quorate.toml", "command = ");
     reports("quorate.toml is invalid").await;
-    project.says("two");
+    project.says("two $WORD");
     project.write("quorate.toml", settings);
-    reports("live/1 | two").await;
+    reports("live/1 | two a").await;
+    project.write(".env", "WORD=bc");
+    reports("live/1 | two bc").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,7 +6,10 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::{cli::agents::Replacement, model::HostInfo};
+use crate::{
+    cli::{agents::Replacement, deploy::SOURCE_LABEL},
+    model::HostInfo,
+};
 
 /// Copies an agent's bundles to its new spec, with the constraints on the platform that its dependencies were built for.
 pub(super) fn keep_bundles(Replacement { current, wanted, .. }: &mut Replacement) {
@@ -14,6 +17,9 @@ pub(super) fn keep_bundles(Replacement { current, wanted, .. }: &mut Replacement
         return;
     };
     wanted["bundles"] = bundles.clone();
+    if let Some(source) = current["labels"].get(SOURCE_LABEL) {
+        wanted["labels"][SOURCE_LABEL] = source.clone();
+    }
     if bundles["dependencies"].is_null() {
         return;
     }

@@ -1,0 +1,133 @@
+//! Shows how a deployment changes an existing agent, and asks before it removes a setting or replaces another project.
+//!
+//! Only a terminal is asked. A script gets the same text as a warning, and continues.
+
+pub(super) mod save;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use crate::model::{AgentSpec, text::escaped};
+
+/// The label that names the repository or the directory that an agent was deployed from.
+pub(in crate::cli) const SOURCE_LABEL: &str = "quorate.source";
+
+/// The most characters of a value that are shown.
+const MAX_SHOWN: usize = 200;
+
+/// The difference between an agent's spec and its successor.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    /// One line for each changed field.
+    pub lines: Vec<String>,
+    /// The settings that the agent loses.
+    pub removed: Vec<String>,
+    /// The source of the agent, if that is another project.
+    pub other_source: Option<String>,
+}
+
+/// A spec without what every deployment changes, and with its command line as one field.
+fn comparable(spec: &AgentSpec) -> Value {
+    let mut whole = json!(spec);
+    let words = [&spec.command].into_iter().chain(&spec.args).map(String::as_str);
+    whole["command"] = json!(shlex::try_join(words).unwrap_or_default());
+    (whole["args"], whole["bundles"]) = (Value::Null, Value::Null);
+    whole["labels"][SOURCE_LABEL] = Value::Null;
+    whole
+}
+
+fn shown(value: &Value) -> String {
+    let mut value = value.clone();
+    // Unset fields would hide the few that matter.
+    let drop_unset = |value: &mut Value| {
+        if let Some(fields) = value.as_object_mut() {
+            fields.retain(|_, value| !value.is_null() && *value != json!([]));
+        }
+    };
+    drop_unset(&mut value);
+    value.as_array_mut().into_iter().flatten().for_each(drop_unset);
+    let text = value.to_string();
+    match text.char_indices().nth(MAX_SHOWN) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text,
+    }
+}
+
+impl Changes {
+    pub fn between(old: &AgentSpec, new: &AgentSpec) -> Self {
+        let mut changes = Self::default();
+        let bare = json!({"name": new.name, "expose": {}, "checkpoint": {}});
+        let bare = serde_json::from_value::<AgentSpec>(bare);
+        let defaults = bare.map_or(Value::Null, |bare| comparable(&bare));
+        changes.compare("", &comparable(old), &comparable(new), &defaults);
+        // An application that becomes exposed gets its port from the runner.
+        if old.expose.is_none() && new.expose.is_some() {
+            let is_port = |field: &str| matches!(field, "ports" | "health" | "env.PORT");
+            changes.removed.retain(|field| !is_port(field));
+        }
+        let code = |spec: &AgentSpec| spec.bundles.as_ref().map(|bundles| bundles.code);
+        let source = old.labels.get(SOURCE_LABEL);
+        let is_other = source != new.labels.get(SOURCE_LABEL) && code(old) != code(new);
+        changes.other_source = source.filter(|_| is_other).map(str::to_owned);
+        changes
+    }
+
+    fn compare(&mut self, field: &str, old: &Value, new: &Value, default: &Value) {
+        if let (Some(before), Some(after)) = (old.as_object(), new.as_object()) {
+            for key in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
+                let inner = format!("{field}.{key}");
+                self.compare(inner.trim_start_matches('.'), &old[key], &new[key], &default[key]);
+            }
+            return;
+        }
+        if old == new {
+            return;
+        }
+        // A variable may hold a password.
+        let value = |value: &Value| match field.starts_with("env.") {
+            true => String::new(),
+            false => format!(": {}", shown(value)),
+        };
+        let is_unset = |value: &Value| value.is_null() || value == default && !value.is_object();
+        self.lines.push(match (is_unset(old), is_unset(new)) {
+            (true, _) => format!("+ {field}{}", value(new)),
+            (_, true) => format!("- {field}{}", value(old)),
+            _ if field.starts_with("env.") => format!("~ {field}"),
+            _ => format!("~ {field}: {} -> {}", shown(old), shown(new)),
+        });
+        let identity = |entry: &Value| entry.get("name").unwrap_or(entry).clone();
+        let kept: Vec<_> = new.as_array().into_iter().flatten().map(identity).collect();
+        let mut entries = old.as_array().into_iter().flatten();
+        let loses_entry = field != "ports" && entries.any(|entry| !kept.contains(&identity(entry)));
+        let is_lost = is_unset(new) || loses_entry;
+        if is_lost && !matches!(field, "replicas" | "command") {
+            self.removed.push(field.to_owned());
+        }
+    }
+
+    /// Prints the changes, and a warning for each that may be a mistake. Returns whether there was a warning.
+    pub fn report(&self, name: &str) -> bool {
+        if !self.lines.is_empty() {
+            eprintln!("changes to agent {name}:");
+            self.lines
+                .iter()
+                .for_each(|line| eprintln!("  {}", escaped(line)));
+        }
+        if let Some(source) = &self.other_source {
+            eprintln!(
+                "warning: this replaces agent {name} of another project, {}; pass --name to keep both",
+                escaped(source)
+            );
+        } else if !self.removed.is_empty() {
+            eprintln!(
+                "warning: this removes {} from agent {name}; to keep a setting, repeat its flag with --save, or put it in \
+                 quorate.toml",
+                escaped(&self.removed.join(", "))
+            );
+        }
+        self.other_source.is_some() || !self.removed.is_empty()
+    }
+}

@@ -1,0 +1,101 @@
+//! What counts as a removed setting, and how flags are written into a project file.
+
+use super::*;
+use crate::cli::agents::spec::merge;
+
+fn between(old: &Value, new: &Value) -> Changes {
+    let spec = |fields| {
+        let mut whole = json!({"name": "shop", "command": "serve"});
+        merge(&mut whole, fields);
+        serde_json::from_value::<AgentSpec>(whole).unwrap()
+    };
+    Changes::between(&spec(old), &spec(new))
+}
+
+#[test]
+fn only_a_lost_setting_counts_as_removed() {
+    for (old, new, removed) in [
+        (json!({"expose": {}, "image": "a"}), json!({}), "expose image"),
+        (
+            json!({"expose": {"auth": "none"}}),
+            json!({"expose": {}}),
+            "expose.auth",
+        ),
+        (
+            json!({"secrets": [{"name": "a"}, {"name": "b"}]}),
+            json!({"secrets": [{"name": "b"}]}),
+            "secrets",
+        ),
+        (
+            json!({"secrets": [{"name": "a"}]}),
+            json!({"secrets": [{"name": "a", "env": "A"}]}),
+            "",
+        ),
+        (
+            json!({"checkpoint": {"directory": true}}),
+            json!({"checkpoint": {}}),
+            "checkpoint.directory",
+        ),
+        (
+            json!({"on_disconnect": "at_least_once"}),
+            json!({}),
+            "on_disconnect",
+        ),
+        (
+            json!({"args": ["-v"], "replicas": 2, "ports": [80]}),
+            json!({"ports": [81]}),
+            "",
+        ),
+        (
+            json!({"ports": [80], "env": {"PORT": "80"}}),
+            json!({"expose": {}}),
+            "",
+        ),
+    ] {
+        assert_eq!(between(&old, &new).removed.join(" "), removed, "{old}");
+    }
+}
+
+#[test]
+fn the_values_of_variables_are_not_shown() {
+    let old = json!({"env": {"A": "secret", "B": "secret"}});
+    let changes = between(
+        &old,
+        &json!({"env": {"B": "other", "C": "secret"}, "args": ["-v"]}),
+    );
+    let command = r#"~ command: "serve" -> "serve -v""#;
+    assert_eq!(changes.lines, [command, "- env.A", "~ env.B", "+ env.C"]);
+}
+
+#[test]
+fn another_source_matters_only_with_other_code() {
+    let from = |source: Option<&str>, code: &str| json!({"labels": {SOURCE_LABEL: source}, "bundles": {"code": code.repeat(64)}});
+    let other = |old, code| between(&from(old, "a"), &from(Some("chat"), code)).other_source;
+    assert_eq!(other(Some("billing"), "b").as_deref(), Some("billing"));
+    assert_eq!(
+        [
+            other(Some("billing"), "a"),
+            other(Some("chat"), "b"),
+            other(None, "b")
+        ],
+        [None, None, None]
+    );
+}
+
+#[test]
+fn saving_keeps_comments_and_merges_settings() {
+    let text = "# Shop\nenv = { A = '1' }\ncommand = 'sh a.sh'\n\n# Built here\n[build]\ncommand = 'make'\n";
+    let flags = [
+        json!({"env": {"B": "2"}}),
+        json!({"keyed": true}),
+        json!({"command": "sh", "args": ["b.sh"]}),
+    ];
+    let saved = save::edit(text, &flags).unwrap().text.unwrap();
+    let expected = "# Shop\nenv = { A = \"1\", B = \"2\" }\ncommand = \"sh\"\nargs = [\"b.sh\"]\nkeyed = true\n\n\
+        # Built here\n[build]\ncommand = 'make'\n";
+    assert_eq!(saved, expected);
+    assert!(save::edit(&saved, &flags).unwrap().lines.is_empty());
+    for other_form in ["[env]\nA = '1'\n", "environment = ['A=1']\n"] {
+        assert_eq!(save::edit(other_form, &flags).unwrap().text, None);
+    }
+}

@@ -1,0 +1,282 @@
+"""Starts a web application for `quorate deploy`, which adds this file to the code's bundle.
+
+    serve.py asgi|wsgi MODULE:APP [--dir DIR] [--port PORT] [ARGS...]
+    serve.py gradio|mcp FILE|MODULE|SCRIPT [--port PORT] [ARGS...]
+    serve.py streamlit-app FILE [--port PORT] [ARGS...]
+    serve.py mcp-stdio MODULE:SERVER
+    serve.py gunicorn|uvicorn|streamlit ARGS...
+
+Without `--port`, only the gateway can connect. The gateway serves an agent both below `/NAME/` and on a host name of its own, so
+the path prefix cannot be configured once: it is taken from each request. This file needs only the standard library.
+"""
+
+from __future__ import annotations
+
+import os
+import runpy
+import shutil
+import subprocess
+import sys
+from glob import glob
+from importlib import import_module
+from importlib.util import find_spec
+from typing import Any
+
+# The runner connects through a socket or the loopback interface. Other clients could forge the gateway's headers.
+LOCAL_PEERS = ("", "127.0.0.1", "::1", "::ffff:127.0.0.1")
+
+WSGI_WORKERS = ("sync", "gthread", "gevent", "eventlet")
+
+# The most layers of middleware that are searched for the application.
+MAX_LAYERS = 16
+
+
+def module(name: str) -> Any:
+    return import_module(name)
+
+
+def note(text: str) -> None:
+    print(f"quorate: {text}", file=sys.stderr)
+
+
+def load(target: str) -> Any:
+    name, _, path = target.partition(":")
+    found = module(name)
+    for part in path.split("."):
+        found = getattr(found, part[:-2])() if part.endswith("()") else getattr(found, part)
+    return found
+
+
+def trusted(peer: str, prefix: str) -> str:
+    return prefix if peer in LOCAL_PEERS and not os.environ.get("QUORATE_IGNORE_PREFIX") else ""
+
+
+def wsgi_with_prefix(app: Any) -> Any:
+    def call(environ: dict[str, Any], start_response: Any) -> Any:
+        peer = environ.get("REMOTE_ADDR", "")
+        if peer in LOCAL_PEERS and environ.get("HTTP_X_FORWARDED_PROTO") == "https":
+            environ["wsgi.url_scheme"] = "https"
+        prefix = trusted(peer, environ.get("HTTP_X_FORWARDED_PREFIX", ""))
+        if prefix and not environ.get("SCRIPT_NAME"):
+            environ["SCRIPT_NAME"] = prefix
+        return app(environ, start_response)
+
+    return with_static_files(call, "StaticFilesHandler")
+
+
+def understands_root_path(app: Any) -> bool:
+    """Other applications may route by the whole path. One with a root path of its own is left alone too."""
+    for _ in range(MAX_LAYERS):
+        if any(base.__module__ in ("starlette.applications", "django.core.handlers.asgi") for base in type(app).__mro__):
+            return not getattr(app, "root_path", "")
+        app = getattr(app, "app", None)
+    return False
+
+
+def asgi_with_prefix(app: Any) -> Any:
+    # Starlette expects the root path in `path` since version 0.33.
+    version = getattr(sys.modules.get("starlette"), "__version__", "1.0")
+    extends_path = [int(part) for part in version.split(".")[:2]] >= [0, 33]
+
+    async def call(scope: dict[str, Any], receive: Any, send: Any) -> None:
+        header = dict(scope.get("headers", ())).get(b"x-forwarded-prefix", b"").decode("latin-1")
+        prefix = trusted((scope.get("client") or [""])[0], header)
+        if prefix and not scope.get("root_path"):
+            scope = {**scope, "root_path": prefix}
+            if extends_path:
+                scope.update(path=prefix + scope["path"], raw_path=prefix.encode("latin-1") + scope["raw_path"])
+        await app(scope, receive, send)
+
+    return with_static_files(call if understands_root_path(app) else app, "ASGIStaticFilesHandler")
+
+
+def collect_static_files() -> None:
+    """Does what a hosting platform does when it builds a Django project."""
+    scripts = glob("manage.py") or glob("*/manage.py")
+    if len(scripts) != 1 or os.environ.get("DISABLE_COLLECTSTATIC") or not find_spec("django"):
+        return
+    line = [sys.executable, scripts[0], "collectstatic", "--noinput"]
+    done = subprocess.run(line, capture_output=True, text=True, errors="replace", check=False)
+    is_unused = "without having set the STATIC_ROOT" in done.stderr or "Unknown command" in done.stderr
+    if done.returncode and not is_unused:
+        sys.stderr.write(done.stderr)
+        sys.exit("quorate: `manage.py collectstatic` failed; fix it, or deploy with --env DISABLE_COLLECTSTATIC=1")
+
+
+def with_static_files(app: Any, handler: str) -> Any:
+    """Adds the prefix to the URLs of Django's static files, and serves them unless WhiteNoise does."""
+    if "django.apps" not in sys.modules:
+        return app
+    apps, settings = module("django.apps").apps, module("django.conf").settings
+    if not apps.ready or not apps.is_installed("django.contrib.staticfiles") or settings.FORCE_SCRIPT_NAME:
+        return app
+    # Django caches this URL with the prefix of the first request that reads it, so it is read before any request.
+    root = settings.STATIC_URL or ""
+    if not root.startswith("/") or root.startswith("//") or root == "/":
+        return app
+    storage = module("django.contrib.staticfiles.storage").staticfiles_storage
+    plain_url, script_prefix = storage.url, module("django.urls").get_script_prefix
+
+    def url(*args: Any, **options: Any) -> Any:
+        found = plain_url(*args, **options)
+        return script_prefix().rstrip("/") + found if found.startswith(root) else found
+
+    storage.url = url
+    if any("whitenoise" in name.lower() for name in settings.MIDDLEWARE):
+        return app
+    base = getattr(module("django.contrib.staticfiles.handlers"), handler)
+
+    finders, views = module("django.contrib.staticfiles.finders"), module("django.views.static")
+
+    def find(path: str) -> Any:
+        """Other requests go to the application, which may have routes of its own below this URL."""
+        name = path[len(root) :]
+        if not path.startswith(root) or "\0" in name or {"", ".."} & set(name.split("/")):
+            return None
+        collected = settings.STATIC_ROOT and os.path.join(settings.STATIC_ROOT, name)
+        found = collected if collected and os.path.isfile(collected) else finders.find(name)
+        return found if found and os.path.isfile(found) else None
+
+    def serve(_: Any, request: Any) -> Any:
+        directory, name = os.path.split(find(request.path_info))
+        return views.serve(request, name, document_root=directory)
+
+    return type(handler, (base,), {"_should_handle": lambda _, path: bool(find(path)), "serve": serve})(app)
+
+
+def after_uvicorn_loads(change: Any) -> None:
+    config = module("uvicorn.config").Config
+    plain_load = config.load
+
+    def load_and_change(self: Any) -> None:
+        plain_load(self)
+        change(self)
+
+    config.load = load_and_change
+
+
+def wrap_loaded_app(config: Any) -> None:
+    config.loaded_app = asgi_with_prefix(config.loaded_app)
+
+
+def uvicorn(args: list[str]) -> None:
+    collect_static_files()
+    after_uvicorn_loads(wrap_loaded_app)
+    if "PORT" in os.environ:
+        os.environ.setdefault("UVICORN_PORT", os.environ["PORT"])
+    module("uvicorn.main").main(args, prog_name="uvicorn")
+
+
+def gunicorn(args: list[str]) -> None:
+    collect_static_files()
+    sys.argv = ["gunicorn", *args]
+    server = module("gunicorn.app.wsgiapp").WSGIApplication("%(prog)s [OPTIONS] [APP_MODULE]")
+    worker, plain_load = str(server.cfg.settings["worker_class"].get()), server.load
+    if worker in WSGI_WORKERS:
+        server.load = lambda: wsgi_with_prefix(plain_load())
+    elif "uvicorn" in worker.lower():
+        after_uvicorn_loads(wrap_loaded_app)
+    server.run()
+
+
+def streamlit(args: list[str]) -> None:
+    for name, value in ("PORT", os.environ.get("PORT", "8501")), ("HEADLESS", "true"), ("FILE_WATCHER_TYPE", "none"):
+        os.environ.setdefault(f"STREAMLIT_SERVER_{name}", value)
+    os.execv(sys.executable, [sys.executable, "-m", "streamlit", *args])
+
+
+def serve_wsgi(target: str, host: str, port: int, args: list[str]) -> None:
+    if find_spec("gunicorn"):
+        threads = [] if os.path.exists("gunicorn.conf.py") else ["--threads", "8"]
+        gunicorn([target, "--bind", f"{host}:{port}", *threads, *args])
+        return
+    if args:
+        sys.exit("quorate: `args` are passed to gunicorn, which is not installed; add it to the dependencies")
+    collect_static_files()
+    app = wsgi_with_prefix(load(target))
+    if find_spec("waitress"):
+        module("waitress").serve(app, host=host, port=port, clear_untrusted_proxy_headers=False)
+    elif find_spec("werkzeug"):
+        note("using Flask's development server; add gunicorn to the dependencies for production")
+        module("werkzeug.serving").run_simple(host, port, app, threaded=True)
+    else:
+        note("using Django's development server; add gunicorn to the dependencies for production")
+        module("django.core.servers.basehttp").run(host, port, app, threading=True)
+
+
+def run(target: str, args: list[str]) -> None:
+    """Runs a file, an installed script or a module as the main program."""
+    path = target if target.endswith(".py") else shutil.which(target)
+    sys.argv = [path or target, *args]
+    if path:
+        sys.path.insert(0, os.path.dirname(os.path.abspath(path)))
+        runpy.run_path(path, run_name="__main__")
+    else:
+        runpy.run_module(target, run_name="__main__", alter_sys=True)
+
+
+def prepare_gradio(host: str, port: int) -> None:
+    blocks, routes = module("gradio").Blocks, module("gradio.route_utils")
+    plain_launch, plain_root = blocks.launch, getattr(routes, "get_root_url", None)
+
+    def launch(self: Any, *args: Any, **options: Any) -> Any:
+        return plain_launch(self, *args, **{**options, "server_name": host, "server_port": port})
+
+    def root_url(request: Any, route_path: str, root_path: str | None) -> Any:
+        # Uvicorn has replaced the peer's address by now. A forged prefix changes only the links in that client's own answers.
+        prefix = trusted("", request.headers.get("x-forwarded-prefix", ""))
+        return plain_root and plain_root(request, route_path, root_path or prefix)
+
+    blocks.launch, routes.get_root_url = launch, root_url
+
+
+def take(args: list[str], option: str) -> str | None:
+    """Removes an option from the front, and returns its value."""
+    if args[:1] != [option]:
+        return None
+    del args[0]
+    return args.pop(0)
+
+
+def serve(kind: str, target: str, args: list[str]) -> None:
+    os.chdir(take(args, "--dir") or ".")
+    sys.path[0] = os.getcwd()
+    given = take(args, "--port")
+    host, port = "0.0.0.0" if given else "127.0.0.1", int(given or os.environ.get("PORT") or 8000)
+    # A module in a plain directory imports its neighbours by their bare names.
+    directory = os.path.join(".", *target.partition(":")[0].split(".")[:-1])
+    if ":" in target and not os.path.exists(os.path.join(directory, "__init__.py")):
+        sys.path.append(os.path.abspath(directory))
+    if kind == "asgi":
+        on_socket = ["--uds", os.environ.get("QUORATE_LISTEN_SOCKET", ""), "--forwarded-allow-ips", "*"]
+        app = [target[:-2], "--factory"] if target.endswith("()") else [target]
+        uvicorn([*app, *(["--host", host, "--port", given] if given else on_socket), *args])
+    elif kind == "wsgi":
+        serve_wsgi(target, host, port, args)
+    elif kind == "streamlit-app":
+        streamlit(["run", target, "--server.address", host, "--server.port", str(port), *args])
+    elif kind == "mcp-stdio":
+        load(target).run()
+    else:
+        if kind == "gradio":
+            prepare_gradio(host, port)
+        else:
+            after_uvicorn_loads(lambda config: config.__dict__.update(host=host, port=port))
+        run(target, args)
+
+
+def main(kind: str, *args: str) -> None:
+    # This file's directory has nothing to import, and the servers' own scripts put the working directory here.
+    sys.path[0] = os.getcwd()
+    servers = {"gunicorn": gunicorn, "uvicorn": uvicorn, "streamlit": streamlit}
+    if kind in servers:
+        servers[kind](list(args))
+    else:
+        serve(kind, args[0], list(args[1:]))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
+elif __name__ == "__mp_main__" and find_spec("uvicorn"):
+    # One of uvicorn's worker processes.
+    after_uvicorn_loads(wrap_loaded_app)

@@ -1,0 +1,118 @@
+//! The agents and the release command of a deployment, and their comparison with what the cluster runs.
+
+use super::{
+    Deployment, changes::Changes, commands::Command, pack::Archive, project::Settings, specs::Draft,
+    submit::successor,
+};
+use crate::{
+    cli::{CliError, agents::find},
+    model::{AgentKind, AgentSpec, DisconnectPolicy, RestartPolicy, text::escaped},
+};
+
+/// Each entry has the archive of its dependencies.
+pub(super) struct Plan {
+    /// In the order in which they are deployed.
+    pub agents: Vec<(Draft, Option<Archive>)>,
+    pub release: Option<(AgentSpec, Option<Archive>)>,
+    /// The number of agents that the project file defines. The others are further processes of the `Procfile`.
+    defined: usize,
+}
+
+impl Plan {
+    /// Adds the further processes of the `Procfile` and the release command. Both have the settings of the first agent.
+    pub fn of(
+        mut agents: Vec<(Draft, Option<Archive>)>,
+        settings: &Settings,
+        is_v3: bool,
+    ) -> Result<Self, CliError> {
+        let (defined, mut others, mut release) = (agents.len(), Vec::new(), None);
+        if let Some((first, dependencies)) = agents.first() {
+            let commands = first.commands.clone().unwrap_or_default();
+            // With `agents`, the project file says what runs.
+            for (kind, command) in commands.others.iter().filter(|_| settings.agents.is_none()) {
+                let draft = first.companion(kind, command)?;
+                super::notices::about_inference(&draft);
+                others.push((draft, dependencies.clone()));
+            }
+            let command = settings
+                .release
+                .as_deref()
+                .map(Command::of_line)
+                .or(commands.release);
+            // An empty setting turns the Procfile's command off.
+            if let Some(command) = command.filter(|command| !command.words.is_empty()) {
+                let job = AgentSpec {
+                    kind: AgentKind::Job,
+                    restart: RestartPolicy::Never,
+                    on_disconnect: DisconnectPolicy::Exclusive,
+                    ..first.companion("release", &command)?.spec
+                };
+                release = Some((job, dependencies.clone()));
+            }
+        }
+        agents.extend(others);
+        for bundles in agents
+            .iter_mut()
+            .filter_map(|(draft, _)| draft.spec.bundles.as_mut())
+        {
+            bundles.released = is_v3 && release.is_some();
+        }
+        Ok(Self {
+            agents,
+            release,
+            defined,
+        })
+    }
+}
+
+impl Deployment<'_> {
+    /// An agent keeps the command that an earlier version inferred for it, because it may rely on that.
+    pub(super) async fn keep_earlier_command(&self, draft: &mut Draft) -> Result<(), CliError> {
+        let Some(earlier) = draft.earlier.take().filter(|_| !self.args.infer_again) else {
+            return Ok(());
+        };
+        let agent = self.lookup(find(&self.context.client, &draft.spec.name)).await?;
+        if agent
+            .flatten()
+            .is_some_and(|agent| agent.spec.bundles.is_some() && earlier.runs(&agent.spec))
+        {
+            let now = draft.inferred.iter().find(|(field, _)| *field == "command");
+            eprintln!(
+                "agent {} keeps its command; a new agent would run `{}`, and --infer-again switches to that",
+                draft.spec.name,
+                escaped(now.map_or("", |(_, line)| line.as_str()))
+            );
+            *draft = *earlier;
+        }
+        Ok(())
+    }
+
+    /// Prints what changes, and asks a terminal if that may be a mistake. Returns whether any agent gets a new process.
+    pub(super) async fn review(&self, plan: &Plan) -> Result<bool, CliError> {
+        let (mut starts_anew, mut needs_consent) = (false, false);
+        for (at, (draft, _)) in plan.agents.iter().enumerate() {
+            let name = &draft.spec.name;
+            let Some(agent) = find(&self.context.client, name).await? else {
+                starts_anew = true;
+                continue;
+            };
+            let is_defined = at < plan.defined;
+            if agent.spec.bundles.is_none() && (draft.has_inferred_name() || !is_defined) {
+                return Err(CliError::usage(
+                    format!("agent {name} already exists, and was not deployed from a project"),
+                    match is_defined {
+                        true => format!("pass `--name {name}` to replace it, or choose another name"),
+                        false => "remove it, or choose another name for the project with --name".to_owned(),
+                    },
+                ));
+            }
+            let spec = successor(draft, &agent);
+            starts_anew |= !spec.runs_as(&agent.spec);
+            needs_consent |= Changes::between(&agent.spec, &spec).report(name);
+        }
+        if needs_consent {
+            self.args.confirm.warn("nothing has been changed yet").await?;
+        }
+        Ok(starts_anew)
+    }
+}

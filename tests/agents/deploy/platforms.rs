@@ -1,0 +1,106 @@
+//! Projects that were written for hosting platforms, and deployments that change more than the code.
+
+use std::{
+    fs::{self, File},
+    io::Write,
+};
+
+use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+use serde_json::json;
+
+use super::{Project, deploy, prints};
+use crate::stage::{Stage, epochs};
+
+/// Runs a command line on a terminal, on which `typed` is entered. Returns whether it succeeded.
+async fn on_terminal(stage: &Stage, line: &str, typed: &str) -> bool {
+    let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
+    grantpt(&master).and_then(|()| unlockpt(&master)).unwrap();
+    let path = ptsname(&master, Vec::new()).unwrap().into_string().unwrap();
+    let terminal = || File::options().read(true).write(true).open(&path).unwrap();
+    let mut command = stage.command(line);
+    let child = command.stdin(terminal()).stderr(terminal()).spawn().unwrap();
+    let mut master = File::from(master);
+    master.write_all(typed.as_bytes()).unwrap();
+    child.wait_with_output().await.unwrap().status.success()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_procfile_runs_its_release_command_first_and_a_failed_one_changes_nothing() {
+    let stage = Stage::with_processes(&["a"]).await;
+    let project = Project::new(&stage, "shop");
+    let released = stage.cluster.bundle().join("released");
+    project.write(
+        "Procfile",
+        "worker: echo one >> notes && sh run.sh\nclock: sh run.sh\nreset: false\nrelease: sh release.sh\n",
+    );
+    project.write("run.sh", "echo $(cat notes); exec sleep 1000");
+    project.write("notes", "bundled\n");
+    project.write("release.sh", &format!("echo ran >> {}", released.display()));
+    stage.ok("deploy shop --no-wait").await;
+    // Each agent writes to a copy of its own.
+    prints(&stage, "shop", "bundled one").await;
+    prints(&stage, "shop-clock", "bundled").await;
+    stage.ok("deploy shop").await;
+    assert_eq!(fs::read_to_string(&released).unwrap(), "ran\n");
+    assert_eq!(stage.ok("agent ls -q").await.lines().count(), 2);
+
+    let before = stage.running("shop").await;
+    project.write("release.sh", "echo no such table; exit 3");
+    for _ in 0..2 {
+        stage
+            .fails("deploy shop", 1, "shop-release/1 | no such table")
+            .await;
+    }
+    let after = stage.running("shop").await;
+    assert_eq!((after.generation, epochs(&after)), (1, epochs(&before)));
+    project.write("release.sh", "true");
+    stage.ok("deploy shop --no-wait").await;
+    assert_eq!(stage.client.agent("shop").await.unwrap().generation, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_terminal_is_asked_before_a_setting_is_lost_and_a_script_is_warned() {
+    let stage = Stage::with_processes(&[]).await;
+    let project = Project::new(&stage, "shop");
+    project.says("one");
+    let spec = async || stage.client.agent("shop").await.unwrap().spec;
+    let with_flags = "deploy shop --no-wait --state-dir --env MODE=fast";
+    stage.ok(with_flags).await;
+    assert!(!on_terminal(&stage, "deploy shop --no-wait", "n\n").await);
+    assert!(spec().await.has_state_dir());
+    let (_, said) = deploy(&stage, "shop --no-wait --state-dir").await;
+    assert!(
+        said.contains("warning: this removes env.MODE from") && !said.contains("fast"),
+        "{said}"
+    );
+
+    assert!(on_terminal(&stage, with_flags, "y\n").await);
+    assert_eq!(deploy(&stage, "shop --no-wait").await.0["changed"], false);
+    assert_eq!(json!(spec().await.env), json!({"MODE": "fast"}));
+
+    let other = Project::new(&stage, "other");
+    other.says("two");
+    assert!(!on_terminal(&stage, "deploy other --name shop --no-wait", "\n").await);
+    let (_, said) = deploy(&stage, "other --name shop --no-wait --state-dir").await;
+    assert!(
+        said.contains("of another project, ") && said.contains("/shop; "),
+        "{said}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_keeps_the_command_that_the_last_release_inferred() {
+    let stage = Stage::with_processes(&[]).await;
+    let project = Project::new(&stage, "shop");
+    project.says("one");
+    stage.ok("deploy shop --no-wait").await;
+    project.write("Procfile", "worker: sleep 1000");
+    let command = async || stage.client.agent("shop").await.unwrap().spec.command.clone();
+    let (_, said) = deploy(&stage, "shop --no-wait").await;
+    assert!(said.contains("would run `sleep 1000`"), "{said}");
+    assert_eq!(command().await, "sh");
+    for line in ["deploy shop --no-wait --infer-again", "deploy shop --no-wait"] {
+        stage.ok(line).await;
+        assert_eq!(command().await, "sleep");
+    }
+}
