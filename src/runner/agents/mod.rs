@@ -4,6 +4,7 @@ pub(super) mod activity;
 pub(super) mod context;
 pub(super) mod dirs;
 mod draining;
+mod free_port;
 pub(super) mod health;
 pub(super) mod inputs;
 mod launch;

@@ -2,15 +2,11 @@
 //!
 //! A process that is taken up gets the same again from its record, and nothing that it has is changed.
 
-use std::{
-    io,
-    net::{Ipv4Addr, TcpListener},
-    sync::Arc,
-};
+use std::{io, sync::Arc};
 
 use super::{
-    context::AgentContext, dirs::passable, inputs::InputFiles, local_api, placement::DesiredPlacement,
-    record::Record,
+    context::AgentContext, dirs::passable, free_port, inputs::InputFiles, local_api,
+    placement::DesiredPlacement, record::Record,
 };
 use crate::{
     http::Listener,
@@ -208,11 +204,7 @@ fn choose_port(spec: &AgentSpec) -> io::Result<Option<u16>> {
     if !is_told_port(spec) || !spec.ports.is_empty() {
         return Ok(None);
     }
-    Ok(Some(
-        TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0))?
-            .local_addr()?
-            .port(),
-    ))
+    free_port::find().map(Some)
 }
 
 fn failed(error: io::Error) -> String {
