@@ -16,7 +16,7 @@ from test_contract import KEYED_PROGRAM, ODD_KEYS
 from web_client import WebClient, path_of
 
 from quorate import Client
-from quorate.testing import FakeCluster
+from quorate.testing import FakeCluster, KeyResponse
 
 SPEC: dict[str, Any] = {"keyed": True, "expose": {"protocol": "keys"}, "mailbox": {"max_attempts": 2}}
 
@@ -40,6 +40,9 @@ class Contract(Base):
 
     def start(self, name: str, **spec: Any) -> None:
         raise NotImplementedError
+
+    def post_without_stream(self, to: str, payload: object) -> KeyResponse:
+        return self.web.post(to, payload)
 
     def total(self) -> Any:
         """Waits for the key's earlier messages."""
@@ -91,13 +94,13 @@ class Contract(Base):
     def test_a_request_outlives_its_timeout_and_is_cancelled_while_it_waits_for_a_retry(self) -> None:
         retry = {"first_delay_seconds": 3600, "max_delay_seconds": 3600}
         self.start("ct-hasty", expose={"protocol": "keys", "timeout_seconds": 1}, retry=retry)
-        late = self.web.post("ct-hasty@a", [["add", 1], ["fail", "error", 2]])
+        late = self.post_without_stream("ct-hasty@a", [["add", 1], ["fail", "error", 2]])
         self.assertEqual((late.status, late.payload["code"]), (504, "no_reply"))
         self.assertEqual(self.web.cancel("ct-hasty@a", late.id), 204)
         self.assertEqual(self.client.request("ct-hasty@a", [["add", 0]], timeout=PATIENCE).payload, 0)
 
     def test_a_read_gets_the_state_of_any_key(self) -> None:
-        for amount, key in enumerate([*ODD_KEYS, "/leading"]):
+        for amount, key in enumerate([*(key for key in ODD_KEYS if ".." not in key), "/leading"]):
             self.web.post(f"ct@{key}", [["add", amount]])
             self.assertEqual(self.web.get(f"ct@{key}").json(), {"key": key, "total": amount})
 
@@ -164,6 +167,10 @@ class Real(Contract, unittest.TestCase):
     def start(self, name: str, **spec: Any) -> None:
         self.client.deploy(spec_of(name) | spec, wait=PATIENCE)
         self.addCleanup(self.client.remove, name)
+
+    def post_without_stream(self, to: str, payload: object) -> KeyResponse:
+        response = self.web.call("POST", path_of(to), payload)
+        return KeyResponse(response.headers["Quorate-Request"], response.status, response.json(), {})
 
     def runs(self) -> int:
         """The number of handlers that have reached the gate."""
@@ -234,12 +241,12 @@ class Real(Contract, unittest.TestCase):
         self.assertEqual(self.web.call("POST", path, headers={"Content-Length": str(9 << 20)}).status, 413)
         self.assertEqual(self.web.call("POST", path, headers={"Idempotency-Key": "i" * 129}).status, 400)
         self.assertEqual(self.web.call("DELETE", path).status, 400)
-        for method, key in itertools.product(("POST", "GET"), ("k" * 257, "%ff")):
+        for method, key in itertools.product(("POST", "GET"), ("k" * 257, "%ff", "eu%2F..%2Fa")):
             self.assertEqual(self.web.call(method, f"/ct/{key}").status, 400, (method, key))
 
     def test_a_read_wakes_a_sleeping_agent(self) -> None:
         self.start("ct-sleepy", sleep_after_seconds=1)
-        until("it sleeps", lambda: self.client.agent("ct-sleepy")["state"] == "sleeping")
+        until("it sleeps", lambda: self.client.agent("ct-sleepy").get("sleeping"))
         self.assertEqual(self.web.get("ct-sleepy@a").json(), {"key": "a", "total": 0})
 
     def test_an_update_waits_for_an_answer_while_other_keys_are_served(self) -> None:
