@@ -132,11 +132,21 @@ class Http(GatewayTest):
                 until("the moved replica answers", lambda answered=answered: versions["2"] > answered + 9)
 
     def test_a_websocket_does_not_hold_up_the_only_replica(self):
-        self.deploy_echo("chat", stop_grace_seconds=3600)
+        # The successor of an exclusive replica cannot start beside it.
+        spec = {"stop_grace_seconds": 3600, "on_disconnect": "exclusive"}
+        self.deploy_echo("chat", **spec)
         with self.stream("/chat/", headers={"Connection": "upgrade", "Upgrade": "shout"}) as upgraded:
             self.assertEqual(upgraded.status, 101)
-            self.deploy_echo("chat", stop_grace_seconds=3600, env={"VERSION": "2"})
+            self.deploy_echo("chat", env={"VERSION": "2"}, **spec)
         self.assertEqual(self.call("/chat/").json["version"], "2")
+
+    def test_a_stateless_replica_keeps_its_websocket_while_its_successor_serves(self):
+        self.deploy_echo("board", stop_grace_seconds=3600)
+        with self.stream("/board/", headers={"Connection": "upgrade", "Upgrade": "shout"}) as upgraded:
+            self.assertEqual(upgraded.status, 101)
+            self.deploy_echo("board", stop_grace_seconds=3600, env={"VERSION": "2"}, wait=False)
+            until("the successor serves", lambda: self.call("/board/").json["version"] == "2")
+        self.deploy_echo("board", stop_grace_seconds=3600, env={"VERSION": "2"})
 
     def test_a_pause_cuts_calls_off_and_refuses_new_ones(self):
         self.deploy_echo("runaway", stop_grace_seconds=3600)

@@ -54,7 +54,7 @@ class Limits(GatewayTest):
             greedy = {"token": self.caller(name, "web"), "manager": 2, "source": source}
             with ExitStack() as streams:
                 held = [streams.enter_context(self.stream("/web/?ticks=1", **greedy)).status for _ in range(4)]
-                self.assertEqual((held, self.call("/web/", **greedy).json["code"]), ([200] * 4, "overloaded"))
+                self.assertEqual((held, self.call("/web/", **greedy).json.get("code")), ([200] * 4, "overloaded"))
                 self.assertEqual(self.call("/web/", manager=2, source=source).status, 200)
             until("its calls have ended", lambda greedy=greedy: self.call("/web/", **greedy).status == 200)
 
